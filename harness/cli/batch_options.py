@@ -113,7 +113,7 @@ class BatchOptions(NamedTuple):
     @property
     def configured(self) -> bool:
         """Whether the user supplied a server configuration or a Compose file."""
-        return any(each.path[0] in ("config", COMPOSE) for each in self.changes)
+        return any(change.path[0] in ("config", COMPOSE) for change in self.changes)
 
 
 def _budget(text: str) -> int:

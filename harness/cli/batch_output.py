@@ -61,7 +61,7 @@ def show(
     for verdict, title, fields in _failures(result, directory, hosts):
         display.say("")
         display.say(Colored(verdict.upper(), verdict), f": {title}")
-        for label, text in (each for each in fields if each[1]):
+        for label, text in (field for field in fields if field[1]):
             (display.say if label in _UNWRAPPED else display.paragraph)(f"  {label:<7} ", text)
     for section in (*(_charts(result, display.width) if verbose else ()), *batch_text.fix(result, directory)):
         for line in ("", section.title, *(f"  {line}" for line in section.lines)):
@@ -69,10 +69,10 @@ def show(
     for section in _qualifications(result, verbose=verbose):
         show_section(section, display)
     display.say("")
-    runs = (each.example for each in result.test_cases)
+    runs = (case.example for case in result.test_cases)
     if versions := sorted({f"{run.system} {run.version}" for run in runs if run and run.version}):
         display.paragraph("Tested: ", ", ".join(versions))
-    if result.configuration or not any(each.row for each in result.test_cases):
+    if result.configuration or not any(case.row for case in result.test_cases):
         display.paragraph("", f"{result.headline}.")
     for line in filter(None, (result.protocol, *links, steps.report_line(directory))):
         display.say(line)
@@ -105,7 +105,7 @@ def show_section(section: Section, display: Display) -> None:
 def _is_long_pass(result: BatchResult) -> bool:
     """Return whether the matrix of a configuration is one long column of zeros, which its headline summarizes."""
     table = tables.losses(result.test_cases)
-    zeros = all([each.text for each in row] in (["0"], ["-"]) for row in table.rows.values())
+    zeros = all([entry.text for entry in row] in (["0"], ["-"]) for row in table.rows.values())
     return bool(result.configuration) and zeros and len(table.rows) > MOST_LINES
 
 
@@ -149,11 +149,11 @@ def _failures(
     In a matrix, a failure is a test case. Other batches can repeat a violation in many runs, so they show each
     finding once.
     """
-    failing = [each for each in result.test_cases if each.state is TestCaseState.FAILING]
-    groups = [each for each in overview.needing_attention(result) if each[0].state in UNSUCCESSFUL]
-    if is_matrix := any(each.row for each in result.test_cases):
-        own_block = ([each] for each in failing if each.name != PROTOCOL)
-        groups = [*own_block, *(each for each in groups if each[0] not in failing)]
+    failing = [case for case in result.test_cases if case.state is TestCaseState.FAILING]
+    groups = [group for group in overview.needing_attention(result) if group[0].state in UNSUCCESSFUL]
+    if is_matrix := any(case.row for case in result.test_cases):
+        own_block = ([case] for case in failing if case.name != PROTOCOL)
+        groups = [*own_block, *(group for group in groups if group[0] not in failing)]
     for finding in result.findings:
         if finding.schedule:
             fields = [*_finding(finding), *(("step", line) for line in batch_text.schedule_steps(finding))]
@@ -165,18 +165,18 @@ def _failures(
     for first, *others in groups:
         fields = [
             *_test_case(first, result),
-            ("also in", overview.first_names([each.name for each in others])),
+            ("also in", overview.first_names([case.name for case in others])),
         ]
         if run := first.example:
-            own = (each.shortest for each in result.findings if each.example.name == run.name)
+            own = (finding.shortest for finding in result.findings if finding.example.name == run.name)
             fields += _commands(
-                run, next((each for each in own if each and each.run), None), directory, hosts
+                run, next((shrunk for shrunk in own if shrunk and shrunk.run), None), directory, hosts
             )
         yield first.state.verdict, first.name, fields
 
 
 def _is_known(finding: BatchFinding, result: BatchResult) -> bool:
-    failing = {each.name for each in result.test_cases if each.state is TestCaseState.FAILING}
+    failing = {case.name for case in result.test_cases if case.state is TestCaseState.FAILING}
     return (
         bool(finding.known) if isinstance(finding, NightlyFinding) else failing.isdisjoint(finding.test_cases)
     )
@@ -196,7 +196,7 @@ def _test_case(test_case: TestCaseResult, result: BatchResult) -> Iterator[_Fiel
     if result.answer and (scenario := result.answer.fault_scenarios.get(test_case.row)):
         yield "faults", scenario[0]
     explanations = config.explanations if config else ()
-    explanation = next((each for each in explanations if each.test_case == test_case.name), None)
+    explanation = next((answer for answer in explanations if answer.test_case == test_case.name), None)
     if explanation and test_case.state is TestCaseState.FAILING:
         yield "result", explanation.outcome
     else:
@@ -205,7 +205,7 @@ def _test_case(test_case: TestCaseResult, result: BatchResult) -> Iterator[_Fiel
         yield "why", test_case.why
     yield from batch_text.reasons(explanation) if explanation else ()
     if run:
-        failed = [each for each in run.causes if each.verdict is Verdict.FAILED]
+        failed = [cause for cause in run.causes if cause.verdict is Verdict.FAILED]
         if not explanation or explanation.lost:
             yield from (("also", each.title) for each in failed[1:] if each.checker != overview.EXPECTATIONS)
         yield "retry", summary_text.first_attempt(run.first_attempt) if run.first_attempt else ""
@@ -230,7 +230,7 @@ def _details(result: BatchResult) -> Iterator[Section]:
         yield batch_text.section(result.probes)
     yield batch_text.all_test_cases(result)
     yield from batch_text.tables(result)
-    yield from (each for each in result.sections if each.detail or each.rows)
+    yield from (section for section in result.sections if section.detail or section.rows)
     yield overview.waits(result)
     attempts = {run.name: run.first_attempt for run in overview.examples(result.test_cases)}
     retries = (f"{name}: {summary_text.first_attempt(first)}" for name, first in attempts.items() if first)
@@ -256,11 +256,11 @@ def _qualifications(result: BatchResult, *, verbose: bool) -> Iterator[Section]:
     if config := result.configuration:
         yield batch_text.configuration(config, with_setup=verbose or not _is_long_pass(result))
         yield Section("Not tested", config.not_tested)
-    known = (each for each in result.findings if _is_known(each, result))
+    known = (finding for finding in result.findings if _is_known(finding, result))
     # With several modes, the dashes in the matrix already show what is not applicable.
     marked = len(tables.losses(result.test_cases).columns) > 1 and not verbose
     for section in (
-        *(each for each in result.sections if not (each.detail or each.rows)),
+        *(section for section in result.sections if not (section.detail or section.rows)),
         Section(
             "Known findings", tuple(" ".join((f"{each.title} ({each.key}).", *each.notes)) for each in known)
         ),
@@ -279,18 +279,18 @@ def _qualifications(result: BatchResult, *, verbose: bool) -> Iterator[Section]:
 
 
 def _not_run(result: BatchResult) -> Iterator[str]:
-    if result.allow_skipped and any(each.state is TestCaseState.SKIPPED for each in result.test_cases):
+    if result.allow_skipped and any(case.state is TestCaseState.SKIPPED for case in result.test_cases):
         yield "Skipped test cases do not affect the verdict, because of --allow-skipped."
     for group in overview.needing_attention(result):
         if group[0].state in (TestCaseState.SKIPPED, TestCaseState.NOT_RUN):
-            yield f"{overview.first_names([each.name for each in group])}: {group[0].headline}"
+            yield f"{overview.first_names([case.name for case in group])}: {group[0].headline}"
 
 
 def _totals(result: BatchResult) -> Iterator[str]:
-    runs, rows = overview.examples(result.test_cases), [each.row for each in result.test_cases]
+    runs, rows = overview.examples(result.test_cases), [case.row for case in result.test_cases]
     counted = [(run.lost or 0, run.looked_for, run.failovers) for run in runs]
     if result.runs > len(runs):
-        counted = [(each.lost, each.writes, each.failovers) for each in result.confidence.values()]
+        counted = [(bound.lost, bound.writes, bound.failovers) for bound in result.confidence.values()]
     lost, writes, failovers = map(sum, zip((0, 0, 0), *counted, strict=True))
     if any(rows) and WITHOUT_FAULTS.issuperset(rows):
         yield "No fault scenario was run."
@@ -298,7 +298,7 @@ def _totals(result: BatchResult) -> Iterator[str]:
         over = f" over {plural(failovers, 'failover')}" if failovers else ""
         permitted = " (all permitted)" if lost and lost == sum(run.permitted or 0 for run in runs) else ""
         yield f"{lost_of(lost, writes)}{over}{permitted * (result.verdict is Verdict.PASSED)}."
-    others = [each.name for each in result.test_cases if not each.row and each.name != PROTOCOL]
+    others = [case.name for case in result.test_cases if not case.row and case.name != PROTOCOL]
     if any(rows) and others:
         yield f"The tables do not show {plural(len(others), 'other test case')}, such as {others[0]}."
     if runs and all(is_simulator(run.backend) for run in runs):
@@ -318,7 +318,7 @@ def _remarks(result: BatchResult) -> Iterator[str]:
             }
             for remark in filter(remarks.get, remarks):
                 names[remark].append(test_case.name)
-    return (f"{remark}: {overview.first_names(each)}." for remark, each in names.items())
+    return (f"{remark}: {overview.first_names(cases)}." for remark, cases in names.items())
 
 
 def _probe_notes(result: BatchResult) -> Iterator[str]:
@@ -326,6 +326,6 @@ def _probe_notes(result: BatchResult) -> Iterator[str]:
         yield from (*batch_text.conclusions(result.probes), *batch_text.notes(result.probes))
         return
     yield from batch_text.unmeasured(result.probes)
-    for each in result.probes:
-        if each.without_replicas and (result.configuration or each.gave_up_s is not None):
-            yield f"{each.title}: {each.without_replicas}"
+    for probe in result.probes:
+        if probe.without_replicas and (result.configuration or probe.gave_up_s is not None):
+            yield f"{probe.title}: {probe.without_replicas}"

@@ -70,7 +70,7 @@ def execute(suite: Suite, chosen: BatchOptions, defaults: SuiteDefaults) -> int:
     exactly = chosen.resume or defaults.directory
     remote = check(suite.scenarios, chosen, exactly or chosen.results)
     usual = remote.count if remote else defaults.jobs or options.cpus()
-    jobs = _count_jobs({each.backend for each in suite.scenarios}, chosen, usual)
+    jobs = _count_jobs({scenario.backend for scenario in suite.scenarios}, chosen, usual)
     command = click.get_current_context().info_name or ""
     record = batch_directory.new_record(
         command, suite.scenarios, defaults.identity, budget_s=chosen.budget_s, now=datetime.now(UTC)
@@ -84,7 +84,7 @@ def execute(suite: Suite, chosen: BatchOptions, defaults: SuiteDefaults) -> int:
     resumed = _resume(chosen.resume, record) if chosen.resume else None
     runs = plural(defaults.runs, "run") if defaults.runs else "the runs"
     say(f"Starting {runs}." if defaults.runs == 1 else f"Starting {runs}, {jobs} at a time.", err=True)
-    steps.provision((each.backend, each.nodes) for each in suite.scenarios)
+    steps.provision((scenario.backend, scenario.nodes) for scenario in suite.scenarios)
     if resumed:
         directory, record = resumed
     else:
@@ -103,24 +103,24 @@ def execute(suite: Suite, chosen: BatchOptions, defaults: SuiteDefaults) -> int:
 
 
 def _subject(scenarios: Sequence[Scenario]) -> str:
-    systems = list(dict.fromkeys(steps.system_title(each.system) for each in scenarios))
-    sizes = {plural(each.nodes, "node") for each in scenarios}
-    backends = dict.fromkeys(f"{each.backend} backend" for each in scenarios)
+    systems = list(dict.fromkeys(steps.system_title(scenario.system) for scenario in scenarios))
+    sizes = {plural(scenario.nodes, "node") for scenario in scenarios}
+    backends = dict.fromkeys(f"{scenario.backend} backend" for scenario in scenarios)
     return ", ".join((first_few(systems, 2), *(sizes if len(sizes) == 1 else ()), *backends))
 
 
 def check(scenarios: Sequence[Scenario], chosen: BatchOptions, results: Path) -> DaskWorkers | None:
     """Raise an AckedError unless the scenarios can run here. With `--scheduler`, return the Dask workers."""
-    backends = dict.fromkeys(each.backend for each in scenarios)
+    backends = dict.fromkeys(scenario.backend for scenario in scenarios)
     if chosen.hosts and not any(map(assembly.runs_on_hosts, backends)):
         raise UsageError("none of these backends uses remote hosts; leave out --nodes-file and --node")
     if chosen.scheduler and not all(map(assembly.is_simulator, backends)):
         raise UsageError("--scheduler: Dask runs only simulations; choose another --backend")
     workers.require_setpriv()
     require_host(backends, results)
-    for each in scenarios:
-        on_hosts = chosen.hosts and assembly.runs_on_hosts(each.backend)
-        assembly.backend(each, chosen.hosts.hosts if chosen.hosts and on_hosts else None)
+    for scenario in scenarios:
+        on_hosts = chosen.hosts and assembly.runs_on_hosts(scenario.backend)
+        assembly.backend(scenario, chosen.hosts.hosts if chosen.hosts and on_hosts else None)
     if not chosen.scheduler and (warning := host.find_ignored_code()):
         click.echo(f"acked: warning: {warning}", err=True)
     return DaskWorkers.connect(chosen.scheduler) if chosen.scheduler else None

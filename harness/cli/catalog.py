@@ -117,14 +117,14 @@ def _list_plugins(
     """Describe the plugins of a group. A broken plugin raises an error only if the user asked for it by name."""
     what, names = plugins.GROUPS[group], sorted((*plugins.installed(group), *extra))
     drafts = []
-    for each in (name,) if name and ".py" in name else _choose(what, name, names):
+    for plugin_name in (name,) if name and ".py" in name else _choose(what, name, names):
         try:
-            with plugins.translate_errors(f"{what} {each}"):
-                drafts.append(describe(group, each))
+            with plugins.translate_errors(f"{what} {plugin_name}"):
+                drafts.append(describe(group, plugin_name))
         except AckedError as error:
             if name:
                 raise
-            drafts.append((CatalogEntry(name=each, description=[str(error)]), None))
+            drafts.append((CatalogEntry(name=plugin_name, description=[str(error)]), None))
     return _complete(drafts)
 
 
@@ -136,12 +136,12 @@ def _describe_plugin(group: str, name: str) -> _Draft:
 
 def _survey(make: Callable[[OptionSurvey], T]) -> tuple[T | None, list[OptionField]]:
     """Return a plugin built with default options (or None if an option is required), and a list of its options."""
-    survey, made = OptionSurvey(), None
+    survey, plugin = OptionSurvey(), None
     try:
-        made = make(survey)
+        plugin = make(survey)
     except SettingError as error:
         survey.field(error.field).required = True
-    return made, list(survey.fields.values())
+    return plugin, list(survey.fields.values())
 
 
 def _describe_fault(group: str, name: str) -> _Draft:
@@ -153,7 +153,7 @@ def _describe_fault(group: str, name: str) -> _Draft:
     given = ", ".join(f"{field.name}: …" for field in fields if field.required)
     facts = {
         "needs": "; ".join(map(capabilities.describe, of_backend)),
-        SYSTEM: "; ".join(capabilities.describe(each) for each in needs if each not in of_backend),
+        SYSTEM: "; ".join(capabilities.describe(need) for need in needs if need not in of_backend),
         "effects": ", ".join(source.effects or ()),
         "example": f"faults: [{{{name}: {{{given}}}, at_s: 1, for_s: 2}}]",
     }
@@ -179,7 +179,7 @@ def _describe_workload(group: str, name: str) -> _Draft:
 
 
 def _list_modes(name: str | None) -> list[CatalogEntry]:
-    return _complete([_describe_mode(Mode(each)) for each in _choose("mode", name, tuple(Mode))])
+    return _complete([_describe_mode(Mode(mode)) for mode in _choose("mode", name, tuple(Mode))])
 
 
 def _describe_mode(mode: Mode) -> _Draft:
@@ -203,24 +203,24 @@ def _describe_mode(mode: Mode) -> _Draft:
 
 def _list_scenarios(name: str | None) -> list[CatalogEntry]:
     drafts: dict[str, Callable[[], _Draft]] = {
-        each: partial(_describe_fault_scenario, each) for each in FAULT_SCENARIOS
+        title: partial(_describe_fault_scenario, title) for title in FAULT_SCENARIOS
     }
     for file, text in matrix.example_texts():
         stem = file.removesuffix(".yaml")
         drafts[stem] = partial(_describe_example, stem, text)
-    for path, known in sorted(known_issues.catalogue(), key=lambda each: each[0].stem):
+    for path, known in sorted(known_issues.catalogue(), key=lambda pair: pair[0].stem):
         drafts[path.stem] = partial(_describe_known_issue, path, known)
-    wanted = [name] if name and name in drafts else [each for each in drafts if (name or "") in each]
+    wanted = [name] if name and name in drafts else [title for title in drafts if (name or "") in title]
     if not wanted:
         guess = suggest(name or "", (*drafts, *(word for each in drafts for word in each.split("-")))) or ";"
         raise UsageError(f"no scenario is called {name!r}{guess} `acked list scenarios` lists all scenarios")
-    return _complete([drafts[each]() for each in wanted])
+    return _complete([drafts[title]() for title in wanted])
 
 
 def _describe_fault_scenario(name: str) -> _Draft:
-    found = FAULT_SCENARIOS[name]
-    facts = {"tests": found.asks, "run it": f"`acked verify --scenario {name}`"}
-    return CatalogEntry(name=name, description=[f"A fault scenario: {found.what}."], facts=facts), None
+    definition = FAULT_SCENARIOS[name]
+    facts = {"tests": definition.asks, "run it": f"`acked verify --scenario {name}`"}
+    return CatalogEntry(name=name, description=[f"A fault scenario: {definition.what}."], facts=facts), None
 
 
 def _describe_example(name: str, text: str) -> _Draft:
@@ -255,7 +255,7 @@ def _list_fields(scenario: Scenario) -> Iterator[OptionField]:
     for key, value in scenario_file.plain(scenario).items():
         if isinstance(value, dict | list):
             parts = value.items() if isinstance(value, dict) else enumerate(value)
-            yield from (OptionField(f"{key}.{part}", each) for part, each in parts)
+            yield from (OptionField(f"{key}.{part}", element) for part, element in parts)
         elif key not in ("name", "description"):
             yield OptionField(key, value)
 
@@ -264,15 +264,15 @@ def _list_bugs(name: str | None) -> list[CatalogEntry]:
     bugs = plugins.load(System, scenario.DEFAULT_SYSTEM).planted_bugs
     return [
         CatalogEntry(
-            name=each, description=[bugs[each].summary], facts={"find it": f"`acked fuzz --bug {each}`"}
+            name=bug, description=[bugs[bug].summary], facts={"find it": f"`acked fuzz --bug {bug}`"}
         )
-        for each in _choose("planted bug", name, bugs)
+        for bug in _choose("planted bug", name, bugs)
     ]
 
 
 def _list_schemas(name: str | None) -> list[CatalogEntry]:
     names = _choose("schema", name, RECORDS)
-    return [CatalogEntry(name=each, description=[RECORDS[each][0]]) for each in names]
+    return [CatalogEntry(name=record, description=[RECORDS[record][0]]) for record in names]
 
 
 KINDS: Mapping[str, Callable[[str | None], list[CatalogEntry]]] = {

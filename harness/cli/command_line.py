@@ -131,7 +131,7 @@ def interrupted(args: Sequence[str]) -> int:
 def _name_replacement(error: click.ClickException) -> str | None:
     if isinstance(error, click.NoSuchOption) and error.ctx:
         new = renamed.OPTIONS.get(error.option_name)
-        if any(new in each.opts for each in error.ctx.command.params):
+        if any(new in param.opts for param in error.ctx.command.params):
             return f"The option {error.option_name} was renamed to {new} in release 0.4."
         if error.option_name in renamed.REMOVED:
             return _describe_removal(error.option_name)
@@ -139,7 +139,7 @@ def _name_replacement(error: click.ClickException) -> str | None:
             return f"This command has no option {error.option_name}. Use --set {error.option_name[2:]}=VALUE."
     if isinstance(error, click.BadParameter) and error.param and isinstance(error.param.type, click.Choice):
         for old, new in renamed.NAMES.items():
-            replacements = [each for each in error.param.type.choices if each in (new, f"{new}s")]
+            replacements = [choice for choice in error.param.type.choices if choice in (new, f"{new}s")]
             if replacements and error.message.startswith(f"{old!r} "):
                 return f"The value {old} was renamed to {replacements[0]} in release 0.4."
     return None

@@ -181,7 +181,7 @@ class Display:
     def paragraph(self, label: str, text: str) -> None:
         """Print wrapped text after a label. Later lines are indented by the width of the label."""
         # Escaped text contains no NUL, so that character can stand for a space at which no line may end.
-        text = _UNBROKEN.sub(lambda found: found[0].replace(" ", "\0"), escape_invisible(text))
+        text = _UNBROKEN.sub(lambda match: match[0].replace(" ", "\0"), escape_invisible(text))
         lines = textwrap.wrap(
             text, self.text_width - len(label), break_long_words=False, break_on_hyphens=False
         )
@@ -190,7 +190,7 @@ class Display:
 
     def wrap(self, line: str) -> None:
         """Print a line as a `paragraph`. Its indentation, and a leading time or "name: ", form the label."""
-        label = found[0] if (found := _LABEL.match(line)) else ""
+        label = match[0] if (match := _LABEL.match(line)) else ""
         self.paragraph(label, line[len(label) :])
 
     def table(

@@ -49,8 +49,8 @@ EXAMPLES = {
 def install(command: click.Command) -> click.Command:
     """Make a command and its subcommands use this format, and return the command."""
     command.context_class = _HelpContext
-    for each in command.commands.values() if isinstance(command, click.Group) else ():
-        install(each)
+    for subcommand in command.commands.values() if isinstance(command, click.Group) else ():
+        install(subcommand)
     return command
 
 
@@ -71,9 +71,9 @@ class _HelpContext(click.Context):
 
     def _format_groups(self, formatter: click.HelpFormatter) -> None:
         records = {
-            max(each.opts, key=len): record
-            for each in self.command.get_params(self)
-            if isinstance(each, click.Option) and (record := each.get_help_record(self))
+            max(option.opts, key=len): record
+            for option in self.command.get_params(self)
+            if isinstance(option, click.Option) and (record := option.get_help_record(self))
         }
         for heading, names in (*_HEADINGS.items(), ("Other options", " ".join(records))):
             if rows := [records.pop(name) for name in names.split() if name in records]:

@@ -118,8 +118,8 @@ class BatchProgress:
         return f"{done} done after {duration(spent_s)}{states and f': {states}'}{left}"
 
     def _view(self) -> LiveView:
-        runs = (each for name in list(self._running) for each in attempt_directories(self.directory, name))
-        return LiveView(screen=[self._count(), *(line for each in runs for line in brief_status(each))])
+        runs = (path for name in list(self._running) for path in attempt_directories(self.directory, name))
+        return LiveView(screen=[self._count(), *(line for run in runs for line in brief_status(run))])
 
 
 def _title(run: RunSummary) -> str:
@@ -154,12 +154,12 @@ def run_view(directory: Path) -> LiveView:
         ),
         ("latency", latency(now.latency)),
         ("active faults", ", ".join(now.faults) or "none"),
-        *((each.node, _role(each, ", ")) for each in now.nodes),
+        *((node.node, _role(node, ", ")) for node in now.nodes),
     ]
     return LiveView(
         screen=[_head(now.name, now), *(f"  {label:<13}  {text}" for label, text in rows)],
         log=["; ".join(_in_short(now.name, now))],
-        state=(now.phase, now.faults, [each.role for each in now.nodes]),
+        state=(now.phase, now.faults, [node.role for node in now.nodes]),
     )
 
 
@@ -169,7 +169,7 @@ def brief_status(directory: Path) -> list[str]:
     if not running or (now := run_state.latest(directory)) is None:
         return []
     first, *rest = _in_short(directory.name, now)
-    return [first, *(f"  {each}" for each in rest)]
+    return [first, *(f"  {line}" for line in rest)]
 
 
 def _in_short(name: str, now: RunProgress) -> Iterator[str]:
@@ -178,7 +178,7 @@ def _in_short(name: str, now: RunProgress) -> Iterator[str]:
         yield f"{now.rate:,.0f} operations/s, {now.acknowledged:,} acknowledged, latency {latency(now.latency)}"
         yield f"active faults: {', '.join(now.faults) or 'none'}"
     if now.nodes:
-        yield ", ".join(f"{each.node} {_role(each, ' ')}" for each in now.nodes)
+        yield ", ".join(f"{node.node} {_role(node, ' ')}" for node in now.nodes)
 
 
 def _head(name: str, now: RunProgress) -> str:

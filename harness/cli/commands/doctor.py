@@ -54,7 +54,7 @@ def command(*, results: Path, as_json: bool) -> int:
     rows = [check._asdict() for check in checks]
     states = list(_systems())
     result = {"verify": not needed, "checks": rows, "systems": [state._asdict() for state in states]}
-    lines = (f"{'ok' if each.ok else 'missing':<8} {each.what:<14} {each.detail}" for each in states)
+    lines = (f"{'ok' if state.ok else 'missing':<8} {state.what:<14} {state.detail}" for state in states)
     print_result(result, ["", "Systems", *lines, "", conclusion], as_json=as_json)
     return ExitCode.INCONCLUSIVE if needed else ExitCode.PASSED
 
@@ -85,7 +85,7 @@ def _systems() -> Iterator[Check]:
         except AckedError as error:
             parts.insert(0, Check(name, False, str(error)))
         if name in plugins.installed("acked.backends"):  # such a system needs the backend of its name
-            parts += (each for each in plugins.make(Backend, name).probe_host(Path()) if not each.ok)
+            parts += (check for check in plugins.make(Backend, name).probe_host(Path()) if not check.ok)
         lacking = [part for part in parts if not part.ok]
         yield Check(name, not lacking, "; ".join(part.detail for part in lacking or parts) or "installed")
 

@@ -39,9 +39,9 @@ def command(*, kind: str, name: str | None, as_json: bool) -> None:
 def _overview(listed: str, entries: Sequence[CatalogEntry]) -> Iterator[str]:
     for entry in entries:
         backends = [
-            backend + "?" * (not each.works)
-            for backend, each in entry.backends.items()
-            if each.works is not False
+            backend + "?" * (not support.works)
+            for backend, support in entry.backends.items()
+            if support.works is not False
         ]
         where = f"  (here: {', '.join(backends) or 'no backend'})" if entry.backends else ""
         yield entry.name + where
@@ -51,10 +51,10 @@ def _overview(listed: str, entries: Sequence[CatalogEntry]) -> Iterator[str]:
     yield ""
     reasons: dict[str, set[str]] = {}
     for entry in entries:
-        for backend, each in entry.backends.items():
-            reasons.setdefault(backend, set()).add(each.why if each.works is False else "")
-            if each.works is None:
-                reasons[f"{backend}?"] = {each.why}
+        for backend, support in entry.backends.items():
+            reasons.setdefault(backend, set()).add(support.why if support.works is False else "")
+            if support.works is None:
+                reasons[f"{backend}?"] = {support.why}
     yield from (f"{backend}: {why}" for backend, (why, *others) in reasons.items() if why and not others)
     yield f"`acked list {listed} NAME` shows the details."
 
@@ -63,7 +63,7 @@ def _details(entry: CatalogEntry) -> Iterator[str]:
     yield entry.name
     yield from (f"  {paragraph}" for paragraph in entry.description)
     words = {True: "works", False: "not here: ", None: "perhaps: "}
-    backends = {backend: words[each.works] + each.why for backend, each in entry.backends.items()}
+    backends = {backend: words[support.works] + support.why for backend, support in entry.backends.items()}
     for title, rows in (("In short", entry.facts), ("Backends on this host", backends)):
         if rows:
             yield from ("", title)

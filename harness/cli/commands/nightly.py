@@ -60,7 +60,7 @@ def _name(text: str) -> str:
 def command(*, batch: BatchOptions, path: Path, name: str | None, only_list: bool) -> int:
     plan = _plan(path, batch, runs=not only_list)
     if only_list:
-        test_cases = [each.test_case for each in plan.test_cases]
+        test_cases = [case.test_case for case in plan.test_cases]
         print_result(
             TestCaseList(tuple(test_cases)),
             (test_case.name for test_case in test_cases),
@@ -78,8 +78,8 @@ def command(*, batch: BatchOptions, path: Path, name: str | None, only_list: boo
             )
         root, name = batch.resume.resolve().parent, batch.resume.resolve().name
     # Reject results in an old format. Silently skipping them would hide the failures that they record.
-    for each in sorted(root.glob("*")):
-        run_directory.refuse_old_format(each)
+    for earlier in sorted(root.glob("*")):
+        run_directory.refuse_old_format(earlier)
     with batch_directory.lock(root) as mine:
         if not mine:
             error = f"a nightly run is already running in {root}, so this command does nothing"
@@ -154,7 +154,7 @@ def _run(
         jobs = batch.jobs or (remote.count if remote else plan.jobs)
         if record.starts > 1:
             display.say(f"This nightly run resumes with {duration(plan.budget_s - record.spent_s)} left.")
-        for test_case in (each for each in plan.test_cases if each.least_s >= plan.budget_s):
+        for test_case in (case for case in plan.test_cases if case.least_s >= plan.budget_s):
             display.say(
                 f"{test_case.name} cannot run: it needs {test_case.least_s:g} s, and the budget is too small"
             )
@@ -189,6 +189,6 @@ def _recall(directory: Path, plan: NightlyPlan, display: Display) -> tuple[Night
 def _provision(suite: NightlySuite) -> None:
     """Create the machines that the runs share. If that fails, print the error and continue."""
     try:
-        steps.provision((each.backend, each.nodes) for each in suite.scenarios)
+        steps.provision((scenario.backend, scenario.nodes) for scenario in suite.scenarios)
     except NodeError as error:
         say(f"acked: {error}; each run will try to create its own machines", err=True)

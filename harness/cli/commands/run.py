@@ -100,10 +100,10 @@ def command(
     if directory and batch.resume:
         raise UsageError("--resume names the directory, so leave out --directory")
     scenarios = [scenario for scenario, *_ in built]
-    names = [each.name for each in scenarios]
+    names = [scenario.name for scenario in scenarios]
     if len(set(names)) < len(names):  # Use the file names instead.
-        names = [re.sub(r"[^A-Za-z0-9._-]|^[._-]", "x", each.path.stem) for each in sources]
-    runs = [run for each in zip(names, scenarios, strict=True) for run in _plan_runs(*each, repeat, times)]
+        names = [re.sub(r"[^A-Za-z0-9._-]|^[._-]", "x", source.path.stem) for source in sources]
+    runs = [run for pair in zip(names, scenarios, strict=True) for run in _plan_runs(*pair, repeat, times)]
     suite = ListedRuns(runs, until_failed=repeat > 1)
     name, jobs = (names[0], 1) if len(names) == 1 else ("run", None)
     chosen = SuiteDefaults(name, scenarios[0].seed, runs, runs=len(runs), jobs=jobs, directory=directory)

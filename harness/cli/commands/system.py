@@ -122,8 +122,8 @@ def check(
 
     checked = lifecycle.on_loop_of(backend, main())
     steps.record_end(directory)
-    verdict = merge(_VERDICTS.get(each.state, Verdict.PASSED) for each in checked)
-    result = {"verdict": verdict, "steps": [each._asdict() for each in checked], "directory": str(directory)}
+    verdict = merge(_VERDICTS.get(step.state, Verdict.PASSED) for step in checked)
+    result = {"verdict": verdict, "steps": [step._asdict() for step in checked], "directory": str(directory)}
     print_result(result, [f"The servers' logs are in {directory / 'logs'}"], as_json=as_json)
     return exit_code(verdict)
 
@@ -137,7 +137,7 @@ def _first_accepted(modes: Sequence[str], changes: Sequence[overrides.Override])
             return scenario_file.build({"name": "system-check", "nodes": nodes}, "system check", chosen)[:2]
         except ScenarioError as error:
             refusals.append(error)
-    raise min(refusals, key=lambda error: any(each.field in ("mode", "nodes") for each in error.problems))
+    raise min(refusals, key=lambda error: any(issue.field in ("mode", "nodes") for issue in error.problems))
 
 
 async def _run_steps(
@@ -153,8 +153,8 @@ async def _run_steps(
         await cluster.up()
         if not assembly.is_endpoints(scenario.backend):
             teardown.enter_context(masking.withhold())
-        async for each in conformance.check_adapter(scenario, system, cluster, alarms):
-            checked.append(each)
-            state = Colored(f"{each.state:<10}", _VERDICTS.get(each.state, Verdict.PASSED))
-            display.say(state, f"{each.step:<10} {each.detail}")
+        async for step in conformance.check_adapter(scenario, system, cluster, alarms):
+            checked.append(step)
+            state = Colored(f"{step.state:<10}", _VERDICTS.get(step.state, Verdict.PASSED))
+            display.say(state, f"{step.step:<10} {step.detail}")
     return checked

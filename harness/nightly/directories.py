@@ -27,7 +27,7 @@ def nightly_runs_in(root: Path) -> list[Path]:
 
     `latest` is normally a symbolic link. It is skipped even if a tool such as `scp -r` made it a real directory.
     """
-    found = [
+    dated = [
         (record.started, directory)
         for directory in root.glob("*")
         if directory.name != LATEST
@@ -35,7 +35,7 @@ def nightly_runs_in(root: Path) -> list[Path]:
         and (record := batch_directory.record_in(directory))
         if record.command == NIGHTLY
     ]
-    return [directory for _, directory in sorted(found)]
+    return [directory for _, directory in sorted(dated)]
 
 
 def unreadable_in(root: Path) -> list[Path]:
@@ -51,12 +51,12 @@ def open_nightly_run(
     root: Path, plan: NightlyPlan, name: str | None, now: datetime
 ) -> tuple[Path, BatchRecord]:
     """Begin or resume a nightly run, and return its directory and record. The caller must have locked `root`."""
-    scenarios = [each.scenario for each in plan.test_cases]
+    scenarios = [case.scenario for case in plan.test_cases]
     record = replace(
         batch_directory.new_record(NIGHTLY, scenarios, plan.test_cases, budget_s=plan.budget_s, now=now),
         plan=plan.name,
-        test_cases=tuple(each.test_case for each in plan.test_cases),
-        fixed_seeds={each.name: each.fixed_seeds for each in plan.test_cases},
+        test_cases=tuple(case.test_case for case in plan.test_cases),
+        fixed_seeds={case.name: case.fixed_seeds for case in plan.test_cases},
         known=plan.known,
         allow_skipped=plan.allow_skipped,
     )
@@ -116,7 +116,7 @@ def _make_room(directory: Path) -> BatchRecord | None:
 
 
 def _unfinished(root: Path, new: BatchRecord) -> str | None:
-    for directory in [each for each in nightly_runs_in(root) if Manifest(each).original][-1:]:
+    for directory in [directory for directory in nightly_runs_in(root) if Manifest(directory).original][-1:]:
         if (old := batch_directory.record_in(directory)) and not old.finished:
             same = (old.digest, old.tested) == (new.digest, new.tested)
             if same and new.started - old.updated < RESUME_WITHIN:

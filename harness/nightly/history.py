@@ -65,14 +65,14 @@ class NightlyHistory(Struct, frozen=True, kw_only=True):
 
     def then(self, nightly_run: "NightlyHistory") -> "NightlyHistory":
         """Return this history extended by one more nightly run."""
-        found = {
-            at: each for at, each in self.open.items() if each.seed not in nightly_run.repeated.get(at[0], ())
+        merged = {
+            at: old for at, old in self.open.items() if old.seed not in nightly_run.repeated.get(at[0], ())
         }
-        for at, each in nightly_run.open.items():
-            if at not in found or each.loses > found[at].loses:
-                found[at] = replace(each, since=self.open.get(at, each).since)
+        for at, finding in nightly_run.open.items():
+            if at not in merged or finding.loses > merged[at].loses:
+                merged[at] = replace(finding, since=self.open.get(at, finding).since)
         # Drop the scenarios of closed findings. If such a finding returns, a different bug may be the cause.
-        wanted = {(nightly_run.planned.get(test_case), key) for test_case, key in found}
+        wanted = {(nightly_run.planned.get(test_case), key) for test_case, key in merged}
         shortest: dict[tuple[str, str], tuple[str, ShrunkScenario]] = {}
         for home, new in self.shortest + nightly_run.shortest:
             at = new.system, new.key
@@ -87,16 +87,16 @@ class NightlyHistory(Struct, frozen=True, kw_only=True):
             builds=self.builds | nightly_run.builds,
             lost=self.lost | lost,
             measured=self.measured | nightly_run.measured,
-            open=found,
+            open=merged,
             shortest=tuple(shortest.values()),
         )
 
     def unresolved(self) -> dict[tuple[str, str], OpenFinding]:
         """Return the open findings of the planned test cases, except those listed as known findings."""
         return {
-            (test_case, key): each
-            for (test_case, key), each in self.open.items()
-            if test_case in self.planned and not entry_for(self.known, key, test_case, loses=each.loses)
+            (test_case, key): finding
+            for (test_case, key), finding in self.open.items()
+            if test_case in self.planned and not entry_for(self.known, key, test_case, loses=finding.loses)
         }
 
     def may_wait(self, test_case: str) -> bool:
@@ -105,7 +105,7 @@ class NightlyHistory(Struct, frozen=True, kw_only=True):
 
     def open_seeds(self, test_case: str) -> list[int]:
         """Return the seeds that showed the open findings of a test case."""
-        return [each.seed for (name, _), each in self.open.items() if name == test_case]
+        return [finding.seed for (name, _), finding in self.open.items() if name == test_case]
 
 
 def history_of(nightly_run: Batch) -> NightlyHistory:
@@ -113,10 +113,10 @@ def history_of(nightly_run: Batch) -> NightlyHistory:
     facts = NightlyHistory(
         nightly_runs=(nightly_run.name,),
         harness=nightly_run.record.harness,
-        planned={each.name: each.system for each in nightly_run.record.test_cases},
+        planned={case.name: case.system for case in nightly_run.record.test_cases},
         known=nightly_run.record.known,
         damaged=nightly_run.damaged,
-        shortest=tuple((nightly_run.name, each) for each in nightly_run.shortest),
+        shortest=tuple((nightly_run.name, shrunk) for shrunk in nightly_run.shortest),
     )
     for test_case, runs in by_test_case(nightly_run.runs).items():
         facts.tested_at[test_case] = runs[0].started.timestamp()
@@ -125,19 +125,19 @@ def history_of(nightly_run: Batch) -> NightlyHistory:
             (test_case, build_of(run)) for run in runs if is_conclusive(run) or violations(run)
         )
         if losing := [run.summary for run in runs if lost_in(run)]:
-            facts.lost[test_case] = all((each.lost or 0) == (each.permitted or 0) for each in losing)
+            facts.lost[test_case] = all((run.lost or 0) == (run.permitted or 0) for run in losing)
         new = set(itertools.islice(new_seeds(nightly_run.name, test_case), len(runs)))
         facts.repeated[test_case] = {run.summary.seed for run in runs if is_conclusive(run)} - new
     for run in nightly_run.runs:
-        for each in run.summary.measurement.copies if run.summary.measurement else ():
-            if (count := each.measured) is not None:
-                facts.measured[run.test_case, each.copy] = min(
-                    count, facts.measured.get((run.test_case, each.copy), count)
+        for copy in run.summary.measurement.copies if run.summary.measurement else ():
+            if (count := copy.measured) is not None:
+                facts.measured[run.test_case, copy.copy] = min(
+                    count, facts.measured.get((run.test_case, copy.copy), count)
                 )
         for at in ((run.test_case, cause.key) for cause in violations(run)):
-            found = OpenFinding(seed=run.summary.seed, loses=loses(run, at[1]), since=nightly_run.name)
-            if at not in facts.open or found.loses > facts.open[at].loses:
-                facts.open[at] = found
+            finding = OpenFinding(seed=run.summary.seed, loses=loses(run, at[1]), since=nightly_run.name)
+            if at not in facts.open or finding.loses > facts.open[at].loses:
+                facts.open[at] = finding
     return facts
 
 

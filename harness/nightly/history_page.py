@@ -119,7 +119,7 @@ def write(
     if not nightly_runs:
         return
     planned = nightly_runs[0].column.cases
-    regressions = {name: found for name in sorted(planned) if (found := _regression(name, nightly_runs))}
+    regressions = {name: change for name in sorted(planned) if (change := _regression(name, nightly_runs))}
     names = sorted({name for nightly_run in nightly_runs for name in nightly_run.column.cases})
     names.sort(key=lambda name: planned[name].state.rank() if name in planned else len(TestCaseState))
     page = pages.render(
@@ -128,7 +128,7 @@ def write(
         nightly_runs=nightly_runs,
         names=sorted(names, key=lambda name: name not in regressions),
         regressions=regressions,
-        states={case.state for each in nightly_runs for case in each.column.cases.values()},
+        states={case.state for run in nightly_runs for case in run.column.cases.values()},
         unreadable=[path.parent.name for path in directories.unreadable_in(root)],
     )
     refuse_foreign_page(root)

@@ -106,21 +106,21 @@ def conclude(nightly_run: Batch, before: NightlyHistory) -> NightlyResult:
     """Return the result of a nightly run. `before` is the combined history of the earlier nightly runs."""
     after = before.then(history_of(nightly_run))
     record, runs = nightly_run.record, by_test_case(nightly_run.runs)
-    test_cases = [_test_case(each, runs[each.name], record, after) for each in record.test_cases]
+    test_cases = [_test_case(case, runs[case.name], record, after) for case in record.test_cases]
     test_cases = list(_with_waiting(test_cases, before))
     gaps = (
         *_not_repeated(test_cases, after),
         *_untested_systems(nightly_run, test_cases),
         *(
-            f"the last nightly run is damaged, so a failing seed may be missing from this run: {each}"
-            for each in before.damaged
+            f"the last nightly run is damaged, so a failing seed may be missing from this run: {problem}"
+            for problem in before.damaged
         ),
     )
-    findings = sorted(_findings(nightly_run, after), key=lambda each: (each.known is not None, -each.runs))
+    findings = sorted(_findings(nightly_run, after), key=lambda new: (new.known is not None, -new.runs))
     sure = {
-        name: confidence.from_runs(run.summary for run in each)
-        for name, each in runs.items()
-        if each and not each[0].expects_violation
+        name: confidence.from_runs(run.summary for run in entries)
+        for name, entries in runs.items()
+        if entries and not entries[0].expects_violation
     }
     common = conclusion.conclude_batch(
         nightly_run, sorted(test_cases, key=lambda test_case: test_case.state.rank()), gaps=gaps
@@ -133,9 +133,9 @@ def conclude(nightly_run: Batch, before: NightlyHistory) -> NightlyResult:
         plan=record.plan,
         harness=record.harness,
         started=record.started,
-        writes=sum(each.writes for each in sure.values()),
-        lost=sum(each.lost for each in sure.values()),
-        failovers=sum(each.failovers for each in sure.values()),
+        writes=sum(estimate.writes for estimate in sure.values()),
+        lost=sum(estimate.lost for estimate in sure.values()),
+        failovers=sum(estimate.failovers for estimate in sure.values()),
         previous=before.nightly_runs[-1] if before.nightly_runs else None,
         changes=changes if before.nightly_runs else (),
         known=tuple(_known(entry, nightly_run, after) for entry in record.known),
@@ -162,7 +162,7 @@ def _test_case(
 def _with_waiting(test_cases: Sequence[TestCaseOutcome], before: NightlyHistory) -> Iterator[TestCaseOutcome]:
     """Mark a test case as WAITING if its plan entry sets `rotate` and other test cases ran instead."""
     unmade = (TestCaseState.SKIPPED, TestCaseState.INAPPLICABLE)
-    turning = {each.rotation for each in test_cases if each.runs and each.state not in unmade} - {None}
+    turning = {case.rotation for case in test_cases if case.runs and case.state not in unmade} - {None}
     for test_case in test_cases:
         if not test_case.runs and test_case.rotation in turning and before.may_wait(test_case.name):
             headline = f"the test case {test_case.last_ran}"
@@ -173,35 +173,35 @@ def _with_waiting(test_cases: Sequence[TestCaseOutcome], before: NightlyHistory)
 
 def _not_repeated(test_cases: Sequence[TestCaseOutcome], after: NightlyHistory) -> Iterator[str]:
     """Yield a gap for each test case that passed, but did not rerun a seed that failed on an earlier night."""
-    passing = {each.name for each in test_cases if each.state.verdict is Verdict.PASSED}
-    for (test_case, key), each in after.unresolved().items():
+    passing = {case.name for case in test_cases if case.state.verdict is Verdict.PASSED}
+    for (test_case, key), finding in after.unresolved().items():
         if test_case in passing:
-            yield f"seed {each.seed} of {test_case} failed earlier with {key}, and was not rerun"
+            yield f"seed {finding.seed} of {test_case} failed earlier with {key}, and was not rerun"
 
 
 def _untested_systems(nightly_run: Batch, test_cases: Sequence[TestCaseOutcome]) -> Iterator[str]:
-    scenarios = {each.name: each.scenario for each in nightly_run.record.test_cases}
-    for system in dict.fromkeys(each.group for each in test_cases):
+    scenarios = {case.name: case.scenario for case in nightly_run.record.test_cases}
+    for system in dict.fromkeys(case.group for case in test_cases):
         for gap in conclusion.gaps_if_nothing_tested(
-            scenarios, [each for each in test_cases if each.group == system]
+            scenarios, [case for case in test_cases if case.group == system]
         ):
             yield f"{system}: {gap}"
 
 
 def _findings(nightly_run: Batch, after: NightlyHistory) -> Iterator[NightlyFinding]:
-    scenarios = {(each.system, each.key): (home, each) for home, each in after.shortest}
+    scenarios = {(shrunk.system, shrunk.key): (home, shrunk) for home, shrunk in after.shortest}
     groups = defaultdict(list)
     for run in nightly_run.runs:
         for cause in violations(run):
             entry = known_finding_for(run, cause.key, nightly_run.record.known)
             groups[after.planned[run.test_case], cause.key, entry].append((run, cause))
-    for (system, key, entry), found in groups.items():
+    for (system, key, entry), occurrences in groups.items():
         home, saved = scenarios.get((system, key), ("", None))
         place = "" if home == nightly_run.name else f"../{home}"
         shortest = conclusion.describe_shortest(saved, nightly_run.directory, place) if saved else None
-        finding = conclusion.describe_finding(system, found, shortest)
+        finding = conclusion.describe_finding(system, occurrences, shortest)
         since = min(
-            (after.open[each, key].since for each in finding.test_cases),
+            (after.open[name, key].since for name in finding.test_cases),
             key=after.nightly_runs.index,
         )
         notes = [f"It was first seen in the nightly run {since}."]
@@ -248,11 +248,13 @@ def _changes(
     before: NightlyHistory,
     after: NightlyHistory,
 ) -> Iterator[NightlyChange]:
-    for each in findings:
-        if new := [test_case for test_case in each.test_cases if (test_case, each.key) not in before.open]:
+    for finding in findings:
+        if new := [name for name in finding.test_cases if (name, finding.key) not in before.open]:
             where = new[0] if len(new) == 1 else plural(len(new), "test case")
-            where += f", but listed as the known finding {each.known.issue}" if each.known else ""
-            yield NightlyChange("new finding", each.key, f"New in {where}: {each.title} ({each.key}).")
+            where += f", but listed as the known finding {finding.known.issue}" if finding.known else ""
+            yield NightlyChange(
+                "new finding", finding.key, f"New in {where}: {finding.title} ({finding.key})."
+            )
     still_open = {key for test_case, key in after.open if test_case in after.planned}
     for key in sorted({key for _, key in before.open.keys() - after.open.keys()} - still_open):
         yield NightlyChange(
@@ -264,7 +266,7 @@ def _changes(
                 f"In {name}, acknowledgements now wait for {copy} on {plural(count, 'node')}, not {earlier}."
             )
             yield NightlyChange("measurement", name, sentence)
-    builds = {(each.group, before.builds.get(each.name), each.build): None for each in test_cases}
+    builds = {(case.group, before.builds.get(case.name), case.build): None for case in test_cases}
     for subject, old, build in (*builds, ("acked", f"Acked {before.harness}", f"Acked {after.harness}")):
         if old and build and old != build:
             yield NightlyChange("version", subject, f"{old} is now {build}.")
@@ -286,21 +288,21 @@ def _changes(
 
 def _sections(result: NightlyResult) -> Iterator[Section]:
     if result.previous:
-        changes = tuple(each.sentence for each in result.changes)
+        changes = tuple(change.sentence for change in result.changes)
         yield Section(f"Changes since {result.previous}", changes or ("None.",))
     else:
         yield Section(
             "Changes", ("This is the first nightly run in this directory, so there is nothing to compare.",)
         )
-    absent = (each for each in result.known if each.state != "still occurs")
+    absent = (known for known in result.known if known.state != "still occurs")
     yield Section(
         "Known findings that did not occur", tuple(f"{k.finding} ({k.issue}) {k.state}." for k in absent)
     )
-    ages = Counter(each.last_ran for each in result.test_cases if each.state is TestCaseState.WAITING)
+    ages = Counter(case.last_ran for case in result.test_cases if case.state is TestCaseState.WAITING)
     waiting = (f"{plural(count, 'test case')}: {age}" for age, count in sorted(ages.items()))
     yield Section("Test cases deferred to a later nightly run", tuple(waiting))
     missed = (
-        each for each in result.test_cases if each.missed_seeds and each.state.verdict is Verdict.PASSED
+        case for case in result.test_cases if case.missed_seeds and case.state.verdict is Verdict.PASSED
     )
     seeds = (f"{test_case.name}: {', '.join(map(str, test_case.missed_seeds))}" for test_case in missed)
     yield Section("Fixed seeds that did not run", tuple(seeds))

@@ -114,10 +114,10 @@ class NightlyPlan(Struct, frozen=True, kw_only=True):
     def fit_to_host(self) -> "NightlyPlan":
         """Return the plan with fuzzing limited to the faults that this host can inject. Raises UsageError."""
         test_cases = []
-        for each in self.test_cases:
-            required = each.fuzz_target.faults if each.fuzz_target and not each.expects_violation else ()
-            fitted = availability.fit(each.fuzz_target, required) if each.fuzz_target else None
-            test_cases.append(replace(each, fuzz_target=fitted))
+        for case in self.test_cases:
+            required = case.fuzz_target.faults if case.fuzz_target and not case.expects_violation else ()
+            fitted = availability.fit(case.fuzz_target, required) if case.fuzz_target else None
+            test_cases.append(replace(case, fuzz_target=fitted))
         return replace(self, test_cases=tuple(test_cases))
 
     def limit_s(self, test_case: PlannedTestCase) -> float:
@@ -223,7 +223,7 @@ class _FuzzingTestCase(NamedTuple):
     bug: str | None = None
 
     def fuzz_target(self, changes: Sequence[Override]) -> FuzzTarget:
-        named = {each.path[0] for each in changes}
+        named = {change.path[0] for change in changes}
         blank = (
             {"name": "generated"} if "config" in named else {"name": "generated", "mode": Mode.ASYNC.value}
         )
@@ -232,7 +232,7 @@ class _FuzzingTestCase(NamedTuple):
         return target.fuzz_target(
             system=cluster.system,
             backend=cluster.backend,
-            changes=[each for each in changes if each.path[0] not in own],
+            changes=[change for change in changes if change.path[0] not in own],
             modes=[cluster.mode] if "mode" in named else [],
             faults=self.faults,
             nodes=cluster.nodes if "nodes" in named else None,
@@ -319,7 +319,7 @@ def _test_cases(
     every_mode = [] if has_mode else [YamlNode(mode.value, entry.where) for mode in Mode]
     shared = (*_config(entry, validator), *_changes(entry["set"]))
     systems = [_system(node, validator) for node in entry["systems"].elements]
-    backends, replaced = entry["backend"].elements, {each.path for each in last}
+    backends, replaced = entry["backend"].elements, {change.path for change in last}
     systems = systems if systems and ("system",) not in replaced else [_System()]
     offers = [_available_scenarios((*shared, *system.changes, *last)) for system in systems]
     offered = _AvailableScenarios(
@@ -398,7 +398,7 @@ def _suits(source: _Source, offer: _AvailableScenarios, changes: Sequence[Overri
 
 
 def _last_value(changes: Sequence[Override], field: str) -> str | None:
-    return next((str(each.node.plain()) for each in reversed(changes) if each.path == (field,)), None)
+    return next((str(change.node.plain()) for change in reversed(changes) if change.path == (field,)), None)
 
 
 def _note(problems: Iterable[Problem], test_case: NightlyTestCase, validator: Validator) -> None:
@@ -424,7 +424,7 @@ def _sources(entry: YamlNode, offered: _AvailableScenarios, validator: Validator
     if generated.value == "all":
         yield _FuzzingTestCase(validator.base)
     elif generated.elements:
-        kinds = (validator.read(each, fields.choice(*in_fuzzing())) for each in generated.elements)
+        kinds = (validator.read(element, fields.choice(*in_fuzzing())) for element in generated.elements)
         yield _FuzzingTestCase(validator.base, tuple(filter(None, kinds)))
     for node in entry["bugs"].elements:
         if (pattern := validator.read(node, fields.text)) is not None:
@@ -434,7 +434,7 @@ def _sources(entry: YamlNode, offered: _AvailableScenarios, validator: Validator
     for node in scenarios:
         yield from _scenarios(node, offered, validator)
     for node in faults:
-        variants = validator.read(node, lambda each: matrix.every_variant(fields.text(each)))
+        variants = validator.read(node, lambda value: matrix.every_variant(fields.text(value)))
         yield from (_MatrixTestCase(column, validator.base) for column in variants or ())
 
 
@@ -447,7 +447,7 @@ def _scenarios(node: YamlNode, offered: _AvailableScenarios, validator: Validato
         return ()
     if name in ("matrix", "all"):
         usual = fault_scenarios.usual(offered.fault_scenarios)
-        columns = [_MatrixTestCase(MatrixColumn(each), validator.base) for each in usual]
+        columns = [_MatrixTestCase(MatrixColumn(mode), validator.base) for mode in usual]
         return (*columns, *offered.examples) if name == "all" else columns
     if name in offered.fault_scenarios:
         return [_MatrixTestCase(MatrixColumn(name), validator.base)]
@@ -466,7 +466,7 @@ def _identity(source: _Source, changes: Sequence[Override], system: str) -> Nigh
     def part(key: str, default: str) -> str:
         name = str(root[key].plain() or default).strip().rpartition(":")[2]  # `file.py:Class` becomes `Class`
         name = Path(name).stem if key == "system" and plugins.is_yaml(name) else name
-        return "".join(each if each.isascii() else "_" for each in name)
+        return "".join(char if char.isascii() else "_" for char in name)
 
     deployed = COMPOSE * (COMPOSE in root.keys)
     parts = {
@@ -482,18 +482,18 @@ def _files(node: YamlNode, pattern: str, other_names: Sequence[str], validator: 
     """Return the scenario files that a pattern matches. A bare name matches built-in scenarios."""
     if "/" in pattern or pattern.endswith((".yaml", ".yml")):
         names = glob.glob(pattern, root_dir=validator.base, recursive=True)  # noqa: PTH207 - it may be absolute
-        found = [validator.base / name for name in names]
+        paths = [validator.base / name for name in names]
         advice = f"no file; paths are relative to {validator.base.resolve()}"
     else:
         files = (*matrix.example_files(), *(path for path, _ in known_issues.catalogue() if path.exists()))
-        found = [
+        paths = [
             path for path in files if pattern == path.parent.name or fnmatch.fnmatchcase(path.stem, pattern)
         ]
         guess = text.suggest(pattern, (*other_names, *(path.stem for path in files))) or ";"
         advice = f"no built-in scenario{guess} Run `acked list scenarios`. File names must end in .yaml"
-    if not found:
+    if not paths:
         validator.reject(node, f"{node} matches {advice}")
-    return sorted(found)
+    return sorted(paths)
 
 
 def _system(node: YamlNode, validator: Validator) -> _System:

@@ -86,7 +86,7 @@ class NightlySchedule:
         self, test_cases: Iterable[PlannedTestCase], nightly_run: str, earlier: NightlyHistory
     ) -> None:
         self._accounts = {
-            each.name: _Usage(each, nightly_run, earlier) for each in _in_order(list(test_cases), earlier)
+            case.name: _Usage(case, nightly_run, earlier) for case in _in_order(list(test_cases), earlier)
         }
 
     def next(self, left_s: float, busy: Collection[str] = ()) -> NextRun | None:
@@ -125,14 +125,14 @@ def _in_order(test_cases: list[PlannedTestCase], earlier: NightlyHistory) -> lis
     def tested_at(test_case: PlannedTestCase) -> float:
         return earlier.tested_at.get(test_case.name, 0.0)
 
-    steady = sorted((each for each in test_cases if each.test_case.rotation is None), key=tested_at)
-    rotating = [each for each in test_cases if each.test_case.rotation is not None]
+    steady = sorted((case for case in test_cases if case.test_case.rotation is None), key=tested_at)
+    rotating = [case for case in test_cases if case.test_case.rotation is not None]
     urgent, queues = [], defaultdict(list)
-    for each in sorted(rotating, key=lambda test_case: (tested_at(test_case), seed_of(0, test_case.name))):
-        if earlier.may_wait(each.name):
-            queues[each.test_case.rotation, each.test_case.mode].append(each)
+    for case in sorted(rotating, key=lambda test_case: (tested_at(test_case), seed_of(0, test_case.name))):
+        if earlier.may_wait(case.name):
+            queues[case.test_case.rotation, case.test_case.mode].append(case)
         else:
-            urgent.append(each)
+            urgent.append(case)
     rounds = itertools.zip_longest(*queues.values())
     return [*urgent, *steady, *(test_case for one in rounds for test_case in one if test_case)]
 
@@ -158,17 +158,17 @@ class NightlySuite:
 
     def __init__(self, plan: NightlyPlan, nightly_run: Batch, earlier: NightlyHistory) -> None:
         self._plan, self._earlier = plan, earlier
-        self._test_cases = {each.name: each for each in plan.test_cases}
-        self.scenarios = [each.scenario for each in self._test_cases.values()]
+        self._test_cases = {case.name: case for case in plan.test_cases}
+        self.scenarios = [case.scenario for case in self._test_cases.values()]
         self._schedule = NightlySchedule(self._test_cases.values(), nightly_run.directory.name, earlier)
         self._begun = list(dict.fromkeys(self._begun_in(nightly_run)))
 
     def shrunk_findings(self) -> set[tuple[str, str]]:
         """Return the system and root cause of each finding that does not need to be shrunk (minimized) again."""
         return {
-            (each.system, each.key)
-            for _, each in self._earlier.shortest
-            if each.complete or entry_for(self._plan.known, each.key, each.test_case)
+            (shrunk.system, shrunk.key)
+            for _, shrunk in self._earlier.shortest
+            if shrunk.complete or entry_for(self._plan.known, shrunk.key, shrunk.test_case)
         }
 
     def next(self, left_s: float, busy: Collection[str]) -> PlannedRun | None:

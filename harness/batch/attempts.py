@@ -86,7 +86,7 @@ class Attempts:
                 reply, hung = await self._in_worker(planned, directory, limit_s, left_s)
                 summary, reached, digest = reply.summary, reply.reached, reply.digest
             else:
-                result, hung = await self._in_process(scenario, directory, limit_s, left_s)
+                result, hung = await self._in_subprocess(scenario, directory, limit_s, left_s)
                 summary = summarize(result, directory=None)
                 if result.checks and simulated:
                     digest = simulation.digest(directory)
@@ -138,11 +138,11 @@ class Attempts:
             failure = str(error)
         except (Interrupted, TimeoutError) as error:
             if hung := isinstance(error, TimeoutError) and limit_s <= left_s:
-                failure = _hung(request.limit_s)
+                failure = _describe_hang(request.limit_s)
         result = unchecked_result(request.scenario, error=failure, interrupted=failure is None)
         return SimulationReply(summary=summarize(result, directory=None)), hung
 
-    async def _in_process(
+    async def _in_subprocess(
         self, scenario: Scenario, directory: Path, limit_s: float, left_s: float
     ) -> tuple[RunResult, bool]:
         """Return the result of an `acked run`, and whether the run hung."""
@@ -157,7 +157,7 @@ class Attempts:
         )
         ended = await workers.run(job, self.interrupts)
         hung = ended.timed_out and limit_s <= left_s
-        return _result(scenario, directory, job, ended, _hung(limit_s) if hung else None), hung
+        return _result(scenario, directory, job, ended, _describe_hang(limit_s) if hung else None), hung
 
 
 def scenario_file_of(directory: Path) -> Path:
@@ -208,7 +208,7 @@ def _limit_s(scenario: Scenario) -> float:
     return bounds_s + assembly.patience_of_run_s(scenario) + CATCH_UP_S + GRACE_S
 
 
-def _hung(limit_s: float) -> str:
+def _describe_hang(limit_s: float) -> str:
     return f"the run did not finish within {limit_s:.0f} s"
 
 
@@ -231,28 +231,29 @@ def _unpack(reply: SimulationReply, directory: Path) -> None:
 
 
 def _result(
-    scenario: Scenario, directory: Path, job: workers.Job, ended: workers.JobResult, hung: str | None
+    scenario: Scenario, directory: Path, job: workers.Job, ended: workers.JobResult, hang_error: str | None
 ) -> RunResult:
     """Return a run's recorded result. If the process's exit status contradicts it, return an error instead.
 
+    `hang_error` is the error message for a run that exceeded its time limit, or None.
     The exit status is ignored if the run recorded a violation, or if the batch was stopping and killed the run.
     """
     result, why = _recorded(directory)
-    cut_short = ended.stopped and not hung
+    cut_short = ended.stopped and not hang_error
     if result is None and cut_short:
         return unchecked_result(scenario, interrupted=True)
     if result is not None:
         if result.interrupted and not cut_short:
             verdict = merge((result.verdict, Verdict.ERROR))
             return replace(
-                result, verdict=verdict, error=hung or "a signal stopped the run", interrupted=False
+                result, verdict=verdict, error=hang_error or "a signal stopped the run", interrupted=False
             )
         agreed = ended.returncode == exit_code(result.verdict, interrupted=result.interrupted)
         killed = cut_short and ended.returncode == -signal.SIGKILL
         if agreed or killed or result.verdict is Verdict.FAILED:
             return result
-    if hung:
-        why = hung
+    if hang_error:
+        why = hang_error
     elif ended.returncode < 0:
         why = f"killed by signal {-ended.returncode}"
     elif result is not None:

@@ -73,10 +73,10 @@ class BackendSupport(Struct, frozen=True):
 
 def by_backend(subjects: Mapping[str, Subject]) -> dict[str, dict[str, BackendSupport]]:
     """Return the support for each subject on each installed backend, without starting any machines."""
-    found = {
+    support = {
         backend: on_backend(backend, subjects, start=False) for backend in plugins.installed("acked.backends")
     }
-    return {name: {backend: found[backend][name] for backend in found} for name in subjects}
+    return {name: {backend: support[backend][name] for backend in support} for name in subjects}
 
 
 def on_backend(
@@ -114,7 +114,7 @@ def _answer(
             trial.backend.enter()
             own_loop = plugins.implements(trial.backend, Backend.new_event_loop)
             with asyncio.Runner(loop_factory=trial.backend.new_event_loop if own_loop else None) as runner:
-                answers = {each: runner.run(trial.check(subject)) for each, subject in subjects.items()}
+                answers = {key: runner.run(trial.check(subject)) for key, subject in subjects.items()}
     except AckedError as error:
         answers = dict.fromkeys(subjects, BackendSupport(False, " ".join(str(error).split())))
     parent.send(answers)
@@ -170,9 +170,9 @@ class _MachineTrial:
         cluster = self._clusters[nodes] = self._clusters.get(nodes) or self._cluster(nodes)
         if not isinstance(subject, Scenario):
             reasons = (
-                cluster.missing.get(each.__name__, f"the fault needs {capabilities.describe(each)}")
-                for each in subject
-                if not capabilities.is_supported(each, cluster, None)
+                cluster.missing.get(need.__name__, f"the fault needs {capabilities.describe(need)}")
+                for need in subject
+                if not capabilities.is_supported(need, cluster, None)
             )
             return next(map(str, reasons), None)
         system = assembly.system(subject)
@@ -212,9 +212,9 @@ def fit(fuzz_target: FuzzTarget, named: Collection[str] = ()) -> FuzzTarget:
         return fuzz_target
     if assembly.runs_on_hosts(backend):
         raise UsageError(f"--backend {backend}: fuzzing cannot run on your own hosts; choose another backend")
-    needed = (each for fault in in_fuzzing() for each in fault_steps.needs(fault).values())
+    needed = (need for fault in in_fuzzing() for need in fault_steps.needs(fault).values())
     subjects = {
-        each.__name__: (each,) for each in (*capabilities.BUILT_IN, *needed) if isinstance(each, type)
+        need.__name__: (need,) for need in (*capabilities.BUILT_IN, *needed) if isinstance(need, type)
     }
     sample = replace(scenarios.scenario(0, fuzz_target), faults=())
     answers = on_backend(backend, {"": sample, **subjects})

@@ -107,8 +107,8 @@ def read(directory: Path) -> Batch:
     if (record := next(_records(directory, PROGRESS_FILE, BatchRecord, damaged), None)) is None:
         raise DamagedError(damaged[0] if damaged else f"{directory}: not the directory of a batch")
     path, runs = directory / JOURNAL, list(_runs(directory, damaged))
-    if (found := _count(runs, record)) < record.runs:
-        damaged.append(f"{path}: contains only {found} of {plural(record.runs, 'run')}")
+    if (count := _count(runs, record)) < record.runs:
+        damaged.append(f"{path}: contains only {count} of {plural(record.runs, 'run')}")
     elif record.missing:
         damaged.append(f"{path}: was missing {plural(record.missing, 'run')} when the batch resumed")
     elif record.finished and _regular(directory, JOURNAL) and json_lines.is_torn(path):
@@ -121,7 +121,7 @@ def read(directory: Path) -> Batch:
         shortest=tuple(_records(directory, f"{SHORTEST}/*.json", ShrunkScenario, damaged)),
         damaged=tuple(damaged),
     )
-    groups = {each.name: (each.scenario, each.system, each.backend) for each in record.test_cases}
+    groups = {case.name: (case.scenario, case.system, case.backend) for case in record.test_cases}
     return known_bad.apply_known_bad_results(batch, groups)
 
 
@@ -171,7 +171,7 @@ def save_shortest(directory: Path, shortest: ShrunkScenario, scenario: str) -> N
 
 def _count(runs: Iterable[JournalEntry], record: BatchRecord) -> int:
     """Count the distinct runs, ignoring any whose test case is not part of the batch."""
-    planned = {each.name for each in record.test_cases}
+    planned = {test_case.name for test_case in record.test_cases}
     counted = (run for run in runs if not planned or run.test_case in planned)
     return len({(run.test_case, run.summary.seed, run.summary.name) for run in counted})
 

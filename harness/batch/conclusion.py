@@ -59,7 +59,7 @@ def conclude_batch(
     """Return the result of a batch. It has the worst verdict of its test cases, and cannot pass if it has gaps."""
     record, gaps = batch.record, (*_gaps(batch), *gaps)
     left_out = TestCaseState.SKIPPED if record.allow_skipped else None
-    verdicts = [each.state.verdict for each in test_cases if each.state.counts and each.state is not left_out]
+    verdicts = [case.state.verdict for case in test_cases if case.state.counts and case.state is not left_out]
     verdicts += [Verdict.INCONCLUSIVE] * bool(gaps) + [Verdict.ERROR] * bool(batch.failure)
     seconds, budget_s, resumed = record.spent_s, record.budget_s, record.starts - 1
     about = f"{plural(len(batch.runs), 'run')} in {clock(seconds)}"
@@ -132,19 +132,19 @@ def hide_known(run: JournalEntry, known: Sequence[KnownFinding]) -> RunSummary:
 
 
 def describe_finding(
-    system: str, found: Sequence[tuple[JournalEntry, RootCause]], shortest: Counterexample | None
+    system: str, occurrences: Sequence[tuple[JournalEntry, RootCause]], shortest: Counterexample | None
 ) -> BatchFinding:
     """Return the finding for a group of runs that have the same root cause."""
-    example, cause = min(found, key=lambda each: each[0].summary.directory is None)
+    example, cause = min(occurrences, key=lambda pair: pair[0].summary.directory is None)
     return BatchFinding(
         key=cause.key,
         system=system,
         title=brief(cause.title),
         sentence=brief(cause.sentence),
-        runs=len(found),
-        lost=sum(run.summary.lost or 0 for run, _ in found if loses(run, cause.key)),
-        test_cases=tuple(dict.fromkeys(run.test_case for run, _ in found)),
-        seeds=tuple(sorted({run.summary.seed for run, _ in found})[:MOST_SEEDS]),
+        runs=len(occurrences),
+        lost=sum(run.summary.lost or 0 for run, _ in occurrences if loses(run, cause.key)),
+        test_cases=tuple(dict.fromkeys(run.test_case for run, _ in occurrences)),
+        seeds=tuple(sorted({run.summary.seed for run, _ in occurrences})[:MOST_SEEDS]),
         example=example.summary,
         shortest=shortest,
         schedule=f"{TEST_CASES}/{example.summary.name}{SCHEDULE_SUFFIX}" if example.protocol else None,
@@ -172,18 +172,18 @@ def gaps_if_nothing_tested(
 
     `fault_scenarios` maps the name of each test case to its fault scenario.
     """
-    if all(fault_scenarios.get(each.name) == PROBE for each in test_cases):
-        states = {copy.state for each in measurements(test_cases) for copy in each.copies}
+    if all(fault_scenarios.get(test_case.name) == PROBE for test_case in test_cases):
+        states = {copy.state for measurement in measurements(test_cases) for copy in measurement.copies}
         return ["the probe cannot stall any copy on this backend"] if states == {"impossible"} else []
     asked = {
-        each.state for each in test_cases if fault_scenarios.get(each.name) not in (None, *WITHOUT_FAULTS)
+        case.state for case in test_cases if fault_scenarios.get(case.name) not in (None, *WITHOUT_FAULTS)
     }
     return ["no fault scenario is applicable"] if asked == {TestCaseState.INAPPLICABLE} else []
 
 
 def measurements(test_cases: Sequence[TestCaseResult]) -> list[Measurement]:
     """Return what the probes among these test cases have measured."""
-    return [each.example.measurement for each in test_cases if each.example and each.example.measurement]
+    return [case.example.measurement for case in test_cases if case.example and case.example.measurement]
 
 
 def _findings(batch: Batch) -> Iterator[BatchFinding]:
@@ -191,12 +191,12 @@ def _findings(batch: Batch) -> Iterator[BatchFinding]:
     for run in batch.runs:
         for cause in violations(run):
             groups[run.summary.system, cause.key].append((run, cause))
-    for (system, key), found in sorted(groups.items(), key=lambda group: -len(group[1])):
-        test_cases = {run.test_case for run, _ in found}
-        saved = (each for each in batch.shortest if each.key == key and each.test_case in test_cases)
-        shortest = min(saved, key=lambda each: each.size, default=None)
+    for (system, key), occurrences in sorted(groups.items(), key=lambda group: -len(group[1])):
+        test_cases = {run.test_case for run, _ in occurrences}
+        saved = (shrunk for shrunk in batch.shortest if shrunk.key == key and shrunk.test_case in test_cases)
+        shortest = min(saved, key=lambda shrunk: shrunk.size, default=None)
         yield describe_finding(
-            system, found, describe_shortest(shortest, batch.directory) if shortest else None
+            system, occurrences, describe_shortest(shortest, batch.directory) if shortest else None
         )
 
 
@@ -225,10 +225,10 @@ def _mixed_builds(batch: Batch) -> Iterator[str]:
 
 def _warnings(runs: Iterable[JournalEntry]) -> Iterator[str]:
     test_cases = defaultdict(list)
-    for run in (each for each in runs if each.summary.directory):
+    for run in (run for run in runs if run.summary.directory):
         for text in (*run.summary.warnings, *describe_unexpected_exits(run.summary.unexpected_exits)):
             test_cases[text].append(run.test_case)
-    for text, names in sorted(test_cases.items(), key=lambda each: -len(each[1])):
+    for text, names in sorted(test_cases.items(), key=lambda item: -len(item[1])):
         where = names[0] if len(set(names)) == 1 else plural(len(set(names)), "test case")
         yield f"{plural(len(names), 'run')} in {where}: {text}"
 
@@ -236,10 +236,10 @@ def _warnings(runs: Iterable[JournalEntry]) -> Iterator[str]:
 def save(result: BatchResult) -> str | None:
     """Copy the scenarios of unsuccessful runs into a subdirectory. Return its name, or None if there are none."""
     directory = Path(result.directory)
-    test_cases = {each.name: each.example for each in result.test_cases if each.state in UNSUCCESSFUL}
+    test_cases = {case.name: case.example for case in result.test_cases if case.state in UNSUCCESSFUL}
     examples = (
         *test_cases.values(),
-        *(each.example for each in result.findings if test_cases.keys() & each.test_cases),
+        *(finding.example for finding in result.findings if test_cases.keys() & finding.test_cases),
     )
     # A run that missed a planted bug has passed, although its test case fails. Its scenario is not copied.
     names = {Path(run.name).name for run in examples if run and run.verdict is not Verdict.PASSED}

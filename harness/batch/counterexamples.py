@@ -67,7 +67,7 @@ class ShrinkQueue:
 
     def __init__(self, batch: Batch, shrunk: Collection[tuple[str, str]]) -> None:
         self._directory = batch.directory
-        self._seen = {*shrunk, *((each.system, each.key) for each in batch.shortest if each.complete)}
+        self._seen = {*shrunk, *((saved.system, saved.key) for saved in batch.shortest if saved.complete)}
         self.orders: list[ShrinkRequest] = []
 
     def new_keys(self, planned: PlannedRun, entry: JournalEntry) -> list[str]:
@@ -104,11 +104,11 @@ class _Trials:
 
     async def shrink_in_simulation(self) -> bool:
         """Try to reproduce the finding in simulation and shrink it there. Return whether it was reproduced."""
-        found = self._order.scenario
-        if not assembly.can_simulate(found.system):
+        original = self._order.scenario
+        if not assembly.can_simulate(original.system):
             return False
-        for seed in dict.fromkeys((found.seed, *range(1, SIMULATED_SEEDS))):
-            if await self._shows(scenario := replace(found, backend=SIMULATOR, seed=seed)):
+        for seed in dict.fromkeys((original.seed, *range(1, SIMULATED_SEEDS))):
+            if await self._shows(scenario := replace(original, backend=SIMULATOR, seed=seed)):
                 best = await shrinker.shrink(scenario, self, SIMULATED_TRIES)
                 await self._shows(best, keep=True)
                 self._order.save(best, complete=not self._cut_short)

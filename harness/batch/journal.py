@@ -74,11 +74,11 @@ def recover_violation(
 
     Such a run is not repeated, because a second run might not reproduce the violation.
     """
-    found = (
+    entries = (
         attempts.recover_entry(planned, path)
         for path in retention.attempt_directories(directory, planned.name)
     )
-    return next((each for each in found if each and is_violation(each, known)), None)
+    return next((entry for entry in entries if entry and is_violation(entry, known)), None)
 
 
 def is_violation(entry: JournalEntry, known: Sequence[KnownFinding]) -> bool:

@@ -72,7 +72,7 @@ def load(path: Path) -> tuple[KnownFinding, ...]:
             validator.require(node, key, advice)
         if "test_cases" in node.keys:
             values["test_cases"] = tuple(
-                validator.read(each, fields.text) for each in node["test_cases"].elements
+                validator.read(element, fields.text) for element in node["test_cases"].elements
             )
         entries.append(values)
     validator.finish()

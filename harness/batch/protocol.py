@@ -91,7 +91,7 @@ class WithProtocol:
     def __init__(self, suite: Suite, runs: Iterable[PlannedRun], *, every: int | None = None) -> None:
         self._required = [] if every else list(runs)
         self.suite, self._runs, self._every = suite, iter(runs if every else self._required), every
-        self.scenarios = suite.scenarios or [each.scenario for each in self._required]
+        self.scenarios = suite.scenarios or [run.scenario for run in self._required]
         self.planned: dict[str, tuple[str, int]] = {
             **(suite.planned if isinstance(suite, ListedRuns) else {}),
             **({PROTOCOL: (_GROUP, len(self._required))} if self._required else {}),
@@ -163,6 +163,6 @@ class WithProtocol:
                 missing[step].append(circumstances)
         return Section(
             "States that the protocol simulation never reached (some are impossible)",
-            tuple(f"{step}: {'; '.join(each)}" for step, each in missing.items()),
+            tuple(f"{step}: {'; '.join(problems)}" for step, problems in missing.items()),
             detail=True,
         )

@@ -109,10 +109,10 @@ class Pruner:
     """Tracks the runs below `root`, and deletes those that exceed the policy's limits."""
 
     def __init__(
-        self, root: Path, policy: KeepPolicy, known: Sequence[KnownFinding] = (), kept: Iterable[KeptRun] = ()
+        self, root: Path, policy: KeepPolicy, known: Sequence[KnownFinding] = (), runs: Iterable[KeptRun] = ()
     ) -> None:
         self._root, self._policy, self._known = root, policy, known
-        self.kept = {run.directory: run for run in kept}
+        self.kept = {run.directory: run for run in runs}
         """Maps each run's directory, relative to `root`, to the run."""
         self.pruned_batches: set[Path] = set()
         """The directories of the batches from which runs were deleted."""

@@ -66,7 +66,7 @@ def first_attempt(entry: JournalEntry, directory: Path) -> FirstAttempt | None:
         return None
     if entry.hung or assembly.is_simulator(run.backend):
         return None
-    if (run.lost or 0) > (run.permitted or 0) or any(each.verdict is Verdict.FAILED for each in run.checks):
+    if (run.lost or 0) > (run.permitted or 0) or any(check.verdict is Verdict.FAILED for check in run.checks):
         return None
     shortage = _shortage(directory)
     if entry.generated and shortage is None:
@@ -95,14 +95,15 @@ def combine(entry: JournalEntry, first: FirstAttempt, second: JournalEntry) -> J
 def _shortage(directory: Path) -> StarvationPeriod | None:
     """Return the worst period of CPU starvation that coincided with a problem in the run, or None."""
     times = tuple(_problem_intervals(directory))
-    found = [
-        each
-        for each in starvation.read(directory)
+    periods = [
+        period
+        for period in starvation.read(directory)
         if any(
-            each.until_ns >= from_ns - BEFORE_NS and each.from_ns <= until_ns for from_ns, until_ns in times
+            period.until_ns >= from_ns - BEFORE_NS and period.from_ns <= until_ns
+            for from_ns, until_ns in times
         )
     ]
-    return max(found, key=lambda each: (each.late_s, each.waiting), default=None)
+    return max(periods, key=lambda period: (period.late_s, period.waiting), default=None)
 
 
 def _problem_intervals(directory: Path) -> Iterator[tuple[float, float]]:

@@ -163,8 +163,8 @@ class Runner:
             # Wait for runs with lower seeds, so that a finding is attributed to the lowest seed that shows it.
             await asyncio.wait(earlier)
         if entry.summary.directory is None and self._findings.new_keys(planned, entry):
-            kept = replace(planned, recording=RecordingPolicy.KEEP)
-            shown = await self._executor.make(kept, directory, self._budget.left_s)
+            recorded = replace(planned, recording=RecordingPolicy.KEEP)
+            shown = await self._executor.make(recorded, directory, self._budget.left_s)
             entry = replace(entry, summary=replace(entry.summary, directory=shown.summary.directory))
         return entry
 

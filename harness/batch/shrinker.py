@@ -64,24 +64,24 @@ async def minimize(
     This is Zeller and Hildebrandt's delta debugging. It calls `spend` before each attempt, and stops early if
     `spend` returns False.
     """
-    kept = tuple(items)
-    if kept and spend() and await fails(()):
+    remaining = tuple(items)
+    if remaining and spend() and await fails(()):
         return ()
     parts = 2
-    while len(kept) >= 2:
-        size = -(-len(kept) // parts)
-        for start in range(0, len(kept), size):
-            rest = kept[:start] + kept[start + size :]
+    while len(remaining) >= 2:
+        size = -(-len(remaining) // parts)
+        for start in range(0, len(remaining), size):
+            rest = remaining[:start] + remaining[start + size :]
             if not spend():
-                return kept
+                return remaining
             if await fails(rest):
-                kept, parts = rest, max(2, parts - 1)
+                remaining, parts = rest, max(2, parts - 1)
                 break
         else:
             if size == 1:
                 break
-            parts = min(len(kept), 2 * parts)
-    return kept
+            parts = min(len(remaining), 2 * parts)
+    return remaining
 
 
 class _Shrinker:

@@ -153,20 +153,20 @@ def _search_protocol(scenario: Scenario, search: ProtocolSearch) -> SimulationRe
         acknowledged=outcome.acknowledged,
         failovers=outcome.elections,
     )
-    if (found := outcome.violation) is None:
+    if (violation := outcome.violation) is None:
         return SimulationReply(summary=summary, reached=outcome.reached)
     cause = RootCause(
         verdict=Verdict.FAILED,
         checker=PROTOCOL,
-        clause=found.invariant,
-        key=f"{PROTOCOL}/{found.invariant}",
-        title=found.title,
-        sentence=found.steps[-1][1],
-        steps=tuple(ExplanationStep(*step) for step in found.steps),
+        clause=violation.invariant,
+        key=f"{PROTOCOL}/{violation.invariant}",
+        title=violation.title,
+        sentence=violation.steps[-1][1],
+        steps=tuple(ExplanationStep(*step) for step in violation.steps),
     )
-    replay = replace(search, schedules=1, shrink=False, replay=found.schedule)
+    replay = replace(search, schedules=1, shrink=False, replay=violation.schedule)
     return SimulationReply(
-        summary=replace(summary, verdict=Verdict.FAILED, headline=found.title, causes=(cause,)),
+        summary=replace(summary, verdict=Verdict.FAILED, headline=violation.title, causes=(cause,)),
         schedule=msgspec.json.format(msgspec.json.encode(replay)) + b"\n",
     )
 

@@ -114,32 +114,30 @@ class ListedRuns(Generic[RunT]):
 
     def __init__(self, runs: Iterable[RunT], *, until_failed: bool = False) -> None:
         self.runs = tuple(runs)
-        directories = Counter(each.name + suffix for each in self.runs for suffix in ("", AGAIN))
+        directories = Counter(run.name + suffix for run in self.runs for suffix in ("", AGAIN))
         if clash := next((name for name, count in directories.items() if count > 1), None):
             raise UsageError(f"two runs would be named {clash}: rename one of the scenarios")
-        self.scenarios = [each.scenario for each in self.runs]
-        counts = Counter(each.test_case for each in self.runs)
-        self.planned = {
-            each.test_case: (each.scenario.mode_name, counts[each.test_case]) for each in self.runs
-        }
+        self.scenarios = [run.scenario for run in self.runs]
+        counts = Counter(run.test_case for run in self.runs)
+        self.planned = {run.test_case: (run.scenario.mode_name, counts[run.test_case]) for run in self.runs}
         self._waiting = list(self.runs)
         self._until_failed = until_failed
 
     def next(self, left_s: float, busy: Collection[str]) -> RunT | None:
         """Return the first run whose backend is not busy."""
-        at = next((at for at, each in enumerate(self._waiting) if each.scenario.backend not in busy), None)
+        at = next((at for at, run in enumerate(self._waiting) if run.scenario.backend not in busy), None)
         return None if at is None else self._waiting.pop(at)
 
     def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
         """Accept the result of a run."""
         if self._until_failed and entry.summary.verdict is Verdict.FAILED:
-            self._waiting = [each for each in self._waiting if each.test_case != planned.test_case]
+            self._waiting = [run for run in self._waiting if run.test_case != planned.test_case]
         return entry
 
     def conclude(self, batch: Batch) -> BatchResult:
         """Return the result. A test case passes only if all of its runs were executed."""
-        made = by_test_case(batch.runs)
-        test_cases = [_test_case(name, *plan, made[name]) for name, plan in self.planned.items()]
+        entries = by_test_case(batch.runs)
+        test_cases = [_test_case(name, *plan, entries[name]) for name, plan in self.planned.items()]
         return conclusion.conclude_batch(batch, test_cases, gaps=tuple(_unrepeatable(batch.runs)))
 
 
@@ -149,28 +147,28 @@ def conclude_killed(batch: Batch) -> BatchResult:
     if record.command != NIGHTLY:  # for a nightly run, `batch_directory.read` has done this
         groups = {run.test_case: (run.summary.fault, run.summary.backend) for run in batch.runs}
         batch = known_bad.apply_known_bad_results(batch, groups)
-    made = by_test_case(batch.runs)
-    planned = {each.name: (each.mode, 1) for each in record.test_cases} | dict(record.planned)
+    entries = by_test_case(batch.runs)
+    planned = {case.name: (case.mode, 1) for case in record.test_cases} | dict(record.planned)
     test_cases = [
-        _test_case(name, *planned.get(name, ("", 1)), made[name], record.known)
-        for name in {**planned, **made}
+        _test_case(name, *planned.get(name, ("", 1)), entries[name], record.known)
+        for name in {**planned, **entries}
     ]
     return conclusion.conclude_batch(replace(batch, record=record), test_cases)
 
 
 def _test_case(
-    name: str, mode: str, planned: int, made: Sequence[JournalEntry], known: Sequence[KnownFinding] = ()
+    name: str, mode: str, planned: int, runs: Sequence[JournalEntry], known: Sequence[KnownFinding] = ()
 ) -> TestCaseResult:
-    test_case = conclusion.conclude_test_case(name, made, known, group=mode)
-    if len(made) < planned and test_case.state.verdict is Verdict.PASSED:
-        headline = f"only {len(made)} of {plural(planned, 'run')} finished"
+    test_case = conclusion.conclude_test_case(name, runs, known, group=mode)
+    if len(runs) < planned and test_case.state.verdict is Verdict.PASSED:
+        headline = f"only {len(runs)} of {plural(planned, 'run')} finished"
         return replace(test_case, state=TestCaseState.NOT_RUN, headline=headline, why="")
     return test_case
 
 
-def _unrepeatable(made: Sequence[JournalEntry]) -> Iterable[str]:
+def _unrepeatable(runs: Sequence[JournalEntry]) -> Iterable[str]:
     digests: dict[tuple[str, int], set[str]] = {}
-    for run in made:
+    for run in runs:
         if run.digest and not run.summary.interrupted:
             digests.setdefault((run.test_case, run.summary.seed), set()).add(run.digest)
     for (test_case, seed), seen in digests.items():

@@ -85,8 +85,8 @@ def compare_modes(done: Sequence[tuple[VerifyRun, RunResult]], backend: str) -> 
     if len(columns) < 2:
         return None
     return Comparison(
-        modes=tuple(each.mode for each in columns),
-        rows={name: tuple(_value(measure, each) for each in columns) for name, measure in _ROWS.items()},
+        modes=tuple(column.mode for column in columns),
+        rows={name: tuple(_value(measure, column) for column in columns) for name, measure in _ROWS.items()},
     )
 
 
@@ -122,10 +122,10 @@ class _ModeRuns(Struct, frozen=True):
             )
         if result.failovers:
             raise _Unmeasured("a failover disturbed the run", name)
-        found = next((each for each in result.stretches if each.injection == step.bind), None)
-        if found is None or found.called < FEWEST_WRITES:
+        period = next((period for period in result.stretches if period.injection == step.bind), None)
+        if period is None or period.called < FEWEST_WRITES:
             raise _Unmeasured("too few writes were attempted", name)
-        return name, found
+        return name, period
 
 
 def _value(measure: Callable[[_ModeRuns], MeasuredValue], runs: _ModeRuns) -> MeasuredValue:
@@ -136,16 +136,16 @@ def _value(measure: Callable[[_ModeRuns], MeasuredValue], runs: _ModeRuns) -> Me
 
 
 def _copies(runs: _ModeRuns) -> MeasuredValue:
-    found = [
+    candidates = [
         (check.statistics["fewest_disks"], check.statistics["checked"], test_case)
         for test_case, result in runs.matrix
         for check in result.checks
         if "fewest_disks" in check.statistics
     ]
-    if not found:
+    if not candidates:
         raise _Unmeasured("no node reported its copies")
-    fewest, _, test_case = min(found, key=lambda each: each[0])
-    detail = f"the minimum over {sum(writes for _, writes, _ in found):,} writes"
+    fewest, _, test_case = min(candidates, key=lambda candidate: candidate[0])
+    detail = f"the minimum over {sum(writes for _, writes, _ in candidates):,} writes"
     return MeasuredValue(f"{fewest} of {test_case.scenario.nodes} disks", detail, test_case.name)
 
 

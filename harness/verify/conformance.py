@@ -162,7 +162,7 @@ async def _lag(subject: SystemUnderTest) -> str:
 
     async def caught_up() -> int:
         applied = [each.applied or 0 for each in await together(map(subject.system.status, subject.nodes))]
-        if len(set(applied)) > 1 or applied[0] <= max(each.applied or 0 for each in before):
+        if len(set(applied)) > 1 or applied[0] <= max(status.applied or 0 for status in before):
             raise AdapterError(
                 f"`applied` must grow with a write and become equal on all nodes, but it is {applied}"
             )
@@ -460,10 +460,10 @@ async def _logs(subject: SystemUnderTest) -> str:
         return "only the output of the processes is kept"
     machine = subject.cluster.machines[subject.primary]
     paths = subject.system.log_files(machine)
-    found = [path for path in paths if await machine.exists(path)]
-    if paths and not found:
+    existing = [path for path in paths if await machine.exists(path)]
+    if paths and not existing:
         raise _Missing(f"none of the `log_files` exists: {', '.join(paths)}")
-    return f"{len(found)} of {len(paths)} log files exist"
+    return f"{len(existing)} of {len(paths)} log files exist"
 
 
 async def _version(subject: SystemUnderTest) -> str:

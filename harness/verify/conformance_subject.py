@@ -93,7 +93,7 @@ class SystemUnderTest:
     async def paused(self, nodes: Iterable[str]) -> AsyncIterator[None]:
         """Keep the processes of these nodes stopped during the block."""
         named = (self.cluster.machines[node] for node in nodes)
-        if not (machines := [each for each in named if isinstance(each, api.Pausable)]):
+        if not (machines := [process for process in named if isinstance(process, api.Pausable)]):
             raise StepUnsupportedError("these machines cannot be paused")
         try:
             await together(machine.pause() for machine in machines)
@@ -136,7 +136,7 @@ class SystemUnderTest:
         """Set `primary`. Raises AdapterError unless exactly one node claims that role."""
         statuses = await together(self.status(node) for node in self.nodes)
         roles = {
-            node: each.role if each else "silent" for node, each in zip(self.nodes, statuses, strict=True)
+            node: reply.role if reply else "silent" for node, reply in zip(self.nodes, statuses, strict=True)
         }
         primaries = [node for node, role in roles.items() if role is Role.PRIMARY]
         if len(primaries) != 1:

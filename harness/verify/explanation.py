@@ -47,7 +47,7 @@ class Explainer:
         self._with_hidden = tuple(find_risks(cluster))
         self._deployment = system.deployment()
         self._risks = tuple(risk for risk, _ in self._with_hidden)
-        self._settings = {each.name: str(each) for each in self._config.answers}
+        self._settings = {setting.name: str(setting) for setting in self._config.answers}
 
     def fix(self, runs: Sequence[RunSummary]) -> Fix:
         """Return one fix that addresses the losses in all of `runs`."""
@@ -77,12 +77,12 @@ class Explainer:
             )
             for run in wrong
         ]
-        explained.sort(key=lambda each: (not each.lost, not each.too_few_copies))
-        explained_effects = {cause.effect for each in explained for cause in each.causes}
+        explained.sort(key=lambda answer: (not answer.lost, not answer.too_few_copies))
+        explained_effects = {cause.effect for explanation in explained for cause in explanation.causes}
         untested = (
-            each
-            for each in self._risks
-            if each.effect not in explained_effects and (each.fault_scenarios or not each.log)
+            risk
+            for risk in self._risks
+            if risk.effect not in explained_effects and (risk.fault_scenarios or not risk.log)
         )
         snippet, full_snippet = self._snippets(fix, runs, tried)
         return ConfigAnswer(
@@ -92,7 +92,7 @@ class Explainer:
             explanations=tuple(explained),
             snippet=snippet,
             full_snippet=full_snippet,
-            not_tested=(*(self._describe_untested(each, runs) for each in untested), *self._assumptions()),
+            not_tested=(*(self._describe_untested(risk, runs) for risk in untested), *self._assumptions()),
             settings=self._config.answers,
             left_out=self._config.unused,
             cluster=self._deployment.cluster,
@@ -149,11 +149,11 @@ class Explainer:
                 causes.append(self._describe_cause(risk, change, quote))
                 causes += (
                     self._describe_cause(
-                        replace(each, effect=f"Fixing the cause above would reveal this one. {each.effect}"),
-                        change if each.fix else "",
+                        replace(risk, effect=f"Fixing the cause above would reveal this one. {risk.effect}"),
+                        change if risk.fix else "",
                     )
-                    for each in hidden
-                    if run.fault in each.fault_scenarios
+                    for risk in hidden
+                    if run.fault in risk.fault_scenarios
                 )
         others = (
             cause.title
@@ -273,9 +273,9 @@ def find_risks(cluster: Scenario) -> Iterator[tuple[Risk, list[Risk]]]:
         hidden: list[Risk] = []
         try:
             while fix := merge((risk, *hidden)):
-                known = {(each.setting, each.effect) for each in (*risks, *hidden)}
+                known = {(risk.setting, risk.effect) for risk in (*risks, *hidden)}
                 left = _applicable_risks(apply_fix(cluster, fix))
-                if not (new := [each for each in left if (each.setting, each.effect) not in known]):
+                if not (new := [other for other in left if (other.setting, other.effect) not in known]):
                     break
                 hidden += new
         except ScenarioError as error:

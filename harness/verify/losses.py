@@ -31,12 +31,12 @@ def losses_by_mode(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseRe
     if not rows:
         return None
     named = {run.fault for run in runs}
-    tested = {name: each for name, each in fault_scenarios.items() if name in named}
+    tested = {name: scenario for name, scenario in fault_scenarios.items() if name in named}
     groups = {group.value: tuple(name for name in tested if tested[name].group is group) for group in Group}
     modes = {mode: _describe(row, test_cases, counted=False) for mode, row in rows.items()}
     return LossesByMode(
         modes={} if named == {PROBE} else modes,
-        fault_scenarios={name: (each.what, each.asks) for name, each in tested.items()},
+        fault_scenarios={name: (scenario.what, scenario.asks) for name, scenario in tested.items()},
         groups={heading: names for heading, names in groups.items() if names},
     )
 
@@ -72,24 +72,24 @@ def count_losses(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResu
         yield overview.describe_passes(others, "other run" if names else "run")
     yield from () if tests else [*_probed(test_cases), "no fault scenario was run"]
     yield from overview.describe_problems(test_cases, "run")
-    made = {run.test_case: example for run in runs if (example := by_name[run.test_case].example)}
-    permitted = {name for name, run in made.items() if run.permitted and run.verdict is Verdict.PASSED}
+    examples = {run.test_case: example for run in runs if (example := by_name[run.test_case].example)}
+    permitted = {name for name, run in examples.items() if run.permitted and run.verdict is Verdict.PASSED}
     if losing := {run.scenario.mode_name for run in runs if run.test_case in permitted}:
         yield f"{' and '.join(sorted(losing))} had permitted losses"
-    if without_crash := [name for name, run in made.items() if run.lost and run.only_maintenance]:
+    if without_crash := [name for name, run in examples.items() if run.lost and run.only_maintenance]:
         yield f"writes were lost although no machine failed: {overview.first_names(without_crash)}"
 
 
 def headline(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResult]) -> str:
     """Return the one-line summary of the fault scenarios in `planned`, for `acked verify --config`."""
-    files = next((each.scenario.config.files for each in planned if each.scenario.config), ())
+    files = next((run.scenario.config.files for run in planned if run.scenario.config), ())
     tested = (
         f"{run.system} {run.version}"
         for test_case in test_cases
         if (run := test_case.example) and run.fault and run.version
     )
     system = next(tested, planned[0].scenario.system)
-    if all(each.fault == PROBE for each in planned):
+    if all(run.fault == PROBE for run in planned):
         return f"{system} with {', '.join(files)}: {'; '.join(count_losses(planned, test_cases))}"
     return f"{system} with {', '.join(files)} {_describe(planned, test_cases, counted=True)}"
 
@@ -100,14 +100,14 @@ def probes(runs: Sequence[RunSummary], suffix: str = "") -> Iterator[ProbeAnswer
     for run in runs:
         if run.measurement:
             title = run.mode + f" on {run.backend} machines" * several + suffix
-            found = ProbeAnswer(title=title, directory=run.directory, measurement=run.measurement)
-            alike = (each for each in runs if (each.mode, each.backend) == (run.mode, run.backend))
-            facts = (fact for each in alike if each.fault == "replicas-down" for fact in each.preconditions)
+            answer = ProbeAnswer(title=title, directory=run.directory, measurement=run.measurement)
+            alike = (peer for peer in runs if (peer.mode, peer.backend) == (run.mode, run.backend))
+            facts = (fact for peer in alike if peer.fault == "replicas-down" for fact in peer.preconditions)
             tried = next((fact for fact in facts if fact.that == PreconditionKind.TRIED and fact.met), None)
-            if tried and any(each.guaranteed for each in run.measurement.copies[1:]):
+            if tried and any(copy.guaranteed for copy in run.measurement.copies[1:]):
                 text = f"With all replicas down, the primary {_describe_wait(tried)}."
-                found = replace(found, without_replicas=text, gave_up_s=tried.gave_up_s)
-            yield found
+                answer = replace(answer, without_replicas=text, gave_up_s=tried.gave_up_s)
+            yield answer
 
 
 def _describe_wait(tried: PreconditionResult) -> str:
@@ -119,13 +119,13 @@ def _describe_wait(tried: PreconditionResult) -> str:
 
 
 def _probed(test_cases: Sequence[TestCaseResult]) -> Iterator[str]:
-    found = measurements(test_cases)
-    measured = [copy.measured is not None for each in found for copy in each.copies]
-    if any(each.broken for each in found):
+    results = measurements(test_cases)
+    measured = [copy.measured is not None for result in results for copy in result.copies]
+    if any(result.broken for result in results):
         yield "writes are acknowledged with fewer copies than guaranteed"
     elif any(measured):
         yield "the probe found no violation" + ("" if all(measured) else ", but did not measure every copy")
-    elif found:
+    elif results:
         yield "the probe measured nothing"
 
 
@@ -136,13 +136,13 @@ def _describe(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResult]
     """
     by_name = {test_case.name: test_case for test_case in test_cases}
     inapplicable = [
-        each
-        for each in planned
-        if (run := by_name[each.test_case].example) and not run.applies and not run.lost
+        test
+        for test in planned
+        if (run := by_name[test.test_case].example) and not run.applies and not run.lost
     ]
-    planned = [each for each in planned if each not in inapplicable]
+    planned = [test for test in planned if test not in inapplicable]
     losing, broken, unchecked = {}, [], []
-    for name, test_case in ((str(each.fault), by_name[each.test_case]) for each in planned):
+    for name, test_case in ((str(test.fault), by_name[test.test_case]) for test in planned):
         run = test_case.example
         if run and run.lost:
             losing[name] = (
@@ -153,22 +153,22 @@ def _describe(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResult]
                 broken.append(name)
         elif not run or run.lost is None or test_case.state.verdict is not Verdict.PASSED:
             unchecked.append(name)
-    names, told = {each.fault for each in planned}, set(losing)
+    names, mentioned = {run.fault for run in planned}, set(losing)
     harmless = names - {*losing, *broken, *unchecked}
     if losing:
-        share = f"{len(losing)} of {plural(len(names - WITHOUT_FAULTS | told), 'scenario')}"
+        share = f"{len(losing)} of {plural(len(names - WITHOUT_FAULTS | mentioned), 'scenario')}"
         text = f"loses acknowledged writes in {share if counted else ', '.join(losing.values())}"
     elif count := len(harmless - WITHOUT_FAULTS):
         text = f"loses no acknowledged write in {plural(count, 'scenario')}"
     else:
         text = "loses no acknowledged write without a fault" if harmless else "passed no scenario"
-    for words, found in (
+    for words, affected in (
         ("it breaks another guarantee in", broken),
         ("Acked could not check", unchecked),
     ):
-        if which := len(set(found) - told) if counted else ", ".join(found):
+        if which := len(set(affected) - mentioned) if counted else ", ".join(affected):
             text += f"; {words} {which}"
-        told.update(found)
+        mentioned.update(affected)
     return text + f"; {len(inapplicable)} did not apply" * bool(inapplicable)
 
 

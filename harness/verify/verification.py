@@ -118,12 +118,12 @@ class Verification(ListedRuns[VerifyRun]):
     def conclude(self, batch: Batch) -> VerifyResult:
         """Combine the results of all runs, and compare the modes."""
         batch = known_bad.apply_known_bad_results(
-            batch, {each.test_case: (each.fault, each.scenario.backend) for each in self._tests}
+            batch, {run.test_case: (run.fault, run.scenario.backend) for run in self._tests}
         )
-        plan, made = self._plan, {run.summary.name: run.summary for run in batch.runs}
-        done = [(each, made[each.name]) for each in self.runs if each.name in made]
-        only_probes = all(each.fault == PROBE for each in self.runs)
-        alone = all(each.scenario.nodes == 1 for each in self.runs)
+        plan, summaries = self._plan, {run.summary.name: run.summary for run in batch.runs}
+        done = [(run, summaries[run.name]) for run in self.runs if run.name in summaries]
+        only_probes = all(run.fault == PROBE for run in self.runs)
+        alone = all(run.scenario.nodes == 1 for run in self.runs)
         without = (
             {} if only_probes or alone or _preconditions_suffice(plan) else _without_failover(done, self.runs)
         )
@@ -133,9 +133,9 @@ class Verification(ListedRuns[VerifyRun]):
         lines = tuple(f"{mode}: no failover was tested; {why}" for mode, why in without.items())
         result = super().conclude(batch)
         named = {
-            each.test_case: each.fault
-            for each in self._tests
-            if each.fault in fault_scenarios.of_system(plan.system)
+            run.test_case: run.fault
+            for run in self._tests
+            if run.fault in fault_scenarios.of_system(plan.system)
         }
         if gaps := (
             *conclusion.gaps_if_nothing_tested(named, result.test_cases),
@@ -162,7 +162,7 @@ class Verification(ListedRuns[VerifyRun]):
         )
         if self._explainer and (losses := result.answer):
             runs = [run for _, run in done]
-            asked = [each for each in self.runs if each.fault in losses.fault_scenarios]
+            asked = [run for run in self.runs if run.fault in losses.fault_scenarios]
             gaps = () if result.verdict is Verdict.FAILED else result.gaps[:1]
             rest = gaps if len(asked) == len(self.runs) else (result.headline,)
             result = replace(
@@ -186,7 +186,7 @@ class Verification(ListedRuns[VerifyRun]):
         return overview.by_reason(self._not_applicable)
 
     def _with_position(self, test_case: TestCaseResult) -> TestCaseResult:
-        run = next((each for each in self._tests if each.test_case == test_case.name and each.fault), None)
+        run = next((run for run in self._tests if run.test_case == test_case.name and run.fault), None)
         if run is None:
             return test_case
         return replace(
@@ -196,11 +196,11 @@ class Verification(ListedRuns[VerifyRun]):
         )
 
     def _plan_trials(self, explainer: Explainer) -> Iterator[VerifyRun]:
-        test_cases = [each for each in self.runs if explainer.fix([self._ended[each.name]])]
+        test_cases = [run for run in self.runs if explainer.fix([self._ended[run.name]])]
         if test_cases and (
-            fixed := explainer.apply_fix(explainer.fix([self._ended[each.name] for each in test_cases]))
+            fixed := explainer.apply_fix(explainer.fix([self._ended[run.name] for run in test_cases]))
         ):
-            for test_case in (each for each in self.runs if each in test_cases or each.fault == PROBE):
+            for test_case in (run for run in self.runs if run in test_cases or run.fault == PROBE):
                 # The duration of a fault depends on the server's timeouts, and a fix may remove a timeout. Keep
                 # the original duration, so that the run cannot pass merely because the fault is shorter.
                 column, before_s = MatrixColumn(str(test_case.fault)), timeouts.longest_s(test_case.scenario)
@@ -223,7 +223,7 @@ class Verification(ListedRuns[VerifyRun]):
         row = self._apply_changes(VerifyRun(name=mode, test_case=mode, scenario=blank))
         if row.skipped and not plan.modes and _is_refused(blank):
             if plan.nodes > 1:  # It is obvious that a single node has no replication modes.
-                why_not = "; ".join(each.message for each in self._rejections[-1].problems)
+                why_not = "; ".join(problem.message for problem in self._rejections[-1].problems)
                 # Without the mode's name, all modes that the system lacks share one line of the report.
                 self._not_applicable[mode] = why_not.replace(f"no mode {mode}", "no such mode")
             return
@@ -278,7 +278,7 @@ def _is_refused(scenario: Scenario) -> bool:
 
 def _require_plugins(plan: Plan) -> None:
     named: list[tuple[str, type[plugins.Plugin], str]] = [
-        ("backend", Backend, each) for each in plan.backends
+        ("backend", Backend, name) for name in plan.backends
     ]
     named.append(("system", System, plan.system))
     for option, base, name in named:
@@ -323,7 +323,7 @@ def _preconditions_suffice(plan: Plan) -> bool:
     known = fault_scenarios.of_system(plan.system)
     named = [known[name] for name in plan.fault_scenarios if name not in fault_scenarios.WITHOUT_FAULTS]
     only_these = named and not (plan.faults or plan.examples or plan.scenarios)
-    return bool(only_these) and all(each.may_wait or not each.failover for each in named)
+    return bool(only_these) and all(scenario.may_wait or not scenario.failover for scenario in named)
 
 
 def _without_failover(

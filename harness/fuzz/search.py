@@ -109,12 +109,12 @@ def summarize_seeds(result: BatchResult, runs: Sequence[JournalEntry]) -> BatchR
 def _reasons(runs: Sequence[JournalEntry], verdict: Verdict) -> Iterator[str]:
     """Yield one line for each cause of this verdict, with an example seed. Lost writes are listed first."""
     groups: dict[tuple[bool, str], list[JournalEntry]] = {}
-    for run in (each for each in runs if each.summary.verdict is verdict):
+    for run in (run for run in runs if run.summary.verdict is verdict):
         summary = run.summary
         key = next((cause.key for cause in summary.causes if cause.verdict is verdict), "")
         if "/" not in key:  # the key names a checker but no specific cause, so group by the headline instead
             key = re.sub(r"\d+", "", summary.headline)
         groups.setdefault(((summary.lost or 0) <= (summary.permitted or 0), key), []).append(run)
-    for (harmless, _), group in sorted(groups.items(), key=lambda each: (each[0][0], -len(each[1]))):
+    for (harmless, _), group in sorted(groups.items(), key=lambda item: (item[0][0], -len(item[1]))):
         first, lost = group[0].summary, "" if harmless else " that lost writes"
         yield f"{plural(len(group), 'seed')}{lost}, such as {first.name}: {brief(first.headline)}"

@@ -246,9 +246,7 @@ class Acked:
     def pages(self) -> list[Path]:
         """Return the paths of the HTML reports of the runs that have ended. Of generated plans, only the last."""
         earlier = list(self._examples.values())[:-1]
-        return [
-            each.directory / REPORT_FILE for each in self._children if each.directory and each not in earlier
-        ]
+        return [run.directory / REPORT_FILE for run in self._children if run.directory and run not in earlier]
 
     def __repr__(self) -> str:
         return f"<Acked, with runs in {self.results}>"

@@ -85,16 +85,16 @@ def pack(root: Path, wanted: Iterable[str], more: Mapping[str, bytes] | None = N
 
 
 def _compiled(directory: Path, name: str, source: bytes) -> bytes:
-    file, kept = directory / "source.py", directory / "kept.pyc"
+    file, compiled = directory / "source.py", directory / "kept.pyc"
     file.write_bytes(source)
     py_compile.compile(
         str(file),
-        cfile=str(kept),
+        cfile=str(compiled),
         dfile=name,
         doraise=True,
         invalidation_mode=py_compile.PycInvalidationMode.UNCHECKED_HASH,
     )
-    return kept.read_bytes()
+    return compiled.read_bytes()
 
 
 def _entry(name: str) -> zipfile.ZipInfo:

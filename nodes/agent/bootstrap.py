@@ -121,10 +121,10 @@ def changeable(directory: Path) -> "Path | None":
     """Return the directory or ancestor that another user could change or replace, if there is one."""
     directory = directory.resolve()
     for path in filter(Path.exists, (directory, *directory.parents)):
-        found = path.stat()
+        status = path.stat()
         owners = {os.geteuid()} if path == directory else {os.geteuid(), 0}
-        sticky = path != directory and found.st_mode & stat.S_ISVTX
-        if found.st_uid not in owners or (found.st_mode & 0o022 and not sticky):
+        sticky = path != directory and status.st_mode & stat.S_ISVTX
+        if status.st_uid not in owners or (status.st_mode & 0o022 and not sticky):
             return path
     return None
 

@@ -169,6 +169,6 @@ def _group(directory: Path) -> Path | None:
     for line in Path("/proc/self/mounts").read_text().splitlines():
         _, place, kind, *_ = line.split()
         if kind == "cgroup2" and Path(place).is_relative_to(_NFT_ROOT):
-            found = directory.stat()
-            return Path(place, f"acked-{found.st_dev:x}-{found.st_ino:x}")
+            status = directory.stat()
+            return Path(place, f"acked-{status.st_dev:x}-{status.st_ino:x}")
     return None

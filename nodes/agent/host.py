@@ -136,7 +136,7 @@ class PortWatch:
 
     def _has_unverified(self) -> bool:
         with suppress(OSError):  # `check` reports the error
-            return any(each.port in self._names and each.inode not in self._verified for each in _listeners())
+            return any(sock.port in self._names and sock.inode not in self._verified for sock in _listeners())
         return True
 
     def _find_conflict(self) -> str:

@@ -64,20 +64,20 @@ class ReliableStream:
         self.received = 0
         self._acknowledged = 0
         self._sent = 0
-        self._kept: deque[tuple[int, bytes]] = deque()
+        self._unacknowledged: deque[tuple[int, bytes]] = deque()
 
     def post(self, message: Frame) -> bytes:
         """Keep a message for resending, and return its encoded frame for the caller to send. Raises FrameError."""
         data = encode({"received": self.received, "number": self._sent + 1, "message": message})
         self._sent += 1
         self._acknowledged = self.received
-        self._kept.append((self._sent, data))
+        self._unacknowledged.append((self._sent, data))
         return data
 
     def resend(self, received: int) -> bytes:
         """Return all messages that the other side lacks, given how many it has received."""
         self._forget(received)
-        return b"".join(data for _, data in self._kept)
+        return b"".join(data for _, data in self._unacknowledged)
 
     def take(self, frame: Frame) -> Frame | None:
         """Return the message in a frame, or None for a duplicate or an acknowledgement; raises FrameError."""
@@ -98,8 +98,8 @@ class ReliableStream:
         return encode({"received": self.received})
 
     def _forget(self, received: int) -> None:
-        while self._kept and self._kept[0][0] <= received:
-            self._kept.popleft()
+        while self._unacknowledged and self._unacknowledged[0][0] <= received:
+            self._unacknowledged.popleft()
 
 
 def _check_lengths(json_bytes: int, raw_bytes: int) -> None:

@@ -202,10 +202,10 @@ class KeyedSwitch(ABC):
 def combine(faults: Collection[PacketFaults]) -> PacketFaults:
     """Combine a link's faults. Delays add up, probabilities are independent, and the lowest rate applies."""
     return PacketFaults(
-        delay_ns=sum(each.delay_ns for each in faults),
-        jitter_ns=sum(each.jitter_ns for each in faults),
-        loss=1.0 - math.prod(1.0 - each.loss for each in faults),
-        duplicate=1.0 - math.prod(1.0 - each.duplicate for each in faults),
-        reorder=1.0 - math.prod(1.0 - each.reorder for each in faults),
-        bytes_per_s=min((each.bytes_per_s for each in faults if each.bytes_per_s), default=0),
+        delay_ns=sum(fault.delay_ns for fault in faults),
+        jitter_ns=sum(fault.jitter_ns for fault in faults),
+        loss=1.0 - math.prod(1.0 - fault.loss for fault in faults),
+        duplicate=1.0 - math.prod(1.0 - fault.duplicate for fault in faults),
+        reorder=1.0 - math.prod(1.0 - fault.reorder for fault in faults),
+        bytes_per_s=min((fault.bytes_per_s for fault in faults if fault.bytes_per_s), default=0),
     )

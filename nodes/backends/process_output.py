@@ -164,8 +164,8 @@ class LogStream:
 def find_exit_reason(lines: Sequence[str]) -> str:
     """Return the line that best explains why a server exited. The last line often only states that it exited."""
     unindented = [line for line in reversed(lines) if not line.startswith(" ")]
-    found = (line for pattern in _REASONS for line in unindented if pattern.search(line))
-    reason = next(found, lines[-1] if lines else "")
+    matches = (line for pattern in _REASONS for line in unindented if pattern.search(line))
+    reason = next(matches, lines[-1] if lines else "")
     # Rust and C++ give the message on the next line.
     if re.match(r"thread .*:$|terminate called after ", reason):
         return " ".join(line.strip() for line in lines[lines.index(reason) :][:2])

@@ -157,20 +157,20 @@ class MirroredDirectory:
 
     def entries(self, top: str = "/") -> dict[str, Entry]:
         """Return the metadata of `top` and everything below it. Each directory precedes its contents."""
-        found, todo = {}, [top]
+        by_path, todo = {}, [top]
         while todo:
             path = todo.pop()
             status = self.status(path)
             is_directory = stat.S_ISDIR(status.st_mode)
             if not is_directory and not (stat.S_ISREG(status.st_mode) and status.st_nlink == 1):
                 raise OSError(errno.EINVAL, "links and special files cannot be mirrored", f"files{path}")
-            found[path] = Entry(
+            by_path[path] = Entry(
                 status.st_mode, status.st_uid, status.st_gid, 0 if is_directory else status.st_size
             )
             if is_directory:
                 with self.opened(path) as directory, os.scandir(directory) as inside:
-                    todo += (f"{path.rstrip('/')}/{each.name}" for each in inside)
-        return found
+                    todo += (f"{path.rstrip('/')}/{child.name}" for child in inside)
+        return by_path
 
     def blocks(self, path: str, first: int = 0) -> Iterator[bytes]:
         """Yield the blocks of a file, starting at block number `first`."""

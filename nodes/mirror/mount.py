@@ -60,7 +60,7 @@ class FileCalls:
     def readdir(self, path: str, file: int) -> list[tuple[str, dict[str, int], int]]:
         with self._directory().opened(path) as directory, os.scandir(directory) as entries:
             kinds = [
-                (each.name, each.inode(), stat.S_IFDIR if each.is_dir() else stat.S_IFREG) for each in entries
+                (file.name, file.inode(), stat.S_IFDIR if file.is_dir() else stat.S_IFREG) for file in entries
             ]
         dots = [(name, 1, stat.S_IFDIR) for name in (".", "..")]
         return [(name, {"st_ino": inode, "st_mode": kind}, 0) for name, inode, kind in dots + kinds]
@@ -176,7 +176,7 @@ class _Fuse(mfusepy.FUSE):  # type: ignore[misc]  # mfusepy has no types
 
 def is_mounted(point: Path) -> bool:
     """Return whether a mirror is mounted at `point`, even if its process has exited."""
-    escaped = "".join(f"\\{ord(each):03o}" if each in " \t\n\\" else each for each in str(point))
+    escaped = "".join(f"\\{ord(char):03o}" if char in " \t\n\\" else char for char in str(point))
     return f"\nacked-mirror {escaped} " in "\n" + os.fsdecode(Path("/proc/self/mounts").read_bytes())
 
 

@@ -180,7 +180,7 @@ def serve(
             time.sleep(0.1)
             continue
         if len(waiting := unauthenticated.copy()) >= MAX_UNAUTHENTICATED:
-            oldest = min(waiting, key=lambda each: each.source in machines)
+            oldest = min(waiting, key=lambda other: other.source in machines)
             unauthenticated.pop(oldest, None)
             oldest.shut_down()
         unauthenticated[connection := Connection(accepted, source, silence_s)] = None

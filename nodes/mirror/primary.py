@@ -307,17 +307,17 @@ class Repairs:
 
 
 def _structure(ours: Mapping[str, Entry], theirs: Mapping[str, Entry]) -> Iterator[Change]:
-    kept = {
+    common = {
         path: entry
         for path, entry in theirs.items()
         if path in ours and stat.S_IFMT(entry.mode) == stat.S_IFMT(ours[path].mode)
     }
     for path in reversed(list(theirs)):
-        if path not in kept:
+        if path not in common:
             yield Change("rmdir" if stat.S_ISDIR(theirs[path].mode) else "unlink", path)
     for path, entry in ours.items():
-        old = kept.get(path, entry._replace(size=0))
-        if path not in kept:
+        old = common.get(path, entry._replace(size=0))
+        if path not in common:
             yield Change("create", path, (entry.mode, entry.uid, entry.gid))
         if old.size != entry.size:
             yield Change("truncate", path, (entry.size,))

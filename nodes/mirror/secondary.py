@@ -59,9 +59,9 @@ class Secondary:
         for path, entry in self._node.directory.reload().items():
             hashes = self._hashes(path) if entry.size else iter(())
             while True:
-                some = list(islice(hashes, _HASHES))
-                self._connection.send(frame({"op": "entry", "path": path, "entry": entry}, b"".join(some)))
-                if len(some) < _HASHES:
+                batch = list(islice(hashes, _HASHES))
+                self._connection.send(frame({"op": "entry", "path": path, "entry": entry}, b"".join(batch)))
+                if len(batch) < _HASHES:
                     break
         self._connection.send(frame({"op": "surveyed"}))
 

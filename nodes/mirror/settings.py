@@ -72,7 +72,7 @@ _FIELDS: dict[str, tuple[str, Callable[[Any], bool]]] = {
     "application": (
         "a list of a program and its arguments",
         lambda value: (
-            bool(value) and isinstance(value, list) and all(isinstance(each, str) for each in value)
+            bool(value) and isinstance(value, list) and all(isinstance(item, str) for item in value)
         ),
     ),
 }

@@ -31,7 +31,7 @@ from nodes.source_code import OWN_CODE, load
 S = 1000 * MS
 DIRECTORY = Path("/store")
 _HINT = DIRECTORY / "flushed"
-_LATENCIES_NS = tuple(each * MS for each in (1, 1, 1, 1, 2, 3, 5, 20))
+_LATENCIES_NS = tuple(ms * MS for ms in (1, 1, 1, 1, 2, 3, 5, 20))
 
 
 class Machine:
@@ -85,8 +85,8 @@ class Cluster:
         self.load = cache(partial(load, code))
         self.streams = RandomStreams(seed)
         self.machines = {
-            each.name: Machine(each, self.streams.part(each.name))
-            for each in node_settings(nodes, options, code)
+            settings.name: Machine(settings, self.streams.part(settings.name))
+            for settings in node_settings(nodes, options, code)
         }
         self.names = list(self.machines)
         self.settings = self.machines["n1"].settings
@@ -213,9 +213,9 @@ class Cluster:
         """For the next `for_ns`, delay each message in one direction by that same time."""
         self._delays |= dict.fromkeys(itertools.product(senders, receivers), (self.now + for_ns, for_ns))
 
-    def disconnect(self, some: Iterable[str], others: Iterable[str], for_ns: int) -> None:
+    def disconnect(self, names: Iterable[str], others: Iterable[str], for_ns: int) -> None:
         """Break the connections between two groups of nodes. Each end may notice that late."""
-        for one, other in itertools.product(some, others):
+        for one, other in itertools.product(names, others):
             pair = min(one, other), max(one, other)
             self._cut_until[pair] = max(self._cut_until[pair], self.now + for_ns)
             if connection := self._connections.pop(pair, None):

@@ -89,7 +89,7 @@ class Execution:
 
     def steps(self) -> tuple[tuple[int, str], ...]:
         """Describe the cluster, the injected faults, the important node events and the violation."""
-        events = [each for each in self.cluster.events if each["event"] in _EVENTS]
+        events = [event for event in self.cluster.events if event["event"] in _EVENTS]
         lines = [*((each["at"], _EVENTS[each["event"]].format_map(each)) for each in events), *self._notes]
         lines += [(self.cluster.now, str(self.violation))] if self.violation else []
         settings = ", ".join(f"{name}={value}" for name, value in self.schedule.settings.items())
@@ -253,8 +253,8 @@ class Execution:
             case Action.PROMOTE | Action.FORCE:
                 # A promotion derives its epoch from the wall clock, so the store requires correct clocks for it.
                 self._clocks_fixed = True
-                for each in cluster.machines.values():
-                    each.wall_offset_ns = 0
+                for target in cluster.machines.values():
+                    target.wall_offset_ns = 0
                 cluster.ask(name, {"op": "promote", "force": action is Action.FORCE})
             case Action.BURST:
                 for _ in range(8):

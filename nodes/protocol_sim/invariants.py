@@ -202,20 +202,20 @@ class Invariants:
         epoch, settings, previous = event["epoch"], self._settings, self.newest
         if epoch in self._inherited:
             raise Violation("epoch", f"{core.name} became the primary of epoch {epoch} for a second time.")
-        log = self._inherited[epoch] = {each: last for each, _, last in core.log.ranges()}
+        log = self._inherited[epoch] = {epoch: last for epoch, _, last in core.log.ranges()}
         self.newest = max(previous, epoch)
         if self.overridden or epoch < previous:
             return
         if self._serves(previous):
             raise Violation("lease", f"{core.name} was elected while the primary of epoch {previous} served.")
         failover = not settings.leads(core.name, previous) and self._succeeds.get(epoch) != previous
-        for each, last in self._committed.items():
-            if log.get(each, 0) < last:
+        for earlier, last in self._committed.items():
+            if log.get(earlier, 0) < last:
                 if self.expect_no_loss or not (failover and settings.mode == Mode.ASYNC):
                     raise Violation(
-                        "lost-write", f"{core.name} was elected without entry {last} of epoch {each}."
+                        "lost-write", f"{core.name} was elected without entry {last} of epoch {earlier}."
                     )
-                self._committed[each], self.rolled_back = log.get(each, 0), True
+                self._committed[earlier], self.rolled_back = log.get(earlier, 0), True
         if event["cause"] == "election":
             voters = {core.name, *self._leases[epoch]}
             # In `semi_sync_memory`, the last primary's vote can stand in for the others.
@@ -299,10 +299,10 @@ class Invariants:
             case Mode.SYNC | Mode.HYBRID:
                 return holders.issuperset(settings.sync_set)
 
-    def _check_copies(self, name: str, did: str, place: Place, primary: str | None = None) -> None:
+    def _check_copies(self, name: str, act: str, place: Place, primary: str | None = None) -> None:
         holders = self._holders(place, primary)
         if not self._suffice(holders) or (primary and primary not in holders):
-            raise Violation("copies", f"{name} {did} entry {place[1]} with valid copies on {_list(holders)}.")
+            raise Violation("copies", f"{name} {act} entry {place[1]} with valid copies on {_list(holders)}.")
 
     def _check_length(self, core: NodeCore, least: int) -> None:
         if core.log.last < least:
@@ -340,7 +340,7 @@ class Invariants:
             seq = command["seq"]
             if seq <= sessions[session] if session in sessions else seq != 1:
                 return Entry(frame, previous, values, sessions)
-            others = [each for each in sessions.items() if each[0] != session]
+            others = [item for item in sessions.items() if item[0] != session]
             sessions = dict([*others, (session, seq)][-self._settings.sessions :])
         operations = command.get("ops") or [[command["op"], command["key"], command["element"]]]
         if all(operation[0] == "append" for operation in operations):

@@ -133,7 +133,7 @@ def shrink(run: Execution, given: Mapping[str, Any], limit: int = SHRINK_RUNS) -
     assert run.violation, "only a violation can be shrunk"
     invariant, tried = run.violation.invariant, list[Schedule]()
     while len(tried) < limit:
-        schedule = next((each for each in _simpler(run, given) if each not in tried), None)
+        schedule = next((simpler for simpler in _simpler(run, given) if simpler not in tried), None)
         if schedule is None:
             break
         tried.append(schedule)
@@ -145,7 +145,7 @@ def shrink(run: Execution, given: Mapping[str, Any], limit: int = SHRINK_RUNS) -
 
 def _simpler(run: Execution, given: Mapping[str, Any]) -> Iterator[Schedule]:
     schedule, faults = run.schedule, run.schedule.faults
-    yield replace(schedule, faults=tuple(each for each in faults if each in run.injected))
+    yield replace(schedule, faults=tuple(fault for fault in faults if fault in run.injected))
     size = len(faults)
     while size:
         for start in reversed(range(0, len(faults), size)):

@@ -43,7 +43,7 @@ class NodeCore:
     def __init__(
         self,
         settings: NodeSettings,
-        found: RecoveredState,
+        recovered: RecoveredState,
         now: int,
         rng: random.Random,
         wall_ns: Callable[[], int],
@@ -54,26 +54,26 @@ class NodeCore:
         self.wall_ns = wall_ns
         self.out: list[fx.Effect] = []
         self.connected: dict[str, ms.Hello] = {}
-        self.meta = found.meta
-        self.highest_epoch = found.meta.current_epoch
+        self.meta = recovered.meta
+        self.highest_epoch = recovered.meta.current_epoch
         self.heard_ns = now
         self.heard_of: str | None = None
         """The primary that this node last heard from, or the candidate that it voted for, at time `heard_ns`."""
         self.led_ns = now
         """When this node last knew of a primary. The initial value is the start time of the process."""
-        self.log = found.log
-        self.written = self.flushed = found.log.last
-        self.applied = self.commit = found.snapshot
-        self.state = found.state
-        self.snapshots = Snapshots(settings, self.out, found.snapshot)
+        self.log = recovered.log
+        self.written = self.flushed = recovered.log.last
+        self.applied = self.commit = recovered.snapshot
+        self.state = recovered.state
+        self.snapshots = Snapshots(settings, self.out, recovered.snapshot)
         self.generation = 0
         """Increases whenever log entries are replaced. A flush that began in an older generation is ignored."""
         self.flushing = self.reloading = self.disk_full = self.stopping = False
         self.delayed: deque[tuple[int, int]] = deque()
         """The commit indexes that a replica will apply after its configured delay, as (due time, index)."""
         self.due_commit = self.commit
-        self.vouches = found.vouches or settings.mode is not Mode.SEMI_SYNC_MEMORY
-        if found.meta.record is None:  # a blank node has never acknowledged anything
+        self.vouches = recovered.vouches or settings.mode is not Mode.SEMI_SYNC_MEMORY
+        if recovered.meta.record is None:  # a blank node has never acknowledged anything
             self.vouch()
 
     @property
@@ -255,9 +255,9 @@ class Snapshots:
         if self._in_progress != index:
             return
         self.current, self._in_progress = index, None
-        kept, upto = 0, log.last
-        while upto > log.base and (kept < self._settings.retain_bytes or upto > min(index, applied)):
-            kept += len(log.frame(upto))
+        size_bytes, upto = 0, log.last
+        while upto > log.base and (size_bytes < self._settings.retain_bytes or upto > min(index, applied)):
+            size_bytes += len(log.frame(upto))
             upto -= 1
         if upto > log.base:
             log.compact(upto)

@@ -37,13 +37,13 @@ class Node:
     def __init__(
         self,
         settings: NodeSettings,
-        found: RecoveredState,
+        recovered: RecoveredState,
         *,
         now: int,
         rng: random.Random,
         wall_ns: Callable[[], int],
     ) -> None:
-        self.core = core = NodeCore(settings, found, now, rng, wall_ns)
+        self.core = core = NodeCore(settings, recovered, now, rng, wall_ns)
         self.role: NodeRole = Replica(core, None, now)
         progress = {"log_epoch": core.log.end.epoch, "log_offset": core.log.last, "applied": core.applied}
         core.report("started", now, identity=core.meta.identity, **progress)

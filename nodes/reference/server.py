@@ -37,9 +37,9 @@ class Server:
         self._settings = settings
         self._storage = storage
         self._host = host
-        found = storage.recovered
-        found.vouches = found.meta.identity in host.markers
-        self._node = Node(settings, found, now=host.now_ns(), rng=host.rng, wall_ns=host.wall_ns)
+        recovered = storage.recovered
+        recovered.vouches = recovered.meta.identity in host.markers
+        self._node = Node(settings, recovered, now=host.now_ns(), rng=host.rng, wall_ns=host.wall_ns)
         self.links = PeerLinks(settings, self._hello, self, host)
         self._requests: dict[int, tuple[ClientConnection, Any]] = {}
         self._numbers = 0

@@ -62,21 +62,21 @@ class Storage:
         self._finish_installation()
         state = KeyValueState(sessions=self._sessions)
         base, history = self._load(state)
-        found = self.wal.found
-        if found.first > base + 1:
-            raise CorruptDiskError(f"the log begins at entry {found.first}, but the snapshot ends at {base}")
+        stored = self.wal.recovered
+        if stored.first > base + 1:
+            raise CorruptDiskError(f"the log begins at entry {stored.first}, but the snapshot ends at {base}")
         if (
-            found.first <= base <= found.last
-            and position(found.frames[base - found.first])[1] != history[-1][0]
+            stored.first <= base <= stored.last
+            and position(stored.frames[base - stored.first])[1] != history[-1][0]
         ):
             raise CorruptDiskError(f"the log and the snapshot disagree on the epoch of entry {base}")
-        if found.last < base:
+        if stored.last < base:
             self.wal.reset(base)  # the snapshot became durable before the log did
             log = Log(base=base, history=history)
         else:
-            start = found.first - 1
-            kept = [(epoch, first, min(last, start)) for epoch, first, last in history if first <= start]
-            log = Log(base=start, history=kept, frames=found.frames)
+            start = stored.first - 1
+            earlier = [(epoch, first, min(last, start)) for epoch, first, last in history if first <= start]
+            log = Log(base=start, history=earlier, frames=stored.frames)
         return RecoveredState(meta=self.meta_file.meta, log=log, state=state, snapshot=base)
 
     def _load(self, state: KeyValueState) -> tuple[int, list[Range]]:
@@ -142,9 +142,9 @@ class Storage:
         """
         arrived = self._directory / "snapshot.in"
         state = KeyValueState(sessions=self._sessions)
-        found, history = read(arrived, state, files=self._files)
-        if found != index:
-            raise BadSnapshotError(f"the snapshot ends at entry {found}, not at {index}")
+        last, history = read(arrived, state, files=self._files)
+        if last != index:
+            raise BadSnapshotError(f"the snapshot ends at entry {last}, not at {index}")
         with opened(self._files, arrived) as descriptor:
             self._files.sync(descriptor)
         self.abandon_snapshot()
@@ -200,7 +200,7 @@ class MetaFile:
             rename_durably(files, temporary, path)
 
     def _load(self, path: Path) -> Meta:
-        slots = [(*found, number) for number in (0, 1) if (found := self._slot(number)) is not None]
+        slots = [(*slot, number) for number in (0, 1) if (slot := self._slot(number)) is not None]
         if not slots:
             raise CorruptDiskError(f"{path}: neither of its two copies is intact")
         self._seq, data, self._last = max(slots, key=lambda slot: slot[0])

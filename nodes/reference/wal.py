@@ -68,55 +68,55 @@ def first_mark(files: Files, path: Path) -> int | None:
 
 def read_segments(files: Files, paths: Sequence[Path], *, flushed: int) -> RecoveredLog:
     """Read a log that was durable at least up to `flushed`. Raises CorruptDiskError if durable data is lost."""
-    found = RecoveredLog()
+    log = RecoveredLog()
     for path in paths:
         data = read_whole(files, path)
         if len(data) < HEADER.size or not data.startswith(MAGIC):
             raise CorruptDiskError(f"{path.name} is not a segment of a log")
         _, first = HEADER.unpack_from(data)
-        if not found.segments:
-            found.first = first
-        if found.last + 1 != first and first_mark(files, path) != CUT:
+        if not log.segments:
+            log.first = first
+        if log.last + 1 != first and first_mark(files, path) != CUT:
             raise CorruptDiskError(
-                f"{path.name} begins at entry {first}, but the log before it ends at {found.last}"
+                f"{path.name} begins at entry {first}, but the log before it ends at {log.last}"
             )
-        found.segments.append((path, first))
+        log.segments.append((path, first))
         offset, damage = HEADER.size, ""
         try:
             while (frame := frame_at(data, offset)) is not None:
                 offset += len(frame)
-                _replay(frame, found, path)
+                _replay(frame, log, path)
         except DamageError as error:
             damage = str(error)
-        found.end_offset, found.torn_bytes = offset, max(0, len(data.rstrip(b"\0")) - offset)
+        log.end_offset, log.torn_bytes = offset, max(0, len(data.rstrip(b"\0")) - offset)
         if path == paths[-1]:
             _check_tail(
-                data, found, flushed, f"{path.name}: {damage or 'the log stops'} after entry {found.last}"
+                data, log, flushed, f"{path.name}: {damage or 'the log stops'} after entry {log.last}"
             )
-        elif found.torn_bytes:
+        elif log.torn_bytes:
             damage = damage or f"zeros at byte {offset}"
             raise CorruptDiskError(f"{path.name}: {damage}, in the middle of the log")
-    return found
+    return log
 
 
-def _replay(frame: bytes, found: RecoveredLog, path: Path) -> None:
+def _replay(frame: bytes, log: RecoveredLog, path: Path) -> None:
     index, kind = position(frame)
     if index == 0:
         if kind == CUT:
             after = _value(frame)
-            found.first = min(found.first, after + 1)
-            del found.frames[after - found.first + 1 :]
-    elif index == found.last + 1:
-        found.frames.append(frame)
+            log.first = min(log.first, after + 1)
+            del log.frames[after - log.first + 1 :]
+    elif index == log.last + 1:
+        log.frames.append(frame)
     else:
-        raise CorruptDiskError(f"{path.name}: entry {index} follows entry {found.last}")
+        raise CorruptDiskError(f"{path.name}: entry {index} follows entry {log.last}")
 
 
-def _check_tail(data: bytes, found: RecoveredLog, flushed: int, problem: str) -> None:
-    proven = max([flushed, *_marks(data, found.end_offset, FLUSHED)])
-    if proven > found.last:
+def _check_tail(data: bytes, log: RecoveredLog, flushed: int, problem: str) -> None:
+    proven = max([flushed, *_marks(data, log.end_offset, FLUSHED)])
+    if proven > log.last:
         raise CorruptDiskError(f"{problem}, but entries up to {proven} were durable")
-    if (cut := min(_marks(data, found.end_offset, CUT), default=found.last)) < found.last:
+    if (cut := min(_marks(data, log.end_offset, CUT), default=log.last)) < log.last:
         raise CorruptDiskError(f"{problem}, but the log had been truncated after entry {cut}")
 
 
@@ -147,7 +147,7 @@ class Wal:
     """The open log. Only one thread at a time may change it, but another thread may flush `descriptor`."""
 
     def __init__(self, directory: Path, *, files: Files, segment_bytes: int) -> None:
-        """Open or create the log in `directory`, and read it into `found`. Raises CorruptDiskError."""
+        """Open or create the log in `directory`, and read it into `recovered`. Raises CorruptDiskError."""
         self._directory = directory
         self._size = segment_bytes
         self._files = files
@@ -164,8 +164,8 @@ class Wal:
         self._offset = 0
         self.base_number: int | None = None
         """The number of the newest segment that starts with a BASE mark, as found by recovery, or None."""
-        self.found = self._recover()
-        self._flushed = self.found.last
+        self.recovered = self._recover()
+        self._flushed = self.recovered.last
 
     @property
     def remaining_bytes(self) -> int:
@@ -320,15 +320,15 @@ class Wal:
                 self._set_aside(replaced)
                 del paths[: len(replaced)]
         hint = files.read(self._hint, VALUE.size, 0)
-        found = read_segments(files, paths, flushed=VALUE.unpack(hint)[0] if len(hint) == VALUE.size else 0)
-        self._segments, self._offset = found.segments, found.end_offset
+        log = read_segments(files, paths, flushed=VALUE.unpack(hint)[0] if len(hint) == VALUE.size else 0)
+        self._segments, self._offset = log.segments, log.end_offset
         self._open(paths[-1])
         # Erase the torn tail. Also rewrite the intact part, because after a failed flush the page cache may
         # contain bytes that never reach the disk.
         intact = files.read(self._current, self._offset, 0)
-        files.write(self._current, intact + bytes(found.torn_bytes), 0)
+        files.write(self._current, intact + bytes(log.torn_bytes), 0)
         files.sync(self._current)
-        return found
+        return log
 
     def _free_name(self, path: Path) -> Path:
         candidates = (path.with_name(f"{path.name}.{number}") for number in itertools.count(1))

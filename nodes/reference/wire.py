@@ -37,14 +37,14 @@ class FrameSplitter:
     """Splits a stream of bytes into frames."""
 
     def __init__(self) -> None:
-        self._kept = bytearray()
+        self._pending = bytearray()
 
     def feed(self, data: bytes) -> list[tuple[dict[str, Any], bytes]]:
         """Add bytes, and return the frames that are now complete. Raises ProtocolError."""
-        kept = self._kept
-        if kept:
-            kept += data
-        buffer = kept or data
+        pending = self._pending
+        if pending:
+            pending += data
+        buffer = pending or data
         frames: list[tuple[dict[str, Any], bytes]] = []
         start, length = 0, len(buffer)
         while length - start >= _SIZES_BYTES:
@@ -63,10 +63,10 @@ class FrameSplitter:
                 raise ProtocolError("the header is not a JSON object")
             frames.append((header, bytes(buffer[middle:end])))
             start = end
-        if kept:
-            del kept[:start]
+        if pending:
+            del pending[:start]
         elif start < length:
-            kept += data[start:]
+            pending += data[start:]
         return frames
 
 

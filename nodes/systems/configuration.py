@@ -172,7 +172,7 @@ class Dialect(Struct, frozen=True, kw_only=True):
             left_out={line.name: line.origin for line in others},
             loose=tuple(line.name for line in others if line.loose),
             followed=tuple(
-                name for name, line in {each.name: each for each in others}.items() if self._follows(line)
+                name for name, line in {line.name: line for line in others}.items() if self._follows(line)
             ),
             from_host=tuple(from_host),
             watched=tuple(self._filter_watched(line for line in lines if isinstance(line, ConfigLine))),
@@ -181,8 +181,8 @@ class Dialect(Struct, frozen=True, kw_only=True):
     def _follows(self, line: ConfigLine) -> bool:
         """Return whether the test servers behave as an omitted line says."""
         own, value = self.needed.get(line.name), self.booleans[1] if line.value is None else line.value
-        spellings = () if own is None else (each for each in (re.escape(own), ON, OFF) if _matches(each, own))
-        return line.name in self.followed or any(_matches(each, value) for each in spellings)
+        spellings = () if own is None else (form for form in (re.escape(own), ON, OFF) if _matches(form, own))
+        return line.name in self.followed or any(_matches(spelling, value) for spelling in spellings)
 
     def _filter_watched(self, lines: Iterable[ConfigLine]) -> Iterator[ConfigLine]:
         """Yield the lines that rules examine. To hide secrets, replace each value with its rule's name."""
@@ -252,7 +252,7 @@ class Parameters:
             replaced = {line.name for line in layer}
             self.lines = [*(line for line in self.lines if line.name not in replaced), *layer]
         self.written = {
-            each.name: dialect.booleans[1] if each.value is None else each.value for each in self.lines
+            line.name: dialect.booleans[1] if line.value is None else line.value for line in self.lines
         }
         """The last value of each option among the `lines`."""
         answers = files.answers if files else ()
@@ -293,7 +293,7 @@ class Parameters:
         """Combine the adapter's `cluster` description and `warnings` with Acked's notes on the user's files."""
         files, rules = self._files or Configuration(files=()), self._dialect.rules
         read = (
-            f"Acked also read {each}, which is next to your file and overrides it." for each in files.beside
+            f"Acked also read {path}, which is next to your file and overrides it." for path in files.beside
         )
         foreign = (
             f"{origin} includes an absolute path, which Acked read on this host and not on your server."
@@ -383,9 +383,9 @@ def _included(line: Include) -> list[Path]:
     try:
         if line.pattern:
             return sorted(
-                each
-                for each in line.path.iterdir()
-                if each.match(line.pattern) and not each.name.startswith(".") and not each.is_dir()
+                path
+                for path in line.path.iterdir()
+                if path.match(line.pattern) and not path.name.startswith(".") and not path.is_dir()
             )
         return [line.path] if not line.optional or line.path.exists() else []
     except (OSError, ValueError):

@@ -133,7 +133,7 @@ class EtcdSystem(SystemWithBuild):
         data = f"{machine.directory}/etcd"
         if self._formed and not await machine.exists(f"{data}/member/wal"):
             await until(f"the cluster to admit {machine.name}", lambda: self._replace_member(machine))
-        members = (f"{node}={_url(each, self.ports['peer'])}" for node, each in self.machines.items())
+        members = (f"{node}={_url(peer, self.ports['peer'])}" for node, peer in self.machines.items())
         flags = {
             "name": machine.name,
             "data-dir": data,

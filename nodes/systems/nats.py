@@ -343,7 +343,7 @@ class NatsSystem(SystemWithBuild):
         lines = (await output_of(machine, *find, "-printf", r"%s %P\n")).decode().splitlines()
         if not lines:
             raise OperationFailed(f"no file matches {files}")
-        size, name = max((line.split(" ", 1) for line in lines), key=lambda found: int(found[0]))
+        size, name = max((line.split(" ", 1) for line in lines), key=lambda pair: int(pair[0]))
         path, (offset, bit) = f"{machine.directory}/{name}", divmod(self._draws.below(8 * int(size)), 8)
         dd = partial(output_of, machine, "dd", "bs=1", "count=1")
         old = await dd(f"if={path}", f"skip={offset}")
@@ -365,7 +365,7 @@ class NatsSystem(SystemWithBuild):
                 "name": "acked",
                 "listen": endpoint(machine, self.ports["cluster"]),
                 "routes": [
-                    f"nats://{endpoint(each, self.ports['cluster'])}" for each in self.machines.values()
+                    f"nats://{endpoint(peer, self.ports['cluster'])}" for peer in self.machines.values()
                 ],
                 # Do not route Direct Get requests between servers, so that each server answers its own reads.
                 "permissions": {"import": {"deny": [DIRECT_GET]}, "export": {"deny": [DIRECT_GET]}},

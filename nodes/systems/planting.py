@@ -25,9 +25,9 @@ class EditError(Exception):
 
 def apply_edit(text: str, edit: Edit) -> str:
     """Apply an edit to a module's text. Raises EditError unless `edit.before` occurs exactly once."""
-    found = text.count(edit.before)
-    if found != 1:
-        raise EditError(f"{edit.module} contains this text {found} times, instead of once: {edit.before!r}")
+    count = text.count(edit.before)
+    if count != 1:
+        raise EditError(f"{edit.module} contains this text {count} times, instead of once: {edit.before!r}")
     return text.replace(edit.before, edit.after)
 
 

@@ -144,7 +144,7 @@ class ProgramSystem(System):
         await self._program.start()
         for machine in cluster.machines.values():
             own = self._placeholders_of(machine)
-            for word in (_fill(each, own) for each in self._start_argv):
+            for word in (_fill(argument, own) for argument in self._start_argv):
                 if (copy := self._path(word, machine)) != self._path(word):
                     await machine.put(Path(self._path(word)), copy)
                     await output_of(machine, "chmod", "u+x", copy)
@@ -236,9 +236,9 @@ class ProgramSystem(System):
 
     def _placeholders_of(self, machine: Machine) -> dict[str, str]:
         values = {
-            node: self._values(node, each.address, each.directory) for node, each in self.machines.items()
+            node: self._values(node, peer.address, peer.directory) for node, peer in self.machines.items()
         }
-        members = ",".join(_fill(self._options.member, each) for each in values.values())
+        members = ",".join(_fill(self._options.member, fields) for fields in values.values())
         return values[machine.name] | {"members": members, "primary": self.machines[self._primary].address}
 
     def _values(self, node: str, address: str, directory: str) -> dict[str, str]:
@@ -274,7 +274,7 @@ def _placeholders(text: str) -> Iterator[str]:
 
 
 def _fill(text: str, values: Mapping[str, str]) -> str:
-    return _PLACEHOLDER.sub(lambda found: values[found[1]] if found[1] else "{", text)
+    return _PLACEHOLDER.sub(lambda match: values[match[1]] if match[1] else "{", text)
 
 
 def _refuse_unknown(field: str, given: Iterable[str], *allowed: str) -> None:

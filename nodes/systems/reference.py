@@ -403,7 +403,7 @@ class ReferenceSystem(System):
             for name in ("lease_ms", "election_ms", "degrade_after_ms", "give_up_after_ms")
         )
         both = Timeout("lease_ms + election_ms", round(lease.seconds + election.seconds, 3))
-        return lease, election, both, *(each for each in others if each.seconds)
+        return lease, election, both, *(timeout for timeout in others if timeout.seconds)
 
     def _client(self, node: str | None, process: int) -> "ReferenceClient":
         code = load(self._code(), "client")

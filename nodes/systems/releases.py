@@ -129,8 +129,8 @@ class Build:
         Raises MissingError if the program is not found. The message says how to install it.
         """
         if (directory := self._directory()) is None:
-            found = await machine.run(["sh", "-c", 'command -v "$1"', "sh", name])
-            path = found.stdout.decode().strip() or name
+            result = await machine.run(["sh", "-c", 'command -v "$1"', "sh", name])
+            path = result.stdout.decode().strip() or name
             if why := await self._why_unusable(machine, name, path):
                 if self._fallback is None:
                     raise MissingError(why)
@@ -139,7 +139,7 @@ class Build:
         else:
             name = PurePosixPath(name).name
             matches = (
-                each for place in ("bin/", "", "lib/") for each in sorted(directory.glob(place + name))
+                path for place in ("bin/", "", "lib/") for path in sorted(directory.glob(place + name))
             )
             if (file := next(filter(Path.is_file, matches), None)) is None:
                 raise MissingError(f"there is no {name} in {directory}, or in its subdirectories bin and lib")
@@ -292,9 +292,9 @@ def require_trusted_permissions(directory: Path) -> None:
     """Raise DirectoryError if anyone except root and the current user could modify or replace a release."""
     owners, above = {os.geteuid(), Path("/").stat().st_uid}, directory.parents[1:]
     for path in filter(os.path.lexists, (*reversed(directory.parents), directory, *directory.rglob("*"))):
-        found = path.lstat()
-        harmless = stat.S_ISLNK(found.st_mode) or (path in above and found.st_mode & stat.S_ISVTX)
-        if found.st_uid not in owners or (found.st_mode & 0o022 and not harmless):
+        status = path.lstat()
+        harmless = stat.S_ISLNK(status.st_mode) or (path in above and status.st_mode & stat.S_ISVTX)
+        if status.st_uid not in owners or (status.st_mode & 0o022 and not harmless):
             raise DirectoryError(
                 f"another user can change {path}, so Acked will not run a server from there: "
                 f"remove that permission (chmod go-w), or set {DIRECTORY_VARIABLE} to a directory "
@@ -330,7 +330,7 @@ def find_servers(system: str, settings: Mapping[str, Any] | None = None) -> Iter
         try:
             builds = [
                 *filter(None, [own]),
-                *(f"version {each}" for each in versions if installed(name, each)),
+                *(f"version {version}" for version in versions if installed(name, version)),
             ]
         except AckedError as error:
             yield Check(name, False, str(error))
@@ -343,8 +343,8 @@ def find_servers(system: str, settings: Mapping[str, Any] | None = None) -> Iter
 
 def _versions(system: str) -> list[str]:
     patterns = (f"{glob.escape(str(root))}/{system}-*" for root in roots())
-    found = {path.rpartition("-")[2] for each in patterns for path in glob.glob(each)}  # noqa: PTH207
-    return sorted(filter(VERSION.fullmatch, found), key=lambda each: [*map(int, each.split("."))])
+    versions = {path.rpartition("-")[2] for pattern in patterns for path in glob.glob(pattern)}  # noqa: PTH207
+    return sorted(filter(VERSION.fullmatch, versions), key=lambda version: [*map(int, version.split("."))])
 
 
 def _look_up(system: str, version: str) -> Release | AckedError:

@@ -197,8 +197,8 @@ class ZooKeeperSystem(SystemWithBuild):
             **_PRESETS,
             **self._parameters,
         }
-        for number, each in enumerate(self.machines.values(), start=1):
-            settings[f"server.{number}"] = f"{endpoint(each, self.ports['quorum'])}:{self.ports['election']}"
+        for number, peer in enumerate(self.machines.values(), start=1):
+            settings[f"server.{number}"] = f"{endpoint(peer, self.ports['quorum'])}:{self.ports['election']}"
         return "".join(f"{name}={value}\n" for name, value in settings.items())
 
     async def _server_stats(self, node: str) -> dict[str, str]:

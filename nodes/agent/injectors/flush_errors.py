@@ -67,23 +67,23 @@ def begin(error: int) -> None:
     """Start counting the system calls that fail with the errno `error`."""
     if not _TRACING.is_dir():
         call("mount", "-t", "tracefs", "tracefs", "/sys/kernel/tracing")
-    for each in CALLS[error]:
-        _trigger(each).write_text(_histogram(error))
+    for syscall in CALLS[error]:
+        _trigger(syscall).write_text(_histogram(error))
 
 
 def end(error: int) -> None:
     """Stop counting an error, and drop its counts. Idempotent."""
-    for each in CALLS[error]:
-        if f"ret == -{error} " in _trigger(each).read_text():
-            _trigger(each).write_text(f"!{_histogram(error)}")
+    for syscall in CALLS[error]:
+        if f"ret == -{error} " in _trigger(syscall).read_text():
+            _trigger(syscall).write_text(f"!{_histogram(error)}")
 
 
 def count(error: int, *, without: Collection[int] = ()) -> int:
     """Return how many calls have failed with `error`, ignoring the processes whose ids are in `without`."""
     return sum(
         hits
-        for each in CALLS[error]
-        for pid, hits in read((_TRACING / f"sys_exit_{each}" / "hist").read_text())
+        for syscall in CALLS[error]
+        for pid, hits in read((_TRACING / f"sys_exit_{syscall}" / "hist").read_text())
         if pid not in without
     )
 

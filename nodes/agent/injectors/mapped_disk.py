@@ -171,10 +171,10 @@ class MappedDisk:
         return {**own_files.probe(Path(f"{root}{self.directory}")), "durable": durable}
 
     def _faults(self) -> set[str]:
-        return {each.fault for each in self._active.values()}
+        return {injection.fault for injection in self._active.values()}
 
     def _amounts(self, fault: str) -> list[int]:
-        return [each.amount for each in self._active.values() if each.fault == fault]
+        return [injection.amount for injection in self._active.values() if injection.fault == fault]
 
     def _connect(self) -> None:
         self._sectors = mapper.sectors_of(self._device)
@@ -296,8 +296,8 @@ def _await_release() -> None:
 
 def _snapshot_sectors() -> int:
     """Return how many sectors of data the fault `lying flush` is keeping in memory."""
-    kept, metadata = mapper.snapshot_usage(mapper.status())
-    return kept - metadata
+    allocated, metadata = mapper.snapshot_usage(mapper.status())
+    return allocated - metadata
 
 
 def _threads() -> set[int]:

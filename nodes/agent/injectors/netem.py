@@ -97,7 +97,7 @@ def interfaces_to(everyone: Iterable[str], address: str) -> list[str]:
     return [
         str(nic["ifname"])
         for nic in json.loads(call("ip", "-json", "address", "show"))
-        if nic["ifname"] != "lo" and sources.intersection(each.get("local") for each in nic["addr_info"])
+        if nic["ifname"] != "lo" and sources.intersection(info.get("local") for info in nic["addr_info"])
     ]
 
 
@@ -196,7 +196,7 @@ def _devices() -> list[str]:
 
 def _redirected() -> list[str]:
     hooked = {
-        each["dev"] for each in json.loads(call("tc", "-json", "qdisc", "show")) if each["kind"] in _HOOKS
+        queue["dev"] for queue in json.loads(call("tc", "-json", "qdisc", "show")) if queue["kind"] in _HOOKS
     }
     return [
         device
@@ -208,10 +208,10 @@ def _redirected() -> list[str]:
 def _arrived(interfaces: Iterable[str], inward: bool) -> Counter[int]:
     """Return how many packets each filter has redirected, by priority."""
     hook = "ingress" if inward else "egress"
-    found = Counter[int]()
+    packets = Counter[int]()
     for nic in interfaces:
         filters = json.loads(call("tc", "-json", "-statistics", "filter", "show", "dev", nic, hook) or "[]")
-        for each in filters:
-            for action in each.get("options", {}).get("actions", []):
-                found[each["pref"]] += action["stats"]["packets"]
-    return found
+        for rule in filters:
+            for action in rule.get("options", {}).get("actions", []):
+                packets[rule["pref"]] += action["stats"]["packets"]
+    return packets

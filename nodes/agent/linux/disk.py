@@ -264,12 +264,12 @@ class Sector(NamedTuple):
 
 def unflushed(directory: Path, disk: BlockDevice) -> list[list[Sector]]:
     """Return the unflushed sectors of each file below a directory, ordered by their offset in the file."""
-    recent, found = time.time() - RECENT_S, []
+    recent, by_file = time.time() - RECENT_S, []
     for path in extents.files(directory):
         with suppress(FileNotFoundError):  # an unlink was under way
             if path.stat().st_mtime >= recent and (sectors := _of_file(path, disk)):
-                found.append(sectors)
-    return found
+                by_file.append(sectors)
+    return by_file
 
 
 def draw(files: Iterable[list[Sector]], draws: Draws) -> list[Sector]:
@@ -279,13 +279,13 @@ def draw(files: Iterable[list[Sector]], draws: Draws) -> list[Sector]:
     """
     if not draws.below(3):
         return []
-    kept: list[Sector] = []
+    surviving: list[Sector] = []
     for sectors in files:
         if draws.chance(0.5):
-            kept += sectors[: draws.below(len(sectors))]
+            surviving += sectors[: draws.below(len(sectors))]
         else:
-            kept += [sector for sector in sectors if draws.chance(0.5)]
-    return kept
+            surviving += [sector for sector in sectors if draws.chance(0.5)]
+    return surviving
 
 
 def write(sectors: Iterable[Sector], disk: BlockDevice) -> None:

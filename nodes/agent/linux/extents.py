@@ -71,15 +71,15 @@ def files(directory: Path) -> list[Path]:
 
     Mount points are skipped without being accessed, because a paused FUSE server would never answer.
     """
-    found, todo = [], [directory]
+    paths, todo = [], [directory]
     while todo:
         with suppress(FileNotFoundError), os.scandir(todo.pop()) as entries:
             for entry in entries:
                 if entry.is_dir(follow_symlinks=False):
                     todo += [] if kernel.is_mount_point(Path(entry.path)) else [Path(entry.path)]
                 elif entry.is_file(follow_symlinks=False) and not entry.name.startswith(_OWN_PREFIX):
-                    found.append(Path(entry.path))
-    return sorted(found)
+                    paths.append(Path(entry.path))
+    return sorted(paths)
 
 
 def blocks(path: Path) -> list[FileBlock]:
@@ -96,12 +96,12 @@ def blocks(path: Path) -> list[FileBlock]:
 
 def allocated(directory: Path) -> list[tuple[int, int, int]]:
     """Return the inode, disk offset and length of each allocated extent of the files below `directory`."""
-    found = []
+    extents = []
     with suppress(OSError):  # the machine has lost power
         for path in files(directory):
             with suppress(FileNotFoundError), kernel.opened(path) as fd:
-                found += [(os.fstat(fd).st_ino, at, length) for _, at, length in _extents(fd, _NOT_ON_DISK)]
-    return found
+                extents += [(os.fstat(fd).st_ino, at, length) for _, at, length in _extents(fd, _NOT_ON_DISK)]
+    return extents
 
 
 def _extents(file: int, without: int) -> Iterator[tuple[int, int, int]]:
@@ -110,9 +110,9 @@ def _extents(file: int, without: int) -> Iterator[tuple[int, int, int]]:
         request = bytearray(_HEAD.pack(begin, (1 << 64) - 1 - begin, 0, 0, _MAX_EXTENTS, 0))
         request += bytes(_EXTENT.size * _MAX_EXTENTS)
         fcntl.ioctl(file, _FIEMAP, request)
-        found = _HEAD.unpack_from(request)[3]
-        over = not found
-        entries = request[_HEAD.size : _HEAD.size + found * _EXTENT.size]
+        count = _HEAD.unpack_from(request)[3]
+        over = not count
+        entries = request[_HEAD.size : _HEAD.size + count * _EXTENT.size]
         for logical, physical, length, flags in _EXTENT.iter_unpack(entries):
             if not flags & without:
                 yield logical, physical, length
@@ -154,12 +154,12 @@ def _pieces(path: Path, disk: BlockDevice) -> list[_Piece]:
         size, places = path.stat().st_size, blocks(path)
     except FileNotFoundError:
         return []
-    found = [
+    pieces = [
         _Piece(path, place, len(disk.read(place.physical)[: min(BLOCK, size - place.logical)].rstrip(b"\0")))
         for place in places
         if place.logical < size
     ]
-    return [piece for piece in found if piece.used]
+    return [piece for piece in pieces if piece.used]
 
 
 def _flip(pieces: list[_Piece], disk: BlockDevice, below: Callable[[int], int]) -> bool:
@@ -183,8 +183,8 @@ def _flip_in_file(file: FileIO, piece: _Piece, disk: BlockDevice, at: int, bit: 
     rotten[at] ^= bit
     disk.write(piece.place.physical, bytes(rotten))
     os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-    found = os.pread(file.fileno(), 1, piece.place.logical + at)
-    if found == rotten[at : at + 1] and os.fstat(file.fileno()).st_nlink:
+    read_back = os.pread(file.fileno(), 1, piece.place.logical + at)
+    if read_back == rotten[at : at + 1] and os.fstat(file.fileno()).st_nlink:
         return True
     if disk.read(piece.place.physical) == rotten:
         disk.write(piece.place.physical, original)

@@ -132,21 +132,21 @@ def _become_command() -> None:
 
 def _command_of(pid: int, init: int) -> int | None:
     """Return the running command whose process group contains this process or one of its ancestors."""
-    for each in _lineage(pid, init):
+    for ancestor in _lineage(pid, init):
         with suppress(ProcessLookupError):
-            if os.sched_getscheduler(group := os.getpgid(each)) & os.SCHED_RESET_ON_FORK:
+            if os.sched_getscheduler(group := os.getpgid(ancestor)) & os.SCHED_RESET_ON_FORK:
                 return group
     return None
 
 
 def _lineage(pid: int, init: int) -> list[int]:
     """Return a process and its ancestors below `init`."""
-    found = []
+    lineage = []
     with suppress(ProcessLookupError, FileNotFoundError):
         while pid not in (0, init):
-            found.append(pid)
+            lineage.append(pid)
             pid = int(_status(pid, b"PPid"))
-    return found
+    return lineage
 
 
 def _status(pid: int, field: bytes) -> bytes:
@@ -161,7 +161,7 @@ def _groups() -> dict[int, list[int]]:
     """
     groups: dict[int, list[int]] = {}
     pids = map(int, filter(str.isdecimal, os.listdir("/proc")))  # noqa: PTH208
-    for pid in sorted(pids, key=lambda each: len(_lineage(each, 1))):
+    for pid in sorted(pids, key=lambda pid: len(_lineage(pid, 1))):
         with suppress(ProcessLookupError):
             if group := os.getpgid(pid):  # the group of PID 1 appears as 0
                 groups.setdefault(group, []).append(pid)

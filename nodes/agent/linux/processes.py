@@ -120,18 +120,18 @@ class Supervisor:
         """
         if (boot := self._hardware.boot) is None:
             return []
-        found = self._named(boot, name)
+        pids = self._named(boot, name)
         if kill:
-            victims = [process for process in self._running.values() if process.pid in found.values()]
+            victims = [process for process in self._running.values() if process.pid in pids.values()]
             for process in victims:
                 process.expect_kill = True
-            for pid in found.values():
+            for pid in pids.values():
                 await boot.signal(pid, signal.SIGKILL)
-            await self._wait_until_gone(found)
+            await self._wait_until_gone(pids)
             for process in victims:
                 await process.exited.wait()
         await self._await_requested_exits()
-        return sorted(found)
+        return sorted(pids)
 
     async def terminate(self, name: str, number: int) -> None:
         """Send signal `number` to the processes that match `name` (all if it is empty), and expect their exits."""
@@ -200,12 +200,12 @@ class Supervisor:
     def _named(self, boot: Boot, name: str) -> dict[int, int]:
         """Return the processes that match `name`, as a mapping from the host's pids to the machine's pids."""
         depth = len(procfs.identity(boot.pid)[0]) - 1
-        started, found = self._by_name.get(name), {}
+        started, pids = self._by_name.get(name), {}
         for pid in self._states():
             ids, command = procfs.identity(pid)
             if ids and (ids[depth] == started.pid and started.boot is boot if started else name in command):
-                found[pid] = ids[depth]
-        return found
+                pids[pid] = ids[depth]
+        return pids
 
     def _states(self) -> dict[int, frozenset[str]]:
         if (boot := self._hardware.boot) is None:

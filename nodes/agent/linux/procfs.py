@@ -21,13 +21,13 @@ def live_processes(pid_namespace: int, *, init: int) -> dict[int, frozenset[str]
     The keys are pids in the caller's namespace. The process `init` is left out. Processes that start or exit
     during the scan may be missed.
     """
-    found = {}
+    by_pid = {}
     for name in (entry.name for entry in os.scandir("/proc")):
         if name.isdecimal() and int(name) != init and _belongs(name, pid_namespace):
             states = thread_states(int(name))
             if states:
-                found[int(name)] = states
-    return found
+                by_pid[int(name)] = states
+    return by_pid
 
 
 def all_stopped(states: dict[int, frozenset[str]]) -> bool:

@@ -30,8 +30,8 @@ def search_path() -> str:
 
 def find(program: str) -> str:
     """Return the path of a program; raises MissingError, which names the package to install."""
-    if found := shutil.which(program, path=search_path()):
-        return found
+    if path := shutil.which(program, path=search_path()):
+        return path
     package = _PACKAGES.get(program, program)
     raise MissingError(f"{program} is not installed: apt-get install {package} (or your system's package)")
 

@@ -131,10 +131,10 @@ class ComposeCluster(AddressSwitch):
         engine, services = inputs.engine, inputs.project.services
         self._undo.callback(shutil.rmtree, engine.directory, ignore_errors=True)
         self.containers = {name: Container(service, engine) for name, service in services.items()}
-        proxies = [each for name in inputs.deployment.proxies for each in self.resolve(name)]
+        proxies = [container for name in inputs.deployment.proxies for container in self.resolve(name)]
         clients = {
             *inputs.project.gateways.values(),
-            *(ip for each in proxies for ip in each.service.addresses.values()),
+            *(ip for proxy in proxies for ip in proxy.service.addresses.values()),
         }
         addresses = {name: set(self.resolve(name)[0].service.addresses.values()) for name in self.machines}
         await self._create_table({**addresses, CLIENTS: clients.difference(*addresses.values())})
@@ -173,22 +173,22 @@ class ComposeCluster(AddressSwitch):
 
     def resolve(self, host: str) -> list[Container]:
         """Return the containers that have a name or an address. Raises UsageError if there is none."""
-        if found := [each for each in self.containers.values() if host.lower() in each.service.aliases]:
-            return sorted(found, key=lambda each: each.name != host)
+        if matches := [match for match in self.containers.values() if host.lower() in match.service.aliases]:
+            return sorted(matches, key=lambda match: match.name != host)
         file = self._inputs.deployment.files[0]
         raise UsageError(f'{file} has no service "{host}". Its services are {", ".join(self.containers)}.')
 
     async def explain(self, problem: str) -> NodeError:
         """Return an error that adds each container's state, last error and last log lines to `problem`."""
         lines = []
-        states = await together(each.state() for each in self.containers.values())
-        for each, state in zip(self.containers.values(), states, strict=True):
-            text = self._inputs.mask.text(await each.log("--tail=100"))
+        states = await together(container.state() for container in self.containers.values())
+        for container, state in zip(self.containers.values(), states, strict=True):
+            text = self._inputs.mask.text(await container.log("--tail=100"))
             log = [line for line in text.splitlines() if line.strip()]
             quoted = log[-_LOG_LINES:]
             if (reason := find_exit_reason(log)) and reason not in quoted:
                 quoted = [reason, "...", *quoted]
-            lines += [f"  {each.name} ({state})", *(f"    {line[:200]}" for line in quoted)]
+            lines += [f"  {container.name} ({state})", *(f"    {line[:200]}" for line in quoted)]
         return NodeError("\n".join((self._inputs.mask.text(problem), *lines)))
 
     async def reach(self, source: str, target: str, *, timeout_s: float = 0.5) -> bool:
@@ -197,13 +197,13 @@ class ComposeCluster(AddressSwitch):
             self._inputs.project.gateways if name == CLIENTS else self.containers[name].service.addresses
             for name in (source, target)
         )
-        pids = await together(each.alive() for each in machines)
+        pids = await together(machine.alive() for machine in machines)
         if all(pids) and (networks := sorted(own.keys() & theirs.keys())):
             namespace = Path(f"/proc/{'self' if source == CLIENTS else pids[0][0]}/ns/net")
             with contextlib.suppress(FileNotFoundError), kernel.opened(namespace) as netns:
                 return await connects(theirs[networks[0]], PROBE_PORT, netns=netns, timeout_s=timeout_s)
         # A stopped container has no network interface to test, and neither have two without a common network.
-        powered = all(await together(each.powered() for each in machines))
+        powered = all(await together(machine.powered() for machine in machines))
         return powered and self._applied.isdisjoint({(source, target), (target, source)})
 
     @property
@@ -219,8 +219,8 @@ class ComposeCluster(AddressSwitch):
             engine.directory / "machines" / machine.name, self._config.disk_mb
         )
         host = self.containers[machine.name].service.host
-        members = [each for each in self.containers.values() if each.service.host == host]
-        await machine.install(sorted(members, key=lambda each: each.name != host), engine, disk)
+        members = [container for container in self.containers.values() if container.service.host == host]
+        await machine.install(sorted(members, key=lambda member: member.name != host), engine, disk)
 
     async def _create_containers(self) -> None:
         engine, document, volumes = self._inputs.engine, self._inputs.project.document, {}
@@ -229,7 +229,7 @@ class ComposeCluster(AddressSwitch):
             self.containers[name].image = f"{service['image']} {image['Id']}"
             volumes[name] = (image["Config"] or {}).get("Volumes") or ()
         disks = {
-            each.name: owner.disk.directory for owner in self.machines.values() for each in owner.containers
+            member.name: host.disk.directory for host in self.machines.values() for member in host.containers
         }
         self.notes = await asyncio.to_thread(storage.relocate, document, volumes, disks, engine.directory)
         files.write_json(Path(engine.environment["COMPOSE_FILE"]), document)
@@ -247,9 +247,9 @@ class ComposeCluster(AddressSwitch):
         report = self._config.on_unexpected_exit
         assert events.stdout and report, "a run records unexpected exits"
         members = {
-            each.service.container: (name, each)
+            member.service.container: (name, member)
             for name, own in self.machines.items()
-            for each in own.containers
+            for member in own.containers
         }
         async for line in events.stdout:
             event, at_ns = json.loads(line), time.monotonic_ns()

@@ -51,7 +51,7 @@ def program_of(pid: int) -> tuple[str, str]:
 
 def threads_of(pids: Collection[int]) -> list[int]:
     """Return the thread ids of stopped processes."""
-    return [int(each.name) for pid in pids for each in Path(f"/proc/{pid}/task").iterdir()]
+    return [int(task.name) for pid in pids for task in Path(f"/proc/{pid}/task").iterdir()]
 
 
 def listening_ports(pids: Collection[int]) -> set[int]:

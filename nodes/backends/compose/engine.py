@@ -205,7 +205,7 @@ def remove_abandoned_groups() -> None:
 
 def _remove_groups(owner: int) -> bool:
     """Remove the empty control groups of a run, and return whether none remains."""
-    groups = [path for each, path in _groups() if each == owner]
+    groups = [path for pid, path in _groups() if pid == owner]
     for path in groups:
         with contextlib.suppress(OSError):
             path.rmdir()
@@ -214,8 +214,8 @@ def _remove_groups(owner: int) -> bool:
 
 def _groups() -> Iterator[tuple[int, Path]]:
     for path, _, _ in os.walk("/sys/fs/cgroup", topdown=False):
-        if found := re.search(rf"/{_GROUP}(\d+)(/|$)", path):
-            yield int(found[1]), Path(path)
+        if match := re.search(rf"/{_GROUP}(\d+)(/|$)", path):
+            yield int(match[1]), Path(path)
 
 
 def _mounts_below(directory: Path) -> Iterator[str]:

@@ -45,8 +45,8 @@ class ContainerMachine(ExternalMachine, FuseFaults):
 
     async def move_layers(self) -> None:
         """Move the writable layers of the newly created containers to the disk. Raises MissingError."""
-        for each in self.containers:
-            driver = (await self._engine.inspect("container", each.service.container)).get(
+        for container in self.containers:
+            driver = (await self._engine.inspect("container", container.service.container)).get(
                 "GraphDriver"
             ) or {}
             if driver.get("Name") != "overlay2":
@@ -54,7 +54,7 @@ class ContainerMachine(ExternalMachine, FuseFaults):
                     "Acked cannot cut the power in this Docker engine, because it does not use overlay2."
                 )
             for part in (Path(driver["Data"][key]) for key in ("UpperDir", "WorkDir")):
-                moved = self.disk.directory / f"{part.name}-{each.name}"
+                moved = self.disk.directory / f"{part.name}-{container.name}"
                 await self._engine.run("mv", str(part), str(moved))
                 part.symlink_to(moved)
         await self._engine.run("cp", "--archive", str(self.disk.directory), str(self._blank))
@@ -72,7 +72,7 @@ class ContainerMachine(ExternalMachine, FuseFaults):
         )
 
     async def alive(self) -> Sequence[int]:
-        return [pid for each in self.containers for pid in await each.processes()]
+        return [pid for container in self.containers for pid in await container.processes()]
 
     async def boot(self) -> None:
         """Start the containers that Acked has stopped or that have exited."""
@@ -154,9 +154,9 @@ class ContainerMachine(ExternalMachine, FuseFaults):
             await run_to_completion(work())
 
     async def _start(self) -> None:
-        for each in self.containers:
-            await self._engine.docker("start", each.service.container)
-            each.held_down = False
+        for container in self.containers:
+            await self._engine.docker("start", container.service.container)
+            container.held_down = False
 
     async def _kill(self) -> None:
         # Only Docker can kill a container without triggering its restart policy, but SIGSTOP takes effect sooner.
@@ -167,9 +167,9 @@ class ContainerMachine(ExternalMachine, FuseFaults):
 
     async def _hold_down(self, *command: str) -> None:
         await self.alive()
-        for each in self.containers:
-            each.held_down = True
-        await together(self._engine.docker(*command, each.service.container) for each in self.containers)
+        for container in self.containers:
+            container.held_down = True
+        await together(self._engine.docker(*command, member.service.container) for member in self.containers)
 
     async def _switch_off(self) -> None:
         self._powered = False

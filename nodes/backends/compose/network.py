@@ -36,7 +36,7 @@ class AddressSwitch(KeyedSwitch):
         listing = json.loads(await feed("", "nft", "-j", "list", "set", "bridge", "acked", "links"))
         (elements,) = (entry["set"].get("elem", []) for entry in listing["nftables"] if "set" in entry)
         counts = {
-            tuple(each["elem"]["val"]["concat"]): each["elem"]["counter"]["packets"] for each in elements
+            tuple(item["elem"]["val"]["concat"]): item["elem"]["counter"]["packets"] for item in elements
         }
         return {link: sum(counts.get(pair, 0) for pair in self._pairs(link)) for link in self._applied}
 

@@ -93,21 +93,21 @@ def rewrite(config: Document) -> Project:
     used = dict.fromkeys(network for service in services.values() for network in service.get("networks", ()))
     pools = {name: _ipv4_pool(config.get("networks", {}).get(name) or {}) for name in used}
     given = [IPv4Network(pool["subnet"], strict=False) for pool in pools.values() if pool]
-    spare = (each for each in _SUBNETS.subnets(new_prefix=24) if not any(map(each.overlaps, given)))
+    spare = (subnet for subnet in _SUBNETS.subnets(new_prefix=24) if not any(map(subnet.overlaps, given)))
     networks, gateways = {}, {}
     for name, pool in pools.items():
         subnet = IPv4Network(pool["subnet"], strict=False) if pool else next(spare)
         gateways[name] = pool.get("gateway") or str(subnet[1])
         networks[name] = {"ipam": {"config": [{"subnet": str(subnet), "gateway": gateways[name]}]}}
         members = [each["networks"][name] for each in services.values() if name in each.get("networks", ())]
-        taken = {gateways[name], *(each["ipv4_address"] for each in members)}
-        free = (each for each in map(str, subnet.hosts()) if each not in taken)
+        taken = {gateways[name], *(member["ipv4_address"] for member in members)}
+        free = (address for address in map(str, subnet.hosts()) if address not in taken)
         for member in members:
             member["ipv4_address"] = member["ipv4_address"] or next(free)
-    kept: Document = {
+    copied: Document = {
         key: copy.deepcopy(config[key]) for key in ("name", "configs", "secrets") if key in config
     }
-    document = {**kept, "services": services, "networks": networks, "volumes": dict(_in_memory(config))}
+    document = {**copied, "services": services, "networks": networks, "volumes": dict(_in_memory(config))}
     return Project(document, {name: _describe(name, services) for name in services}, gateways)
 
 
@@ -123,7 +123,7 @@ def _unsafe_options(service: Document) -> Iterator[tuple[str, str]]:
         if value.startswith("systempaths"):
             yield f"security_opt: {value}", "the container could change the host's kernel settings"
     for hook in ("pre_start", "post_start", "pre_stop"):
-        if any(each.get("privileged") for each in service.get(hook, ())):
+        if any(step.get("privileged") for step in service.get(hook, ())):
             yield f"{hook}.privileged", _REFUSED["privileged"]
     if service.get("deploy", {}).get("resources", {}).get("reservations", {}).get("devices"):
         yield "deploy.resources.reservations.devices", _REFUSED["devices"]
@@ -151,9 +151,9 @@ def _single_containers(config: Document) -> Iterator[tuple[str, Document]]:
             service["image"] = private_tag(image_of(config, name))
             service.setdefault("container_name", f"{config['name']}-{name}-{number}")
             service["depends_on"] = {
-                each: how
+                replica: how
                 for needed, how in service.get("depends_on", {}).items()
-                for each in copies.get(needed, ())
+                for replica in copies.get(needed, ())
             }
             if not service.get("network_mode", "").startswith(("none", "service:")):
                 service.pop("network_mode", None)
@@ -177,7 +177,7 @@ def _in_memory(config: Document) -> Iterator[tuple[str, Document]]:
 
 def _ipv4_pool(network: Document) -> Document:
     return next(
-        (each for each in network.get("ipam", {}).get("config", ()) if "." in each.get("subnet", "")), {}
+        (pool for pool in network.get("ipam", {}).get("config", ()) if "." in pool.get("subnet", "")), {}
     )
 
 
@@ -187,12 +187,12 @@ def _describe(name: str, services: Mapping[str, Document]) -> Service:
         host = mode.removeprefix("service:")
     networks = services[host].get("networks", {})
     own = service.get("networks", {}).values()
-    aliases = [alias for each in own for alias in (*each["aliases"], each["ipv4_address"])]
+    aliases = [alias for network in own for alias in (*network["aliases"], network["ipv4_address"])]
     return Service(
         name=name,
         container=service["container_name"],
         host=host,
-        addresses={network: each["ipv4_address"] for network, each in networks.items()},
+        addresses={network: member["ipv4_address"] for network, member in networks.items()},
         aliases=frozenset(
             map(str.lower, (name, service["container_name"], service.get("hostname", name), *aliases))
         ),

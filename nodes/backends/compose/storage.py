@@ -48,7 +48,7 @@ def relocate(
         if first["type"] == "bind":
             source, writable = (
                 _host_path(first["source"]),
-                not all(each.get("read_only") for _, each in users),
+                not all(mount.get("read_only") for _, mount in users),
             )
             omitted = _copy(source, place, f"the service {service}")
             if _is_empty(place) and (omitted or writable):
@@ -82,12 +82,12 @@ def _group_mounts(
     groups = defaultdict[object, list[tuple[str, Document]]](list)
     for name, service in document["services"].items():
         mounts = service.setdefault("volumes", [])
-        in_memory = (each.partition(":")[0] for each in service.get("tmpfs", ()))
-        targets = set(map(Path, (*in_memory, *(each["target"] for each in mounts))))
+        in_memory = (spec.partition(":")[0] for spec in service.get("tmpfs", ()))
+        targets = set(map(Path, (*in_memory, *(mount["target"] for mount in mounts))))
         mounts += [
-            {"type": "volume", "target": each} for each in image_volumes[name] if Path(each) not in targets
+            {"type": "volume", "target": path} for path in image_volumes[name] if Path(path) not in targets
         ]
-        for mount in (each for each in mounts if each["type"] in ("volume", "bind")):
+        for mount in (mount for mount in mounts if mount["type"] in ("volume", "bind")):
             source = mount.get("source")
             # Each container gets its own copy of a file, because Sentinel stores its state in its configuration.
             private = not source or (mount["type"] == "bind" and _host_path(source).is_file())

@@ -59,16 +59,16 @@ def read_config(program: str, deployment: Compose) -> Document:
 
 def mask_for(deployment: Compose, config: Document) -> Mask:
     """Return a mask for the secrets in the URL, in the Compose files, and in the files that they refer to."""
-    mounts = (each for service in config["services"].values() for each in service.get("volumes", ()))
+    mounts = (mount for service in config["services"].values() for mount in service.get("volumes", ()))
     dotenv = _read_text(Path(deployment.files[0]).with_name(".env"))
-    texts = [dotenv, *(_read_text(each["source"]) for each in mounts if each["type"] == "bind")]
+    texts = [dotenv, *(_read_text(mount["source"]) for mount in mounts if mount["type"] == "bind")]
     variables = dict(re.findall(r"""(\w+) *= *(".*?"|'.*?'|\S*)""", dotenv)) | os.environ
     secrets = [
-        _read_text(each["file"]) if "file" in each else variables.get(each.get("environment", ""), "")
-        for each in config.get("secrets", {}).values()
+        _read_text(secret["file"]) if "file" in secret else variables.get(secret.get("environment", ""), "")
+        for secret in config.get("secrets", {}).values()
     ]
     services = json.loads(json.dumps(config["services"]).replace("$$", "$"))
-    environment = (item for each in services.values() for item in each.get("environment", {}).items())
+    environment = (item for service in services.values() for item in service.get("environment", {}).items())
     secrets += [value for name, value in environment if re.search("PASSWORD_(?!FILE|ENCRYPTION)|_PW$", name)]
     return Mask(deployment.read_url(), services, config.get("configs"), {"secrets": secrets}, *texts)
 
@@ -118,7 +118,7 @@ def _with_tag(image: str) -> str:
 def _tags_in(archive: str) -> Iterator[str]:
     try:
         with tarfile.open(archive) as opened:
-            names = (each for each in opened if each.name in ("manifest.json", "./manifest.json"))
+            names = (member for member in opened if member.name in ("manifest.json", "./manifest.json"))
             manifest = opened.extractfile(next(names, "manifest.json"))
             for image in json.load(manifest) if manifest else ():
                 for tag in image["RepoTags"] or ():

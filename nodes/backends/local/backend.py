@@ -105,7 +105,7 @@ class LocalCluster(BridgeShaper):
         self.missing: dict[str, str | MissingCapability] = {**ELSEWHERE, **missing_capabilities(no_ext4)}
         if no_fuse := no_ext4 or why_no_fuse():
             self.missing |= {capability.__name__: no_fuse for capability in _ON_FUSE}
-        faulty = not no_fuse and (config.needs is None or any(each in config.needs for each in _ON_FUSE))
+        faulty = not no_fuse and (config.needs is None or any(need in config.needs for need in _ON_FUSE))
         ext4 = FuseDisk if faulty else Ext4Disk
         self.machines: dict[str, LocalMachine] = {}
         for name in config.names:

@@ -80,8 +80,8 @@ class CrashTracer:
         self._kind_of = {number: kind for kind, numbers in calls.items() for number in numbers}
         self._point = point
         self._remaining = count
-        self._peers = {form: "send" for each in nodes for form in _proc_forms(each)}
-        self._peers |= {form: "reply" for each in clients for form in _proc_forms(each)}
+        self._peers = {form: "send" for address in nodes for form in _proc_forms(address)}
+        self._peers |= {form: "reply" for address in clients for form in _proc_forms(address)}
         self._pids = pids
         self._entered: dict[int, int] = {}
 
@@ -156,10 +156,10 @@ class CrashTracer:
 
 def _mode_and_inode(path: str) -> tuple[int, int]:
     """Return a file's cached mode and inode. `stat` could block on a FUSE server that this tracer has stopped."""
-    found = ctypes.create_string_buffer(_STATX.size)
-    if _libc.statx(_AT_FDCWD, path.encode(), _AT_STATX_DONT_SYNC, _STATX_TYPE_AND_INO, found):
+    buffer = ctypes.create_string_buffer(_STATX.size)
+    if _libc.statx(_AT_FDCWD, path.encode(), _AT_STATX_DONT_SYNC, _STATX_TYPE_AND_INO, buffer):
         raise OSError(ctypes.get_errno(), "statx")
-    mode, inode = _STATX.unpack(found.raw)
+    mode, inode = _STATX.unpack(buffer.raw)
     return mode, inode
 
 

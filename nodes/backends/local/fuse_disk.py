@@ -97,7 +97,7 @@ class FuseDisk(Ext4Disk):
         # A page whose write failed never reached the disk, so remove it from the writes that survive.
         refused = set(self._ask("settle"))
         self._surviving_writes = [
-            each for each in self._surviving_writes if each.physical // BLOCK * BLOCK not in refused
+            sector for sector in self._surviving_writes if sector.physical // BLOCK * BLOCK not in refused
         ]
         super()._settle()
 

@@ -70,8 +70,8 @@ class SimulatedDisk:
         """Release all views, and lose a random part of the unflushed changes."""
         self._release_all()
         changes = len(self.names.journal)
-        kept = self._choices.below("names kept", changes + 1) if changes else 0
-        self.names.lose_power(kept)
+        surviving = self._choices.below("names kept", changes + 1) if changes else 0
+        self.names.lose_power(surviving)
         for file in self._all_files():
             file.lose_power(self._choices)
         self.used_bytes = sum(file.size for file in self._all_files())

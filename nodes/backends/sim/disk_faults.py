@@ -73,7 +73,7 @@ class SimulatedDiskFaults:
             return replace(self._write_probe(), full=True)
 
     def _amounts(self, fault: DiskFault) -> list[int]:
-        return [amount for each, amount in self._active.values() if each is fault]
+        return [amount for active, amount in self._active.values() if active is fault]
 
     def _set_lasting(self) -> None:
         """Apply all active faults to the disk, except flush errors, which `break_disk` sets only once."""

@@ -95,11 +95,11 @@ class File:
         """Choose at random which length, and which version of each sector, survives a power cut."""
         if self.unflushed:
             lengths = self._lengths()
-            kept = choices.below(f"{self.durable_path} length", len(lengths)) if len(lengths) > 1 else 0
-            for sector, versions in self._versions(lengths[kept]):
+            choice = choices.below(f"{self.durable_path} length", len(lengths)) if len(lengths) > 1 else 0
+            for sector, versions in self._versions(lengths[choice]):
                 version = versions[choices.below(f"{self.durable_path} sectors", len(versions))]
                 _apply(self.durable, sector * SECTOR_BYTES, version)
-            self.durable_size = lengths[kept]
+            self.durable_size = lengths[choice]
             self.drop(len(self.unflushed))
         del self.durable[self.durable_size :]
         self.cached, self.size = self.durable[:], self.durable_size
@@ -119,18 +119,18 @@ class File:
     def _versions(self, length: int) -> Iterator[tuple[int, list[bytes]]]:
         """Yield each changed sector that begins before `length`, with its successive contents."""
         content = self.durable[:]
-        found: dict[int, dict[bytes, None]] = {}
+        versions: dict[int, dict[bytes, None]] = {}
         for offset, data, _ in self.unflushed:
             end = len(content) if data is None else offset + len(data)
             first = _round_down(offset)
             for start in range(first, min(end, length), SECTOR_BYTES):
-                found.setdefault(start, {_sector(content, start): None})
+                versions.setdefault(start, {_sector(content, start): None})
             _apply(content, offset, data)
             for start in range(first, min(end, length), SECTOR_BYTES):
-                found[start][_sector(content, start)] = None
-        for start in sorted(found):
-            if len(found[start]) > 1:
-                yield start // SECTOR_BYTES, list(found[start])
+                versions[start][_sector(content, start)] = None
+        for start in sorted(versions):
+            if len(versions[start]) > 1:
+                yield start // SECTOR_BYTES, list(versions[start])
 
     def rot(self, choices: Choices) -> int | None:
         """Flip a random durable bit. Return the offset of its byte, or None if the file is empty.
@@ -276,9 +276,9 @@ class DirectoryTree:
         del self.journal[:count]
         return bindings
 
-    def lose_power(self, kept: int) -> None:
+    def lose_power(self, surviving: int) -> None:
         """Keep the first `kept` changes of the journal, and undo the rest."""
-        self.commit(kept)
+        self.commit(surviving)
         self.journal.clear()
         self.visible = dict(self.durable)
 

@@ -84,7 +84,7 @@ class SimulatedMachine(SimulatedDiskFaults):
         program, rest = _program(argv)
         pid = next(self._pids)
         rng = random.Random(self._streams.below(f"process {self.name}", 1 << 53))
-        listeners = [each for each in (self._on_line, on_line) if each is not None]
+        listeners = [callback for callback in (self._on_line, on_line) if callback is not None]
         process = SimulatedProcess(self._kernel, name, pid, env=env or {}, on_line=listeners, rng=rng)
         self._kernel.running[pid] = process
         process.begin(program, rest)
@@ -95,7 +95,7 @@ class SimulatedMachine(SimulatedDiskFaults):
 
     async def terminate(self, name: str = "", *, by: int = signal.SIGTERM) -> None:
         """Mark the exit as expected, and send SIGTERM unless `by` is 0. Other signals are not simulated."""
-        for process in [each for each in self._kernel.running.values() if name in ("", each.name)]:
+        for process in [process for process in self._kernel.running.values() if name in ("", process.name)]:
             process.awaited = True
             if by:
                 process.terminate()

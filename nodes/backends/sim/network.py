@@ -125,7 +125,7 @@ class Pipe:
     def _miss(self, segment: _Segment) -> None:
         if self._dead or segment in self._missing:
             return
-        insort(self._missing, segment, key=lambda each: each.number)
+        insort(self._missing, segment, key=lambda missing: missing.number)
         if not self._timer_set:
             self._timer_set = True
             wait_ns = min(RETRANSMIT_NS << self._tries, MAX_RETRANSMIT_NS)
@@ -299,11 +299,11 @@ class TcpNetwork:
     ) -> tuple[asyncio.Transport, asyncio.BaseProtocol]:
         if host not in self.stations:
             raise OSError(errno.EHOSTUNREACH, f"no route to {host}")
-        made = self._handshake(source, (host, port))
+        attempt = self._handshake(source, (host, port))
         try:
-            endpoint = await made
+            endpoint = await attempt
         except asyncio.CancelledError:
-            if made.done() and not made.cancelled() and (unwanted := made.result()) is not None:
+            if attempt.done() and not attempt.cancelled() and (unwanted := attempt.result()) is not None:
                 unwanted.close()
             raise
         if endpoint is None:
@@ -315,12 +315,12 @@ class TcpNetwork:
 
     def _handshake(self, source: Owner | None, address: tuple[str, int]) -> "asyncio.Future[Endpoint | None]":
         """Send SYNs until one is answered. The result is the client's endpoint, or None if the port is closed."""
-        made = self.loop.create_future()
+        outcome = self.loop.create_future()
         here, there = self._station_of(source), self.stations[address[0]]
         scheduler, link = self.loop.scheduler, self._links.between
 
         def wanted() -> bool:
-            return not made.done() and not (source and source.dead)
+            return not outcome.done() and not (source and source.dead)
 
         def send_syn(retry_ns: int) -> None:
             if wanted():
@@ -335,12 +335,12 @@ class TcpNetwork:
             if not wanted():
                 return
             if listener is None or listener.owner.dead:
-                made.set_result(None)
+                outcome.set_result(None)
             else:
-                made.set_result(self._establish(source, listener))
+                outcome.set_result(self._establish(source, listener))
 
         send_syn(SYN_RETRY_NS)
-        return made
+        return outcome
 
     def _establish(self, source: Owner | None, listener: ListeningSocket) -> Endpoint:
         here, there = self._station_of(source), self.stations[listener.address[0]]
@@ -368,13 +368,13 @@ class TcpNetwork:
 
     def connections(self, one: str, other: str) -> dict[int, Endpoint]:
         """Return one open endpoint of each connection between two hosts, keyed by connection number."""
-        found = {
+        by_number = {
             endpoint.number: endpoint
             for endpoints in self._endpoints.values()
             for endpoint in endpoints
             if {endpoint.station.name, endpoint.peer.station.name} == {one, other}
         }
-        return dict(sorted(found.items()))
+        return dict(sorted(by_number.items()))
 
     def died(self, owner: Owner, *, silently: bool) -> None:
         """Close the sockets of a process that has exited. With `silently`, its peers are not notified."""

@@ -320,11 +320,11 @@ class SimulatedKernel:
 
     def reached(self, point: str) -> bool:
         """Record that a process has reached `point`. If a breakpoint is due, call its action and return True."""
-        for each in self.breakpoints:
-            if point in each.points:
-                each.count -= 1
-                if not each.count:
-                    each.action(self)
+        for trigger in self.breakpoints:
+            if point in trigger.points:
+                trigger.count -= 1
+                if not trigger.count:
+                    trigger.action(self)
                     return True
         return False
 

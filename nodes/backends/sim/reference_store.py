@@ -79,12 +79,12 @@ class LogWatch:
         directory, _, name = path.rpartition("/")
         if name.endswith(".log") and directory.endswith("/log"):
             changed_from, _ = min(ranges, default=(0, 0))
-            found = self._of_segment(path, changed_from)
+            durable = self._of_segment(path, changed_from)
         elif name == "snapshot":
-            found = _of_snapshot(self._disk.durable_tail(path, 0))
+            durable = _of_snapshot(self._disk.durable_tail(path, 0))
         else:
             return
-        for entries in found:
+        for entries in durable:
             self._report(entries)
 
     def _of_segment(self, path: str, changed_from: int) -> list[Range]:
@@ -94,35 +94,35 @@ class LogWatch:
         if changed_from < begin:  # data that was already parsed has been overwritten, for example by recovery
             begin = HEADER.size
         content, offset = self._disk.durable_tail(path, begin), 0
-        found: list[Range] = []
+        ranges: list[Range] = []
         while (frame := intact_frame(content, offset)) is not None:
             index, epoch = position(frame)
             if index and not (self._truncated and self._is_truncated(epoch, index)):
-                _extend(found, epoch, index)
+                _extend(ranges, epoch, index)
             elif not index and epoch in (CUT, BASE):
                 self._truncated.clear()
-                _cut(found, VALUE.unpack_from(frame, FRAME.size + HEAD.size)[0])
+                _cut(ranges, VALUE.unpack_from(frame, FRAME.size + HEAD.size)[0])
             offset += len(frame)
         self._read[key] = begin + offset
-        return found
+        return ranges
 
     def _is_truncated(self, epoch: int, index: int) -> bool:
         return any(of == epoch and first <= index <= last for of, first, last in self._truncated)
 
 
-def _extend(found: list[Range], epoch: int, index: int) -> None:
-    if found and found[-1][0] == epoch and found[-1][2] + 1 == index:
-        found[-1] = (epoch, found[-1][1], index)
+def _extend(ranges: list[Range], epoch: int, index: int) -> None:
+    if ranges and ranges[-1][0] == epoch and ranges[-1][2] + 1 == index:
+        ranges[-1] = (epoch, ranges[-1][1], index)
     else:
-        found.append((epoch, index, index))
+        ranges.append((epoch, index, index))
 
 
-def _cut(found: list[Range], after: int) -> None:
+def _cut(ranges: list[Range], after: int) -> None:
     """Apply a truncation record, by removing the entries whose index is greater than `after`."""
-    while found and found[-1][2] > after:
-        epoch, first, _ = found.pop()
+    while ranges and ranges[-1][2] > after:
+        epoch, first, _ = ranges.pop()
         if first <= after:
-            found.append((epoch, first, after))
+            ranges.append((epoch, first, after))
 
 
 def line(entries: Range, at_ns: int) -> bytes:

@@ -251,11 +251,11 @@ async def _address_hint(login: Login) -> AddressHint:
     if login.host.address:
         return AddressHint((str(ipaddress.ip_address(login.host.address)),), explicit=True)
     try:
-        found = await asyncio.get_running_loop().getaddrinfo(login.hostname(), None, type=socket.SOCK_STREAM)
+        infos = await asyncio.get_running_loop().getaddrinfo(login.hostname(), None, type=socket.SOCK_STREAM)
     except socket.gaierror:  # the name may be known only to a jump host
         return AddressHint(())
-    addresses = dict.fromkeys(str(address[0]) for *_, address in found)
-    return AddressHint(tuple(each for each in addresses if not ipaddress.ip_address(each).is_link_local))
+    addresses = dict.fromkeys(str(address[0]) for *_, address in infos)
+    return AddressHint(tuple(ip for ip in addresses if not ipaddress.ip_address(ip).is_link_local))
 
 
 _END_S = 60.0

@@ -92,20 +92,20 @@ async def choose_addresses(
     unreachable, lacking = [], []
     for version in (4, 6) if ip == 4 else (6,):
         candidates = {
-            name: [each for each in host.candidates if ipaddress.ip_address(each).version == version]
+            name: [address for address in host.candidates if ipaddress.ip_address(address).version == version]
             for name, host in hosts.items()
         }
         if without := [name for name in names if not candidates[name]]:
             lacking.append(f"{without[0]} has no IPv{version} address of its own: set its `address`")
             continue
         # Start with each host's best candidate. It usually works, and probing unreachable addresses is slow.
-        first = {name: each[:1] for name, each in candidates.items()}
+        first = {name: addresses[:1] for name, addresses in candidates.items()}
         for tried in (first, candidates) if first != candidates else (first,):
-            found = await together(
+            results = await together(
                 locators[source](hosts[to].identity, tried[to], port) for source, to in links
             )
-            probes = dict(zip(links, found, strict=True))
-            best = {name: min(each, key=partial(_failures, probes, name)) for name, each in tried.items()}
+            probes = dict(zip(links, results, strict=True))
+            best = {name: min(ips, key=partial(_failures, probes, name)) for name, ips in tried.items()}
             failed = [link for link in links if best[link[1]] not in probes[link]]
             if not failed:
                 return address_map(hosts, best, probes)
@@ -115,7 +115,7 @@ async def choose_addresses(
 
 def address_map(hosts: Mapping[str, HostAddresses], chosen: Mapping[str, str], probes: Probes) -> AddressMap:
     """Build an `AddressMap`. Raises NodeError if two hosts share an address."""
-    seen = {link: found[chosen[link[1]]] for link, found in probes.items()}
+    seen = {link: results[chosen[link[1]]] for link, results in probes.items()}
     clients = {name: seen[CLIENTS, name] for name in hosts}
     machines = {}
     for name, host in hosts.items():
@@ -132,7 +132,7 @@ def address_map(hosts: Mapping[str, HostAddresses], chosen: Mapping[str, str], p
 
 
 def _failures(probes: Probes, name: str, address: str) -> int:
-    return sum(target == name and address not in found for (_, target), found in probes.items())
+    return sum(target == name and address not in results for (_, target), results in probes.items())
 
 
 def _explain(failed: Sequence[Link], addresses: Mapping[str, str], port: int) -> str:

@@ -25,7 +25,7 @@ _VAGRANT = click.option(
 @click.option("--nodes", type=click.IntRange(1, 99), default=3, show_default=True, help="Number of machines.")
 @click.option(
     "--provider",
-    type=click.Choice([each.value for each in Provider]),
+    type=click.Choice([provider.value for provider in Provider]),
     default=Provider.LIBVIRT.value,
     show_default=True,
     help="The hypervisor.",

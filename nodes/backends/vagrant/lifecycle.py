@@ -152,8 +152,8 @@ class VirtualMachines:
         if self.settings.host_key:
             key = await asyncio.to_thread(Path(self.settings.host_key).read_text)
             return {host.name: [key] for host in hosts}
-        found = await together(self.vagrant.host_keys(host.name) for host in hosts)
-        return {host.name: keys for host, keys in zip(hosts, found, strict=True)}
+        host_keys = await together(self.vagrant.host_keys(host.name) for host in hosts)
+        return {host.name: keys for host, keys in zip(hosts, host_keys, strict=True)}
 
     def _error(self, message: str) -> NodeError:
         lines = [message]

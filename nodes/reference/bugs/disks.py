@@ -82,7 +82,7 @@ BUGS = (
     Bug(
         name="vouches-after-a-power-cut",
         summary="A log that lost unflushed entries in a power cut counts as complete in an election.",
-        edits=(Edit("core.py", "self.vouches = found.vouches", "self.vouches = True"),),
+        edits=(Edit("core.py", "self.vouches = recovered.vouches", "self.vouches = True"),),
         where=_IN_MEMORY,
         needs=("power-cut", "partition"),
     ),
@@ -97,7 +97,7 @@ BUGS = (
             ),
             Edit(
                 "server.py",
-                "found.meta.identity in host.markers",
+                "recovered.meta.identity in host.markers",
                 'host.files.exists(storage._directory / "vouches")',
             ),
         ),
@@ -150,7 +150,7 @@ BUGS = (
     Bug(
         name="damage-taken-for-a-torn-tail",
         summary="Recovery drops all entries after a damaged one, though they are known to have been durable.",
-        edits=(Edit("wal.py", "if proven > found.last:", "if False:"),),
+        edits=(Edit("wal.py", "if proven > log.last:", "if False:"),),
         where=Where(settings={"segment_kb": 1024}),
         needs=("bit-rot", "kill", "partition"),
     ),
@@ -181,9 +181,7 @@ BUGS = (
     Bug(
         name="log-trusted-after-a-failed-flush",
         summary="After a failed flush and a restart, the node assumes that the log in its page cache is durable.",
-        edits=(
-            Edit("wal.py", "intact + bytes(found.torn_bytes), 0)", "bytes(found.torn_bytes), self._offset)"),
-        ),
+        edits=(Edit("wal.py", "intact + bytes(log.torn_bytes), 0)", "bytes(log.torn_bytes), self._offset)"),),
         needs=("flush-error", "power-cut"),
     ),
     Bug(

@@ -59,8 +59,8 @@ BUGS = (
                 "core.py",
                 "self.out.append(fx.SaveMeta(self.meta))",
                 "mine = self.settings.leads(self.name, self.meta.current_epoch)\n"
-                "        kept = getattr(self, 'older', 0) if mine else self.meta.current_epoch\n"
-                "        self.out.append(fx.SaveMeta(replace(self.meta, current_epoch=kept)))",
+                "        saved = getattr(self, 'older', 0) if mine else self.meta.current_epoch\n"
+                "        self.out.append(fx.SaveMeta(replace(self.meta, current_epoch=saved)))",
             ),
         ),
         where=Where(modes=(Mode.ASYNC, Mode.SEMI_SYNC), settings={"failover": "manual"}),

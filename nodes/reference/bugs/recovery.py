@@ -157,13 +157,13 @@ BUGS = (
     Bug(
         name="log-not-replayed",
         summary="A restarted node loads its snapshot but does not replay the log entries after it.",
-        edits=(Edit("core.py", "self.commit = found.snapshot", "self.commit = found.log.last"),),
+        edits=(Edit("core.py", "self.commit = recovered.snapshot", "self.commit = recovered.log.last"),),
         needs=("kill",),
     ),
     Bug(
         name="snapshot-without-its-offset",
         summary="A restarted node replays log entries that its snapshot already contains.",
-        edits=(Edit("core.py", "self.commit = found.snapshot", "self.commit = found.log.base"),),
+        edits=(Edit("core.py", "self.commit = recovered.snapshot", "self.commit = recovered.log.base"),),
         where=Where(settings={**_OFTEN, "retain_kb": 2, "retries": False}),
         needs=("kill",),
     ),

@@ -36,7 +36,7 @@ class Deployment:
         self._options, self._cluster = options, cluster
         self.url = Url(options.read_url(), options.primary_query)
         self._hosts = [(each, port) for host, port in self.url.hosts for each in cluster.resolve(host)]
-        self._named = [each.name for name in options.nodes for each in cluster.resolve(name)]
+        self._named = [container.name for name in options.nodes for container in cluster.resolve(name)]
         self.ports: dict[str, int] = {}
         """The server's port on each node that has been found."""
         self._problems: dict[str, str] = {}
@@ -80,21 +80,21 @@ class Deployment:
         taken = {containers[name].service.host for name in nodes}
         running = [each for each in containers.values() if each.address and await each.state() != "finished"]
         proxies = [each for each in running if each.service.host not in taken and await self._is_proxy(each)]
-        taken |= {each.service.host for each in proxies}
+        taken |= {proxy.service.host for proxy in proxies}
         others = [each.name for each in running if each.name == each.service.host and each.name not in taken]
         if failed := [name for name in others if not await containers[name].processes()]:
             raise await self._cluster.explain(
                 f"the container {failed[0]} is not running. If it is not needed, give it a Compose profile."
             )
-        found = replace(
+        discovered = replace(
             self._options,
             nodes=tuple(nodes),
-            proxies=tuple(each.name for each in proxies),
+            proxies=tuple(proxy.name for proxy in proxies),
             others=tuple(others),
         )
         roles = {
             f"{self.url.database.title} nodes": [name + " (primary)" * (name in primaries) for name in nodes],
-            "Proxies": found.proxies,
+            "Proxies": discovered.proxies,
             "Other containers": others,
         }
         notes = [
@@ -107,7 +107,7 @@ class Deployment:
                 f"{notes[0]}. If it is not a replica, add --db-node {nodes[0]}."
             )
         lines = (f"{role}: {', '.join(names)}" for role, names in roles.items() if names)
-        return found, (*lines, *notes, *self._cluster.notes)
+        return discovered, (*lines, *notes, *self._cluster.notes)
 
     async def connect(self) -> tuple[Connection, ServerState]:
         """Connect to the first of the URL's hosts that leads to a writable server. Raises OperationFailed."""
@@ -212,10 +212,10 @@ class Deployment:
         if (others := self._options.others) is None:
             return
         lasting = (*self._named, *self._options.proxies, *others)
-        hosts = {each.service.host for name in lasting for each in self._cluster.resolve(name)}
-        for each in self._cluster.containers.values():
-            while each.address and each.service.host not in hosts and await each.state() != "finished":
-                self._waiting_for = f"the container {each.name} did not finish"
+        hosts = {container.service.host for name in lasting for container in self._cluster.resolve(name)}
+        for other in self._cluster.containers.values():
+            while other.address and other.service.host not in hosts and await other.state() != "finished":
+                self._waiting_for = f"the container {other.name} did not finish"
                 await asyncio.sleep(_POLL_S)
 
     async def _wait_for_replicas(self, clone_s: float) -> None:
@@ -237,7 +237,7 @@ class Deployment:
         """Look for the marker, and return whether another container may still become a node or finish."""
         containers = self._cluster.containers
         await together(map(self.is_node, self._named or containers))
-        ports = {name: listening_ports(await each.processes()) for name, each in containers.items()}
+        ports = {name: listening_ports(await container.processes()) for name, container in containers.items()}
         of_nodes = {port for name in self.ports for port in ports[name]}
         for name in containers.keys() - self.ports.keys():
             # A replica that is being cloned listens on no port, or only on the port of its failover manager.

@@ -73,14 +73,14 @@ class Url:
     def __init__(self, text: str, primary_query: str = "") -> None:
         parts = _URL.fullmatch(text)
         hosts = (
-            [re.fullmatch(r"([\w.-]+)(?::(\d{1,5}))?", each) for each in parts["hosts"].split(",")]
+            [re.fullmatch(r"([\w.-]+)(?::(\d{1,5}))?", host) for host in parts["hosts"].split(",")]
             if parts
             else []
         )
         if (
             not parts
             or parts["scheme"] not in _DATABASES
-            or not all(each and int(each[2] or 0) < 1 << 16 for each in hosts)
+            or not all(host and int(host[2] or 0) < 1 << 16 for host in hosts)
         ):
             raise UsageError(
                 f"the URL is malformed. It must start with one of {', '.join(_DATABASES)}, and look like "
@@ -91,7 +91,7 @@ class Url:
         self.user, _, self.password = map(unquote, (parts["login"] or "@")[:-1].partition(":"))
         self.primary_query = primary_query.strip().rstrip(";")
         default_port = 26379 if self.sentinel else self.database.port
-        self.hosts = [(each[1], int(each[2] or default_port)) for each in hosts if each]
+        self.hosts = [(host[1], int(host[2] or default_port)) for host in hosts if host]
         if self.database is not _REDIS:
             managed.check_url(self.with_host(*self.hosts[0]))
         elif primary_query or "?" in self._rest:
@@ -106,8 +106,8 @@ class Url:
         with contextlib.closing(await RedisConnection.open(address, port, "")) as sentinel:
             with contextlib.suppress(ErrorReply):  # a Sentinel often needs no password
                 await sentinel.exchange("AUTH", *filter(None, (self.user, self.password)))
-            names = [each[1] for each in await sentinel.exchange("SENTINEL", "MASTERS")]
-            path = [unquote(each) for each in self._rest.split("/") if each and not each.isdecimal()] or names
+            names = [master[1] for master in await sentinel.exchange("SENTINEL", "MASTERS")]
+            path = [unquote(part) for part in self._rest.split("/") if part and not part.isdecimal()] or names
             if len(path) != 1 or path[0] not in names:
                 raise NodeError(
                     f"the URL must end with the name of one of Sentinel's masters: {', '.join(names)}"

@@ -178,7 +178,7 @@ class ComposeSystem(DeployedSystem):
     async def form(self) -> None:
         self._cluster.report_exits()
         await self._ask_all()
-        if len(writable := {node for node, each in self._primaries.writable.items() if each}) > 1:
+        if len(writable := {node for node, accepts in self._primaries.writable.items() if accepts}) > 1:
             self._primaries.peers = writable
         for node in self._options.nodes:
             self._cluster.machines[node].locate_data(await self.deployment.servers(node))
@@ -212,8 +212,8 @@ class ComposeSystem(DeployedSystem):
             self._options.nodes, "database node"
         )
         return [
-            api.ServerSetting(f"image of {name}", each.image, roles.get(name, "other container"))
-            for name, each in self._cluster.containers.items()
+            api.ServerSetting(f"image of {name}", container.image, roles.get(name, "other container"))
+            for name, container in self._cluster.containers.items()
         ]
 
     async def inspect(self, node: str) -> None:
@@ -227,7 +227,7 @@ class ComposeSystem(DeployedSystem):
     async def disconnect(self) -> None:
         failure = await api.cancel_and_wait(self._follower) if self._follower else None
         await together(
-            each.close() for pool in (*self._direct.values(), *self._idle.values()) for each in pool
+            client.close() for pool in (*self._direct.values(), *self._idle.values()) for client in pool
         )
         if failure:
             raise failure

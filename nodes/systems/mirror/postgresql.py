@@ -55,7 +55,7 @@ class Postgres:
         # The directory may contain a `postmaster.pid` that was replicated from the other machine. That does not
         # block startup: the server always has PID 2 in its namespace, and ignores a file that names its own PID.
         options = (
-            f"--{each}" for each in (*_SMALL, f"listen_addresses={machine.address}", f"port={self._port}")
+            f"--{flag}" for flag in (*_SMALL, f"listen_addresses={machine.address}", f"port={self._port}")
         )
         server = f"{self._programs[machine.name]}/postgres"
         return self._accounts[machine.name].command(server, "-D", f"{directory}/pg", *options)

@@ -244,19 +244,19 @@ def _parse(groups: str, renamed: bool, file: Path, text: str) -> Iterator[Config
         origin = f"{file}:{number}"
         if not line or line.startswith(("#", ";")):
             continue
-        if found := re.fullmatch(r"!\s*include(dir)?\s+(.+)", line):
-            yield Include(file.parent / found[2], origin, "*.cnf" if found[1] else "")
-        elif found := re.match(r"\[(.*?)\]", line):
-            group = found[1].strip().lower()
+        if match := re.fullmatch(r"!\s*include(dir)?\s+(.+)", line):
+            yield Include(file.parent / match[2], origin, "*.cnf" if match[1] else "")
+        elif match := re.match(r"\[(.*?)\]", line):
+            group = match[1].strip().lower()
         elif group is None or line.startswith("["):
             raise UsageError(f"{origin}: syntax error; expected a group, such as [mysqld]")
         elif read := re.fullmatch(rf"(?:{groups})(-[0-9]+\.[0-9]+)?", group):
-            if not (found := _LINE.fullmatch(line)):
+            if not (match := _LINE.fullmatch(line)):
                 raise UsageError(f"{origin}: syntax error; expected name, or name = value")
-            values = (found[part] for part in ("double", "single", "bare"))
-            value = next((each.strip() for each in values if each is not None), None)
+            values = (match[part] for part in ("double", "single", "bare"))
+            value = next((value.strip() for value in values if value is not None), None)
             origin += f" in [{group}]" if read[1] else ""
-            name, loose = _canonical(renamed, found["name"]), bool(found["loose"])
+            name, loose = _canonical(renamed, match["name"]), bool(match["loose"])
             if not (loose and name in (_ONLY_MARIADB if renamed else _ONLY_MYSQL)):
                 yield from _normalize(ConfigLine(name, value, origin, loose))
         elif re.fullmatch(r"(mysqld|mariadbd?)[\w@.-]{1,64}", group, re.ASCII) and not re.fullmatch(
@@ -267,13 +267,13 @@ def _parse(groups: str, renamed: bool, file: Path, text: str) -> Iterator[Config
 
 def _parse_persisted(file: Path, text: str) -> Iterator[ConfigLine]:
     """Yield what SET PERSIST has stored. The file is one line of JSON, whose sections vary by version."""
-    found: list[tuple[str, object]] = []
+    variables: list[tuple[str, object]] = []
 
     def collect(table: dict[str, object]) -> dict[str, object]:
-        found.extend(
-            (name, each["Value"])
-            for name, each in table.items()
-            if isinstance(each, dict) and "Value" in each
+        variables.extend(
+            (name, entry["Value"])
+            for name, entry in table.items()
+            if isinstance(entry, dict) and "Value" in entry
         )
         return table
 
@@ -281,7 +281,7 @@ def _parse_persisted(file: Path, text: str) -> Iterator[ConfigLine]:
         json.loads(text or "{}", object_hook=collect)
     except (ValueError, RecursionError):
         raise UsageError(f"{file}:1: this is not the JSON that SET PERSIST writes") from None
-    for name, value in found:
+    for name, value in variables:
         if not re.fullmatch(r"[\w.]{1,128}", name, re.ASCII):
             raise UsageError(f"{file}:1: a setting has an invalid name")
         # Some persisted variables are not valid startup options, so they get the prefix `loose`. Semi-sync
@@ -301,15 +301,15 @@ def _normalize(line: ConfigLine) -> Iterator[ConfigLine]:
     elif line.name in ("plugin_load", PLUGIN_LOAD_ADD):
         if line.name != PLUGIN_LOAD_ADD:
             yield replace(line, value="")  # plugin_load resets the list of plugins
-        for each in filter(None, re.split("[;:]", line.value or "")):
-            yield replace(line, name=PLUGIN_LOAD_ADD, value=each.strip())
+        for plugin in filter(None, re.split("[;:]", line.value or "")):
+            yield replace(line, name=PLUGIN_LOAD_ADD, value=plugin.strip())
     elif line.name == PROVIDER_OPTIONS:
         parts = "".join((line.value or "").split()).split(";")
         harmless = [part for part in parts if re.fullmatch(_PROVIDER_OPTION, part, re.ASCII)]
         yield replace(line, value=";".join(harmless))
         for part in parts:
-            if part not in harmless and (found := re.match(r"([a-z]{2,6}\.[a-z_]{1,40})=(.*)", part)):
-                yield replace(line, name=found[1], value=found[2])
+            if part not in harmless and (match := re.match(r"([a-z]{2,6}\.[a-z_]{1,40})=(.*)", part)):
+                yield replace(line, name=match[1], value=match[2])
     else:
         yield line
 

@@ -146,22 +146,22 @@ class GaleraSettings(BaseSettings):
 
     def procedure(self, fix: Fix) -> Procedure:
         """Return the steps that apply a fix to running servers."""
-        found = procedure(self, {path: value for path, value in fix.items() if path != _PROVIDER_PATH})
+        general = procedure(self, {path: value for path, value in fix.items() if path != _PROVIDER_PATH})
         if _PROVIDER_PATH not in fix:
-            return found
+            return general
         off = join_options(dict.fromkeys(self._no_quorum, "false"))
         # Acked copies only some provider options, so it cannot print a complete new value for the option file.
         steps = (
             ("On every node, run in SQL:", f"SET GLOBAL {PROVIDER_OPTIONS} = '{off}';"),
             (f"On every node, delete these from {PROVIDER_OPTIONS} in the option files:", *self._no_quorum),
         )
-        afterwards = (*found.afterwards, "A node without a quorum refuses queries.")
-        return replace(found, steps=(*steps, *found.steps), afterwards=afterwards)
+        afterwards = (*general.afterwards, "A node without a quorum refuses queries.")
+        return replace(general, steps=(*steps, *general.steps), afterwards=afterwards)
 
     def _timeout(self, name: str) -> Timeout:
-        if not (found := _PERIOD.fullmatch(self.provider.get(name, _TIMEOUTS[name]))):
+        if not (match := _PERIOD.fullmatch(self.provider.get(name, _TIMEOUTS[name]))):
             raise self.parameters.refusal(PROVIDER_OPTIONS, f"must give {name} as a period, such as PT5S")
-        parts = zip(found.groups("0"), (86_400, 3600, 60, 1), strict=True)
+        parts = zip(match.groups("0"), (86_400, 3600, 60, 1), strict=True)
         return Timeout(name, sum(float(count) * unit_s for count, unit_s in parts))
 
 
@@ -215,7 +215,7 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
         """Find the Galera library, and build the options that connect the members. Raises MissingError."""
         own = {name: endpoint(self.machine, port) for name, port in self._settings.ports.items()}
         listening = {"gmcast.listen_addr": f"tcp://{own['group']}", "ist.recv_addr": own["ist"]}
-        peers = ",".join(endpoint(each, self._settings.ports["group"]) for each in machines)
+        peers = ",".join(endpoint(machine, self._settings.ports["group"]) for machine in machines)
         self._options = (
             *(f"--bind-address={self.machine.address}", f"--port={self._port}"),
             f"--wsrep-provider={await self._settings.build.program(self.machine, _PROVIDER)}",
@@ -315,9 +315,9 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
             with contextlib.suppress(NodeError):  # the machine may be off
                 await process.stop(grace_s=0)
         output = b"\n".join(lines).decode(errors="replace")
-        found = re.search(r"Recovered position: ([0-9a-f-]+:(-?[0-9]+)\S*)", output)
-        self.position = int(found[2]) if found else None
-        return [f"--wsrep-start-position={found[1]}"] if found else []
+        match = re.search(r"Recovered position: ([0-9a-f-]+:(-?[0-9]+)\S*)", output)
+        self.position = int(match[2]) if match else None
+        return [f"--wsrep-start-position={match[1]}"] if match else []
 
 
 class GaleraSystem(SqlSystem[GaleraServer]):
@@ -356,7 +356,7 @@ class GaleraSystem(SqlSystem[GaleraServer]):
         """Wait for all members, and flush the files that their state transfers have copied."""
         await wait_for_roles(self)
         await together(
-            each.machine.flush(each.account.home, file_system=True) for each in self._servers.values()
+            server.machine.flush(server.account.home, file_system=True) for server in self._servers.values()
         )
         self._formed = True
 

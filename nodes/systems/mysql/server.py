@@ -149,7 +149,7 @@ class BinlogServer(BaseServer[BinlogSettings], SqlServer):
     async def status(self) -> NodeStatus:
         if await self.admin.value("SELECT @@read_only") in (0, "OFF"):
             waits = await self.admin.execute(f"SHOW GLOBAL STATUS LIKE '{self._settings.source}_status'")
-            degraded = self._settings.semi_sync and [each["Value"] for each in waits] != ["ON"]
+            degraded = self._settings.semi_sync and [row["Value"] for row in waits] != ["ON"]
             logged = await self._logged()
             return NodeStatus(role=Role.PRIMARY, applied=logged, flushed=logged, degraded=degraded)
         if link := await self.link():

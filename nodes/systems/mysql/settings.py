@@ -65,7 +65,7 @@ class BaseSettings(SqlSettings):
         self.flavor = flavor
         self.files = config.configuration
         answers = self.files.answers if self.files else ()
-        self._version = next((each.value for each in answers if each.name == "version"), "")
+        self._version = next((answer.value for answer in answers if answer.name == "version"), "")
         if self.files and self._version:
             config = replace(config, configuration=filter_for_version(self.files, self._version))
         self.has_binlog = _has_binlog(flavor, config)
@@ -139,15 +139,15 @@ class BinlogSettings(BaseSettings):
     def describe(self, shown: Mapping[str, str]) -> Sequence[ServerSetting]:
         """Describe a primary's settings, given its variables. Missing semi-sync variables count as off."""
         sides = {f"{side}_enabled": "OFF" for side in (self.source, self.replica)}
-        found = [
-            replace(each, origin=f"{each.origin}; Acked enables it on the primary only")
-            if self.semi_sync and each.name == f"{self.source}_enabled"
-            else each
-            for each in self.parameters.describe({**sides, **shown}, ("server_id", "read_only"))
+        rows = [
+            replace(setting, origin=f"{setting.origin}; Acked enables it on the primary only")
+            if self.semi_sync and setting.name == f"{self.source}_enabled"
+            else setting
+            for setting in self.parameters.describe({**sides, **shown}, ("server_id", "read_only"))
         ]
         plugins = (line for line in self.parameters.lines if line.name == PLUGIN_LOAD_ADD)
-        found.append(ServerSetting("version", shown["version"], "the server"))
-        return [*found, *(ServerSetting(PLUGIN_LOAD_ADD, str(line.value), line.origin) for line in plugins)]
+        rows.append(ServerSetting("version", shown["version"], "the server"))
+        return [*rows, *(ServerSetting(PLUGIN_LOAD_ADD, str(line.value), line.origin) for line in plugins)]
 
     def deployment(self) -> Deployment:
         """Describe the cluster, including the options that Acked sets according to a node's role."""
@@ -169,7 +169,7 @@ class BinlogSettings(BaseSettings):
 
     def _check_persisted(self) -> None:
         name, file = "persisted_globals_load", self.flavor.dialect.persisted
-        was_read = file and self.files and any(each.endswith(file) for each in self.files.files)
+        was_read = file and self.files and any(path.endswith(file) for path in self.files.files)
         if was_read and not is_on(self.parameters.values.get(name, "1")):
             why = f"is off, so the server ignores {file}. Test a copy of your other files without {file}"
             raise self.parameters.refusal(name, why)
@@ -184,18 +184,18 @@ class BinlogSettings(BaseSettings):
         """
         lines, words = self.parameters.lines, (word, old_word) if self.flavor is MYSQL else ()
         loaded = " ".join(str(line.value) for line in lines if line.name.startswith("plugin_load"))
-        for each in words:
-            if f"semisync_{each}" in loaded:
-                return f"rpl_semi_sync_{each}"
-        for each in words:
-            if any(line.name.startswith(f"rpl_semi_sync_{each}_") and not line.loose for line in lines):
+        for side in words:
+            if f"semisync_{side}" in loaded:
+                return f"rpl_semi_sync_{side}"
+        for side in words:
+            if any(line.name.startswith(f"rpl_semi_sync_{side}_") and not line.loose for line in lines):
                 lines.append(
-                    ConfigLine(PLUGIN_LOAD_ADD, f"semisync_{each}.so", "Acked, in place of INSTALL PLUGIN")
+                    ConfigLine(PLUGIN_LOAD_ADD, f"semisync_{side}.so", "Acked, in place of INSTALL PLUGIN")
                 )
-                return f"rpl_semi_sync_{each}"
-        said = " ".join((loaded, *(line.name for line in lines)))
-        is_old = re.search("semi_?sync_(master|slave)", said) and not re.search(
-            "semi_?sync_(source|replica)", said
+                return f"rpl_semi_sync_{side}"
+        text = " ".join((loaded, *(line.name for line in lines)))
+        is_old = re.search("semi_?sync_(master|slave)", text) and not re.search(
+            "semi_?sync_(source|replica)", text
         )
         return f"rpl_semi_sync_{old_word if is_old else word}"
 
@@ -203,8 +203,8 @@ class BinlogSettings(BaseSettings):
 def _has_binlog(flavor: Flavor, config: SystemConfig) -> bool:
     if not (files := config.configuration):
         return flavor is not GALERA
-    said = [line.value != NO_BINLOG for line in files.watched if line.name == "log_bin"]
-    return said[-1] if said else flavor is MYSQL
+    enabled = [line.value != NO_BINLOG for line in files.watched if line.name == "log_bin"]
+    return enabled[-1] if enabled else flavor is MYSQL
 
 
 def _presets(flavor: Flavor, mode: Mode) -> dict[str, str]:

@@ -45,10 +45,10 @@ def _parse(file: Path, text: str) -> Iterator[ConfigLine | Include]:
         if not line or line.startswith("#"):
             continue
         origin = f"{file}:{number}"
-        if not (found := _LINE.fullmatch(line)):
+        if not (match := _LINE.fullmatch(line)):
             raise UsageError(f"{origin}: syntax error; expected name = value, with text in single quotes")
-        name = found["name"].lower()
-        value = found["bare"] or re.sub(r"\\(.)|'(')", r"\1\2", found["quoted"]).strip()
+        name = match["name"].lower()
+        value = match["bare"] or re.sub(r"\\(.)|'(')", r"\1\2", match["quoted"]).strip()
         if name in ("include", "include_if_exists", "include_dir"):
             pattern = "*.conf" if name == "include_dir" else ""
             yield Include(file.parent / value, origin, pattern, optional=name == "include_if_exists")

@@ -165,5 +165,5 @@ def record_end(inserted: int) -> int:
 
 async def packaged_program(machine: Machine, name: str) -> str:
     """Return the path of a program in the newest PostgreSQL package from Debian, or `name` if there is none."""
-    found = await machine.run(["find", "/usr/lib/postgresql", "-maxdepth", "3", "-name", name])
-    return max(found.stdout.decode(errors="replace").split(), default=name)
+    result = await machine.run(["find", "/usr/lib/postgresql", "-maxdepth", "3", "-name", name])
+    return max(result.stdout.decode(errors="replace").split(), default=name)

@@ -60,7 +60,7 @@ SELECT greatest(timeline_id, min_recovery_end_timeline) FROM pg_control_checkpoi
 """
 _INITDB = [
     {name: value} if value else name
-    for name, _, value in (each.partition("=") for each in (*INITDB_OPTIONS, "auth=scram-sha-256", "no-sync"))
+    for name, _, value in (flag.partition("=") for flag in (*INITDB_OPTIONS, "auth=scram-sha-256", "no-sync"))
 ]
 _REJOINING = dict.fromkeys(
     (
@@ -185,7 +185,7 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         await node.account.write("patroni.yml", json.dumps(self._configuration(node)))
         # Do not restart an etcd member that has lost its data. Patroni then uses the other members.
         if not self._watchers or (not etcd_runs and await node.account.has("etcd")):
-            machines = (each.machine for each in self._servers.values())
+            machines = (server.machine for server in self._servers.values())
             await node.account.start("etcd", *_etcd_command(machine, machines, self.ports, v2=self._etcd_v2))
         await node.account.start("patroni", "patroni", "patroni.yml")
 
@@ -339,7 +339,7 @@ async def _is_copying_data(machine: Machine) -> bool:
 def _etcd_command(
     machine: Machine, machines: Iterable[Machine], ports: Mapping[str, int], *, v2: bool
 ) -> list[str]:
-    members = (f"{each.name}=http://{endpoint(each, ports['etcd_peer'])}" for each in machines)
+    members = (f"{peer.name}=http://{endpoint(peer, ports['etcd_peer'])}" for peer in machines)
     peers, clients = (f"http://{endpoint(machine, ports[name])}" for name in ("etcd_peer", "etcd_client"))
     return [
         *("etcd", f"--name={machine.name}", "--data-dir=etcd", f"--initial-cluster={','.join(members)}"),

@@ -67,7 +67,7 @@ def read(files: Sequence[Path]) -> Configuration:
         taken=tuple(line for layer in layers for line in layer.taken),
         left_out=left_out,
         followed=tuple(
-            name for each in layers for name in each.followed if each.left_out[name] == left_out[name]
+            name for layer in layers for name in layer.followed if layer.left_out[name] == left_out[name]
         ),
         from_host=tuple(origin for layer in layers for origin in layer.from_host),
         beside=tuple(map(str, beside)),

@@ -171,8 +171,8 @@ class StandbyNames:
         counted = _COUNTED.fullmatch(self._setting)
         self.count = int(counted[1]) if counted else int(bool(self._setting))
         self._list = counted[2] if counted else self._setting
-        found = re.findall(r'"([^"]+)"|([^\s,"]+)', self._list)
-        self._listed = list(dict.fromkeys((quoted or bare).lower() for quoted, bare in found))
+        matches = re.findall(r'"([^"]+)"|([^\s,"]+)', self._list)
+        self._listed = list(dict.fromkeys((quoted or bare).lower() for quoted, bare in matches))
         self._foreign = [name for name in self._listed if name != "*" and name not in nodes]
         self.archivers = list(filter(_ARCHIVER.search, self._listed))
         """The listed names that look like WAL archivers or similar tools, rather than standbys."""

@@ -92,9 +92,9 @@ class PostgresServer(PostgresNode, BackedUpServer):
             await self.kill()  # a shutdown cannot be canceled
             raise
         control = await self.account.run("env", "LC_ALL=C", await self._tool("pg_controldata"), "data")
-        if not (found := re.search(r"state: +shut down\n.*\n.*checkpoint location: +(\w+)/(\w+)", control)):
+        if not (match := re.search(r"state: +shut down\n.*\n.*checkpoint location: +(\w+)/(\w+)", control)):
             raise NodeError(f"{self.machine.name} has not shut down cleanly")
-        return (int(found[1], 16) << 32) + int(found[2], 16) + _CHECKPOINT_BYTES
+        return (int(match[1], 16) << 32) + int(match[2], 16) + _CHECKPOINT_BYTES
 
     async def kill(self) -> None:
         # Kill the backends too, because they outlive the postmaster and could still acknowledge commits.

@@ -177,7 +177,7 @@ class SentinelGroup:
         except NodeError:
             return self._newest
         view = (node_at(self._servers, address), epoch)
-        self._newest = max(self._newest, view, key=lambda each: each[1])
+        self._newest = max(self._newest, view, key=lambda pair: pair[1])
         return view
 
     async def promote(self, node: str) -> None:

@@ -121,8 +121,8 @@ class Sqlite:
             await client.close()
 
     async def inspect(self, machine: Machine, directory: str) -> Inspection:
-        found = await output_of(machine, *self._program(machine, directory), "check")
-        return Inspection(by="integrity_check", damage=tuple(found.decode(errors="replace").splitlines()))
+        output = await output_of(machine, *self._program(machine, directory), "check")
+        return Inspection(by="integrity_check", damage=tuple(output.decode(errors="replace").splitlines()))
 
     def _program(self, machine: Machine, directory: str) -> list[str]:
         argv, env = own_code.command(machine, self._code, "nodes.systems.sqlite.server")

@@ -75,7 +75,7 @@ def test_confirmed_messages_are_not_kept() -> None:
             other.take(frame)
         for frame in FrameDecoder().feed(other.acknowledgement()):
             assert one.take(frame) is None
-    assert len(one._kept) < 100
+    assert len(one._unacknowledged) < 100
     assert FrameDecoder().feed(one.resend(other.received)) == []
 
 

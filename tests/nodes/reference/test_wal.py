@@ -37,7 +37,7 @@ def segments(directory: Path) -> list[Path]:
 
 def test_a_fresh_log_is_empty_and_starts_at_one(tmp_path: Path) -> None:
     wal = opened(tmp_path)
-    assert (wal.found.first, wal.found.last) == (1, 0)
+    assert (wal.recovered.first, wal.recovered.last) == (1, 0)
     wal.close()
 
 
@@ -48,10 +48,10 @@ def test_entries_survive_over_several_segments(tmp_path: Path) -> None:
     wal.close()
     assert len(segments(tmp_path)) > 3
     again = opened(tmp_path)
-    assert again.found.frames == list(frames(1, 300))
+    assert again.recovered.frames == list(frames(1, 300))
     durably(again, frames(301, 5))
     again.close()
-    assert opened(tmp_path).found.last == 305
+    assert opened(tmp_path).recovered.last == 305
 
 
 @pytest.mark.parametrize("torn_bytes", [1, 7, 20, 60])
@@ -66,11 +66,11 @@ def test_a_torn_tail_that_was_never_durable_is_removed(tmp_path: Path, torn_byte
         file.seek(used - torn_bytes)
         file.write(bytes(torn_bytes))
     again = opened(tmp_path)
-    assert 5 <= again.found.last < 8
-    assert again.found.frames == list(frames(1, again.found.last))
-    durably(again, frames(again.found.last + 1, 2, epoch=202))
+    assert 5 <= again.recovered.last < 8
+    assert again.recovered.frames == list(frames(1, again.recovered.last))
+    durably(again, frames(again.recovered.last + 1, 2, epoch=202))
     again.close()
-    assert opened(tmp_path).found.frames[-1] == frames(again.found.last + 2, 1, epoch=202)[0]
+    assert opened(tmp_path).recovered.frames[-1] == frames(again.recovered.last + 2, 1, epoch=202)[0]
 
 
 def damage(path: Path, frame: bytes) -> None:
@@ -168,10 +168,10 @@ def test_entries_behind_a_torn_write_do_not_come_back(tmp_path: Path) -> None:
     wal.close()
     damage(segments(tmp_path)[0], frames(6, 1, size=72)[0])
     wal = opened(tmp_path)
-    assert wal.found.last == 5
+    assert wal.recovered.last == 5
     durably(wal, frames(6, 1, epoch=202, size=40))
     wal.close()
-    assert opened(tmp_path).found.frames[5:] == list(frames(6, 1, epoch=202, size=40))
+    assert opened(tmp_path).recovered.frames[5:] == list(frames(6, 1, epoch=202, size=40))
 
 
 def test_a_gap_between_intact_entries_is_refused(tmp_path: Path) -> None:
@@ -190,7 +190,7 @@ def test_a_truncation_is_durable_and_its_entries_are_kept_aside(tmp_path: Path) 
     durably(wal, frames(7, 2, epoch=202))
     wal.close()
     again = opened(tmp_path)
-    assert again.found.frames == [*frames(1, 6), *frames(7, 2, epoch=202)]
+    assert again.recovered.frames == [*frames(1, 6), *frames(7, 2, epoch=202)]
     (kept,) = (tmp_path / "cut").glob("epoch-101-7-10*")
     assert kept.read_bytes() == b"".join(frames(7, 4))
 
@@ -218,7 +218,7 @@ def test_a_truncation_whose_mark_is_damaged_is_not_silently_undone(tmp_path: Pat
             opened(tmp_path)
     damaged(begin + size + FRAME.size)
     again = opened(tmp_path)
-    assert again.found.frames == list(frames(1, 6))
+    assert again.recovered.frames == list(frames(1, 6))
     again.close()
 
 
@@ -227,7 +227,7 @@ def test_a_truncated_log_reopens_without_the_removed_entries(tmp_path: Path) -> 
     durably(wal, frames(1, 10))
     wal.truncate(6, frames(7, 4))
     wal.close()
-    assert opened(tmp_path).found.last == 6
+    assert opened(tmp_path).recovered.last == 6
 
 
 class Hintless(HostFiles):
@@ -257,7 +257,7 @@ def test_a_failure_to_write_the_hint_is_ignored_only_on_a_full_disk(tmp_path: Pa
     if why == errno.ENOSPC:
         wal.synced(3)
         wal.close()
-        assert opened(tmp_path).found.last == 3
+        assert opened(tmp_path).recovered.last == 3
     else:
         with pytest.raises(OSError, match=os.strerror(why)):
             wal.synced(3)
@@ -271,7 +271,7 @@ def test_a_reset_starts_anew_and_keeps_the_old_log_aside(tmp_path: Path) -> None
     durably(wal, frames(501, 3, epoch=303))
     wal.close()
     again = opened(tmp_path)
-    assert (again.found.first, again.found.last) == (501, 503)
+    assert (again.recovered.first, again.recovered.last) == (501, 503)
     assert list((tmp_path / "cut").glob("replaced-*"))
 
 
@@ -285,14 +285,14 @@ def test_a_reset_can_bring_more_entries_than_a_segment_holds(tmp_path: Path) -> 
     wal.reset(500, brought)
     wal.close()
     again = opened(tmp_path)
-    assert (again.found.first, tuple(again.found.frames)) == (501, brought)
+    assert (again.recovered.first, tuple(again.recovered.frames)) == (501, brought)
     assert again.base_number == 2
     size = segments(tmp_path)[-1].stat().st_size
     durably(again, frames(601, 3, epoch=303))
     assert segments(tmp_path)[-2].stat().st_size == size, "there was room for a mark at its end"
     again.truncate(600, frames(601, 3, epoch=303))
     again.close()
-    assert opened(tmp_path).found.last == 600
+    assert opened(tmp_path).recovered.last == 600
 
 
 def test_damage_to_entries_written_by_a_reset_is_noticed(tmp_path: Path) -> None:
@@ -329,7 +329,7 @@ def test_a_crash_in_the_middle_of_a_reset_is_finished_at_the_next_start(tmp_path
     wal.close()
     old.write_bytes(content)  # as if it had not been moved aside yet
     again = opened(tmp_path)
-    assert (again.found.first, again.found.last) == (501, 500)
+    assert (again.recovered.first, again.recovered.last) == (501, 500)
     assert not old.exists()
 
 
@@ -342,8 +342,8 @@ def test_compaction_removes_only_whole_segments(tmp_path: Path) -> None:
     wal.close()
     assert len(segments(tmp_path)) < before
     again = opened(tmp_path)
-    assert 1 < again.found.first <= 151
-    assert again.found.last == 300
+    assert 1 < again.recovered.first <= 151
+    assert again.recovered.last == 300
 
 
 STEP = st.one_of(
@@ -387,9 +387,9 @@ def test_synced_entries_survive_any_crash(
                 tear(mark(), safe, number)
             wal.close()
             wal = opened(directory)
-            assert wal.found.frames == model[: wal.found.last]
-            assert wal.found.last >= durable
-            model = list(wal.found.frames)
+            assert wal.recovered.frames == model[: wal.recovered.last]
+            assert wal.recovered.last >= durable
+            model = list(wal.recovered.frames)
             durable, safe = len(model), mark()
     wal.close()
 

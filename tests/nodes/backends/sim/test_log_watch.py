@@ -62,7 +62,7 @@ def test_truncated_entries_are_not_reported_again_by_the_next_process() -> None:
     disk.release("first")
     reported = watch_entries(disk)
     again = Log(disk, "second")
-    assert again.wal.found.last == 2
+    assert again.wal.recovered.last == 2
     again.write(3, 3, 202)
     again.flush(3)
     assert reported == [(101, 1, 2), (202, 3, 3)]

@@ -119,7 +119,7 @@ def _differences(run: RecordedRun, views: Mapping[str, Mapping[str, Any]]) -> It
     if run.recovered and (run.settled or (run.catching_up and run.final_primary)):
         facts = RunFacts(run)
         shown = {key: _not_merely_behind(facts, key, views[key]) for key in certain}
-        wrong = {key: found for key, found in shown.items() if _differ(facts, key, found, unknown[key])}
+        wrong = {key: by_node for key, by_node in shown.items() if _differ(facts, key, by_node, unknown[key])}
         groups = [*diagnoses(facts, wrong), ([key for key in certain if key not in wrong], UNSET)]
     for group, diagnosis in (*groups, ([key for key in views if key not in certain_set], UNSET)):
         verdict = Verdict.INCONCLUSIVE if diagnosis is UNSET else Verdict.FAILED
@@ -167,8 +167,8 @@ def _views(views: Mapping[str, Any]) -> Iterator[str]:
     for node, view in sorted(views.items()):
         shown = _elements(view)
         missing = [element for element in everything if element not in set(shown)]
-        lacks = f", lacks {_some(missing)}" if missing else ""
-        yield f"{node}: {plural(len(shown), 'element')}{lacks}, ends with {_some(shown[-3:])}"
+        lacks = f", lacks {_sample(missing)}" if missing else ""
+        yield f"{node}: {plural(len(shown), 'element')}{lacks}, ends with {_sample(shown[-3:])}"
 
 
 def _elements(view: Any) -> list[Any]:
@@ -177,7 +177,7 @@ def _elements(view: Any) -> list[Any]:
     return list(view) if isinstance(view, list | tuple) else [view]
 
 
-def _some(elements: Sequence[Any]) -> str:
+def _sample(elements: Sequence[Any]) -> str:
     return first_few(elements, 10) or "nothing"
 
 
@@ -200,27 +200,27 @@ def diagnoses(facts: RunFacts, views: Mapping[str, Views]) -> Iterator[tuple[lis
     A differing counter is grouped with other keys if the same nodes have wrong data in those keys.
     """
     uneven = {key: list(_uneven_writes(facts, key, shown)) for key, shown in views.items()}
-    required = (times for found in uneven.values() for write, times in found if _must_survive(facts, write))
+    required = (times for tally in uneven.values() for write, times in tally if _must_survive(facts, write))
     gapped = {node for times in required for node in times if not times[node]}
     flaws = {
-        key: [flaw for write, times in found for flaw in _flaws(write, times, gapped)]
-        for key, found in uneven.items()
+        key: [flaw for write, times in tally for flaw in _flaws(write, times, gapped)]
+        for key, tally in uneven.items()
     }
     worst: dict[str, _Difference] = {}
-    for flaw in sorted((flaw for found in flaws.values() for flaw in found), key=_rank):
+    for flaw in sorted((flaw for key_flaws in flaws.values() for flaw in key_flaws), key=_rank):
         worst.setdefault(flaw.node, flaw)
     groups: dict[str, list[str]] = {}
-    for key, found in flaws.items():
+    for key, key_flaws in flaws.items():
         correct_views = {repr(view) for node, view in views[key].items() if node not in worst}
-        nodes = [flaw.node for flaw in found] or (list(worst) if len(correct_views) <= 1 else [])
+        nodes = [flaw.node for flaw in key_flaws] or (list(worst) if len(correct_views) <= 1 else [])
         kind = min((worst[node].kind for node in nodes), key=_KINDS.index, default="")
         groups.setdefault(kind, []).append(key)
     for kind, keys in groups.items():
         title = f"the nodes ended with different data in {plural(len(keys), 'key')}"
-        own = sorted((flaw for key in keys for flaw in flaws[key]), key=_rank)
+        ranked = sorted((flaw for key in keys for flaw in flaws[key]), key=_rank)
         diagnosis = (
-            _diagnose_writes(facts, title, kind, own, views)
-            if own
+            _diagnose_writes(facts, title, kind, ranked, views)
+            if ranked
             else _diagnose_values(facts, title, keys[0], views[keys[0]])
         )
         others = _changes(facts, {key: views[key] for key in keys})
@@ -233,10 +233,10 @@ def _rank(flaw: _Difference) -> tuple[int, int]:
 
 def _uneven_writes(facts: RunFacts, key: str, views: Views) -> Iterator[tuple[LedgerRow, Mapping[str, int]]]:
     """Yield each write that occurs more often on some nodes than on others, with its count on every node."""
-    counts = {node: Counter(each for each in view if isinstance(each, int)) for node, view in views.items()}
+    counts = {node: Counter(item for item in view if isinstance(item, int)) for node, view in views.items()}
     rows = facts.rows_of(key)
     for row, value in zip(rows.tolist(), facts.ledger.value[rows].tolist(), strict=True):
-        times = {node: found[value] for node, found in counts.items()}
+        times = {node: counter[value] for node, counter in counts.items()}
         if min(times.values()) < max(times.values()):
             yield facts.ledger.write(row), times
 
@@ -262,7 +262,7 @@ def _flaws(write: LedgerRow, times: Mapping[str, int], gapped: Collection[str]) 
 
 def _changes(facts: RunFacts, views: Mapping[str, Views]) -> Iterator[int]:
     """Yield the increments of the counters that differ, and the writes that nodes hold in different orders."""
-    yield from (each.id for each in facts.run.history.called("increment") if each.args[0] in views)
+    yield from (op.id for op in facts.run.history.called("increment") if op.args[0] in views)
     for key in sorted(facts.ledger.lists.intersection(views)):
         common = set.intersection(*map(set, views[key].values()))
         orders = (filter(common.__contains__, dict.fromkeys(view)) for view in views[key].values())

@@ -126,9 +126,9 @@ def _perhaps_degraded(facts: RunFacts, write: LedgerRow, seen: ReadSummary) -> b
     """
     run, terms = facts.run, facts.run.derived(Terms)
     promoted = (
-        each for each in terms.promotions if each.from_ns <= seen.return_ns and each.until_ns >= write.call_ns
+        term for term in terms.promotions if term.from_ns <= seen.return_ns and term.until_ns >= write.call_ns
     )
-    if any(each.node == seen.node for each in promoted):
+    if any(promotion.node == seen.node for promotion in promoted):
         return True
     if not run.contract.copies.degrades:
         return False
@@ -147,7 +147,7 @@ def _checked_reads(run: RecordedRun) -> dict[Element, ReadSummary]:
         return anomalies.absent
     writes = facts.ledger.absent()
     waiting = {element for element, write in writes.items() if facts.ledger.outcome[write.row] == INFO}
-    found = {
+    first_reads = {
         element: seen
         for element, seen in anomalies.absent.items()
         if element not in waiting or seen.call_ns >= run.stopped_ns
@@ -162,8 +162,8 @@ def _checked_reads(run: RecordedRun) -> dict[Element, ReadSummary]:
             read, samples[read.node or run.contract.nodes[0]], run.derived(Terms)
         ):
             for element in filter(waiting.__contains__, run.workload.sees(read)):
-                found.setdefault(element, ReadSummary.of(read))
-    return found
+                first_reads.setdefault(element, ReadSummary.of(read))
+    return first_reads
 
 
 def _by_primary(read: Operation, samples: Sequence[StatusSample], terms: Terms) -> bool:
@@ -204,30 +204,30 @@ def _explanation(facts: RunFacts, lost: LostElement) -> Finding:
 
 
 def _diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagnosis:
-    write, seen, found, ledger = first.write, _first_read(facts, first), first.classification, facts.ledger
+    write, seen, loss, ledger = first.write, _first_read(facts, first), first.classification, facts.ledger
     writes = list(ledger.writes(np.isin(ledger.id, ids) & ~ledger.present))
-    elements = {(each.key, each.value) for each in writes}
+    elements = {(dirty.key, dirty.value) for dirty in writes}
     kinds = Counter(
         read.f
         for read in facts.run.history.with_ids(facts.run.derived(AnomalousReads).saw_absent)
         if read.call_ns < facts.run.stopped_ns and not elements.isdisjoint(facts.run.workload.sees(read))
     )
-    reads, unanswered = kinds.total(), found.how == _UNACKNOWLEDGED
+    reads, unanswered = kinds.total(), loss.how == _UNACKNOWLEDGED
     needs_hint = unanswered and set(kinds) == {"peek"} and facts.run.guarantee is not Guarantee.READS_LAST
     what = "had seen unacknowledged writes that were lost" if unanswered else "had seen the lost writes"
     before = last_fault(facts.run.injections, [seen.node], seen.return_ns)
-    faults = [each for each in facts.run.injections if each.id in found.injections[:1] or each in before]
+    faults = [fault for fault in facts.run.injections if fault.id in loss.injections[:1] or fault in before]
     diagnosis = Diagnosis(
-        clause=f"{found.status}-dirty-read",
+        clause=f"{loss.status}-dirty-read",
         title=f"{plural(reads, 'read')} showed {plural(len(ids), 'write')} that later disappeared",
         sentence=f"At {at(seen.return_ns)} {seen.read} showed {write.element}, which "
         f"{'was never acknowledged and ' * unanswered}is missing from the final state.{_PEEK_HINT * needs_hint}",
         operations=ids,
-        follows=(f"durability/{found.status}-loss", "convergence"),
+        follows=(f"durability/{loss.status}-loss", "convergence"),
         through=_with_predecessors(facts, writes) if unanswered else list(zip(ids)),
         consequence=(reads, f"read {what}", f"reads {what}"),
     )
-    shown = decisive(seen.return_ns, f"{seen.read} shows the write", found.how)
+    shown = decisive(seen.return_ns, f"{seen.read} shows the write", loss.how)
     missing = ExplanationStep(
         facts.read_ns(write.key), f"the final read of {facts.run.final_primary} lacks the write"
     )

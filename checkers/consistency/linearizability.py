@@ -85,7 +85,7 @@ class Call(Struct, frozen=True, kw_only=True):
 
     def with_unknown_outcome(self) -> "Call":
         """Return the call as it would be if its client had received no answer."""
-        return replace(self, return_ns=None, actions=tuple(each for each in self.actions if each.f != "read"))
+        return replace(self, return_ns=None, actions=tuple(part for part in self.actions if part.f != "read"))
 
 
 class Model(ABC):
@@ -124,10 +124,10 @@ class RegisterModel(Model):
     initial = None
 
     def __init__(self, calls: Sequence[Call]) -> None:
-        self._observed = {value for each in _actions(calls, "read") for value in _elements(each.answer)}
-        self._observed.update(each.args[0] for each in _actions(calls, "cas"))
+        self._observed = {value for action in _actions(calls, "read") for value in _elements(action.answer)}
+        self._observed.update(action.args[0] for action in _actions(calls, "cas"))
         answered = (call for call in calls if call.return_ns is not None)
-        self._has_refusal = any(not each.answer for each in _actions(answered, "cas"))
+        self._has_refusal = any(not action.answer for action in _actions(answered, "cas"))
 
     def step(self, state: Any, action: KeyAction, *, answered: bool) -> Hashable:
         if action.f == "read":
@@ -140,11 +140,11 @@ class RegisterModel(Model):
 
     def is_observable(self, call: Call) -> bool:
         # Any write can be the reason why a compare-and-set was refused.
-        return self._has_refusal or any(each.args[-1] in self._observed for each in call.actions)
+        return self._has_refusal or any(action.args[-1] in self._observed for action in call.actions)
 
     def is_harmless(self, call: Call) -> bool:
         return call.return_ns is not None and all(
-            each.f == "read" or (each.f == "cas" and each.answer is False) for each in call.actions
+            action.f == "read" or (action.f == "cas" and action.answer is False) for action in call.actions
         )
 
 
@@ -156,11 +156,11 @@ class CollectionModel(Model):
     """
 
     def __init__(self, calls: Sequence[Call]) -> None:
-        self._reads = sorted((_elements(each.answer) for each in _actions(calls, "read")), key=len)
+        self._reads = sorted((_elements(action.answer) for action in _actions(calls, "read")), key=len)
         self._observed = set[Hashable]().union(*self._reads)
 
     def is_observable(self, call: Call) -> bool:
-        return any(each.args[0] in self._observed for each in call.actions)
+        return any(action.args[0] in self._observed for action in call.actions)
 
 
 class ListModel(CollectionModel):
@@ -172,7 +172,7 @@ class ListModel(CollectionModel):
 
     def __init__(self, calls: Sequence[Call]) -> None:
         super().__init__(calls)
-        self._appends = Counter(each.args[0] for each in _actions(calls, "append"))
+        self._appends = Counter(action.args[0] for action in _actions(calls, "append"))
 
     def step(self, state: Any, action: KeyAction, *, answered: bool) -> Hashable:
         reads, length = state
@@ -188,7 +188,7 @@ class ListModel(CollectionModel):
 
     def is_harmless(self, call: Call) -> bool:
         # If two calls append the same value, either may have come first, so the search must try both.
-        return all(self._appends[each.args[0]] == 1 for each in _actions([call], "append"))
+        return all(self._appends[action.args[0]] == 1 for action in _actions([call], "append"))
 
 
 class SetModel(CollectionModel):
@@ -392,16 +392,16 @@ class Linearizable(Checker):
                 memory_limit_mb=run.limits.memory_limit_mb or SEARCH_MB,
             )
             for key, accesses in batch.items():
-                if not any(each.observes for each in accesses):
+                if not any(access.observes for access in accesses):
                     continue
-                used = {action.f for each in accesses for action in each.parts}
-                model = next((each for each in MODELS if used <= each.operations), None)
+                used = {action.f for access in accesses for action in access.parts}
+                model = next((model for model in MODELS if used <= model.operations), None)
                 if model is None:
                     unchecked += 1
                     continue
                 checked, operations = checked + 1, operations + len(accesses)
                 try:
-                    violations += _check_key(key, model, [_call(each) for each in accesses], budget)
+                    violations += _check_key(key, model, [_call(access) for access in accesses], budget)
                 except LimitExceeded as limit:
                     gave_up.setdefault(str(limit), []).append(quoted(key))
         unanswered = list(unanswered_transactions(run))
@@ -469,10 +469,10 @@ def _remarks(model: type[Model], calls: Sequence[Call], proof: Sequence[Call]) -
 
 def _finding(violations: Sequence[_Violation], place: int, checked: int) -> Finding:
     """Report one key. The last finding also covers all keys beyond MAX_FINDINGS."""
-    found, count = violations[place], len(violations)
-    covered = violations[place:] if place == MAX_FINDINGS - 1 else [found]
-    *others, last = found.proof
-    noun = found.noun if all(each.noun == found.noun for each in violations) else "key"
+    reported, count = violations[place], len(violations)
+    covered = violations[place:] if place == MAX_FINDINGS - 1 else [reported]
+    *others, last = reported.proof
+    noun = reported.noun if all(other.noun == reported.noun for other in violations) else "key"
     share = f"the {noun}" if checked == 1 else share_of(count, checked, noun if count == checked else "key")
     if len(others) == 1:
         why = f"cannot be linearized with operation {others[0].id} ({_describe(others[0])})"
@@ -480,30 +480,30 @@ def _finding(violations: Sequence[_Violation], place: int, checked: int) -> Find
         why = f"cannot be linearized with {len(others)} other operations"
     else:
         why = "is impossible: no order of the other operations explains its result"
-    listed = found.proof[-MAX_LISTED:]
+    listed = reported.proof[-MAX_LISTED:]
     steps = [
         ExplanationStep(call.return_ns, f"process {call.process}: {_describe(call)}") for call in listed[:-1]
     ]
-    last_step = "; ".join((f"process {last.process}: {_describe(last)}", *found.remarks))
+    last_step = "; ".join((f"process {last.process}: {_describe(last)}", *reported.remarks))
     therefore = "therefore not linearizable"
     diagnosis = Diagnosis(
         clause="one-order",
         title=f"{share} {'is' if count == 1 else 'are'} not linearizable",
-        sentence=f"Operation {last.id} on {quoted(found.key)} ({_describe(last)}) {why}.",
+        sentence=f"Operation {last.id} on {quoted(reported.key)} ({_describe(last)}) {why}.",
         steps=in_order((*steps, decisive(last.return_ns, last_step))),
-        operations=[last.id, *(call.id for each in covered for call in each.proof)],
-        through=[[call.id for call in each.proof] for each in covered],
+        operations=[last.id, *(call.id for other in covered for call in other.proof)],
+        through=[[call.id for call in other.proof] for other in covered],
         consequence=(len(covered), f"{noun} is {therefore}", f"{noun}s are {therefore}"),
     )
-    omitted = len(found.proof) - len(listed)
+    omitted = len(reported.proof) - len(listed)
     lines = [f"{plural(omitted, 'earlier operation')} not shown"] if omitted else []
     lines += (
         f"operation {call.id} of process {call.process}: {_describe(call)}, "
         f"from {call.call_ns / 1e9:.6f} s to {_end_ns(call) / 1e9:.6f} s"
         for call in listed
     )
-    title = f"no order of {plural(len(found.proof), 'operation')} on {quoted(found.key)} is possible"
-    return violation(title, *lines, *found.remarks, diagnosis=diagnosis)
+    title = f"no order of {plural(len(reported.proof), 'operation')} on {quoted(reported.key)} is possible"
+    return violation(title, *lines, *reported.remarks, diagnosis=diagnosis)
 
 
 def _describe(call: Call) -> str:

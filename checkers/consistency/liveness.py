@@ -129,11 +129,11 @@ class Liveness(Checker):
         return self._violation(run, "nodes-catch-up", f"the nodes did not converge {within}")
 
     def _violation(self, run: RecordedRun, clause: str, title: str) -> CheckResult:
-        faults = [each for each in run.injections if not (each.compared or each.never_injected)]
+        faults = [fault for fault in run.injections if not (fault.compared or fault.never_injected)]
         lines = tuple(
             f"{injection.fault} of {names(injection.intended_targets)}: healed" for injection in faults
         )
-        diagnosis = _diagnosis(run, clause, title, [each for each in faults if not each.idle])
+        diagnosis = _diagnosis(run, clause, title, [fault for fault in faults if not fault.idle])
         return result_of(self.name, title, [violation(title, *lines, diagnosis=diagnosis)])
 
 
@@ -157,12 +157,12 @@ def _may_still_recover(run: RecordedRun) -> str | None:
     """Return why a correct cluster may have needed more time, or None."""
     if run.catching_up:
         return f"{names(run.catching_up)} had not yet caught up"
-    healed = [(each, each.until_ns / 1e9) for each in run.injections if each.until_ns and not each.idle]
+    healed = [(fault, fault.until_ns / 1e9) for fault in run.injections if fault.until_ns and not fault.idle]
     if not (run.contract.failover.reconnect_s and healed and _has_primary(run)):
         return None
     heard_s = max(
-        until_s + each.has_effect(Effect.NETWORK_CUT) * min(until_s - each.from_ns / 1e9, TCP_PAUSE_S)
-        for each, until_s in healed
+        until_s + fault.has_effect(Effect.NETWORK_CUT) * min(until_s - fault.from_ns / 1e9, TCP_PAUSE_S)
+        for fault, until_s in healed
     )
     began_s = max(run.stopped_ns / 1e9, *(until_s for _, until_s in healed))
     needed_s = heard_s + run.contract.failover.reconnect_s + RESUME_S - began_s
@@ -175,10 +175,10 @@ def _diagnosis(run: RecordedRun, clause: str, title: str, faults: Sequence[Injec
         refusing &= {crash.node}
         title = f"{crash.node} exited by itself, and the cluster did not recover in full"
         sentence = f"At {at(crash.at_ns)} {crash.description}."
-        faults = [each for each in faults if each.from_ns <= crash.at_ns]
+        faults = [fault for fault in faults if fault.from_ns <= crash.at_ns]
         steps = [decisive(crash.at_ns, crash.description)]
     else:
-        healed_ns = max((each.until_ns or 0 for each in faults), default=0)
+        healed_ns = max((fault.until_ns or 0 for fault in faults), default=0)
         healed = f"All faults were healed by {at(healed_ns)}" if faults else "No fault affected the cluster"
         sentence = f"{healed}, but {_describe_stuck_state(run)}."
         steps = [ExplanationStep(healed_ns, "the last fault is healed")] if faults else []
@@ -188,7 +188,7 @@ def _diagnosis(run: RecordedRun, clause: str, title: str, faults: Sequence[Injec
         title=title,
         sentence=sentence,
         steps=in_order((*map(fault_step, faults[-3:]), *steps)),
-        injections=tuple(each.id for each in reversed(faults[-3:])),
+        injections=tuple(injection.id for injection in reversed(faults[-3:])),
         follows=("retention/readable-disk",) if refusing else (),
     )
 
@@ -198,7 +198,7 @@ def _describe_stuck_state(run: RecordedRun) -> str:
     if run.stalled_primary:
         return f"the primary {run.stalled_primary} acknowledged no write, although enough replicas answered"
     if not run.recovered or run.rescue:
-        last = next((each for each in reversed(events) if isinstance(each, Waiting | Elected)), None)
+        last = next((event for event in reversed(events) if isinstance(event, Waiting | Elected)), None)
         if isinstance(last, Waiting):
             return f"at {at(last.at_ns)} {last.node} reported that it was waiting: {last.reason}"
         return (
@@ -206,7 +206,7 @@ def _describe_stuck_state(run: RecordedRun) -> str:
         )
     if run.protected is False:
         return f"{run.final_primary} kept marking its acknowledgements as degraded"
-    applied = {each.node: each.offset for each in events if isinstance(each, Applied)}
+    applied = {event.node: event.offset for event in events if isinstance(event, Applied)}
     if len(set(applied.values())) < 2:
         return "not every node confirmed that it had caught up with the primary"
     behind, *_, ahead = sorted(applied, key=applied.__getitem__)
@@ -217,7 +217,7 @@ def _why_recovery_is_optional(run: RecordedRun) -> str | None:
     contract = run.contract
     if not run.recovery_expected:
         return "the scenario does not require recovery"
-    unhealed = [each.fault for each in run.injections if not (each.heal_proven or each.never_injected)]
+    unhealed = [fault.fault for fault in run.injections if not (fault.heal_proven or fault.never_injected)]
     if unhealed:
         return f"{names(unhealed)} may not have been healed"
     refusing = set(affected_nodes(run.injections, UNRELIABLE_DISK))

@@ -94,10 +94,10 @@ class Sessions(Checker):
             shown = _shown(run, surviving, read)
             role = "primary" if read.f == "get" else "replica"
             counts[f"{role}_reads"] += 1
-            for found in clients.observe(read, shown):
-                counts[f"{role}_{found.guarantee.name.lower()}"] += 1
-                if not exemption and (role == "primary" or found.guarantee not in _PRIMARY_ONLY):
-                    violations.append((read, found))
+            for breach in clients.observe(read, shown):
+                counts[f"{role}_{breach.guarantee.name.lower()}"] += 1
+                if not exemption and (role == "primary" or breach.guarantee not in _PRIMARY_ONLY):
+                    violations.append((read, breach))
             if role == "replica" and read.node is not None:
                 lags_ns[read.node].append(_lag_ns(surviving, read, shown))
         late, window_ns = _late_acknowledgements(facts.ledger)
@@ -135,8 +135,8 @@ class _Clients:
     def observe(self, read: Operation, shown: _Shown) -> Iterable[_Violation]:
         """Return a read's first violation of each guarantee, and remember what the read showed."""
         first: dict[SessionGuarantee, _Violation] = {}
-        for found in (*self._of_session(read, shown), *self._out_of_order(shown)):
-            first.setdefault(found.guarantee, found)
+        for breach in (*self._of_session(read, shown), *self._out_of_order(shown)):
+            first.setdefault(breach.guarantee, breach)
         now = (read.return_ns or read.call_ns, read.id)
         may_wait = (self._rules.replicas_show_pending_writes and read.f != "get") or (
             self._rules.peek_shows_pending_writes and read.f == "peek"
@@ -216,7 +216,7 @@ def _shown(run: RecordedRun, surviving: SurvivingWrites, read: Operation) -> _Sh
 
 
 def _diagnosis(run: RecordedRun, violations: Sequence[tuple[Operation, _Violation]]) -> Diagnosis:
-    misses, first = [(read, found.missed) for read, found in violations], violations[0][1]
+    misses, first = [(read, breach.missed) for read, breach in violations], violations[0][1]
     if first.later is not None:
         what, role = "showed a write but missed an earlier one", f"with the later write {first.later} but"
         return miss_diagnosis(run, misses, clause="no-gaps", what=what, role=role)
@@ -226,28 +226,28 @@ def _diagnosis(run: RecordedRun, violations: Sequence[tuple[Operation, _Violatio
 
 def _findings(run: RecordedRun, violations: Iterable[tuple[Operation, _Violation]]) -> Iterator[Finding]:
     counts = Counter[SessionGuarantee]()
-    ordered = sorted(violations, key=lambda each: (each[0].return_ns, each[0].id))
+    ordered = sorted(violations, key=lambda pair: (pair[0].return_ns, pair[0].id))
     diagnoses = {
-        own: _diagnosis(run, group)
-        for own in (True, False)
-        if (group := [each for each in ordered if (each[1].guarantee in _PRIMARY_ONLY) is own])
+        primary_only: _diagnosis(run, group)
+        for primary_only in (True, False)
+        if (group := [pair for pair in ordered if (pair[1].guarantee in _PRIMARY_ONLY) is primary_only])
     }
-    for read, found in ordered:
-        counts[found.guarantee] += 1
-        if counts[found.guarantee] <= EXPLANATIONS:
+    for read, breach in ordered:
+        counts[breach.guarantee] += 1
+        if counts[breach.guarantee] <= EXPLANATIONS:
             where = "the primary" if read.f == "get" else read.node
-            title = f"a read of {where} missed {found.guarantee.value}: {found.missed}"
+            title = f"a read of {where} missed {breach.guarantee.value}: {breach.missed}"
             yield violation(
-                title, *_explanation(read, found), diagnosis=diagnoses[found.guarantee in _PRIMARY_ONLY]
+                title, *_explanation(read, breach), diagnosis=diagnoses[breach.guarantee in _PRIMARY_ONLY]
             )
 
 
-def _explanation(read: Operation, found: _Violation) -> Iterator[str]:
-    missed, later = found.missed, found.later
+def _explanation(read: Operation, breach: _Violation) -> Iterator[str]:
+    missed, later = breach.missed, breach.later
     if missed.return_ns < FOREVER:
         yield f"{at(missed.return_ns)}: {missed} was acknowledged to process {missed.process}"
-    if found.shown_by is not None:
-        yield f"operation {found.shown_by} had shown {missed}"
+    if breach.shown_by is not None:
+        yield f"operation {breach.shown_by} had shown {missed}"
     if later is not None:
         yield f"{at(later.call_ns)}: process {later.process} wrote {later}"
     yield f"{at(read.call_ns)}: process {read.process} read (operation {read.id})"

@@ -78,7 +78,7 @@ def _perhaps_restored(facts: RunFacts, read: Operation, write: SurvivingWrite) -
     """Return whether a failover may have dropped the write and a later promotion may have brought it back."""
     if facts.run.reports or Permit.FAILOVER_SUFFIX not in facts.contract.permits:
         return False
-    later = {node for each in facts.promotions if each.from_ns >= read.call_ns for node in each.targets}
+    later = {node for fault in facts.promotions if fault.from_ns >= read.call_ns for node in fault.targets}
     return bool(later) if write.node is None else write.node in later - {read.node}
 
 

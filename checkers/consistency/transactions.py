@@ -174,7 +174,7 @@ class RunTransactions(Checker):
             lost = lost_branches(run)
         transactions = _list_transactions(run, lost.ids)
         unanswered = list(unanswered_transactions(run))
-        has_reads = any(not step.is_append for each in transactions.values() for step in each.steps)
+        has_reads = any(not step.is_append for txn in transactions.values() for step in txn.steps)
         if not (has_reads or lost.orphans or unanswered):
             return not_applicable(
                 self.name, "no list was read" + " in the surviving history" * bool(lost.ids)
@@ -186,11 +186,11 @@ class RunTransactions(Checker):
             sentence = f"T{reader.id} survived, but had read {write.element}, which was lost"
             anomalies.append(Anomaly("read-lost-write", (reader.id, write.id), sentence))
         by_name: dict[str, list[Anomaly]] = defaultdict(list)
-        for anomaly in sorted(anomalies, key=lambda each: (ANOMALIES.index(each.name), len(each.ids))):
+        for anomaly in sorted(anomalies, key=lambda case: (ANOMALIES.index(case.name), len(case.ids))):
             by_name[anomaly.name].append(anomaly)
         counts = {name: len(cases) for name, cases in by_name.items()}
-        found = ", ".join(f"{name} ({count:,})" for name, count in counts.items()) or "no anomaly"
-        summary = f"checked for {level}: {plural(len(transactions), 'transaction')}: {found}"
+        tally = ", ".join(f"{name} ({count:,})" for name, count in counts.items()) or "no anomaly"
+        summary = f"checked for {level}: {plural(len(transactions), 'transaction')}: {tally}"
         if lost.ids:
             summary += f"; ignored the results of {len(lost.ids)} of them, which a failover discarded"
         findings = [
@@ -220,19 +220,19 @@ def find_anomalies(
     """
     deadline = _Deadline(time.monotonic() + time_limit_s)
     lists = _index_lists(transactions.values())
-    anomalies = [anomaly for each in transactions.values() for anomaly in _internal_anomalies(each)]
-    unchecked = [each.problem for each in lists if each.problem][:1]
-    lists = [each for each in lists if not each.problem]
+    anomalies = [anomaly for txn in transactions.values() for anomaly in _internal_anomalies(txn)]
+    unchecked = [key_list.problem for key_list in lists if key_list.problem][:1]
+    lists = [key_list for key_list in lists if not key_list.problem]
     # A transaction with an unknown outcome has committed if one of its appends was read.
-    committed = {each.id for each in transactions.values() if each.outcome is Outcome.OK}
+    committed = {txn.id for txn in transactions.values() if txn.outcome is Outcome.OK}
     ordered = []
-    for each in lists:
-        if contradictions := list(each.contradictions()):
+    for key_list in lists:
+        if contradictions := list(key_list.contradictions()):
             anomalies += contradictions
         else:
-            anomalies += (*each.intermediate_reads(), *each.lost_updates())
-            committed.update(each.writer[value].id for value in each.longest)
-            ordered.append(each)
+            anomalies += (*key_list.intermediate_reads(), *key_list.lost_updates())
+            committed.update(key_list.writer[value].id for value in key_list.longest)
+            ordered.append(key_list)
     try:
         graph = _dependency_graph(ordered, [transactions[id_] for id_ in sorted(committed)], deadline)
         for anomaly in _CycleSearch(graph, transactions, deadline).run(realtime=realtime):
@@ -249,9 +249,7 @@ def _require_level(setting: str, level: str) -> None:
 
 def _list_transactions(run: RecordedRun, unanswered: Collection[int]) -> dict[int, Transaction]:
     """Return the operations on lists, keyed by id. Those in `unanswered` get an unknown outcome."""
-    other_keys = {
-        key for each in run.history for key, part in parts(each) if part.f not in ("read", "append")
-    }
+    other_keys = {key for op in run.history for key, part in parts(op) if part.f not in ("read", "append")}
     transactions = {}
     for operation in run.history:
         outcome = Outcome.INFO if operation.id in unanswered else operation.outcome
@@ -286,13 +284,13 @@ def _internal_anomalies(transaction: Transaction) -> Iterator[Anomaly]:
     last_read: dict[str, tuple[Any, ...]] = {}
     appended: dict[str, tuple[Any, ...]] = {}
     for index, step in enumerate(transaction.steps):
-        key, own = step.key, appended.pop(step.key, ())
+        key, own_appends = step.key, appended.pop(step.key, ())
         if step.is_append:
-            appended[key] = (*own, step.value)
+            appended[key] = (*own_appends, step.value)
             continue
-        before = last_read.get(key, step.value[: len(step.value) - len(own)])
-        later = (each.value for each in transaction.steps[index:] if each.is_append and each.key == key)
-        if step.value != before + own or any(value in step.value for value in later):
+        before = last_read.get(key, step.value[: len(step.value) - len(own_appends)])
+        later = (after.value for after in transaction.steps[index:] if after.is_append and after.key == key)
+        if step.value != before + own_appends or any(value in step.value for value in later):
             sentence = f"{_format_read(transaction.id, key, step.value)}, which contradicts its other steps"
             yield Anomaly("internal", (transaction.id,), sentence)
         last_read[key] = step.value
@@ -424,7 +422,7 @@ def _dependency_graph(
     import networkx as nx
 
     graph: DiGraph[int] = nx.DiGraph()
-    graph.add_nodes_from((each.id, {"unread": {}}) for each in committed)
+    graph.add_nodes_from((txn.id, {"unread": {}}) for txn in committed)
 
     def add(kind: _Edge, first: int, second: int, key: str, value: Any) -> None:
         """Add an edge. If the two transactions already have one, prefer `ww` to `wr`, and `wr` to `rw`."""
@@ -432,18 +430,20 @@ def _dependency_graph(
         if first != second and (not parallel or parallel["kind"] is _Edge.RW or kind is _Edge.WW):
             graph.add_edge(first, second, kind=kind, key=key, value=value)
 
-    for each in lists:
-        key, shown = each.key, set(each.longest)
-        order = [(each.writer[value].id, value) for value in each.longest]
+    for key_list in lists:
+        key, shown = key_list.key, set(key_list.longest)
+        order = [(key_list.writer[value].id, value) for value in key_list.longest]
         unread = [
-            (id_, own[-1]) for id_, own in each.appends.items() if id_ in graph and own[-1] not in shown
+            (id_, suffix[-1])
+            for id_, suffix in key_list.appends.items()
+            if id_ in graph and suffix[-1] not in shown
         ]
         for writer, value in unread:
             graph.nodes[writer]["unread"][key] = value
         for length, (previous, _) in enumerate(order, 1):
             for writer, value in order[length : length + 1] or unread:
                 add(_Edge.WW, previous, writer, key, value)
-        for reader, read in each.reads:
+        for reader, read in key_list.reads:
             deadline.check()
             if read:
                 add(_Edge.WR, order[len(read) - 1][0], reader, key, read[-1])
@@ -562,23 +562,23 @@ class _CycleSearch:
         If one transaction returns in the nanosecond in which another is invoked, the two count as concurrent,
         unless they belong to the same client.
         """
-        committed = sorted((self._transactions[id_] for id_ in self._graph), key=lambda each: each.call_ns)
-        instants = sorted({each.return_ns for each in committed if each.outcome is Outcome.OK})
+        committed = sorted((self._transactions[id_] for id_ in self._graph), key=lambda txn: txn.call_ns)
+        instants = sorted({txn.return_ns for txn in committed if txn.outcome is Outcome.OK})
         edges = [(-count, -count - 1) for count in range(1, len(instants))]
         latest: dict[int, Transaction] = {}
-        for each in committed:
-            if count := bisect_left(instants, each.call_ns):
-                edges.append((-count, each.id))
-            previous = latest.get(each.process)
+        for txn in committed:
+            if count := bisect_left(instants, txn.call_ns):
+                edges.append((-count, txn.id))
+            previous = latest.get(txn.process)
             if (
                 previous
-                and previous.return_ns == each.call_ns
-                and not self._graph.has_edge(previous.id, each.id)
+                and previous.return_ns == txn.call_ns
+                and not self._graph.has_edge(previous.id, txn.id)
             ):
-                edges.append((previous.id, each.id))
-            if each.outcome is Outcome.OK:
-                edges.append((each.id, -bisect_left(instants, each.return_ns) - 1))
-                latest[each.process] = each
+                edges.append((previous.id, txn.id))
+            if txn.outcome is Outcome.OK:
+                edges.append((txn.id, -bisect_left(instants, txn.return_ns) - 1))
+                latest[txn.process] = txn
         self._graph.add_edges_from(edges, kind=_Edge.REALTIME)
 
     def _report(self, cycle: list[int]) -> Anomaly:
@@ -647,14 +647,14 @@ def _finding(cases: Sequence[Anomaly], level: str, transactions: Mapping[int, Tr
         return Finding(
             verdict=Verdict.PASSED, title=f"{name}: {count}, which {level} allows", lines=tuple(lines)
         )
-    *steps, last = in_order(ExplanationStep(each.call_ns, str(each)) for each in involved[0][:_SHOWN])
+    *steps, last = in_order(ExplanationStep(txn.call_ns, str(txn)) for txn in involved[0][:_SHOWN])
     diagnosis = Diagnosis(
         clause=name,
         title=f"the transactions are not {level}: {count} of {name}",
         sentence=f"{cases[0].sentence}.",
         steps=(*steps, replace(last, decisive=True)),
         operations=[id_ for case in cases[:_SHOWN] for id_ in case.ids],
-        follows=tuple(f"{RunTransactions.name}/{each}" for each in ANOMALIES[: ANOMALIES.index(name)]),
+        follows=tuple(f"{RunTransactions.name}/{graver}" for graver in ANOMALIES[: ANOMALIES.index(name)]),
         through=[case.ids for case in cases[:_SHOWN]],
         consequence=(
             len(cases),

@@ -45,8 +45,8 @@ class Transfers(Checker):
 
     def check(self, run: RecordedRun) -> CheckResult:
         transactions, model = run.history.called("txn"), self._options.model(run)
-        audits = [each for each in transactions if _is_audit(run, each)]
-        unbalanced = [each for each in audits if _total(each) != 0]
+        audits = [txn for txn in transactions if _is_audit(run, txn)]
+        unbalanced = [audit for audit in audits if _total(audit) != 0]
         summary = f"{plural(len(audits), 'audit')}, {len(unbalanced)} with a wrong total"
         findings = (
             [*_wrong_totals(unbalanced, len(audits))]
@@ -58,7 +58,7 @@ class Transfers(Checker):
             summary, findings = f"{summary}, as {model} allows", []
         findings += unanswered_transactions(run)
         balances = _final_balances(run, transactions)
-        wrong = {key: (found, expected) for key, (found, expected) in balances.items() if found != expected}
+        wrong = {key: (final, expected) for key, (final, expected) in balances.items() if final != expected}
         if balances:
             summary += f"; {len(wrong)} of {plural(len(balances), 'final balance')} wrong"
         elif not run.left_down:
@@ -79,20 +79,20 @@ def _is_audit(run: RecordedRun, transaction: Operation) -> bool:
 def _total(audit: Operation) -> int | None:
     """Return the sum of the balances that an audit read, or None if one is not an integer."""
     balances = [balance for _, _, balance in audit.value if balance is not None]
-    return sum(balances) if all(type(each) is int for each in balances) else None
+    return sum(balances) if all(type(balance) is int for balance in balances) else None
 
 
 def _wrong_totals(wrong: Sequence[Operation], audits: int) -> Iterator[Finding]:
     if not wrong:
         return
-    first, examples = wrong[0], [_describe_audit(each) for each in wrong]
+    first, examples = wrong[0], [_describe_audit(audit) for audit in wrong]
     call = ExplanationStep(first.call_ns, f"process {first.process} invokes operation {first.id}, an audit")
     diagnosis = Diagnosis(
         clause="wrong-total",
         title=f"{share_of(len(wrong), audits, 'audit')} showed a total other than 0",
         sentence=f"At {at(first.return_ns or first.call_ns)} {examples[0]}.",
         steps=(call, decisive(first.return_ns, examples[0])),
-        operations=[each.id for each in wrong],
+        operations=[audit.id for audit in wrong],
     )
     title = f"{plural(len(wrong), 'audit')} with a total other than 0"
     yield violation(title, *_examples(examples), diagnosis=diagnosis)
@@ -102,7 +102,7 @@ def _describe_audit(audit: Operation) -> str:
     total = _total(audit)
     problem = "are not all integers" if total is None else f"add up to {total}"
     return (
-        f"operation {audit.id} read the balances {[each[2] for each in audit.value]!r:.200}, which {problem}"
+        f"operation {audit.id} read the balances {[step[2] for step in audit.value]!r:.200}, which {problem}"
     )
 
 
@@ -123,8 +123,8 @@ def _wrong_balances(run: RecordedRun, wrong: Mapping[str, tuple[Any, int]]) -> I
     if not wrong:
         return
     examples = [
-        f"{key} is {found}, although the transfers whose ids survived add up to {expected}"
-        for key, (found, expected) in wrong.items()
+        f"{key} is {actual}, although the transfers whose ids survived add up to {expected}"
+        for key, (actual, expected) in wrong.items()
     ]
     title = f"transfers took effect only in part, or twice: {plural(len(wrong), 'wrong balance')}"
     faults = last_fault(run.injections, run.contract.nodes, run.stopped_ns)

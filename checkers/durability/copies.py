@@ -91,7 +91,7 @@ def _check_black_box(name: str, facts: RunFacts, copies: Copies) -> CheckResult:
         return not_applicable(
             name, "the system does not report its copies, and every write could reach enough nodes"
         )
-    stalled = any(copies.patterns[each].unflushed for each in set(copies.pattern[copies.short].tolist()))
+    stalled = any(copies.patterns[code].unflushed for code in set(copies.pattern[copies.short].tolist()))
     acknowledged = plural(ledger.operations(ledger.acknowledged()), "acknowledged write")
     summary = f"of {acknowledged}, {short} could reach too few {'disks' if stalled else 'nodes'}"
     return result_of(name, summary, _findings(facts, copies), statistics={"short": short})

@@ -67,16 +67,16 @@ def integrity_violations(facts: RunFacts) -> Iterator[Finding]:
         ("atomicity", "{} to several keys took effect only in part", _find_partial_writes),
         ("list-order", "reads of lists skipped or misplaced {}", _find_order_violations),
     ):
-        if found := list(find(facts)):
-            diagnosis = _diagnosis(facts, clause, title, found)
-            yield from (replace(each.finding, diagnosis=diagnosis) for each in found[:EXPLANATIONS])
-            if more := len(found[EXPLANATIONS:]):
+        if damages := list(find(facts)):
+            diagnosis = _diagnosis(facts, clause, title, damages)
+            yield from (replace(damage.finding, diagnosis=diagnosis) for damage in damages[:EXPLANATIONS])
+            if more := len(damages[EXPLANATIONS:]):
                 yield violation(f"and {more} more of the same kind", diagnosis=diagnosis)
     yield from _impossible_counters(facts)
 
 
 def _diagnosis(facts: RunFacts, clause: str, title: str, damages: Sequence[_Damage]) -> Diagnosis:
-    first, ids = damages[0], list(dict.fromkeys(each.write.id for each in damages if each.write))
+    first, ids = damages[0], list(dict.fromkeys(damage.write.id for damage in damages if damage.write))
     read = f"the final read of {facts.run.final_primary}"
     read_ns = facts.read_ns(first.key) or facts.run.stopped_ns
     if first.read:
@@ -87,7 +87,7 @@ def _diagnosis(facts: RunFacts, clause: str, title: str, damages: Sequence[_Dama
         clause=clause,
         title=title.format(plural(len(ids or damages), "write")),
         sentence=f"At {at(read_ns)} {read} showed {first.what}.",
-        operations=ids or [each.read.id for each in damages if each.read],
+        operations=ids or [damage.read.id for damage in damages if damage.read],
         follows=("convergence", "durability/exactly-once") if clause == "list-order" else (),
         through=list(zip(ids)),
     )
@@ -140,11 +140,11 @@ def _find_partial_writes(facts: RunFacts) -> Iterator[_Damage]:
         return
     starts = np.flatnonzero(np.concatenate([[True], ledger.id[1:] != ledger.id[:-1]]))
     read = np.logical_and.reduceat(ledger.covered, starts)
-    some = np.logical_or.reduceat(ledger.present, starts)
+    any_present = np.logical_or.reduceat(ledger.present, starts)
     every = np.logical_and.reduceat(ledger.present, starts)
     ends = np.append(starts[1:], len(ledger.id))
-    partial = np.flatnonzero(read & some & ~every)
-    groups = [tuple(map(ledger.write, range(starts[each], ends[each]))) for each in partial]
+    partial = np.flatnonzero(read & any_present & ~every)
+    groups = [tuple(map(ledger.write, range(starts[group], ends[group]))) for group in partial]
     reads = ledger.last_reads({write.key for writes in groups for write in writes})
     for writes in groups:
         present = [write for write in writes if ledger.present[write.row]]
@@ -235,7 +235,7 @@ def _diagnose_counter(facts: RunFacts, key: str, final: int, possible: range, fa
             ),
         ),
         follows=("durability/failed-writes",) if refused else ("convergence",) if final < least else (),
-        through=() if refused else [[each.id for each in history.called("increment") if each.args[0] == key]],
+        through=() if refused else [[op.id for op in history.called("increment") if op.args[0] == key]],
     )
 
 
@@ -257,8 +257,8 @@ class Integrity(Checker):
     def check(self, run: RecordedRun) -> CheckResult:
         if not run.inspections:
             return not_applicable(self.name, "the system has not checked its files")
-        tools = names(dict.fromkeys(each.by for each in run.inspections.values()))
-        damaged = {node: each for node, each in run.inspections.items() if each.damage}
+        tools = names(dict.fromkeys(inspection.by for inspection in run.inspections.values()))
+        damaged = {node: inspection for node, inspection in run.inspections.items() if inspection.damage}
         if not damaged:
             return result_of(self.name, f"{tools} found no damage on {names(run.inspections)}")
         damaged_disks = set(runbook.affected_nodes(run.injections, UNRELIABLE_DISK)) & set(run.contract.nodes)
@@ -266,11 +266,11 @@ class Integrity(Checker):
             f"a fault damaged the disk of {names(damaged_disks)}" if damaged_disks else checker.why(run)
         )
         findings = []
-        for node, each in damaged.items():
-            title = f"{each.by} found damage on {node}"
+        for node, inspection in damaged.items():
+            title = f"{inspection.by} found damage on {node}"
             findings.append(
-                inconclusive_finding(title, permitted_cause, *each.damage)
+                inconclusive_finding(title, permitted_cause, *inspection.damage)
                 if permitted_cause
-                else violation(title, *each.damage)
+                else violation(title, *inspection.damage)
             )
         return result_of(self.name, f"{tools} found damage on {names(damaged)}", findings)

@@ -89,9 +89,8 @@ class _DurableLog:
         self._facts = RunFacts(run)
         self._injections = [injection for injection in run.injections if node in injection.targets]
         self._sealed = run.sealed or not run.external_kills_possible
-        self._unexpected_exits_ns = [
-            each.at_ns for each in run.unexpected_exits if run.external_kills_possible and each.node == node
-        ]
+        crashes = run.unexpected_exits if run.external_kills_possible else ()
+        self._unexpected_exits_ns = [crash.at_ns for crash in crashes if crash.node == node]
         self._identity: str | None = None
         self._ranges: list[tuple[int, int, int, int]] = []
         """Tuples of (epoch, first offset, last offset, time reported). The ranges are sorted and disjoint."""
@@ -194,7 +193,7 @@ class _DurableLog:
     def _faults_with(self, at_ns: int, effects: Sequence[Effect]) -> list[Injection]:
         """Return the injections with one of these effects that may have affected the node by `at_ns`."""
         by_ns = at_ns + self._facts.tolerance_ns
-        return [each for each in self._injections if each.has_effect(*effects) and each.from_ns <= by_ns]
+        return [fault for fault in self._injections if fault.has_effect(*effects) and fault.from_ns <= by_ns]
 
 
 EXPLANATIONS = 10
@@ -213,13 +212,13 @@ class Truncation(Checker):
         truncations = [event for event in run.events if isinstance(event, Truncated)]
         if not truncations:
             return not_applicable(self.name, "no node reported that it truncated its log")
-        if all(each.follows is None for each in truncations):
+        if all(truncation.follows is None for truncation in truncations):
             return not_applicable(
                 self.name, "nodes that truncate their logs do not report which primary they follow"
             )
         facts = RunFacts(run)
         findings = [
-            finding for each in truncations if (finding := _check_truncation(facts, each)) is not None
+            finding for event in truncations if (finding := _check_truncation(facts, event)) is not None
         ]
         findings.sort(key=lambda finding: finding.verdict is not Verdict.FAILED)
         wrong = sum(finding.verdict is Verdict.FAILED for finding in findings)
@@ -238,12 +237,12 @@ def _check_truncation(facts: RunFacts, truncation: Truncated) -> Finding | None:
     last = truncation.last if reach is None else min(truncation.last, reach)
     if last < truncation.first:
         return None
-    taken = (ledger.epoch == truncation.epoch) & (ledger.offset >= truncation.first) & (ledger.offset <= last)
+    gone = (ledger.epoch == truncation.epoch) & (ledger.offset >= truncation.first) & (ledger.offset <= last)
     acknowledged = ledger.acknowledged() & (ledger.return_ns <= truncation.at_ns + facts.tolerance_ns)
-    certain = taken & acknowledged & (ledger.return_ns <= truncation.at_ns - facts.tolerance_ns)
+    certain = gone & acknowledged & (ledger.return_ns <= truncation.at_ns - facts.tolerance_ns)
     if truncation.follows is not None and reach is not None and certain.any():
         return _wrong_truncation(facts, truncation, facts.lineage.elections[truncation.follows], certain)
-    if not (acknowledged & (taken | (ledger.epoch < 0))).any():
+    if not (acknowledged & (gone | (ledger.epoch < 0))).any():
         return None
     unknown = "the log of its primary" if reach is None else "whether the writes were acknowledged by then"
     return inconclusive_finding(
@@ -253,9 +252,9 @@ def _check_truncation(facts: RunFacts, truncation: Truncated) -> Finding | None:
     )
 
 
-def _wrong_truncation(facts: RunFacts, truncation: Truncated, primary: Elected, taken: Mask) -> Finding:
-    write = next(facts.ledger.writes(taken))
-    count = plural(facts.ledger.operations(taken), "acknowledged write")
+def _wrong_truncation(facts: RunFacts, truncation: Truncated, primary: Elected, gone: Mask) -> Finding:
+    write = next(facts.ledger.writes(gone))
+    count = plural(facts.ledger.operations(gone), "acknowledged write")
     elected = f"{primary.node} became primary of epoch {primary.epoch}"
     log = f"; its log ended with offset {primary.log_offset} of epoch {primary.log_epoch}"
     explanation = [
@@ -272,7 +271,7 @@ def _wrong_truncation(facts: RunFacts, truncation: Truncated, primary: Elected, 
         title=title,
         sentence=f"At {at(truncation.at_ns)} {_describe_truncation(truncation)} to follow {primary.node}, "
         "although a node may delete only what its primary lacks.",
-        operations=facts.ledger.id[taken].tolist(),
+        operations=facts.ledger.id[gone].tolist(),
     )
     diagnosis = with_explanation(
         diagnosis, *write_steps(facts, write), *faults, decisive(truncation.at_ns, deletes)

@@ -62,14 +62,14 @@ class Waits(Checker):
 
     def check(self, run: RecordedRun) -> CheckResult:
         """Return the measurement as a statistic. The result is inconclusive if a copy could not be measured."""
-        found = measure(run)
-        missed = (each for each in found.copies if each.state == "missed")
+        measurement = measure(run)
+        missed = (copy for copy in measurement.copies if copy.state == "missed")
         findings = [
-            inconclusive_finding(f"the probe could not measure {each.copy}: {each.evidence}")
-            for each in missed
+            inconclusive_finding(f"the probe could not measure {copy.copy}: {copy.evidence}")
+            for copy in missed
         ]
-        statistics = {"measurement": msgspec.json.decode(msgspec.json.encode(found))}
-        return result_of(self.name, f"the system {found.conclusion}", findings, statistics=statistics)
+        statistics = {"measurement": msgspec.json.decode(msgspec.json.encode(measurement))}
+        return result_of(self.name, f"the system {measurement.conclusion}", findings, statistics=statistics)
 
 
 class _StalledSet(Struct, frozen=True, kw_only=True):
@@ -90,7 +90,7 @@ class _StalledSet(Struct, frozen=True, kw_only=True):
 def measure(run: RecordedRun) -> Measurement:
     """Return the guaranteed and the measured number of copies on the primary's disk and on the replicas."""
     facts = RunFacts(run)
-    sets, copies = sorted(_stalled_sets(facts), key=lambda each: len(each.nodes)), []
+    sets, copies = sorted(_stalled_sets(facts), key=lambda stall: len(stall.nodes)), []
     for unmeasured in _guarantees(run.contract, run.first_primary):
         effect = Effect.NETWORK_CUT if unmeasured.copy is Copy.REPLICA_MEMORY else Effect.FLUSHES_STALLED
         if why := run.impossible.get(effect):
@@ -98,7 +98,7 @@ def measure(run: RecordedRun) -> Measurement:
         else:
             copies.append(_measure_copy(unmeasured, sets, run.contract))
     caveats = {
-        evidence.stall.caveat for each in run.injections for evidence in each.injected if evidence.stall
+        evidence.stall.caveat for fault in run.injections for evidence in fault.injected if evidence.stall
     }
     if _may_replicate_from_client(facts, copies):
         if copies[1].state == "missed":
@@ -112,24 +112,24 @@ def measure(run: RecordedRun) -> Measurement:
 
 def _measure_copy(unmeasured: MeasuredCopy, sets: Sequence[_StalledSet], contract: Contract) -> MeasuredCopy:
     copy = unmeasured.copy
-    own = [each for each in sets if each.copy is copy]
-    found = (_measure_primary if copy is Copy.PRIMARY_DISK else _measure_replicas)(unmeasured, own)
-    must_block = [each for each in own if _must_block(each, unmeasured, contract)]
-    found = _compare_with_guarantee(found, unmeasured, own, must_block)
-    if found.state != "kept" or not found.measured:
-        return found
+    of_copy = [stall for stall in sets if stall.copy is copy]
+    measured = (_measure_primary if copy is Copy.PRIMARY_DISK else _measure_replicas)(unmeasured, of_copy)
+    must_block = [stall for stall in of_copy if _must_block(stall, unmeasured, contract)]
+    measured = _compare_with_guarantee(measured, unmeasured, of_copy, must_block)
+    if measured.state != "kept" or not measured.measured:
+        return measured
     # A write that waited for a replica's disk also waited for that replica to receive it.
     if copy is Copy.REPLICA_MEMORY and contract.copies.replica_storage is Medium.DISK:
-        own += [each for each in sets if each.copy is Copy.REPLICA_DISK]
-    waiting = [each for each in own if each.waits]
+        of_copy += [stall for stall in sets if stall.copy is Copy.REPLICA_DISK]
+    waiting = [stall for stall in of_copy if stall.waits]
     samples = min(
-        max((part.blocked for part in waiting if part.nodes <= each.nodes), default=0)
-        for each in must_block or waiting
+        max((part.blocked for part in waiting if part.nodes <= stall.nodes), default=0)
+        for stall in must_block or waiting
     )
     if not samples:
         return replace(unmeasured, evidence=_TOO_FEW)
     evidence = f"0 of {samples} stalls; would detect a miss rate above {detectable_percent(samples)}%"
-    return replace(found, samples=samples, evidence=evidence)
+    return replace(measured, samples=samples, evidence=evidence)
 
 
 def _must_block(stalled: _StalledSet, copy: MeasuredCopy, contract: Contract) -> bool:
@@ -142,15 +142,15 @@ def _must_block(stalled: _StalledSet, copy: MeasuredCopy, contract: Contract) ->
 
 def _may_replicate_from_client(facts: RunFacts, copies: Sequence[MeasuredCopy]) -> bool:
     """Return whether no partition dropped a packet, or writes waited for replicas' disks but not their links."""
-    cuts = [each for each in facts.run.injections if any(evidence.cut for evidence in each.injected)]
+    cuts = [cut for cut in facts.run.injections if any(evidence.cut for evidence in cut.injected)]
     if not cuts or not copies[1:] or facts.contract.copies.client_replicates:
         return False
-    return all(each.idle for each in cuts) or (copies[1].measured == 0 and bool(copies[2].measured))
+    return all(cut.idle for cut in cuts) or (copies[1].measured == 0 and bool(copies[2].measured))
 
 
 def _guarantees(contract: Contract, primary: str | None) -> Iterator[MeasuredCopy]:
-    own = "yes, or one more replica's" if contract.copies.any_majority else "yes"
-    yield MeasuredCopy(copy=Copy.PRIMARY_DISK, nodes=1, guaranteed=1, guarantee=own)
+    wording = "yes, or one more replica's" if contract.copies.any_majority else "yes"
+    yield MeasuredCopy(copy=Copy.PRIMARY_DISK, nodes=1, guaranteed=1, guarantee=wording)
     replicas, named = (
         len(contract.nodes) - 1,
         [node for node in contract.copies.required_nodes if node != primary],
@@ -196,10 +196,10 @@ def _stalled_sets(facts: RunFacts) -> Iterator[_StalledSet]:
         for injection, from_ns, until_ns in alike:
             within = (ledger.call_ns >= from_ns) & (ledger.call_ns < until_ns) & facts.changed
             ended = within & (ledger.return_ns >= 0) & (ledger.return_ns < until_ns)
-            through = ended & acknowledged & (short | _is_regular(facts, injection, copy))
+            unblocked = ended & acknowledged & (short | _is_regular(facts, injection, copy))
             waited = within & ~ended & (until_ns - ledger.call_ns >= long_ns)
-            passed, passed_stalls = passed | through, passed_stalls + bool(through.any())
-            ignored |= ended & acknowledged & ~through
+            passed, passed_stalls = passed | unblocked, passed_stalls + bool(unblocked.any())
+            ignored |= ended & acknowledged & ~unblocked
             if waited.any() and not (ended & acknowledged).any():
                 late, long_stalls = late | (waited & acknowledged), long_stalls + 1
         yield _StalledSet(
@@ -247,18 +247,18 @@ def _measure_primary(unmeasured: MeasuredCopy, sets: Sequence[_StalledSet]) -> M
 
 def _measure_replicas(unmeasured: MeasuredCopy, sets: Sequence[_StalledSet]) -> MeasuredCopy:
     """Return the smallest number of required replicas that explains the results of all stalls."""
-    replicas, passing = unmeasured.nodes, [each for each in sets if each.passed]
+    replicas, passing = unmeasured.nodes, [stall for stall in sets if stall.passed]
     if passing and len(passing[-1].nodes) == replicas:
         return _with_measurement(
             unmeasured, 0, f"does {'NOT' if unmeasured.guaranteed else 'not'} wait", passing[-1]
         )
-    others = [each for each in sets if not any(each.nodes <= wider.nodes for wider in passing)]
-    waiting = [each for each in others if each.waits]
-    decided = all(any(part.nodes <= each.nodes for part in waiting) for each in others)
+    others = [stall for stall in sets if not any(stall.nodes <= wider.nodes for wider in passing)]
+    waiting = [stall for stall in others if stall.waits]
+    decided = all(any(part.nodes <= stall.nodes for part in waiting) for stall in others)
     if not waiting or not decided or len(sets) < 2 * replicas - 1:
         return unmeasured
-    named = sorted({node for each in waiting if len(each.nodes) == 1 for node in each.nodes})
-    beyond = next((each for each in waiting if each.nodes.isdisjoint(named)), None)
+    named = sorted({node for stall in waiting if len(stall.nodes) == 1 for node in stall.nodes})
+    beyond = next((stall for stall in waiting if stall.nodes.isdisjoint(named)), None)
     count = replicas - len(beyond.nodes) + 1 if beyond else len(named)
     described = _describe_replicas(count, replicas, named)
     if len(named) != count and not _shows_any(count, replicas, sets):
@@ -269,8 +269,8 @@ def _measure_replicas(unmeasured: MeasuredCopy, sets: Sequence[_StalledSet]) -> 
 def _shows_any(count: int, replicas: int, sets: Sequence[_StalledSet]) -> bool:
     """Return whether every set of `count` replicas was enough, and every set with one replica fewer was not."""
     spare = replicas - count
-    enough = {each.nodes for each in sets if len(each.nodes) == spare and each.passed}
-    too_few = {each.nodes for each in sets if len(each.nodes) == spare + 1 and each.waits}
+    enough = {stall.nodes for stall in sets if len(stall.nodes) == spare and stall.passed}
+    too_few = {stall.nodes for stall in sets if len(stall.nodes) == spare + 1 and stall.waits}
     return (len(enough), len(too_few)) == (math.comb(replicas, spare), math.comb(replicas, spare + 1))
 
 
@@ -282,34 +282,34 @@ def _with_measurement(
 
 
 def _compare_with_guarantee(
-    found: MeasuredCopy,
+    measured: MeasuredCopy,
     unmeasured: MeasuredCopy,
     sets: Sequence[_StalledSet],
     must_block: Sequence[_StalledSet],
 ) -> MeasuredCopy:
     """Set the state of a measurement, which is "broken" if a write provably lacked a guaranteed copy."""
-    fewer = found.measured is not None and found.measured < found.guaranteed
+    fewer = measured.measured is not None and measured.measured < measured.guaranteed
     for stalled in reversed(must_block):
         if stalled.short:
             if not fewer:
-                found = _with_measurement(
-                    unmeasured, found.guaranteed - 1, f"does NOT wait for {listed(stalled.nodes)}", stalled
+                measured = _with_measurement(
+                    unmeasured, measured.guaranteed - 1, f"does NOT wait for {listed(stalled.nodes)}", stalled
                 )
-            return replace(found, state="broken")
-    if fewer or (found.measured is None and any(each.ignored for each in sets)):
+            return replace(measured, state="broken")
+    if fewer or (measured.measured is None and any(stall.ignored for stall in sets)):
         return replace(
             unmeasured, evidence="writes were acknowledged, but perhaps after a timeout or a failover"
         )
-    if found.measured is None:
+    if measured.measured is None:
         return replace(unmeasured, evidence=_TOO_FEW)
-    return found
+    return measured
 
 
 def _mode(contract: Contract, copies: Sequence[MeasuredCopy]) -> Mode | None:
-    counts = [each.measured for each in copies]
+    counts = [copy.measured for copy in copies]
     if None in counts or not counts[0]:
         return None
-    if counts == [each.guaranteed for each in copies]:
+    if counts == [copy.guaranteed for copy in copies]:
         return contract.mode
     _, in_memory, on_disk = counts
     if not in_memory:

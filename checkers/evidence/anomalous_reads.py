@@ -131,10 +131,10 @@ class AnomalousReads:
 
 
 def _record_first_read(
-    found: dict[Element, ReadSummary], key: str, values: Iterable[int], read: Operation
+    first_reads: dict[Element, ReadSummary], key: str, values: Iterable[int], read: Operation
 ) -> None:
     for value in sorted(values):
-        found.setdefault((key, value), ReadSummary.of(read))
+        first_reads.setdefault((key, value), ReadSummary.of(read))
 
 
 class _Order:
@@ -168,11 +168,11 @@ class _Order:
         shown = [value for value in dict.fromkeys(values) if value in known]
         if shown == stable[: len(shown)]:
             return None
-        expected, found = next(pair for pair in zip(stable, shown, strict=False) if pair[0] != pair[1])
+        expected, actual = next(pair for pair in zip(stable, shown, strict=False) if pair[0] != pair[1])
         return OrderViolation(
             key=key,
             first=expected,
-            second=found,
+            second=actual,
             missing=expected not in shown,
             read_summary=ReadSummary.of(read),
         )

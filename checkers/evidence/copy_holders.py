@@ -42,10 +42,10 @@ class Reachability:
 
     def __init__(self, run: RecordedRun) -> None:
         self._contract = run.contract
-        proved = [(each, *during) for each in run.injections if (during := proven_interval(each))]
+        proved = [(fault, *during) for fault in run.injections if (during := proven_interval(fault))]
         destroyed = destructions(run.injections, kills=run.contract.copies.kill_destroys_replica_copy)
         cuts = {
-            each.id: {link for evidence in each.injected for link in evidence.cut} for each, _, _ in proved
+            fault.id: {link for evidence in fault.injected for link in evidence.cut} for fault, _, _ in proved
         }
         self._machines = frozenset((*run.contract.nodes, *{sample.node for sample in run.statuses}))
         self._machines |= {end for links in cuts.values() for link in links for end in link} - {CLIENTS}
@@ -56,10 +56,10 @@ class Reachability:
         self.changes_ns = sorted(times)
         self._intervals = []
         for at_ns in (-1, *self.changes_ns):
-            active = [each for each, from_ns, until_ns in proved if from_ns <= at_ns < until_ns]
-            killed = {node for each in active if each.has_effect(Effect.KILLED) for node in each.targets}
-            paused = {node for each in active if each.has_effect(Effect.PAUSED) for node in each.targets}
-            closed = {link for each in active for link in cuts[each.id]}
+            active = [injection for injection, from_ns, until_ns in proved if from_ns <= at_ns < until_ns]
+            killed = {node for fault in active if fault.has_effect(Effect.KILLED) for node in fault.targets}
+            paused = {node for fault in active if fault.has_effect(Effect.PAUSED) for node in fault.targets}
+            closed = {link for injection in active for link in cuts[injection.id]}
             closed.update((source, node) for node in killed for source in self._machines)
             destroying = [gone for gone in destroyed if gone.from_ns <= at_ns <= gone.until_ns]
             self._intervals.append(
@@ -102,8 +102,8 @@ class Reachability:
 
     def _reached(self, origin: str, first: int, last: int) -> Nodes:
         intervals = self._intervals[first : last + 1]
-        closed = frozenset.intersection(*(each.closed for each in intervals))
-        down = frozenset.intersection(*(each.down for each in intervals))
+        closed = frozenset.intersection(*(interval.closed for interval in intervals))
+        down = frozenset.intersection(*(interval.down for interval in intervals))
         return _descendants(frozenset({origin}) - down, self._machines - down, closed) & frozenset(
             self._contract.nodes
         )
@@ -111,12 +111,12 @@ class Reachability:
     def _remaining_holders(self, origin: str | None, first: int, last: int, without: Nodes) -> Nodes:
         data = frozenset(self._contract.nodes) - without
         held = frozenset({origin}) if origin else data - self._intervals[first].down
-        for each in self._intervals[first : last + 1]:
-            gone = each.wiped
+        for interval in self._intervals[first : last + 1]:
+            gone = interval.wiped
             if self._contract.copies.replica_storage is Medium.MEMORY and origin:
                 # In this mode replicas need not flush, so a power failure destroys every copy but the primary's.
-                gone |= each.powerless - {origin}
-            held |= _descendants(held - each.down - gone, self._machines - gone, each.closed) & data
+                gone |= interval.powerless - {origin}
+            held |= _descendants(held - interval.down - gone, self._machines - gone, interval.closed) & data
             held -= gone
         return held
 
@@ -131,7 +131,7 @@ def _descendants(sources: Nodes, nodes: Nodes, closed: Iterable[Link]) -> Nodes:
     import networkx
 
     graph = networkx.DiGraph(links)
-    return sources.union(*(networkx.descendants(graph, each) for each in sources if each in graph))
+    return sources.union(*(networkx.descendants(graph, source) for source in sources if source in graph))
 
 
 InSyncSets = tuple[frozenset[str], ...]
@@ -245,14 +245,14 @@ def holder_sets(
     """
     contract, reach = facts.contract, facts.run.derived(Reachability)
     copies, members = (1, ()) if degraded else (contract.copies.count, contract.copies.required_nodes)
-    found = []
+    in_sync_sets = []
     for primary in _possible_origins(facts, node, call_ns, until_ns):
         certain = frozenset(() if contract.copies.any_majority and not degraded else (primary, *members))
         possible = reach.reached(primary, call_ns, until_ns)
         if certain <= possible:
             more = combinations(sorted(possible - certain), max(0, copies - len(certain)))
-            found += [(primary, certain.union(others)) for others in more]
-    return tuple(found)
+            in_sync_sets += [(primary, certain.union(others)) for others in more]
+    return tuple(in_sync_sets)
 
 
 def _possible_origins(facts: RunFacts, node: str | None, call_ns: int, until_ns: int) -> Sequence[str]:
@@ -262,7 +262,7 @@ def _possible_origins(facts: RunFacts, node: str | None, call_ns: int, until_ns:
     """
     promotions = facts.run.derived(Terms).promotions
     inherited = any(
-        each.node == node and each.from_ns <= until_ns and each.until_ns >= call_ns for each in promotions
+        term.node == node and term.from_ns <= until_ns and term.until_ns >= call_ns for term in promotions
     )
     return facts.contract.nodes if inherited or node not in facts.contract.nodes else (str(node),)
 
@@ -275,7 +275,7 @@ def _reached(facts: RunFacts, rows: Ints) -> tuple[Ints, list[Nodes]]:
     """
     ledger, reach = facts.ledger, facts.run.derived(Reachability)
     changes_ns = sorted({*reach.changes_ns, *facts.run.derived(Terms).changes_ns})
-    times = [np.searchsorted(changes_ns, each[rows], "right") for each in (ledger.call_ns, ledger.return_ns)]
+    times = [np.searchsorted(changes_ns, ns[rows], "right") for ns in (ledger.call_ns, ledger.return_ns)]
     masks = ((node, _unflushed(facts, rows, node)) for node in facts.contract.nodes)
     held = {node: mask.astype(np.int64) for node, mask in masks if mask.any()}
     first, code = _distinct([*times, ledger.node[rows] + 1, *held.values()], len(rows))
@@ -284,9 +284,9 @@ def _reached(facts: RunFacts, rows: Ints) -> tuple[Ints, list[Nodes]]:
         write = ledger.write(int(rows[index]))
         unflushed = frozenset(node for node in held if held[node][index])
         origins = _possible_origins(facts, write.node, write.call_ns, write.end_ns)
-        found = (within(origin, write.call_ns, write.end_ns) for origin in origins)
-        own = {write.node} if write.node and len(origins) > 1 else set()
-        table.append(max((nodes | own for nodes in found), key=partial(_rank, facts.contract, unflushed)))
+        sets = (within(origin, write.call_ns, write.end_ns) for origin in origins)
+        sender = {write.node} if write.node and len(origins) > 1 else set()
+        table.append(max((nodes | sender for nodes in sets), key=partial(_rank, facts.contract, unflushed)))
     return code, table
 
 
@@ -316,7 +316,7 @@ def _state(facts: RunFacts, rows: Ints, node: str, traced: Mask, reached: Mask) 
 
 def _unflushed(facts: RunFacts, rows: Ints, node: str) -> Mask:
     """Return the writes that were invoked and acknowledged within one stall of a node's flushes."""
-    spans = sorted(span for each in facts.run.injections if (span := each.flushes_stalled.get(node)))
+    spans = sorted(span for fault in facts.run.injections if (span := fault.flushes_stalled.get(node)))
     if not spans:
         return np.zeros(len(rows), np.bool_)
     from_ns, until_ns = np.array([(-1, -1), *spans]).T
@@ -338,7 +338,7 @@ def _first_report(facts: RunFacts, rows: Ints, node: str, medium: Medium) -> Int
 def _primaries(facts: RunFacts, rows: Ints) -> tuple[Ints, tuple[str | None, ...]]:
     """Return the node that acknowledged each write, as indexes into a tuple of names."""
     ledger, elections = facts.ledger, facts.lineage.elections
-    primaries = (*ledger.nodes, *(each.node for each in elections.values()), _only_primary(facts), None)
+    primaries = (*ledger.nodes, *(won.node for won in elections.values()), _only_primary(facts), None)
     unnamed = ledger.node[rows] < 0
     codes = np.where(unnamed, len(primaries) - 1, ledger.node[rows])
     codes[unnamed & (ledger.return_ns[rows] < facts.first_disruption_ns)] = len(primaries) - 2
@@ -349,24 +349,24 @@ def _primaries(facts: RunFacts, rows: Ints) -> tuple[Ints, tuple[str | None, ...
 
 def _only_primary(facts: RunFacts) -> str | None:
     """Return the only node ever seen as primary. Return None in quorum mode, where any node may answer."""
-    leaders = {each.node for each in facts.run.statuses if each.role is Role.PRIMARY}
+    leaders = {status.node for status in facts.run.statuses if status.role is Role.PRIMARY}
     return leaders.pop() if len(leaders) == 1 and facts.contract.mode is not Mode.QUORUM else None
 
 
 def _demands(facts: RunFacts, rows: Ints) -> tuple[Ints, list[InSyncSets]]:
     """Return the in-sync sets that each write requires, as indexes into a list of `InSyncSets`."""
     codes = np.zeros(len(rows), dtype=np.int64)
-    found: dict[InSyncSets, int] = {(): 0}
+    known: dict[InSyncSets, int] = {(): 0}
     if facts.contract.copies.degrades_silently:
-        codes[facts.ledger.return_ns[rows] >= facts.first_disruption_ns] = found.setdefault((frozenset(),), 1)
+        codes[facts.ledger.return_ns[rows] >= facts.first_disruption_ns] = known.setdefault((frozenset(),), 1)
     for from_ns, until_ns in facts.run.derived(sole_member_intervals):
         within = (facts.ledger.return_ns[rows] >= from_ns) & (facts.ledger.call_ns[rows] <= until_ns)
-        codes[within] = found.setdefault((frozenset(),), 1)
+        codes[within] = known.setdefault((frozenset(),), 1)
     if facts.contract.copies.degrades:
         for index in np.flatnonzero(facts.ledger.degraded[rows]).tolist():
             in_sync_sets = _demand(facts, facts.ledger.write(int(rows[index])))
-            codes[index] = found.setdefault(in_sync_sets, len(found))
-    return codes, list(found)
+            codes[index] = known.setdefault(in_sync_sets, len(known))
+    return codes, list(known)
 
 
 def _demand(facts: RunFacts, write: LedgerRow) -> InSyncSets:

@@ -64,11 +64,11 @@ class _Incident(Struct, frozen=True, kw_only=True):
 
 def copy_lifetimes(facts: RunFacts, epoch: int, offsets: Ints) -> list[tuple[Copy, ...]]:
     """Return, for each of the sorted `offsets` in `epoch`, the copies of that entry, ordered by node and time."""
-    found: list[list[Copy]] = [[] for _ in range(len(offsets))]
+    lifetimes: list[list[Copy]] = [[] for _ in range(len(offsets))]
     for node in facts.reports.nodes:
         for index, copy in _copies_on_node(facts, node, epoch, offsets):
-            found[index].append(copy)
-    return [tuple(copies) for copies in found]
+            lifetimes[index].append(copy)
+    return [tuple(copies) for copies in lifetimes]
 
 
 def _copies_on_node(facts: RunFacts, node: str, epoch: int, offsets: Ints) -> Iterator[tuple[int, Copy]]:
@@ -106,11 +106,11 @@ def _incidents(facts: RunFacts, node: str, epoch: int) -> list[_Incident]:
     After a failover, two nodes' logs can have entries of different epochs at the same offset. A truncation
     therefore counts only for the offsets at which the truncated log had entries of `epoch`.
     """
-    found = []
+    incidents = []
     for position, truncation in facts.reports.truncations(node):
         reach = facts.lineage.reach(truncation.epoch, epoch)
         last = truncation.last if reach is None else min(truncation.last, reach)
-        found.append(
+        incidents.append(
             _Incident(
                 loss=CopyLoss.TRUNCATED,
                 from_ns=truncation.at_ns,
@@ -119,7 +119,7 @@ def _incidents(facts: RunFacts, node: str, epoch: int) -> list[_Incident]:
                 last=last,
             )
         )
-    found += [
+    incidents += [
         _Incident(
             loss=CopyLoss.DAMAGED
             if destruction.damage
@@ -133,7 +133,7 @@ def _incidents(facts: RunFacts, node: str, epoch: int) -> list[_Incident]:
         for destruction in facts.destructions
         if destruction.node == node
     ]
-    return sorted(found, key=lambda incident: incident.until)
+    return sorted(incidents, key=lambda incident: incident.until)
 
 
 def _first_stored(

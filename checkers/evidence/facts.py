@@ -35,7 +35,7 @@ class RunFacts:
         """The largest difference between two clocks of the run."""
         self.destructions = destructions(run.injections, kills=run.contract.copies.kill_destroys_replica_copy)
         self.lying_disks = lying_disks(run.injections)
-        forced = (each.from_ns for each in run.injections if each.has_effect(Effect.FORCED))
+        forced = (injection.from_ns for injection in run.injections if injection.has_effect(Effect.FORCED))
         self.forced_ns = min(forced, default=FOREVER)
         """When an operator first forced a promotion. That bypasses leases, so two primaries may then coexist."""
         self.switchovers = [
@@ -70,7 +70,7 @@ class RunFacts:
         timeouts.
         """
         injections = sorted(
-            (each for each in self.run.injections if not each.idle), key=lambda each: each.from_ns
+            (fault for fault in self.run.injections if not fault.idle), key=lambda fault: fault.from_ns
         )
         for injection, following in zip_longest(injections, injections[1:]):
             end_ns = injection.until_ns or FOREVER
@@ -126,13 +126,13 @@ class RunFacts:
     def promotion_of(self, election: Elected) -> Injection | None:
         """Return the operator's promotion that caused an election, or None if there is none."""
         ordered = (
-            each
-            for each in self.promotions
+            promotion
+            for promotion in self.promotions
             if election.cause is Cause.OPERATOR
-            and election.node in each.targets
-            and each.from_ns - self.tolerance_ns <= election.at_ns
+            and election.node in promotion.targets
+            and promotion.from_ns - self.tolerance_ns <= election.at_ns
         )
-        return max(ordered, key=lambda each: each.from_ns, default=None)
+        return max(ordered, key=lambda promotion: promotion.from_ns, default=None)
 
     def compared_nodes(self, promotion: Injection) -> frozenset[str]:
         """Return the nodes whose logs an operator certainly compared in order to choose the most advanced one."""
@@ -209,7 +209,7 @@ class RunFacts:
             return "an operator promoted a node"
         if any(election.gave_up_on for election in self.lineage.elections.values()):
             return "an election proceeded without the last primary"
-        if any(each.disk for each in self.destructions) or self.lying_disks:
+        if any(destruction.disk for destruction in self.destructions) or self.lying_disks:
             return "copies were destroyed"
         return "there were degraded acknowledgements" if self.ledger.degraded.any() else ""
 
@@ -247,14 +247,14 @@ def _surviving_writes_by_log(run: RecordedRun) -> dict[str | None, tuple[Ints, I
     If all keys share one log, the result has a single item, under None.
     """
     ledger = run.derived(_ledger)
-    survived, found = ledger.acknowledged() & ledger.present, {}
+    survived, survivors = ledger.acknowledged() & ledger.present, {}
     one_log = any(sample.offset is not None for sample in run.statuses)
     for key, rows in [(None, np.arange(len(survived)))] if one_log else run.derived(_rows_by_key).items():
         if not ledger.present[rows].all():
-            kept = rows[survived[rows]]
-            kept = kept[np.argsort(ledger.call_ns[kept], kind="stable")]
-            found[key] = ledger.call_ns[kept], kept
-    return found
+            ordered = rows[survived[rows]]
+            ordered = ordered[np.argsort(ledger.call_ns[ordered], kind="stable")]
+            survivors[key] = ledger.call_ns[ordered], ordered
+    return survivors
 
 
 def _ledger(run: RecordedRun) -> Ledger:

@@ -38,13 +38,13 @@ def destructions(injections: Sequence[Injection], *, kills: bool = False) -> tup
     If an injection failed halfway or damaged a disk, its interval extends until the fault was healed. Healing can
     itself destroy data, because it may replace a damaged disk with a blank one.
     """
-    found = [
+    destructions = [
         destruction
         for injection in injections
         for node in injection.targets
         if (destruction := _destruction(injection, node, injections, kills=kills)) is not None
     ]
-    return tuple(sorted(found, key=lambda destruction: (destruction.until_ns, destruction.node)))
+    return tuple(sorted(destructions, key=lambda destruction: (destruction.until_ns, destruction.node)))
 
 
 def _destruction(
@@ -54,7 +54,7 @@ def _destruction(
     damage = injection.has_effect(*DAMAGE) or (
         injection.has_effect(Effect.FLUSHES_LIED) and _lost_power_during(injection, node, injections)
     )
-    damage |= any(each.node == node and each.remark == BLANK_DISK for each in injection.healed)
+    damage |= any(evidence.node == node and evidence.remark == BLANK_DISK for evidence in injection.healed)
     killed = kills and injection.has_effect(Effect.KILLED, Effect.PARTLY_KILLED)
     killed = killed and not injection.has_effect(Effect.SHUT_DOWN)
     if not (damage or killed or injection.has_effect(Effect.DISK_LOST, Effect.MEMORY_LOST)):
@@ -73,7 +73,7 @@ def _destruction(
 
 def _lost_power_during(lie: Injection, node: str, injections: Sequence[Injection]) -> bool:
     active = active_injections(injections, since_ns=lie.from_ns, until_ns=_first(lie.until_ns))
-    return any(each.has_effect(Effect.MEMORY_LOST) and node in each.targets for each in active)
+    return any(injection.has_effect(Effect.MEMORY_LOST) and node in injection.targets for injection in active)
 
 
 class LyingDisk(Struct, frozen=True, kw_only=True):
@@ -104,12 +104,12 @@ def sole_member_intervals(run: RecordedRun) -> list[tuple[int, int]]:
         return []
     joined_ns = [each.at_ns for each in run.statuses if each.role is Role.PRIMARY and not each.degraded]
     # A server that aborts may leave the cluster shortly before its process exits.
-    leaving = [(each.at_ns - _STATUS_DELAY_NS, each.at_ns) for each in run.unexpected_exits]
-    for each in run.injections:
-        if each.has_effect(Effect.SHUT_DOWN, Effect.STOP_TIMED_OUT, Effect.FORCED):
-            leaving.append((each.from_ns, _first(each.injected_ns)))
-        elif each.has_effect(Effect.DISK_FAILED):
-            leaving.append((each.from_ns, _first(each.until_ns)))
+    leaving = [(crash.at_ns - _STATUS_DELAY_NS, crash.at_ns) for crash in run.unexpected_exits]
+    for injection in run.injections:
+        if injection.has_effect(Effect.SHUT_DOWN, Effect.STOP_TIMED_OUT, Effect.FORCED):
+            leaving.append((injection.from_ns, _first(injection.injected_ns)))
+        elif injection.has_effect(Effect.DISK_FAILED):
+            leaving.append((injection.from_ns, _first(injection.until_ns)))
     return [
         (from_ns, next((at_ns for at_ns in joined_ns if at_ns > left_ns + _STATUS_DELAY_NS), FOREVER))
         for from_ns, left_ns in leaving
@@ -135,22 +135,22 @@ def possibly_down_nodes(injections: Iterable[Injection], at_ns: int) -> frozense
 
 def crashed_nodes(run: RecordedRun, since_ns: int, until_ns: int) -> frozenset[str]:
     """Return the nodes that may have lost data in an interval because a process ended or a disk failed."""
-    found = {each.node for each in run.unexpected_exits if since_ns <= each.at_ns <= until_ns}
+    nodes = {crash.node for crash in run.unexpected_exits if since_ns <= crash.at_ns <= until_ns}
     for injection in active_injections(run.injections, since_ns=since_ns, until_ns=until_ns):
         sudden = injection.has_effect(
             Effect.KILLED, Effect.PARTLY_KILLED, Effect.MEMORY_LOST, Effect.DISK_LOST
         )
         lasting = injection.has_effect(Effect.DISK_FAILED, *UNRELIABLE_DISK)
         if lasting or (sudden and _first(injection.injected_ns) >= since_ns):
-            found.update(injection.targets)
-    return frozenset(found)
+            nodes.update(injection.targets)
+    return frozenset(nodes)
 
 
 def active_injections(
     injections: Iterable[Injection], *, since_ns: int, until_ns: int = FOREVER
 ) -> list[Injection]:
     """Return the injections that were active at any time during the interval."""
-    return [each for each in injections if each.from_ns <= until_ns and _first(each.until_ns) >= since_ns]
+    return [fault for fault in injections if fault.from_ns <= until_ns and _first(fault.until_ns) >= since_ns]
 
 
 def suspect_injections(
@@ -162,13 +162,13 @@ def suspect_injections(
     targeted the node in that interval, latest first. If there are none, return the latest one on any other node.
     """
     acted = [
-        each
-        for each in active_injections(injections, since_ns=since_ns, until_ns=until_ns)
-        if not each.idle and not each.has_effect(Effect.PINNED)
+        injection
+        for injection in active_injections(injections, since_ns=since_ns, until_ns=until_ns)
+        if not injection.idle and not injection.has_effect(Effect.PINNED)
     ]
     acted.sort(key=lambda injection: injection.from_ns, reverse=True)
-    hit = tuple(injection for injection in acted if node in injection.targets)
-    return hit or tuple(acted[:1])
+    on_node = tuple(injection for injection in acted if node in injection.targets)
+    return on_node or tuple(acted[:1])
 
 
 def _first(*times: int | None) -> int:

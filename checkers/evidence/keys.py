@@ -60,16 +60,16 @@ def keys(run: RecordedRun) -> Iterator[Mapping[str, Sequence[KeyAccess]]]:
     The keys are yielded in batches to limit memory use in a long run. Each key appears in exactly one batch.
     """
     left = Counter(key for key, _ in _accesses(run))
-    found: dict[str, list[KeyAccess]] = {}
+    accesses: dict[str, list[KeyAccess]] = {}
     finished = 0
     for key, access in _accesses(run):
-        found.setdefault(key, []).append(access)
+        accesses.setdefault(key, []).append(access)
         left[key] -= 1
-        finished += 0 if left[key] else len(found[key])
+        finished += 0 if left[key] else len(accesses[key])
         if finished >= BATCH:
-            yield {each: found.pop(each) for each in tuple(found) if not left[each]}
+            yield {key: accesses.pop(key) for key in tuple(accesses) if not left[key]}
             finished = 0
-    yield found
+    yield accesses
 
 
 def _accesses(run: RecordedRun) -> Iterator[tuple[str, KeyAccess]]:
@@ -106,11 +106,11 @@ def answers_of(transaction: Operation) -> list[Any] | None:
 
 def unanswered_transactions(run: RecordedRun) -> Iterator[Finding]:
     """Yield an inconclusive finding for the first acknowledged transaction that has a malformed reply."""
-    for each in run.history.called("txn"):
-        if each.outcome is Outcome.OK and answers_of(each) is None:
+    for txn in run.history.called("txn"):
+        if txn.outcome is Outcome.OK and answers_of(txn) is None:
             yield inconclusive_finding(
-                f"operation {each.id}, a transaction, was acknowledged with {each.value!r:.200}; "
-                f"the reply must list its {len(each.args[0])} steps as [operation, key, result]"
+                f"operation {txn.id}, a transaction, was acknowledged with {txn.value!r:.200}; "
+                f"the reply must list its {len(txn.args[0])} steps as [operation, key, result]"
             )
             return
 

@@ -39,10 +39,10 @@ def group_missing_copies(facts: RunFacts, copies: Copies) -> Iterator[tuple[Mask
         if covered[kind][copies.short].all():
             yield copies.short, _diagnosis(facts, copies, copies.short, step)
             return
-    own = _where(copies, [each.primary not in each.perhaps_disk for each in copies.patterns])
-    stalled = _where(copies, [_is_shown_by_stall(facts, each) for each in copies.patterns])
+    on_primary = _where(copies, [holders.primary not in holders.perhaps_disk for holders in copies.patterns])
+    stalled = _where(copies, [_is_shown_by_stall(facts, holders) for holders in copies.patterns])
     rest = copies.short & ~stalled
-    for mask in (stalled & own, stalled & ~own, rest & own, rest & ~own):
+    for mask in (stalled & on_primary, stalled & ~on_primary, rest & on_primary, rest & ~on_primary):
         if mask.any():
             yield mask, _diagnosis(facts, copies, mask, None)
 
@@ -54,7 +54,7 @@ def late_copies(facts: RunFacts, write: LedgerRow, holders: Holders) -> list[tup
         for node in set(facts.contract.nodes) - holders.disk
         for medium in Medium
     )
-    return sorted(each for each in stored if each[0] > write.end_ns)
+    return sorted(flush for flush in stored if flush[0] > write.end_ns)
 
 
 def _situations(facts: RunFacts, copies: Copies) -> Iterator[tuple[ExplanationStep, Mask]]:
@@ -62,14 +62,14 @@ def _situations(facts: RunFacts, copies: Copies) -> Iterator[tuple[ExplanationSt
     ledger = facts.ledger
     for injection in facts.run.injections:
         if injection.has_effect(Effect.DISK_FAILED):
-            lacking = [not each.perhaps_disk.issuperset(injection.targets) for each in copies.patterns]
+            lacking = [not holders.perhaps_disk.issuperset(injection.targets) for holders in copies.patterns]
             step = ExplanationStep(
                 injection.from_ns,
                 f"the disk of {listed(injection.targets)} begins to report errors",
                 DISK_ERROR,
             )
             yield step, _where(copies, lacking) & (ledger.return_ns >= injection.from_ns)
-    changes = [each for each in facts.run.events if isinstance(each, SteppedDown | Degraded | Restored)]
+    changes = [event for event in facts.run.events if isinstance(event, SteppedDown | Degraded | Restored)]
     for place, event in enumerate(changes):
         since = (ledger.epoch == event.epoch) & (ledger.return_ns >= event.at_ns - facts.tolerance_ns)
         if isinstance(event, SteppedDown):
@@ -129,7 +129,7 @@ def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: Explanati
         for at_ns, node, medium in late_copies(facts, write, holders)
         if medium is Medium.DISK
     ]
-    acted = (each for each in facts.run.injections if each.injection_proven)
+    acted = (injection for injection in facts.run.injections if injection.injection_proven)
     faults = active_injections(acted, since_ns=write.call_ns, until_ns=write.end_ns)[-2:]
     # If `situation` already describes a fault, do not list that fault again.
     context = [step for step in map(fault_step, faults) if not situation or step.at_ns != situation.at_ns]
@@ -149,16 +149,16 @@ def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: Explanati
                 *late[:2],
             )
         ),
-        injections=tuple(each.id for each in faults),
+        injections=tuple(fault.id for fault in faults),
         operations=[write.id, *ledger.id[mask].tolist()],
     )
     if facts.run.reports or stalled:
         return diagnosis
     # If these writes were also lost, the report shows this diagnosis as part of the finding about lost writes.
-    had = "acknowledged while too few nodes could be reached"
+    predicate = "acknowledged while too few nodes could be reached"
     return replace(
         diagnosis,
         follows=("durability/forbidden-loss",),
         through=[diagnosis.operations],
-        consequence=(ledger.operations(mask), f"write was {had}", f"writes were {had}"),
+        consequence=(ledger.operations(mask), f"write was {predicate}", f"writes were {predicate}"),
     )

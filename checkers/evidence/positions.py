@@ -19,7 +19,7 @@ class Position(NamedTuple):
 def position_at(run: RecordedRun, node: str, time_ns: int) -> Position:
     """Return a node's log position at `time_ns`, by replaying its events. O(events)."""
     memory = disk = applied = 0
-    for event in (each for each in run.events if each.node == node and each.at_ns <= time_ns):
+    for event in (event for event in run.events if event.node == node and event.at_ns <= time_ns):
         match event:
             case Started():
                 memory, disk, applied = event.log_offset, event.log_offset, event.applied

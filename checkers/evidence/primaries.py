@@ -61,7 +61,7 @@ class Terms:
         self.terms = sorted(
             (*_terms_by_elections(facts), *_terms_by_samples(run)), key=lambda term: term.first_ns
         )
-        self.degraded_ns = min((each.at_ns for each in run.statuses if each.degraded), default=FOREVER)
+        self.degraded_ns = min((status.at_ns for status in run.statuses if status.degraded), default=FOREVER)
         self._answers: dict[str, list[StatusSample]] = defaultdict(list)
         self._as_replica: dict[str, list[int]] = defaultdict(list)
         for sample in run.statuses:
@@ -69,9 +69,9 @@ class Terms:
                 self._answers[sample.node].append(sample)
             if sample.role in (Role.REPLICA, Role.UNKNOWN):
                 self._as_replica[sample.node].append(sample.at_ns)
-        promotions = (replace(each, epoch=self._epoch(run, each)) for each in _promotions(facts))
+        promotions = (replace(term, epoch=self._epoch(run, term)) for term in _promotions(facts))
         self.promotions = sorted(promotions, key=lambda promotion: promotion.from_ns)
-        self.changes_ns = {at_ns for each in self.promotions for at_ns in (each.from_ns, each.until_ns + 1)}
+        self.changes_ns = {at_ns for term in self.promotions for at_ns in (term.from_ns, term.until_ns + 1)}
 
     def at(self, node: str | None, at_ns: int) -> Term | None:
         """Return the last term that `node` had begun by `at_ns`. A `node` of None means any node."""
@@ -96,12 +96,12 @@ class Terms:
 
     def heard_of(self, node: str, promotion: Promotion, by_ns: int) -> bool:
         """Return whether a node's status samples show that it knew of a promotion by `by_ns`."""
-        own = self._answers[node]
-        before = bisect_right(own, by_ns, key=attrgetter("at_ns"))
+        answers = self._answers[node]
+        before = bisect_right(answers, by_ns, key=attrgetter("at_ns"))
         if node == promotion.node or promotion.epoch is None or not before:
             return node == promotion.node
         if promotion.epoch:
-            return own[before - 1].epoch >= promotion.epoch
+            return answers[before - 1].epoch >= promotion.epoch
         return self.stepped_down(node, promotion.until_ns, by_ns)
 
     def outdated(self, node: str, term: Term, at_ns: int) -> bool:
@@ -116,7 +116,7 @@ class Terms:
         return (
             self.stepped_down(node, since_ns, until_ns)
             or any(term.node == node and since_ns < term.first_ns <= until_ns for term in self.terms)
-            or any(each.node == node and since_ns < each.from_ns <= until_ns for each in self.promotions)
+            or any(term.node == node and since_ns < term.from_ns <= until_ns for term in self.promotions)
         )
 
     def _next(self, node: str, at_ns: int) -> StatusSample | None:

@@ -121,7 +121,7 @@ def _key_writes(facts: RunFacts, key: str) -> KeyWrites:
             *(column[rows].tolist() for column in columns), strict=True
         )
     ]
-    acknowledged = sorted((each for each in writes if each.return_ns < FOREVER), key=attrgetter("return_ns"))
+    acknowledged = sorted((op for op in writes if op.return_ns < FOREVER), key=attrgetter("return_ns"))
     return KeyWrites({write.value: write for write in writes}, acknowledged)
 
 
@@ -158,10 +158,10 @@ def miss_diagnosis(
     """
     read, write = misses[0]
     node, answered_ns = read.node or "a node", read.return_ns or read.call_ns
-    ids = list(dict.fromkeys(each.id for each, _ in misses))
+    ids = list(dict.fromkeys(write.id for write, _ in misses))
     faults = last_fault(run.injections, [read.node, write.node], answered_ns)
-    elections = [each for each in RunFacts(run).lineage.elections.values() if each.at_ns <= answered_ns][1:]
-    early = ("copies",) if all(each.node == missed.node for each, missed in misses) else ()
+    elections = [won for won in RunFacts(run).lineage.elections.values() if won.at_ns <= answered_ns][1:]
+    early = ("copies",) if all(write.node == missed.node for write, missed in misses) else ()
     acknowledger, since = write.node or "the system", ""
     written = ExplanationStep(write.call_ns, f"a client writes {write}")
     if write.return_ns <= read.call_ns:
@@ -173,9 +173,9 @@ def miss_diagnosis(
         sentence=f"At {at(answered_ns)} {node} answered {role} without {write}{since}.",
         operations=ids,
         follows=("convergence", "durability/list-order", "durability/atomicity", "recency", *early),
-        through=[(each.id, missed.id) for each, missed in misses],
+        through=[(write.id, missed.id) for write, missed in misses],
     )
-    elected = (ExplanationStep(each.at_ns, becomes_primary(each)) for each in elections[-1:])
+    elected = (ExplanationStep(election.at_ns, becomes_primary(election)) for election in elections[-1:])
     asked = ExplanationStep(read.call_ns, f"a client reads {write.key}")
     answer = decisive(answered_ns, f"{node} answers {role} without the write", kind)
     return with_explanation(diagnosis, *faults, *elected, written, asked, answer)

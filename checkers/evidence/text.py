@@ -57,7 +57,7 @@ def format_offsets(entries: Iterable[tuple[int | None, int | None]]) -> str:
     for epoch, offset in entries:
         if epoch is not None and offset is not None:
             offsets[epoch].add(offset)
-    return "; ".join(f"epoch {epoch}: {_format_ranges(found)}" for epoch, found in sorted(offsets.items()))
+    return "; ".join(f"epoch {epoch}: {_format_ranges(group)}" for epoch, group in sorted(offsets.items()))
 
 
 def summarize_remaining(
@@ -114,15 +114,15 @@ LINKS = 3
 
 def with_explanation(diagnosis: Diagnosis, *explanation: Injection | ExplanationStep) -> Diagnosis:
     """Return the diagnosis with a timeline that consists of the given faults and steps, sorted by time."""
-    steps = (fault_step(each) if isinstance(each, Injection) else each for each in explanation)
-    injections = tuple(each.id for each in explanation if isinstance(each, Injection))
+    steps = (fault_step(step) if isinstance(step, Injection) else step for step in explanation)
+    injections = tuple(step.id for step in explanation if isinstance(step, Injection))
     return replace(diagnosis, steps=in_order(steps), injections=injections)
 
 
 def fault_step(injection: Injection) -> ExplanationStep:
     """Return the timeline step for the start of a fault. The step mentions only effects that were observed."""
-    said = dict.fromkeys(evidence.remark for evidence in injection.injected)
-    remarks = ", ".join(filter(None, (*said, injection.detail)))
+    distinct = dict.fromkeys(evidence.remark for evidence in injection.injected)
+    remarks = ", ".join(filter(None, (*distinct, injection.detail)))
     detail = f" ({textwrap.shorten(remarks, 90, placeholder=' …')})" if remarks else ""
     if not injection.injection_proven:
         seen = "has no effect" if injection.idle else "is attempted, but no evidence shows an effect"
@@ -181,11 +181,11 @@ def fault_name(injection: Injection) -> str:
 def last_fault(injections: Iterable[Injection], nodes: Collection[str | None], by_ns: int) -> list[Injection]:
     """Return a list with the last fault that took effect on one of the nodes by `by_ns`, or an empty list."""
     injected = [
-        each
-        for each in injections
-        if each.injection_proven and each.from_ns <= by_ns and any(n in nodes for n in each.targets)
+        fault
+        for fault in injections
+        if fault.injection_proven and fault.from_ns <= by_ns and any(n in nodes for n in fault.targets)
     ]
-    return sorted(injected, key=lambda each: each.from_ns)[-1:]
+    return sorted(injected, key=lambda injection: injection.from_ns)[-1:]
 
 
 def becomes_primary(election: Elected) -> str:

@@ -74,9 +74,9 @@ def _came_back(facts: RunFacts, election: Elected) -> str | None:
     for injection in facts.run.injections:
         if not injection.has_effect(*_CAME_BACK) or injection.until_ns is None:
             continue
-        hit = former in injection.targets or injection.has_effect(Effect.NETWORK_CUT)
+        affected = former in injection.targets or injection.has_effect(Effect.NETWORK_CUT)
         surely_ns = injection.from_ns + facts.tolerance_ns, injection.until_ns - facts.tolerance_ns
-        if hit and surely_ns[0] < election.at_ns < surely_ns[1]:
+        if affected and surely_ns[0] < election.at_ns < surely_ns[1]:
             return former
     return None
 
@@ -119,9 +119,9 @@ def _before_final_cut(run: RecordedRun) -> RecordedRun:
     return replace(
         run,
         history=history.until(cut_ns),
-        injections=[each for each in run.injections if (each.healing_ns or each.from_ns) < cut_ns],
-        events=[each for each in run.events if each.at_ns < cut_ns],
-        statuses=[each for each in run.statuses if each.at_ns < cut_ns],
+        injections=[fault for fault in run.injections if (fault.healing_ns or fault.from_ns) < cut_ns],
+        events=[event for event in run.events if event.at_ns < cut_ns],
+        statuses=[status for status in run.statuses if status.at_ns < cut_ns],
         final_primary=run.last_primary,
         last_primary=None,
         stopped_ns=max((op.call_ns for op in history if op.process >= 0), default=0),
@@ -131,7 +131,7 @@ def _before_final_cut(run: RecordedRun) -> RecordedRun:
 
 def _failover_shown(run: RecordedRun) -> Answer:
     seen = failovers(run)
-    if counted := [each for each in seen if each.why_inconclusive is None]:
+    if counted := [failover for failover in seen if failover.why_inconclusive is None]:
         return met(str(counted[-1]), failovers=len(counted))
     if seen:
         return not_shown(f"{seen[-1]}, but {seen[-1].why_inconclusive}")

@@ -22,7 +22,7 @@ from harness.api import (
 
 def refused(run: RecordedRun) -> Answer:
     """Check that a node declined to become primary during a fault."""
-    for event in (each for each in run.events if isinstance(each, Waiting)):
+    for event in (event for event in run.events if isinstance(event, Waiting)):
         if active_injections(run.injections, since_ns=event.at_ns, until_ns=event.at_ns):
             return met(f"{event.node} did not become primary: {event.reason}", f"at {at(event.at_ns)}")
     return not_shown("no node reported that it declined to become primary during a fault")

@@ -9,6 +9,7 @@ This module must not import numpy, which would slow down the parsing of scenario
 
 from collections.abc import Callable, Mapping
 from functools import partial
+from itertools import chain
 from typing import Any, TypeVar
 
 from msgspec import UNSET
@@ -82,11 +83,11 @@ def _loss(choice: str, run: RecordedRun, results: Results) -> Answer:
 
 def _group_under(answer: Answer, results: Results, checker: str, name: str, title: str) -> Answer:
     """Report the violated expectation `name` as a consequence of a violation or loss that `checker` found."""
-    for finding in (each for result in results if result.checker == checker for each in result.findings):
+    for finding in chain.from_iterable(result.findings for result in results if result.checker == checker):
         diagnosis = finding.diagnosis
         if diagnosis is not UNSET and (diagnosis.lost or name != "loss"):
-            own = replace(diagnosis, clause=name, title=title, consequence=_NOT_MET)
-            diagnosis = replace(own, follows=(f"{checker}/{diagnosis.clause}",), through=())
+            unmet = replace(diagnosis, clause=name, title=title, consequence=_NOT_MET)
+            diagnosis = replace(unmet, follows=(f"{checker}/{diagnosis.clause}",), through=())
             return replace(answer, lines=(finding.title, *finding.lines), diagnosis=diagnosis)
     return answer
 
@@ -112,7 +113,7 @@ def _check_count(
 def _recovered(expected: bool, run: RecordedRun, results: Results) -> Answer:
     if run.recovered is None or run.cut_short:
         return not_shown("the run ended before it was known whether the system recovers")
-    begun = [one for one in run.injections if one.injected_ns is not None or one.healing_ns is not None]
+    begun = [fault for fault in run.injections if (fault.injected_ns, fault.healing_ns) != (None, None)]
     unhealed = [injection.fault for injection in begun if injection.until_ns is None]
     if not run.recovered and unhealed:
         return not_shown(f"no write was acknowledged, but {unhealed[0]} was never healed")

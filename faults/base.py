@@ -144,8 +144,8 @@ class NodeFault(Fault):
 
 async def all_evidence(steps: Iterable[Awaitable[EvidenceItems]]) -> tuple[Evidence, ...]:
     """Await all `steps` concurrently, and return their evidence in the same order."""
-    found = await together(steps)
-    return tuple(evidence for each in found for evidence in (each if isinstance(each, tuple) else (each,)))
+    results = await together(steps)
+    return tuple(item for items in results for item in (items if isinstance(items, tuple) else (items,)))
 
 
 class StepOptions(Options, frozen=True):

@@ -205,12 +205,12 @@ class BrokenDisk(NodeFault):
         if not await self._count_hits(world, name):
             # End the fault first, so that it cannot affect a request after the final count.
             await self._remove_fault(world, name)
-        hits = await self._count_hits(world, name)
-        what = f"{name}: {self.fault}, {plural(hits, 'time')}"
-        if not hits and (name in self._seen or await self._unused(world, name)):
+        count = await self._count_hits(world, name)
+        what = f"{name}: {self.fault}, {plural(count, 'time')}"
+        if not count and (name in self._seen or await self._unused(world, name)):
             self.spared.add(name)
             return idle(what, name)
-        return Evidence(what=what, shown=hits > 0)
+        return Evidence(what=what, shown=count > 0)
 
     async def _unused(self, world: World, name: str) -> bool:
         """Return whether the server is known to have made no disk request that the fault could affect."""
@@ -431,5 +431,5 @@ def _describe(probe: DiskProbe) -> str:
     if probe.error:
         return f"a disk probe failed: {probe.error}"
     room = " found no free space; a write that needs no new space" if probe.full else ""
-    kept = "is durable" if probe.durable else "is not durable"
-    return f"a disk probe{room} was flushed in {probe.took_ns / 1e6:.1f} ms and {kept}"
+    durability = "is durable" if probe.durable else "is not durable"
+    return f"a disk probe{room} was flushed in {probe.took_ns / 1e6:.1f} ms and {durability}"

@@ -227,12 +227,12 @@ class Clog(TriggeredFault):
 
     async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         now = await as_capability(world.cluster, Cloggable).held()
-        kept = sum(now.get(link, 0) - self._before.get(link, 0) for link in self._links)
+        queued = sum(now.get(link, 0) - self._before.get(link, 0) for link in self._links)
         if not self._links:
             return ()
-        if not kept:
+        if not queued:
             return (idle("no packet was queued"),)
-        return (Evidence(what=f"{plural(kept, 'packet')} queued", shown=True),)
+        return (Evidence(what=f"{plural(queued, 'packet')} queued", shown=True),)
 
     async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         if not self._links:

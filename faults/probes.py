@@ -36,13 +36,13 @@ async def probe_open(world: World, among: set[Pair], *, within_s: float, seed: i
     """
     loop = asyncio.get_running_loop()
     end, heard = loop.time() + within_s, dict[Pair, bool]()
-    for patience in itertools.count():
+    for attempt in itertools.count():
         off = {name for name in world.cluster.machines if await is_off(world, name)}
         apart = await _blocked_pairs(world)
         wanted = sample({p for p in among - apart if off.isdisjoint(p)}, seed=seed)
         silent = [pair for pair in wanted if not heard.get(pair)]
         answers = await together(
-            _probe(world, silent, timeout_s=_FIRST_S * 2**patience) for _ in range(2**patience)
+            _probe(world, silent, timeout_s=_FIRST_S * 2**attempt) for _ in range(2**attempt)
         )
         heard |= {pair: any(answer[pair] for answer in answers) for pair in silent}
         if all(heard[pair] for pair in wanted) or loop.time() > end:

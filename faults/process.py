@@ -298,7 +298,7 @@ class Slow(_ProcessFault):
 
     async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         slowed, self._slowed = self._slowed, {}
-        await together(one.end() for one in slowed.values())
+        await together(slowdown.end() for slowdown in slowed.values())
         return await together(_resume(world, name, by=self) for name in targets)
 
 

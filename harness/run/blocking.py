@@ -106,7 +106,7 @@ class LoopWatchdog:
 def _adapter_frames(innermost: FrameType) -> list[FrameType]:
     """Return the frames inside the event loop that belong to neither Acked nor Python, outermost first."""
     stack = ((frame.f_globals.get("__name__", ""), frame) for frame, _ in traceback.walk_stack(innermost))
-    frames = list(itertools.takewhile(lambda each: each[0] != "asyncio.runners", stack))
+    frames = list(itertools.takewhile(lambda entry: entry[0] != "asyncio.runners", stack))
     if any(module in ("importlib._bootstrap", "bdb") for module, _ in frames):  # a slow import, or a debugger
         return []
     return [frame for module, frame in reversed(frames) if module.partition(".")[0] not in _OWN_PACKAGES]
@@ -116,7 +116,7 @@ def _describe(frames: list[FrameType]) -> PluginError:
     method = frames[0].f_code
     # Name the adapter's last line, which is more useful than a line inside the driver.
     *_, last = (
-        each for each in frames if Path(each.f_code.co_filename).parent == Path(method.co_filename).parent
+        frame for frame in frames if Path(frame.f_code.co_filename).parent == Path(method.co_filename).parent
     )
     return PluginError(
         f"the adapter's method `{method.co_name}` blocks the event loop at {last.f_code.co_filename}:"

@@ -100,7 +100,7 @@ def is_supported(capability: Capability, cluster: Cluster, system: System | None
     return capability.__name__ not in cluster.missing and (
         isinstance(cluster, capability)
         or isinstance(system, capability)
-        or all(isinstance(each, capability) for each in machines)
+        or all(isinstance(machine, capability) for machine in machines)
     )
 
 

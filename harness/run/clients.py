@@ -131,7 +131,7 @@ class ClientRunner:
         run, traffic = self._run, self._run.traffic
         write = bool(run.workload.writes(invocation))
         alone = await traffic.begin(write=write)
-        calm = alone and all(each.healing_ns or not each.injected_ns for each in run.injections.injections)
+        calm = alone and all(fault.healing_ns or not fault.injected_ns for fault in run.injections.injections)
         try:
             answer = await session.perform(invocation)
         finally:
@@ -150,7 +150,7 @@ class ClientRunner:
         # Send some writes to the new primary, because clients might keep using the old primary while it answers.
         if turn % PINNED_EVERY:
             return replace(invocation, node=self._successor({pin.node for pin in pins}))
-        pin = min(pins, key=lambda each: each.writes)
+        pin = min(pins, key=lambda pin: pin.writes)
         pin.writes += 1
         return replace(invocation, node=pin.node)
 
@@ -161,7 +161,7 @@ class ClientRunner:
             return primary_of(
                 {node: status for node, status in run.sampled.items() if status and node not in pinned}
             )
-        promotions = [each for each in run.injections.injections if each.has_effect(Effect.PROMOTED)]
+        promotions = [fault for fault in run.injections.injections if fault.has_effect(Effect.PROMOTED)]
         return promotions[-1].targets[0] if promotions and promotions[-1].injection_proven else None
 
     async def _next(self, worker: int, process: int) -> Invocation | None:

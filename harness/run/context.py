@@ -158,7 +158,7 @@ class RunContext:
     def next_injection_id(self) -> int:
         """Return an unused id for an injection that is not a step of the plan."""
         first = _STEERED_IDS if self.steering else len(self.plan)
-        return first + sum(each.id >= first for each in self.injections.injections)
+        return first + sum(injection.id >= first for injection in self.injections.injections)
 
     def open_files(self, spool: Spool) -> None:
         """Start recording. Raises DirectoryError if a file cannot be created."""

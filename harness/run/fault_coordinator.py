@@ -69,11 +69,11 @@ class FaultCoordinator:
     async def kill_process(self, name: str, process: str, by: object) -> Collection[int]:
         machine = cast(NamedProcesses, self.machine(name))
         async with self._locks[name]:
-            ran = [each for each in machine.supervised().values() if each.returncode is None]
+            ran = [proc for proc in machine.supervised().values() if proc.returncode is None]
             if pids := await machine.find_processes(process, kill=True):
-                killed = [each for each in ran if each.returncode == -signal.SIGKILL]
-                spared = [each for each in ran if each not in killed and each.name != ReplicaGroup.MARKER]
-                server = any(not spared or each.name in self.system.database_processes[:1] for each in killed)
+                killed = [proc for proc in ran if proc.returncode == -signal.SIGKILL]
+                spared = [proc for proc in ran if proc not in killed and proc.name != ReplicaGroup.MARKER]
+                server = any(not spared or proc.name in self.system.database_processes[:1] for proc in killed)
                 self._kills[name][by] = _PartialKill(
                     killed, spared, server or not await self.machine(name).alive()
                 )
@@ -86,7 +86,7 @@ class FaultCoordinator:
         await self.hold(name)
         killed, spared, _ = self._kills[name].pop(by, _PartialKill())
         # A process may have failed because it needed a killed process, as a wrapper script does.
-        self._to_restart[name] += [*killed, *(each for each in spared if (each.returncode or 0) > 0)]
+        self._to_restart[name] += [*killed, *(proc for proc in spared if (proc.returncode or 0) > 0)]
         return await self.release(name)
 
     async def runs(self, name: str) -> bool:
@@ -125,10 +125,10 @@ class FaultCoordinator:
         """
         machine, kills = cast(NamedProcesses, self.machine(name)), self._kills[name].values()
         before, server_stays_down = machine.supervised(), any(kill.server for kill in kills)
-        missing = [each.name for each in before.values() if each in self._to_restart[name]]
+        missing = [process.name for process in before.values() if process in self._to_restart[name]]
         if not server_stays_down and await self._lacks_server(name, missing):
-            running = [each.name for each in before.values() if each.returncode is None]
-            with machine.skip_starts([*running, *(each.name for kill in kills for each in kill.killed)]):
+            running = [process.name for process in before.values() if process.returncode is None]
+            with machine.skip_starts([*running, *(proc.name for kill in kills for proc in kill.killed)]):
                 await self.system.start(self.machine(name))
         if machine.supervised() == before:
             await together(map(machine.restart, missing))
@@ -141,9 +141,8 @@ class FaultCoordinator:
                 await status_of(self.system, name)
             except NodeError:
                 return True
-        return any(each in missing for each in self.system.database_processes[:1]) or not await self.runs(
-            name
-        )
+        server_missing = any(server in missing for server in self.system.database_processes[:1])
+        return server_missing or not await self.runs(name)
 
     def _pausable(self, name: str) -> Pausable:
         machine = self.cluster.machines[name]

@@ -70,14 +70,14 @@ async def read_promoted(run: RunContext, node: str) -> None:
 
 def _survey(history: History, workload: Workload) -> tuple[tuple[str, ...], bool]:
     """Return every key that may have been written, and whether any read has found data."""
-    keys, found = dict[str, None](), False
+    keys, saw_data = dict[str, None](), False
     for operation in history:
         if writes := workload.writes(operation):
             for key, _ in writes:
                 keys[key] = None
-        elif not found and operation.outcome is Outcome.OK:
-            found = any(True for _ in workload.sees(operation))
-    return tuple(keys), found
+        elif not saw_data and operation.outcome is Outcome.OK:
+            saw_data = any(True for _ in workload.sees(operation))
+    return tuple(keys), saw_data
 
 
 async def _examine(run: RunContext, keys: tuple[str, ...], node: str, *, proven: bool) -> str | None:
@@ -109,7 +109,7 @@ async def _read_node(run: RunContext, keys: tuple[str, ...], node: str, *, prove
                 missing += (replace(invocation, args=((key,),)) for key in invocation.args[0])
             elif answer.outcome is not Outcome.OK:
                 return f"the final reads of {node} failed: {answer.error}"
-            proven = proven or _found(answer)
+            proven = proven or _has_data(answer)
         return await _read_missing(missing, node, session, proven=proven)
 
 
@@ -144,12 +144,12 @@ async def _read_missing(
                 error = answer.error
             elif answer.outcome is not Outcome.OK:
                 return f"the final reads of {node} failed: {answer.error}"
-            proven = proven or _found(answer)
+            proven = proven or _has_data(answer)
         missing = still
     if missing and not proven:
         return f"{node} reports that the written data does not exist, but no read has ever found anything: {error}"
     return None
 
 
-def _found(answer: CallResult) -> bool:
+def _has_data(answer: CallResult) -> bool:
     return answer.reply is not None and any(value not in (None, []) for value in answer.reply.value or ())

@@ -240,8 +240,8 @@ def _recording_errors(run: RunContext) -> Iterator[None]:
 @contextlib.asynccontextmanager
 async def _watching(run: RunContext, spool: Spool) -> AsyncIterator[None]:
     """Run background tasks that sample node status, detect CPU starvation, and simulate an on-call operator."""
-    preconditions = (each for step in run.scenario.faults for each in (*step.before, *step.during))
-    if not (run.observed or any(each.sampled for each in preconditions)):
+    preconditions = (condition for step in run.scenario.faults for condition in (*step.before, *step.during))
+    if not (run.observed or any(condition.sampled for condition in preconditions)):
         yield
         return
     samples = progress.sample(run, spool.open(run.directory / STATUS_FILE))

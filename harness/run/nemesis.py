@@ -169,7 +169,7 @@ class FaultSchedule:
             aim = fault.target() if step.target is None else step.target
             draws = Draws(derive(self.seed, "targets", id_))
             with refuse_stray_cancellation("the search for targets"):
-                found = await unless(self._ending.wait(), self._find(aim, fault, draws))
+                resolved = await unless(self._ending.wait(), self._find(aim, fault, draws))
         except Interrupted:
             self.log.record(_never_injected(blank, "the run ended before its targets were found"))
             return
@@ -180,9 +180,9 @@ class FaultSchedule:
             self.log.record(replace(blank, error=f"no target: {_text(error)}"))
             return
         if step.bind is not None:
-            self.targets.bind(step.bind, found.nodes)
+            self.targets.bind(step.bind, resolved.nodes)
         began_ns = self.clock.now_ns()
-        first = _with_targets(replace(blank, aim=found.nodes[0] if fault.trigger else aim), found)
+        first = _with_targets(replace(blank, aim=resolved.nodes[0] if fault.trigger else aim), resolved)
         await self._inject_and_heal(first, step, fault, draws)
         with contextlib.suppress(Interrupted, NodeError, TimeoutError):
             await self._repeat(first, step, draws, began_ns)
@@ -202,14 +202,14 @@ class FaultSchedule:
 
         for _ in range(repeat.times):
             left_s = repeat.within_s - (self.clock.now_ns() - began_ns) / 1e9
-            last = [each for each in self.log.injections if each.step == first.id][-1]
+            last = [logged for logged in self.log.injections if logged.step == first.id][-1]
             if left_s <= 0 or last.error or not last.heal_proven or self._ending.is_set():
                 return
             fault = assembly.fault(step, self.world.system)
             search = _within(left_s, partial(prepare, fault), "the search for targets")
-            found = await unless(self._ending.wait(), search)
+            resolved = await unless(self._ending.wait(), search)
             again = replace(first, id=self.next_id(), repeats=first.id, name=None)
-            await self._inject_and_heal(_with_targets(again, found), step, fault, draws)
+            await self._inject_and_heal(_with_targets(again, resolved), step, fault, draws)
 
     async def _inject_and_heal(self, blank: Injection, step: FaultStep, fault: Fault, draws: Draws) -> None:
         injection = replace(blank, from_ns=self.clock.now_ns())
@@ -246,7 +246,7 @@ class FaultSchedule:
         """Wait a limited time for preconditions. If they stay unmet, go on: the run may still find a violation."""
         end_ns = self.clock.now_ns() + step.bound_s(preconditions) * 1e9
         while self.meets and self.clock.now_ns() < end_ns:
-            if all(self.meets(each, injection) for each in preconditions if each.awaited):
+            if all(self.meets(condition, injection) for condition in preconditions if condition.awaited):
                 return
             await unless(self._ending.wait(), asyncio.sleep(POLL_S))
 
@@ -268,9 +268,9 @@ class FaultSchedule:
             return await self._await_trigger(fault.trigger, await self.targets.resolve(aim or "all", draws))
         if not plugins.implements(fault, Fault.suits):
             return await self.targets.resolve(aim, draws, is_alive)
-        found = await self.targets.resolve(aim, draws, suits := partial(fault.suits, self.world))
-        await self.targets.wait_until_suitable(found.nodes, suits)
-        return found
+        resolved = await self.targets.resolve(aim, draws, suits := partial(fault.suits, self.world))
+        await self.targets.wait_until_suitable(resolved.nodes, suits)
+        return resolved
 
     async def _await_trigger(self, trigger: Trigger, watched: ResolvedTargets) -> ResolvedTargets:
         assert isinstance(self.world.cluster, StopsAtTriggers), "a fault with a trigger needs this capability"
@@ -312,7 +312,7 @@ class FaultSchedule:
         except Exception as error:
             injection = replace(injection, error=f"inject: {_text(error)}")
         else:
-            if fault.trigger and any(each.shown for each in evidence_items):
+            if fault.trigger and any(evidence.shown for evidence in evidence_items):
                 reached = Evidence(what=f"{injection.targets[0]} reached {fault.trigger.at}", shown=True)
                 evidence_items = (reached, *evidence_items)
             injection = replace(
@@ -357,13 +357,13 @@ class FaultSchedule:
         return True
 
 
-def _with_targets(injection: Injection, found: ResolvedTargets) -> Injection:
+def _with_targets(injection: Injection, resolved: ResolvedTargets) -> Injection:
     return replace(
         injection,
-        targets=found.nodes,
-        primary=found.primary,
-        candidates=found.candidates,
-        still_primary=found.still_primary,
+        targets=resolved.nodes,
+        primary=resolved.primary,
+        candidates=resolved.candidates,
+        still_primary=resolved.still_primary,
     )
 
 
@@ -404,7 +404,7 @@ def _without_spared(injection: Injection) -> Injection:
     nodes = {evidence.node for evidence in injection.injected if evidence.idle}
     spared = tuple(node for node in injection.targets if node in nodes or None in nodes)
     affected = dict.fromkeys(
-        (*injection.targets, *(each.node for each in injection.injected if each.shown and each.node))
+        (*injection.targets, *(proof.node for proof in injection.injected if proof.shown and proof.node))
     )
     return replace(injection, targets=tuple(node for node in affected if node not in spared), spared=spared)
 

@@ -222,7 +222,7 @@ async def heal(run: RunContext) -> None:
 async def fetch_logs(run: RunContext) -> None:
     """Copy the system's log files from the machines. If a copy fails, the file `<name>.missing` says why."""
     with run.phase("logs"):
-        await run.with_grace(together(_fetch_logs(run, each) for each in run.cluster.machines.values()))
+        await run.with_grace(together(_fetch_logs(run, machine) for machine in run.cluster.machines.values()))
 
 
 async def _fetch_logs(run: RunContext, machine: Machine) -> None:

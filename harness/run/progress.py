@@ -114,7 +114,7 @@ class ProgressLog(Observer):
         left_s = max(0.0, scenario.time_limit_s - (now_ns - self._phase_ns) / 1e9)
         recent = sorted(took_ns / 1e9 for at_ns, took_ns in self._latencies if at_ns >= now_ns - _WINDOW_NS)
         p50, p99 = (recent[int(share * len(recent))] if recent else None for share in (0.5, 0.99))
-        faults = (f"{each.fault} of {'+'.join(each.targets)}" for each in self._faults.values())
+        faults = (f"{fault.fault} of {'+'.join(fault.targets)}" for fault in self._faults.values())
         line = RunProgress(
             name=scenario.name,
             phase=self._phase,
@@ -124,8 +124,8 @@ class ProgressLog(Observer):
             failed_operations=self._writes[Outcome.FAIL],
             unknown=self._writes[Outcome.INFO],
             latency=Latency(p50=p50, p99=p99 if len(recent) >= P99_WRITES else None),
-            faults=tuple(each.removesuffix(" of ") for each in faults),
-            nodes=tuple(sorted(self._nodes.values(), key=lambda each: (len(each.node), each.node))),
+            faults=tuple(text.removesuffix(" of ") for text in faults),
+            nodes=tuple(sorted(self._nodes.values(), key=lambda sample: (len(sample.node), sample.node))),
         )
         with contextlib.suppress(DirectoryError):
             self._file.append(msgspec.json.encode(line))
@@ -222,8 +222,8 @@ class ReportedStatus:
         if now_ns - self._sampled_ns < EVERY_S * 1e9:
             return ()
         self._sampled_ns = now_ns
-        stopping = (each for each in active if each.has_effect(Effect.KILLED, Effect.PAUSED))
-        stopped = {node: None for each in stopping for node in each.targets}
+        stopping = (injection for injection in active if injection.has_effect(Effect.KILLED, Effect.PAUSED))
+        stopped = {node: None for injection in stopping for node in injection.targets}
         return tuple(self._meter.samples(now_ns, self._statuses | stopped))
 
 
@@ -245,8 +245,8 @@ async def sample(run: RunContext, file: LineFile) -> None:
             run.observer.on_status(samples)
             run.samples += samples if run.has_preconditions else ()
             with contextlib.suppress(DirectoryError):  # a full disk is reported when the history is written
-                for each in samples:
-                    file.append(msgspec.json.encode(each))
+                for sample in samples:
+                    file.append(msgspec.json.encode(sample))
             await asyncio.sleep(max(0.0, EVERY_S - (run.clock.now_ns() - began_ns) / 1e9))
     finally:
         await together(cancel_and_wait(task) for task in asked.values())

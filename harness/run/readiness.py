@@ -45,7 +45,7 @@ class NodeProgress:
 
     def take(self, statuses: Mapping[str, NodeStatus], now_s: float) -> None:
         """Record the statuses from one round of polling."""
-        longest = max((each.flushed or 0 for each in self._statuses.values()), default=0)
+        longest = max((status.flushed or 0 for status in self._statuses.values()), default=0)
         self._goal = self._applied(primary_of(self._statuses)) or longest
         self._statuses, self._now_s = statuses, now_s
         named = (node for status in statuses.values() for node in status.joining)
@@ -80,7 +80,7 @@ class NodeProgress:
         """Return the offsets of the nodes that do not answer, or whose applied offset is not the primary's."""
         applied = {node: self._applied(node) for node in self._contract.nodes}
         head = applied.get(primary_of(self._statuses) or "", max(filter(None, applied.values()), default=0))
-        return {node: own for node, own in applied.items() if node not in self._statuses or own != head}
+        return {node: end for node, end in applied.items() if node not in self._statuses or end != head}
 
     def standstill_s(self) -> float:
         """Return the longest time for which any node has differed from the primary without making progress."""
@@ -178,7 +178,7 @@ async def wait_for_copies(run: RunContext, write: Invocation, primary: str, dead
 
 async def _why_unseen(run: RunContext, element: Element, node: str) -> str:
     """Return why a written element is not visible on a node, or "" if it is. These reads are not recorded."""
-    reads = [each for each in run.workload.final_reads([element[0]], node) if each.f == "peek"]
+    reads = [read for read in run.workload.final_reads([element[0]], node) if read.f == "peek"]
     async with harness_session(run, least_timeout_s=STATUS_S) as session:
         for read in reads:
             try:

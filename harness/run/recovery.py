@@ -79,12 +79,12 @@ async def run_on_call_operator(run: RunContext) -> None:
     loop = asyncio.get_running_loop()
     since_s = loop.time()
     while True:
-        active = [each for each in run.injections.injections if each.until_ns is None]
+        active = [injection for injection in run.injections.injections if injection.until_ns is None]
         nodes = tuple(
             node for node in run.nodes if node not in runbook.affected_nodes(active, [Effect.DISK_LOST])
         )
         asking = nodes and all(status and status.needs_operator for status in map(run.sampled.get, nodes))
-        hindered = any(each.has_effect(Effect.NETWORK_CUT, Effect.PAUSED) for each in active)
+        hindered = any(injection.has_effect(Effect.NETWORK_CUT, Effect.PAUSED) for injection in active)
         if not asking or hindered or run.state.recovered is not None:
             since_s = loop.time()
         elif loop.time() - since_s >= REACH_S + run.patience_s / 4:

@@ -37,7 +37,7 @@ from harness.scenario.scenario import Scenario
 from harness.tasks import run_to_completion
 
 _POLL_S = 0.1
-_ERRORS = {each.__name__: each for each in (UsageError, MissingError)}
+_ERRORS = {error.__name__: error for error in (UsageError, MissingError)}
 
 
 class _Request(Struct):
@@ -82,15 +82,15 @@ def discover(scenario: Scenario, directory: Path) -> tuple[Compose, Sequence[str
 
 def describe_refusal(config: Configuration, pattern: str, output: str) -> str | None:
     """Return the file, line and reason if a server's output shows that it rejected a setting, or else None."""
-    reasons = dict.fromkeys(" ".join(each[1].split()) for each in re.finditer(pattern, output, re.MULTILINE))
+    reasons = dict.fromkeys(" ".join(line[1].split()) for line in re.finditer(pattern, output, re.MULTILINE))
     if not reasons:
         return None
     # If a reason ends in `password='`, remove the `=`. Otherwise `Mask`, which hides secrets, would treat the
     # rest of the message as a quoted password.
-    reason = "; ".join(re.sub(r"='\.?$", "'", each) for each in reasons)
+    reason = "; ".join(re.sub(r"='\.?$", "'", reason) for reason in reasons)
     words = re.findall(r"[a-z]\w*", reason.lower().replace("-", "_"))
-    taken = {each.name.replace("-", "_"): each.origin for each in config.taken}
-    named = (origins[word] for origins in (taken, config.left_out) for word in words if word in origins)
+    applied = {setting.name.replace("-", "_"): setting.origin for setting in config.taken}
+    named = (origins[word] for origins in (applied, config.left_out) for word in words if word in origins)
     where = next(named, ", ".join(config.files))
     return f"{where}: the server rejects this configuration: {reason}"
 

@@ -52,7 +52,7 @@ async def ask(
 async def describe_status_errors(system: System, nodes: Iterable[str]) -> str:
     """Query the nodes, and return the errors of those that give no status, as a suffix for a message."""
 
-    async def why(node: str) -> str:
+    async def describe_error(node: str) -> str:
         try:
             await status_of(system, node)
         except Exception as error:  # the system may not have been started, and its code may raise anything
@@ -60,7 +60,7 @@ async def describe_status_errors(system: System, nodes: Iterable[str]) -> str:
             return f"; no status from {node}: {reason}"
         return ""
 
-    return "".join(await together(map(why, nodes)))
+    return "".join(await together(map(describe_error, nodes)))
 
 
 async def ask_when_free(system: System, node: str) -> NodeStatus | None:
@@ -121,12 +121,12 @@ async def extremes(role: str, system: System, replicas: Mapping[str, NodeStatus]
             )
         if difference:
             beaten.add(other if (difference > 0) is (role == MOST_ADVANCED) else one)
-    found = tuple(node for node in replicas if node not in beaten)
-    if not found:
+    unbeaten = tuple(node for node in replicas if node not in beaten)
+    if not unbeaten:
         raise NodeError(
             f"cannot determine which node is {role}: each of {', '.join(replicas)} is behind another"
         )
-    return found
+    return unbeaten
 
 
 async def _difference(system: System, replicas: Mapping[str, NodeStatus], one: str, other: str) -> int | None:

@@ -115,11 +115,11 @@ class Targets:
     async def resolve(self, target: str | None, draws: Draws, suits: Suits = _anyone) -> ResolvedTargets:
         """Return the nodes that `target` stands for. Raises NodeError if none is found within `PRIMARY_WAIT_S`."""
         chosen: set[str] = set()
-        found = ResolvedTargets(nodes=())
+        resolved = ResolvedTargets(nodes=())
         for part in target.split("+") if target else ():
-            found = await self._part(part.strip(), draws, suits, found)
-            chosen.update(found.nodes)
-        return replace(found, nodes=tuple(node for node in self._nodes if node in chosen))
+            resolved = await self._part(part.strip(), draws, suits, resolved)
+            chosen.update(resolved.nodes)
+        return replace(resolved, nodes=tuple(node for node in self._nodes if node in chosen))
 
     async def wait_until_suitable(self, nodes: Sequence[str], suits: Suits) -> None:
         """Wait up to `PRIMARY_WAIT_S` until the fault can affect one of the nodes."""
@@ -166,7 +166,7 @@ class Targets:
             *contract.copies.required_nodes,
             *(node for status in statuses.values() for node in status.awaited),
         }
-        left = [node for node in contract.nodes if not any(node in each for each in self._bound.values())]
+        left = [node for node in contract.nodes if not any(node in bound for bound in self._bound.values())]
         if not left:
             raise NodeError("no node is left to target, because earlier steps have bound all nodes")
         return tuple(sorted(left, key=lambda node: (node == self.primary, node not in awaited)))
@@ -201,7 +201,7 @@ class Targets:
                 contract.nodes, key=lambda node: (node == primary, node not in contract.copies.required_nodes)
             )
             roles = numbered_replicas(len(replicas))
-            return [node for node, own in zip(replicas, roles, strict=False) if own == role]
+            return [node for node, its_role in zip(replicas, roles, strict=False) if its_role == role]
         if role in ("spare", "needed"):
             contract = self._system.contract()
             replicas = [node for node in contract.nodes if node != primary]
@@ -212,11 +212,11 @@ class Targets:
             spare = [node for node in replicas if node not in awaited][: contract.spare]
             return [node for node in replicas if (node in spare) is (role == "spare")]
         others = [node for node in self._nodes if node != primary and not _is_witness(statuses.get(node))]
-        found = [node for node in others if node in statuses and statuses[node].role is Role.REPLICA]
-        if role == "replicas" and found:
-            rest = [node for node in self._system.contract().nodes if node in others and node not in found]
-            found += [node for node in rest if await self._runs(node)]
-        return found or others
+        known = [node for node in others if node in statuses and statuses[node].role is Role.REPLICA]
+        if role == "replicas" and known:
+            rest = [node for node in self._system.contract().nodes if node in others and node not in known]
+            known += [node for node in rest if await self._runs(node)]
+        return known or others
 
     async def _election_pending(self, role: str, statuses: Mapping[str, NodeStatus]) -> bool:
         """Return whether to wait for a new primary before resolving a role."""

@@ -98,7 +98,7 @@ def claim(path: Path, *, contents: bool = False) -> Path:
     """
     if _recording and not os.path.lexists(path):
         real = path.resolve()
-        if directory := next((each for each in real.parents if each in _recording), None):
+        if directory := next((parent for parent in real.parents if parent in _recording), None):
             _append(directory / FILE, "\n" + _line(real.relative_to(directory)) + _CONTENTS * contents)
     return path
 
@@ -117,7 +117,7 @@ class Manifest:
         self.original = bool(name) and name == _line(directory.name) and not directory.is_symlink()
         directories = {line.rpartition("/")[0] for line in self._lines}
         self._lines.update(
-            str(each) for directory in map(Path, directories) for each in (directory, *directory.parents)
+            str(parent) for directory in map(Path, directories) for parent in (directory, *directory.parents)
         )
 
     def __contains__(self, path: Path) -> bool:
@@ -127,28 +127,28 @@ class Manifest:
 
     def foreign(self, path: Path) -> list[Path]:
         """Return the paths at or below `path` that Acked did not create."""
-        return [each for each, own in self._walk(path) if not own]
+        return [entry for entry, created in self._walk(path) if not created]
 
     def remove(self, path: Path) -> None:
         """Remove the files and then the empty directories that Acked created in `path`. Raises OSError."""
-        for each in [each for each, own in self._walk(path) if own]:
+        for entry in [entry for entry, created in self._walk(path) if created]:
             with contextlib.suppress(FileNotFoundError):
-                if not each.is_dir() or each.is_symlink():
-                    each.unlink()
-                elif not any(each.iterdir()):
-                    each.rmdir()
+                if not entry.is_dir() or entry.is_symlink():
+                    entry.unlink()
+                elif not any(entry.iterdir()):
+                    entry.rmdir()
 
-    def _walk(self, path: Path, *, own: bool = False) -> Iterator[tuple[Path, bool]]:
+    def _walk(self, path: Path, *, created: bool = False) -> Iterator[tuple[Path, bool]]:
         """Yield each path and whether Acked created it. A manifest comes after the files that it lists."""
-        if not own and path not in self:
+        if not created and path not in self:
             yield path, False
             return
         if path.is_dir() and not path.is_symlink():
-            own = own or _line(path.relative_to(self.directory)) + _CONTENTS in self._lines
-            manifest = inner if not own and (inner := Manifest(path)).original else self
+            created = created or _line(path.relative_to(self.directory)) + _CONTENTS in self._lines
+            manifest = inner if not created and (inner := Manifest(path)).original else self
             with contextlib.suppress(FileNotFoundError):
-                for child in sorted(path.iterdir(), key=lambda each: each.name == FILE):
-                    yield from manifest._walk(child, own=own)
+                for child in sorted(path.iterdir(), key=lambda entry: entry.name == FILE):
+                    yield from manifest._walk(child, created=created)
         yield path, True
 
 
@@ -219,10 +219,10 @@ def in_memory() -> str | None:
 def remove_abandoned(home: Path) -> None:
     """Remove this user's unlocked `Scratch` directories from `home`."""
     try:
-        found = [path for path in home.iterdir() if path.name.startswith(_PREFIX)]
+        leftovers = [path for path in home.iterdir() if path.name.startswith(_PREFIX)]
     except OSError:
         return
-    for path in found:
+    for path in leftovers:
         with contextlib.suppress(OSError):  # another process is removing it, or it is a file
             if path.lstat().st_uid != os.geteuid() or not _marker(path).exists():
                 continue

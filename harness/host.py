@@ -47,7 +47,7 @@ def require_open_files(clients: int) -> None:
 def find_hiding_directory(path: Path | str) -> Path | None:
     """Return the ancestor of `path` that local nodes replace with a private mount, such as /run, or None."""
     ways = (Path(os.path.normpath(Path(path).absolute())), Path(os.path.realpath(path)))
-    return next((each for each in _HIDDEN for way in ways if way.is_relative_to(each)), None)
+    return next((hidden for hidden in _HIDDEN for way in ways if way.is_relative_to(hidden)), None)
 
 
 def find_clash() -> str | None:
@@ -64,15 +64,15 @@ def find_clash() -> str | None:
 def find_ignored_code() -> str | None:
     """Return a warning if child processes ignore PYTHONPATH or import another copy of Acked. Otherwise, None."""
     argv = interpreter.command("-c", "import nodes; print(nodes.__path__[0], end='')")
-    found = os.fsdecode(subprocess.run(argv, capture_output=True, check=False).stdout)
-    tested, own = os.path.realpath(f"{found}/.."), os.path.realpath(f"{__file__}/../..")
+    imported = os.fsdecode(subprocess.run(argv, capture_output=True, check=False).stdout)
+    tested, running = os.path.realpath(f"{imported}/.."), os.path.realpath(f"{__file__}/../..")
     if "-E" in argv and os.environ.get("PYTHONPATH"):
         cause = "The runs ignore PYTHONPATH, because Acked was started as root."
-    elif tested != own:
-        cause = f"The runs ignore the code in {own!r}, because it is not installed."
+    elif tested != running:
+        cause = f"The runs ignore the code in {running!r}, because it is not installed."
     else:
         return None
-    if not found:
+    if not imported:
         return f"{cause} Install Acked with pip, or they will fail."
     return (
         f"{cause} They use the code in {tested!r}. To test other code, install it, or select a modified "
@@ -87,7 +87,7 @@ MB = 1_000_000
 def limit(limit_mb: int) -> Iterator[None]:
     """Limit the memory of this process during the block. Children started in the block inherit the limit."""
     soft, hard = resource.getrlimit(resource.RLIMIT_DATA)
-    limits = [limit_mb * MB, *(each for each in (soft, hard) if each != resource.RLIM_INFINITY)]
+    limits = [limit_mb * MB, *(limit for limit in (soft, hard) if limit != resource.RLIM_INFINITY)]
     resource.setrlimit(resource.RLIMIT_DATA, (min(limits), hard))
     try:
         yield

@@ -24,7 +24,7 @@ def pip_command(*modules: str, package: str = "acked") -> str:
     optional = (
         line.partition(";")[0].strip() for line in metadata.requires(package) or () if "extra" in line
     )
-    wanted = {each for each in optional if set(re.split(r"[^\w-]", each)[0].split("-")) & set(modules)}
+    wanted = {spec for spec in optional if set(re.split(r"[^\w-]", spec)[0].split("-")) & set(modules)}
     return pip_install(*sorted(wanted)) if wanted else ""
 
 

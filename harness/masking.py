@@ -108,13 +108,13 @@ class Mask:
     def _known(self) -> list[str]:
         secrets = {*_secrets_in(self._sources), *_inherited(tuple(read_original().items()))}
         spellings = {spelling for secret in secrets for spelling in _spellings(secret) if len(spelling) > 3}
-        return sorted(spellings, key=lambda each: (-len(each), each))
+        return sorted(spellings, key=lambda text: (-len(text), text))
 
 
 @functools.lru_cache(maxsize=1)
 def _inherited(variables: tuple[tuple[str, str], ...]) -> tuple[str, ...]:
-    found = _secrets_in(dict(variables))
-    return tuple(each for each in found if not _COMMON.fullmatch(each) and not each.startswith("/"))
+    secrets = _secrets_in(dict(variables))
+    return tuple(secret for secret in secrets if not _COMMON.fullmatch(secret) and not secret.startswith("/"))
 
 
 def _hide(secret: str) -> str:
@@ -126,14 +126,14 @@ def _unquoted(text: str) -> str:
 
 
 def _secrets_in(record: object) -> list[str]:
-    found: list[str] = []
+    secrets: list[str] = []
 
     def note(secret: str) -> str:
-        found.append(_unquoted(secret))
+        secrets.append(_unquoted(secret))
         return _hide(secret)
 
     _in_record(record, "", note, str)
-    return found
+    return secrets
 
 
 def _spellings(secret: str) -> Iterator[str]:
@@ -158,24 +158,24 @@ def _in_record(value: Any, name: str, hide: Callable[[str], str], known: Callabl
     if isinstance(value, Struct):
         return replace(value, **_in_record(asdict(value), "", hide, known))
     if isinstance(value, Mapping):
-        return {key: _in_record(each, f"{name}.{key}", hide, known) for key, each in value.items()}
+        return {key: _in_record(item, f"{name}.{key}", hide, known) for key, item in value.items()}
     secret = _compiled(f"{_NAME}$").search(name)
     if type(value) in (list, tuple):
-        if value and not secret and all(type(each) in (str, int) and "\0" not in str(each) for each in value):
-            words = _in_text(known("".join(f"\0{each}" for each in value)), hide).split("\0")[1:]
+        if value and not secret and all(type(item) in (str, int) and "\0" not in str(item) for item in value):
+            words = _in_text(known("".join(f"\0{item}" for item in value)), hide).split("\0")[1:]
             return type(value)(old if str(old) == new else new for old, new in zip(value, words, strict=True))
-        return type(value)(_in_record(each, name, hide, known) for each in value)
+        return type(value)(_in_record(item, name, hide, known) for item in value)
     if secret and type(value) in (str, int, float) and _is_secret(name, str(value)):
         return hide(str(value))
     return _in_text(known(value), hide) if type(value) is str else value
 
 
 def _in_text(text: str, hide: Callable[[str], str]) -> str:
-    def masked(found: re.Match[str]) -> str:
-        if not _is_secret(found.groupdict().get("name", ""), found["value"]):
-            return found[0]
-        start, end = found.span("value")
-        return found.string[found.start() : start] + hide(found["value"]) + found.string[end : found.end()]
+    def masked(match: re.Match[str]) -> str:
+        if not _is_secret(match.groupdict().get("name", ""), match["value"]):
+            return match[0]
+        start, end = match.span("value")
+        return match.string[match.start() : start] + hide(match["value"]) + match.string[end : match.end()]
 
     for hint, places in _PLACES.items():
         if re.search(hint, text.lower()):

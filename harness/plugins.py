@@ -61,8 +61,8 @@ P = TypeVar("P", bound=Plugin)
 
 def implements(plugin: object, method: Callable[..., object]) -> bool:
     """Return whether a plugin or its class overrides an optional method, such as `System.promote`."""
-    own = getattr(plugin, method.__name__, method)
-    return getattr(own, "__func__", own) is not method
+    actual = getattr(plugin, method.__name__, method)
+    return getattr(actual, "__func__", actual) is not method
 
 
 _scan_packages = functools.cache(metadata.entry_points)
@@ -100,12 +100,12 @@ def translate_errors(what: str) -> Iterator[None]:
 
 def load(base: type[P], name: str) -> type[P]:
     """Return the plugin class called `name`. Raises UsageError for a missing or misspelled method."""
-    found, kind = lookup(base.entry_point_group, name), f"{GROUPS[base.entry_point_group]} {name}"
-    if not (isinstance(found, type) and issubclass(found, base)):
+    plugin, kind = lookup(base.entry_point_group, name), f"{GROUPS[base.entry_point_group]} {name}"
+    if not (isinstance(plugin, type) and issubclass(plugin, base)):
         raise UsageError(f"{kind} is not a subclass of harness.api.{base.__name__}")
-    if mistake := _mistake_in_methods(found):
+    if mistake := _mistake_in_methods(plugin):
         raise UsageError(f"{kind} {mistake}")
-    return found
+    return plugin
 
 
 def make(base: type[P], name: str, *arguments: object) -> P:
@@ -116,18 +116,18 @@ def make(base: type[P], name: str, *arguments: object) -> P:
     """
     maker, kind = load(base, name), f"{GROUPS[base.entry_point_group]} {name}"
     with translate_errors(f"{kind} cannot be created"):
-        made = maker(*arguments)
-        if mistake := _mistake_in_attributes(made):
+        instance = maker(*arguments)
+        if mistake := _mistake_in_attributes(instance):
             raise UsageError(f"{kind} {mistake}")
-    return made
+    return instance
 
 
-def require_methods(made: object, protocol: type) -> None:
+def require_methods(instance: object, protocol: type) -> None:
     """Raise UsageError unless an object defines each method of a protocol with a compatible signature."""
-    for name, ours in _members(protocol).methods.items():
-        lacks = f"lacks `{spell_method(ours)}`"
-        if mistake := _misfit(type(made), name, ours) if implements(type(made), ours) else lacks:
-            raise UsageError(f"{type(made).__name__} {mistake}")
+    for name, model in _members(protocol).methods.items():
+        lacks = f"lacks `{spell_method(model)}`"
+        if mistake := _misfit(type(instance), name, model) if implements(type(instance), model) else lacks:
+            raise UsageError(f"{type(instance).__name__} {mistake}")
 
 
 def lookup(group: str, name: str) -> Any:
@@ -164,7 +164,7 @@ def load_installed(base: type[P], name: str) -> type[P]:
 def spell_method(method: Callable[..., object]) -> str:
     """Return the first line of a method's definition, without types."""
     parameters = (
-        each.replace(annotation=each.empty) for each in inspect.signature(method).parameters.values()
+        param.replace(annotation=param.empty) for param in inspect.signature(method).parameters.values()
     )
     keyword = "async def" if inspect.iscoroutinefunction(method) else "def"
     return f"{keyword} {method.__name__}{inspect.Signature(list(parameters))}"
@@ -186,26 +186,26 @@ def resolve_path(name: str, base: Path) -> str:
 class _Members(NamedTuple):
     methods: Mapping[str, Callable[..., object]]
     attributes: tuple[str, ...]
-    own: tuple[Mapping[str, object], ...]
+    namespaces: tuple[Mapping[str, object], ...]
 
 
 @functools.cache
 def _members(cls: type) -> _Members:
-    bases = [each for each in cls.__mro__ if each.__module__.startswith("harness.api.")]
+    bases = [base for base in cls.__mro__ if base.__module__.startswith("harness.api.")]
     declared = {
         name: getattr(base, name, None)
         for base in reversed(bases)
         for name in _public({**inspect.get_annotations(base), **vars(base)})
     }
     methods = {name: value for name, value in declared.items() if _is_method(value)}
-    own = tuple(vars(each) for each in cls.__mro__ if each not in bases)
-    return _Members(methods, tuple(name for name in declared if name not in methods), own)
+    namespaces = tuple(vars(base) for base in cls.__mro__ if base not in bases)
+    return _Members(methods, tuple(name for name in declared if name not in methods), namespaces)
 
 
 @functools.cache
 def _mistake_in_methods(cls: type) -> str | None:
-    methods, _, own = _members(cls)
-    for namespace in own:
+    methods, _, namespaces = _members(cls)
+    for namespace in namespaces:
         helpers = [
             name for name in _public(namespace) if name not in methods and _is_method(getattr(cls, name))
         ]
@@ -213,46 +213,46 @@ def _mistake_in_methods(cls: type) -> str | None:
             return mistake
     if missing := sorted(getattr(cls, "__abstractmethods__", ())):
         return f"lacks required members: {', '.join(missing)}"
-    return next(filter(None, (_misfit(cls, name, ours) for name, ours in methods.items())), None)
+    return next(filter(None, (_misfit(cls, name, model) for name, model in methods.items())), None)
 
 
-def _misfit(cls: type, name: str, ours: Callable[..., object]) -> str | None:
+def _misfit(cls: type, name: str, model: Callable[..., object]) -> str | None:
     """Return an error message if a method's signature is incompatible with the base class, and otherwise None."""
-    theirs, awaited = getattr(cls, name), inspect.iscoroutinefunction(ours)
-    parameters = inspect.signature(ours).parameters
-    named = [each for each in parameters if parameters[each].kind is inspect.Parameter.KEYWORD_ONLY]
-    placed = [each for each in parameters if each not in (*named, "self")]
+    actual, awaited = getattr(cls, name), inspect.iscoroutinefunction(model)
+    parameters = inspect.signature(model).parameters
+    named = [key for key in parameters if parameters[key].kind is inspect.Parameter.KEYWORD_ONLY]
+    placed = [key for key in parameters if key not in (*named, "self")]
     static = "self" not in parameters  # Acked calls static methods without an instance
     unbound = ["self"] if inspect.isfunction(inspect.getattr_static(cls, name)) and not static else []
     with contextlib.suppress(TypeError):
-        inspect.signature(theirs).bind(*unbound, *placed, **dict.fromkeys(named))
-        if awaited == any(map(inspect.iscoroutinefunction, (theirs, inspect.unwrap(theirs)))):
+        inspect.signature(actual).bind(*unbound, *placed, **dict.fromkeys(named))
+        if awaited == any(map(inspect.iscoroutinefunction, (actual, inspect.unwrap(actual)))):
             return None
-    return f"must define `{name}` as `{'@staticmethod ' * static}{spell_method(ours)}`, or use another name"
+    return f"must define `{name}` as `{'@staticmethod ' * static}{spell_method(model)}`, or use another name"
 
 
-def _mistake_in_attributes(made: Plugin) -> str | None:
-    methods, attributes, own = _members(type(made))
+def _mistake_in_attributes(instance: Plugin) -> str | None:
+    methods, attributes, namespaces = _members(type(instance))
     members = {*methods, *attributes}
-    given = {name: value for each in (*reversed(own), vars(made)) for name, value in _public(each).items()}
+    given = dict(item for scope in (*reversed(namespaces), vars(instance)) for item in _public(scope).items())
     for name, value in given.items():
         if name in methods:
-            if not callable(getattr(made, name)):
+            if not callable(getattr(instance, name)):
                 return f"hides the method `{name}` behind an attribute: rename the attribute to `_{name}`"
         elif name in attributes and _is_method(value):
             return f"has `{name}` as a method: make it an attribute or a property"
     defined: set[str] = set()
     # Check each class in the hierarchy separately. A subclass that defines `effect` probably meant to override
     # `effects`, even if its parent class already defines `effects`.
-    for namespace in own:
-        defined |= {*namespace, *(vars(made) if "__init__" in namespace else ())}
+    for namespace in namespaces:
+        defined |= {*namespace, *(vars(instance) if "__init__" in namespace else ())}
         if mistake := _find_misspelling(_public(namespace).keys() - members, set(attributes) - defined):
             return mistake
-    for name in _public(vars(made)).keys() - members:
+    for name in _public(vars(instance)).keys() - members:
         similar_kind = members if _is_method(given[name]) else set(attributes)
         if mistake := _find_misspelling([name], similar_kind - given.keys()):
             return mistake
-    if missing := [name for name in attributes if not hasattr(made, name)]:
+    if missing := [name for name in attributes if not hasattr(instance, name)]:
         return f"lacks required members: {', '.join(missing)}"
     return None
 
@@ -317,9 +317,9 @@ def _from_file(path: Path, attribute: str) -> Any:
         except Exception as error:
             del sys.modules[module_name]
             package = (getattr(error, "name", None) or "").partition(".")[0]
-            if package in _PACKAGES and (theirs := PathFinder.find_spec(package, [str(resolved.parent)])):
+            if package in _PACKAGES and (shadowed := PathFinder.find_spec(package, [str(resolved.parent)])):
                 raise UsageError(
-                    f"{path}: Acked's package {package} shadows {theirs.origin or package}: rename yours"
+                    f"{path}: Acked's package {package} shadows {shadowed.origin or package}: rename yours"
                 ) from error
             raise PluginError(f"{path} cannot be imported: {type(error).__name__}: {error}") from error
     try:

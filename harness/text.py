@@ -69,8 +69,8 @@ def suggest(wrong: str, allowed: Iterable[str]) -> str:
         return f"; it was removed in release 0.4, and the most similar fault is '{new}'."
     word = _TIME_UNIT.sub("", _plain(wrong))
     synonyms = [name for name in plain if word in _SYNONYMS.get(name, ())]
-    found = synonyms or difflib.get_close_matches(_plain(wrong), plain, n=1)
-    return f"; did you mean '{plain[found[0]]}'?" if found else ""
+    matches = synonyms or difflib.get_close_matches(_plain(wrong), plain, n=1)
+    return f"; did you mean '{plain[matches[0]]}'?" if matches else ""
 
 
 def quoted(text: str) -> str:
@@ -80,12 +80,12 @@ def quoted(text: str) -> str:
 
 def escape_invisible(text: str) -> str:
     """Return text as one line, with Python escapes in place of invisible characters."""
-    return _UNSEEN.sub(lambda found: ascii(found[0])[1:-1], text)
+    return _UNSEEN.sub(lambda match: ascii(match[0])[1:-1], text)
 
 
 def escape_json(text: str) -> str:
     """Replace the invisible characters in compact JSON text with JSON escapes."""
-    return _UNSEEN.sub(lambda found: json.dumps(found[0])[1:-1], text)
+    return _UNSEEN.sub(lambda match: json.dumps(match[0])[1:-1], text)
 
 
 def visible(value: object) -> object:

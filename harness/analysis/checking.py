@@ -76,7 +76,7 @@ def run_checkers(
     else:
         usual = tuple(checker.name for checker in _built_in() if _fits(checker, run))
     needed = [CheckerSpec(name=run.workload.needed_checker)] if run.workload.needed_checker else []
-    wanted = {each.name: each for each in (*needed, *asked)}
+    wanted = {checker.name: checker for checker in (*needed, *asked)}
     results = []
     for name in dict.fromkeys((*usual, *wanted, *others)):
         entry, chosen = wanted.get(name, CheckerSpec(name=name)), name in wanted or name in usual
@@ -91,8 +91,8 @@ def run_checkers(
 
 def run_event_checkers(run: RecordedRun) -> tuple[CheckResult, ...]:
     """Run only the checkers that need nothing but node events (the nodes' own reports of what they did)."""
-    chosen = (each for each in _built_in() if each.needs_only_events)
-    return tuple(run_catching_errors(each.name, partial(each.check, run)) for each in chosen)
+    chosen = (checker for checker in _built_in() if checker.needs_only_events)
+    return tuple(run_catching_errors(checker.name, partial(checker.check, run)) for checker in chosen)
 
 
 def _check(checker: Checker, run: RecordedRun) -> CheckResult:

@@ -42,7 +42,7 @@ def group_findings(
     for symptom in symptoms:
         groups.setdefault((symptom.verdict, symptom.root.key), []).append(symptom)
     stripped = (
-        replace(check, findings=tuple(replace(each, diagnosis=UNSET) for each in check.findings))
+        replace(check, findings=tuple(replace(finding, diagnosis=UNSET) for finding in check.findings))
         for check in new
     )
     return (*checks, *stripped), tuple(sorted((*causes, *map(_cause, groups.values())), key=_severity))
@@ -84,21 +84,21 @@ class _Symptom:
 
 
 def _symptoms(index: int, check: CheckResult) -> Iterator[_Symptom]:
-    found: dict[tuple[Verdict, int], _Symptom] = {}
+    symptoms: dict[tuple[Verdict, int], _Symptom] = {}
     for place, finding in enumerate(check.findings):
         if finding.verdict is Verdict.PASSED and finding.diagnosis is UNSET:
             continue
         shared = finding.verdict, id(finding.diagnosis)
-        if shared not in found:
+        if shared not in symptoms:
             diagnosis = (
                 _default_diagnosis(check, finding) if finding.diagnosis is UNSET else finding.diagnosis
             )
-            found[shared] = _Symptom(check.checker, finding.verdict, diagnosis)
-        found[shared].findings.append((index, place))
+            symptoms[shared] = _Symptom(check.checker, finding.verdict, diagnosis)
+        symptoms[shared].findings.append((index, place))
     # Ignore findings that are more severe than the verdict of their check.
     allowed = _MOST_SEVERE_FIRST[_MOST_SEVERE_FIRST.index(check.verdict) :]
-    yield from (each for each in found.values() if each.verdict in allowed)
-    if check.verdict not in (Verdict.PASSED, *(verdict for verdict, _ in found)):
+    yield from (symptom for symptom in symptoms.values() if symptom.verdict in allowed)
+    if check.verdict not in (Verdict.PASSED, *(verdict for verdict, _ in symptoms)):
         yield _Symptom(check.checker, check.verdict, Diagnosis(clause="", title=str(check.summary)))
 
 
@@ -108,9 +108,8 @@ def steps_of(lines: Sequence[str]) -> tuple[ExplanationStep, ...]:
 
 
 def _default_diagnosis(check: CheckResult, first: Finding) -> Diagnosis:
-    _, *more = (
-        each.title for each in check.findings if each.verdict is first.verdict and each.diagnosis is UNSET
-    )
+    undiagnosed = (finding for finding in check.findings if finding.diagnosis is UNSET)
+    _, *more = (finding.title for finding in undiagnosed if finding.verdict is first.verdict)
     sentence = f"The check '{check.checker}' reports this"
     if more:
         sentence += f", and {plural(len(more), 'more finding')}{', such as' * (len(more) > 1)}: {more[0]}"
@@ -142,11 +141,11 @@ def _find_parent(symptom: _Symptom, symptoms: Sequence[_Symptom]) -> _Symptom | 
 
 
 def _cause(symptoms: Sequence[_Symptom]) -> RootCause:
-    roots = [each for each in symptoms if each.parent is None]
+    roots = [symptom for symptom in symptoms if symptom.parent is None]
     followers = sorted((each for each in symptoms if each.parent), key=lambda each: not each.diagnosis.lost)
     root, diagnosis = roots[0], roots[0].diagnosis
-    losses = [each for each in symptoms if each.diagnosis.lost]
-    loss = next((each.diagnosis for each in (root, *losses) if each.diagnosis.lost), None)
+    losses = [symptom for symptom in symptoms if symptom.diagnosis.lost]
+    loss = next((symptom.diagnosis for symptom in (root, *losses) if symptom.diagnosis.lost), None)
     abbreviate = str if root.verdict is Verdict.ERROR else brief
     return RootCause(
         verdict=root.verdict,
@@ -157,13 +156,13 @@ def _cause(symptoms: Sequence[_Symptom]) -> RootCause:
         sentence=abbreviate(diagnosis.sentence),
         steps=tuple(replace(step, text=abbreviate(step.text)) for step in diagnosis.steps),
         consequences=_consequences(
-            each.diagnosis for each in followers if each.diagnosis.title != diagnosis.title
+            symptom.diagnosis for symptom in followers if symptom.diagnosis.title != diagnosis.title
         ),
-        findings=tuple(place for each in (*roots, *followers) for place in each.findings),
-        injections=tuple(dict.fromkeys(id_ for each in (root, *losses) for id_ in each.diagnosis.injections)),
+        findings=tuple(place for symptom in (*roots, *followers) for place in symptom.findings),
+        injections=tuple(dict.fromkeys(id_ for item in (root, *losses) for id_ in item.diagnosis.injections)),
         operation=next(map(int, diagnosis.operations), None),
-        operations=format_ids(id_ for each in roots for id_ in each.operations),
-        lost=format_ids(id_ for each in losses for id_ in each.operations),
+        operations=format_ids(id_ for symptom in roots for id_ in symptom.operations),
+        lost=format_ids(id_ for symptom in losses for id_ in symptom.operations),
         lost_write=next(map(int, loss.operations), None) if loss else None,
         lost_ns=loss.lost_ns if loss else None,
     )

@@ -54,9 +54,9 @@ def search(logs: Mapping[str, Iterable[str]], patterns: Sequence[re.Pattern[str]
                 f"lines are missing from {plural(len(cut), 'log')} and could not be searched", *cut
             )
         )
-    found = sum(counts.values())
-    summary = f"searched {plural(lines, 'line')} in {plural(len(logs), 'log')}: {found} matched"
-    anomalies = ("log-pattern",) if found else ()
+    matches = sum(counts.values())
+    summary = f"searched {plural(lines, 'line')} in {plural(len(logs), 'log')}: {matches} matched"
+    anomalies = ("log-pattern",) if matches else ()
     return result_of(
         NAME, summary, findings, statistics={"lines": lines, "found": counts}, anomalies=anomalies
     )
@@ -64,19 +64,19 @@ def search(logs: Mapping[str, Iterable[str]], patterns: Sequence[re.Pattern[str]
 
 def compile_patterns(patterns: Sequence[str]) -> tuple[re.Pattern[str], ...]:
     """Compile the patterns. Raises UsageError for an invalid one."""
-    found = []
+    compiled = []
     for pattern in patterns:
         try:
-            found.append(re.compile(pattern))
+            compiled.append(re.compile(pattern))
         except re.error as error:
             raise UsageError(f"--log-pattern {pattern}: not a regular expression: {error}") from error
-    return tuple(found)
+    return tuple(compiled)
 
 
 def logs_of_run(run: Path) -> Mapping[str, Iterable[str]]:
     """Return the lines of all logs in a run's directory, including the events that the nodes reported."""
-    kept = {str(path.relative_to(run)): _event_lines(path) for path in node_events.files(run)}
-    return {**logs_in(run / LOGS), **kept}
+    event_logs = {str(path.relative_to(run)): _event_lines(path) for path in node_events.files(run)}
+    return {**logs_in(run / LOGS), **event_logs}
 
 
 def _event_lines(path: Path) -> Iterator[str]:

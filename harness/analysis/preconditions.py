@@ -53,9 +53,9 @@ def check_preconditions(
         *([inconclusive_finding(crash, *recovery.pop(0).lines)] if crash and recovery else ()),
         *_plan_findings(state, injections, planned, optional, generated=generated),
         *(
-            inconclusive_finding(f"a precondition was not met: {each.text}")
-            for each in preconditions
-            if each.applies and not each.met
+            inconclusive_finding(f"a precondition was not met: {precondition.text}")
+            for precondition in preconditions
+            if precondition.applies and not precondition.met
         ),
         *recovery,
     )
@@ -78,14 +78,14 @@ def describe_crash(run: RecordedRun, acknowledged: int) -> str:
     """Describe the servers that crashed and never answered a client again, or return "" if there are none."""
     if not run.unexpected_exits or run.recovered is None or (run.recovered and run.settled):
         return ""
-    answered_ns = {each.node: each.call_ns for each in run.history if each.outcome is Outcome.OK}
+    answered_ns = {op.node: op.call_ns for op in run.history if op.outcome is Outcome.OK}
     exits = {each.node: each for each in run.unexpected_exits if each.at_ns > answered_ns.get(each.node, 0)}
     if not exits:
         return ""
-    starts = [(each.targets, each.healing_ns) for each in run.injections if each.has_effect(Effect.KILLED)]
+    starts = [(kill.targets, kill.healing_ns) for kill in run.injections if kill.has_effect(Effect.KILLED)]
     at_start = all(
-        any(node in nodes and at_ns and 0 <= each.at_ns - at_ns < _START_NS for nodes, at_ns in starts)
-        for node, each in exits.items()
+        any(node in nodes and at_ns and 0 <= crash.at_ns - at_ns < _START_NS for nodes, at_ns in starts)
+        for node, crash in exits.items()
     )
     servers = f"{len(exits)} of {plural(len({*run.contract.nodes, *exits}), 'server')}"
     crashed, reason = "crashed at start-up" if at_start else "crashed", exits[min(exits)].description
@@ -98,17 +98,17 @@ def tally(
     planned: Sequence[FaultStep], injections: Sequence[Injection], optional: Collection[int] = ()
 ) -> FaultTally:
     """Count the planned faults by outcome. An optional fault that had no effect is left out of the `idle` list."""
-    faults = [each for each in injections if not each.compared and not each.never_injected]
-    declined = [each for each in injections if each.never_injected and OPERATOR_WAITS in str(each.error)]
+    faults = [fault for fault in injections if not fault.compared and not fault.never_injected]
+    declined = [fault for fault in injections if fault.never_injected and OPERATOR_WAITS in str(fault.error)]
     missing = Counter(step.fault for step in planned) - Counter(
-        each.fault for each in (*faults, *declined) if each.repeats is None
+        fault.fault for fault in (*faults, *declined) if fault.repeats is None
     )
     return FaultTally(
         waited=bool(declined),
         proved=sum(map(_is_proved, faults)),
         skipped=tuple(missing.elements()),
-        idle=tuple(each.fault for each in faults if each.idle and each.step not in optional),
-        unproved=tuple(each.fault for each in faults if not (each.idle or _is_proved(each))),
+        idle=tuple(fault.fault for fault in faults if fault.idle and fault.step not in optional),
+        unproved=tuple(fault.fault for fault in faults if not (fault.idle or _is_proved(fault))),
     )
 
 
@@ -148,15 +148,16 @@ def _plan_findings(
     if (generated or optional) and faults and all(each.idle or _is_late(each, stopped_ns) for each in faults):
         missed = (what for injection in faults for what in _missed(injection.injected))
         yield inconclusive_finding("no fault had any effect while the clients ran", *missed)
-    if missing := planned - sum(each.repeats is None for each in faults):
+    if missing := planned - sum(fault.repeats is None for fault in faults):
         yield inconclusive_finding(f"{missing} of {planned} faults were never injected")
 
 
-def _is_disrupted_switchover(one: Injection, injections: Sequence[Injection], stopped_ns: int | None) -> bool:
-    if one.fault != SWITCHOVER or one.injection_proven or one.error:
+def _is_disrupted_switchover(switch: Injection, faults: Sequence[Injection], stopped_ns: int | None) -> bool:
+    if switch.fault != SWITCHOVER or switch.injection_proven or switch.error:
         return False
-    others = (each for each in injections if each.injection_proven and not _is_late(each, stopped_ns))
-    return any(each.from_ns <= (one.until_ns or 0) and one.from_ns <= (each.until_ns or 0) for each in others)
+    from_ns, until_ns = switch.from_ns, switch.until_ns or 0
+    others = (other for other in faults if other.injection_proven and not _is_late(other, stopped_ns))
+    return any(other.from_ns <= until_ns and from_ns <= (other.until_ns or 0) for other in others)
 
 
 def _is_late(injection: Injection, stopped_ns: int | None) -> bool:

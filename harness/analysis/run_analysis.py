@@ -106,7 +106,7 @@ def build_recorded_run(recording: Recording, state: RunState, limits: Limits) ->
     """Convert a recording into the `RecordedRun` that checkers take as input."""
     scenario, stopped_ns = recording.scenario, state.final_cut_ns or state.stopped_ns
     if stopped_ns is None:
-        stopped_ns = max((each.return_ns or each.call_ns for each in recording.history), default=0)
+        stopped_ns = max((op.return_ns or op.call_ns for op in recording.history), default=0)
     history, reports = recording.history, recording.reports
     if plugins.implements(recording.system, System.report) and not reports.complete:
         # Ignore the log positions (epoch and offset) in replies, because only complete node events show in which
@@ -162,10 +162,10 @@ def _check_before_truncation(run: RecordedRun, recording: Recording) -> Mapping[
     )
     until = f"the node events reached their size limit at {reports.cut_ns / 1e9:.3f} s; until then"
     return {
-        each.checker: replace(each, summary=f"{until}, {each.summary}")
-        if each.verdict is Verdict.FAILED
-        else not_applicable(each.checker, f"{until}, they show no violation")
-        for each in checking.run_event_checkers(early)
+        check.checker: replace(check, summary=f"{until}, {check.summary}")
+        if check.verdict is Verdict.FAILED
+        else not_applicable(check.checker, f"{until}, they show no violation")
+        for check in checking.run_event_checkers(early)
     }
 
 
@@ -202,7 +202,7 @@ def _run_checks(run: RecordedRun, recording: Recording, *, killed: bool) -> RunR
     if uncut and all(check.verdict is Verdict.PASSED for check in checks):
         checks[0] = inconclusive_result(preconditions.NAME, "the final power cut did not take place")
     result = _conclude(scenario, state or RunState(), measured, checks, run)
-    why = next((each.text for each in facts if not each.applies), "")
+    why = next((fact.text for fact in facts if not fact.applies), "")
     if why and result.verdict is Verdict.PASSED:
         result = replace(result, verdict=Verdict.INCONCLUSIVE, skipped=why, applies=False)
     faults = preconditions.tally(
@@ -221,7 +221,7 @@ def _conclude(
     verdict = Verdict.PASSED if state.error is None else Verdict.ERROR
     cut = ("the last line of the history was cut off and is left out",) if run.history.truncated else ()
     stopped_ns = state.stopped_ns or run.stopped_ns
-    probed = next((each.statistics.get("measurement") for each in checks if each.checker == "waits"), None)
+    probed = next((check.statistics.get("measurement") for check in checks if check.checker == "waits"), None)
     result = replace(
         with_checks(unchecked_result(scenario, state, verdict), checks),
         acknowledged=measured.acknowledged,

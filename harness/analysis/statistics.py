@@ -89,7 +89,7 @@ def measure(
 
     acks_ns = np.sort(np.concatenate((returned, np.asarray(own_returns))))
     faults = [
-        each for each in injections if each.injected_ns is not None and not each.idle and not each.compared
+        fault for fault in injections if fault.injected_ns is not None and not (fault.idle or fault.compared)
     ]
     outages = tuple(_outages(acks_ns, np.sort(np.asarray(unanswered)), busy_ns, faults, waited))
     return Statistics(
@@ -108,7 +108,7 @@ def _spans(injections: Sequence[Injection], state: RunState | None) -> Iterator[
     if state is None or state.stopped_ns is None:
         return
     for name, injection in {
-        each.name: each for each in injections if each.name and each.injection_proven
+        injection.name: injection for injection in injections if injection.name and injection.injection_proven
     }.items():
         if injection.injected_ns is not None and injection.healing_ns is not None:
             yield name, injection.injected_ns, min(injection.healing_ns, state.stopped_ns)
@@ -146,14 +146,13 @@ def _outages(
     long, refused = spans >= shortest, (spans >= OUTAGE_NS) & (refusals >= OUTAGE_WRITES)
     for index in np.flatnonzero(long | refused):
         begin, end, ended = int(acks_ns[index]), int(ends_ns[index]), bool(index < len(gaps))
-        active = [
-            each for each in faults if each.from_ns < end and (each.until_ns is None or each.until_ns > begin)
-        ]
-        injected_ns = [each.from_ns for each in active if abs(each.from_ns - begin) <= OUTAGE_NS]
+        begun = (fault for fault in faults if fault.from_ns < end)
+        active = [fault for fault in begun if fault.until_ns is None or fault.until_ns > begin]
+        injected_ns = [fault.from_ns for fault in active if abs(fault.from_ns - begin) <= OUTAGE_NS]
         stalled = long[index] and ((injected_ns and ended) or waited(begin, end - shortest))
         if stalled or (refused[index] and active):
             from_ns = max(injected_ns, default=begin)
-            names = (f"{each.fault} of {', '.join(each.targets)}".removesuffix(" of ") for each in active)
+            names = (f"{fault.fault} of {', '.join(fault.targets)}".removesuffix(" of ") for fault in active)
             yield Outage(
                 from_ns=from_ns,
                 seconds=(end - from_ns) / 1e9,
@@ -167,5 +166,5 @@ def _rto(outages: Sequence[Outage], faults: Sequence[Injection]) -> float | None
 
     Outages after healing count too, because a system may not replace its primary until the fault is healed.
     """
-    since = [each for each in outages if each.faults or any(f.from_ns <= each.from_ns for f in faults)]
-    return max((each.seconds for each in since), default=None) if all(each.ended for each in since) else None
+    since = [gap for gap in outages if gap.faults or any(f.from_ns <= gap.from_ns for f in faults)]
+    return max((gap.seconds for gap in since), default=None) if all(gap.ended for gap in since) else None

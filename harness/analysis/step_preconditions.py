@@ -46,7 +46,7 @@ class Observed(Struct, frozen=True):
 
 def of_run(run: RecordedRun, recording: Recording) -> Iterator[PreconditionResult]:
     """Evaluate all preconditions of a recorded run, and yield the results in chronological order."""
-    steps, injections = recording.steps, {each.id: each for each in run.injections if not each.compared}
+    steps, injections = recording.steps, {fault.id: fault for fault in run.injections if not fault.compared}
     due = [
         (
             precondition,
@@ -62,7 +62,7 @@ def of_run(run: RecordedRun, recording: Recording) -> Iterator[PreconditionResul
     if due:
         writes = [op for op in run.history if op.process >= 0 and run.workload.writes(op)]
         observed = Observed(run.injections, writes, recording.statuses)
-        for precondition, injection, during, until_ns in sorted(due, key=lambda each: each[-1]):
+        for precondition, injection, during, until_ns in sorted(due, key=lambda item: item[-1]):
             never = PreconditionResult(
                 that=precondition.that, met=False, text=f"{_label(injection)} did not happen"
             )
@@ -74,7 +74,7 @@ def evaluate(
     precondition: Precondition, injection: Injection, observed: Observed, until_ns: int, *, during: bool
 ) -> PreconditionResult | None:
     """Evaluate a precondition as of `until_ns`. Return None if it refers to a step that did not happen."""
-    named = {each.name: each for each in observed.injections if each.injected_ns is not None}
+    named = {fault.name: fault for fault in observed.injections if fault.injected_ns is not None}
     if any(name not in named for name in precondition.names):
         return None
     origin = named[name] if (name := precondition.after or precondition.since) else injection
@@ -110,17 +110,17 @@ class _Window:
 
     @cached_property
     def samples(self) -> list[StatusSample]:
-        return [each for each in self.observed.samples if self.from_ns <= each.at_ns <= self.until_ns]
+        return [sample for sample in self.observed.samples if self.from_ns <= sample.at_ns <= self.until_ns]
 
     @cached_property
     def replaced_ns(self) -> int:
         """The time at which another node first reported the primary role, or else the end of the window."""
         claims = (each for each in self.samples if each.role is Role.PRIMARY and each.node not in self.nodes)
-        return min((each.at_ns for each in claims), default=self.until_ns)
+        return min((sample.at_ns for sample in claims), default=self.until_ns)
 
     @cached_property
     def answers(self) -> list[StatusSample]:
-        return [each for each in self.samples if each.node in self.nodes and each.role is not None]
+        return [sample for sample in self.samples if sample.node in self.nodes and sample.role is not None]
 
     def up_s(self) -> float:
         """Return how long the node has been answering status requests, or 0 if it never answered."""
@@ -128,7 +128,7 @@ class _Window:
 
     def last_offset(self) -> int | None:
         """Return the last offset that the node reported before the window, if any."""
-        earlier = (each for each in reversed(self.observed.samples) if each.at_ns < self.from_ns)
+        earlier = (sample for sample in reversed(self.observed.samples) if sample.at_ns < self.from_ns)
         return next((each.offset for each in earlier if each.node in self.nodes and each.offset), None)
 
     def went_elsewhere(self, write: Operation) -> bool:
@@ -193,10 +193,10 @@ def _replaced(window: _Window) -> PreconditionResult:
     If `count` is 0, a failover is required only if the old primary acknowledged a write in the window. Otherwise
     the system may be correct to wait for that primary, and the scenario is not applicable.
     """
-    earlier = (each for each in window.observed.samples if each.at_ns <= window.until_ns)
-    last_epoch = max((each.epoch for each in earlier if each.node in window.nodes), default=0)
+    earlier = (sample for sample in window.observed.samples if sample.at_ns <= window.until_ns)
+    last_epoch = max((sample.epoch for sample in earlier if sample.node in window.nodes), default=0)
     if new := next(
-        (each for each in window.samples if each.role is Role.PRIMARY and each.epoch > last_epoch), None
+        (claim for claim in window.samples if claim.role is Role.PRIMARY and claim.epoch > last_epoch), None
     ):
         return window.fact(
             f"{new.node} replaced {window.who} {window.seconds(new.at_ns):.1f} s {window.when}", met=True
@@ -221,17 +221,17 @@ def _tried(window: _Window) -> PreconditionResult:
     first_ns = max(window.from_ns, min(write.call_ns for write in writes))
     waited_s = (max(map(window.end_ns, writes)) - first_ns) / 1e9
     met = waited_s >= window.precondition.seconds and waited_s >= BLOCKED_LATENCIES * _usual_latency_s(window)
-    gave_up_s, stepped_down_s, did = None, _stepped_down_s(window), "acknowledged none"
+    gave_up_s, stepped_down_s, outcome = None, _stepped_down_s(window), "acknowledged none"
     if acknowledged := window.acknowledged():
         gave_up_s = window.seconds(min(map(window.end_ns, acknowledged)))
-        did = f"acknowledged {len(acknowledged):,}, the first after {gave_up_s:.2f} s"
+        outcome = f"acknowledged {len(acknowledged):,}, the first after {gave_up_s:.2f} s"
     if stepped_down_s is not None:
-        did += f", and stepped down after {stepped_down_s:.1f} s"
+        outcome += f", and stepped down after {stepped_down_s:.1f} s"
     tried = f"clients attempted {plural(len(writes), 'write')} for {waited_s:.1f} s"
     return PreconditionResult(
         that=PreconditionKind.TRIED,
         met=met or len(acknowledged) >= window.precondition.count or stepped_down_s is not None,
-        text=f"{tried} {window.when}; {window.who} {did}",
+        text=f"{tried} {window.when}; {window.who} {outcome}",
         waited_s=round(waited_s, 3),
         gave_up_s=gave_up_s,
         stepped_down_s=stepped_down_s,
@@ -239,7 +239,7 @@ def _tried(window: _Window) -> PreconditionResult:
 
 
 def _usual_latency_s(window: _Window) -> float:
-    calm_ns = min(each.from_ns for each in (*window.observed.injections, window.injection))
+    calm_ns = min(fault.from_ns for fault in (*window.observed.injections, window.injection))
     latencies = [
         write.return_ns - write.call_ns
         for write in window.observed.writes
@@ -251,15 +251,15 @@ def _usual_latency_s(window: _Window) -> float:
 def _stepped_down_s(window: _Window) -> float | None:
     """Return how many seconds into the window the primary stepped down, or None if it did not."""
     answers = window.answers
-    led_ns = max((each.at_ns for each in answers if each.role is Role.PRIMARY), default=-1)
-    denials = [each.at_ns for each in answers if each.at_ns > led_ns]
+    led_ns = max((sample.at_ns for sample in answers if sample.role is Role.PRIMARY), default=-1)
+    denials = [sample.at_ns for sample in answers if sample.at_ns > led_ns]
     return window.seconds(denials[0]) if len(denials) >= STEPPED_DOWN_SAMPLES else None
 
 
 def _returned(window: _Window) -> PreconditionResult:
-    for each in window.observed.injections:
-        wiped = each.has_effect(Effect.DISK_LOST) and each.from_ns <= window.until_ns
-        if wiped and set(each.targets).intersection(window.nodes):
+    for injection in window.observed.injections:
+        wiped = injection.has_effect(Effect.DISK_LOST) and injection.from_ns <= window.until_ns
+        if wiped and set(injection.targets).intersection(window.nodes):
             return window.fact(
                 f"{window.who} had lost its disk, so it could not rejoin with its data", met=False
             )
@@ -281,22 +281,26 @@ def _ran(window: _Window) -> PreconditionResult:
 def _caught_up(window: _Window) -> PreconditionResult:
     """Check that a replica has everything that the primary had at the start of the time window."""
     met = any(
-        each.role in (Role.PRIMARY, Role.REPLICA)
-        and (each.offset is not None or window.last_offset() is None)
-        and (each.lag_s or 0) <= window.seconds(each.at_ns)
-        for each in window.answers
+        sample.role in (Role.PRIMARY, Role.REPLICA)
+        and (sample.offset is not None or window.last_offset() is None)
+        and (sample.lag_s or 0) <= window.seconds(sample.at_ns)
+        for sample in window.answers
     )
     return window.fact(f"{window.who} {'caught' if met else 'did not catch'} up {window.when}", met=met)
 
 
 def _rebuilding(window: _Window) -> PreconditionResult:
     """Check that a node is still copying data. A node that does not respond is assumed to be copying."""
-    had, took_s = window.last_offset(), window.seconds(window.until_ns)
-    if had and any((each.offset or 0) >= had for each in window.answers):
+    had_offset, took_s = window.last_offset(), window.seconds(window.until_ns)
+    if had_offset and any((sample.offset or 0) >= had_offset for sample in window.answers):
         return window.fact(f"{window.who} had its data back before {_label(window.injection)}", met=False)
     if window.answers and window.answers[-1].needs_operator:
         return window.fact(f"{window.who} had not joined the cluster or begun to copy data", met=False)
-    state = "had not yet recovered all its data" if had and window.answers else "had not reported a full copy"
+    state = (
+        "had not yet recovered all its data"
+        if had_offset and window.answers
+        else "had not reported a full copy"
+    )
     text = f"{took_s:.1f} s {window.when}, {window.who} {state}"
     return window.fact(text, met=window.up_s() >= CONNECT_S or took_s >= window.precondition.seconds)
 

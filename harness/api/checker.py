@@ -153,8 +153,8 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
         """Return `make(self)`. The result is cached, so that checkers can share data such as an index."""
         if make not in self._derived:
             self._derived[make] = make(self)
-        found: T = self._derived[make]
-        return found
+        value: T = self._derived[make]
+        return value
 
     @cached_property
     def _derived(self) -> dict[Any, Any]:
@@ -164,7 +164,7 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
     def rescue(self) -> Injection | None:
         """The promotion that Acked forced at the end of the run to get a primary, or None if none was needed."""
         return next(
-            (each for each in self.injections if each.compared and each.from_ns >= self.final_cut_ns), None
+            (cut for cut in self.injections if cut.compared and cut.from_ns >= self.final_cut_ns), None
         )
 
     @property
@@ -317,10 +317,10 @@ def assume_all_effects(run: RecordedRun) -> RecordedRun:
     return replace(
         run,
         injections=tuple(
-            replace(each, effects=tuple(Effect), targets=each.targets or run.contract.nodes)
-            if each in silent
-            else each
-            for each in run.injections
+            replace(injection, effects=tuple(Effect), targets=injection.targets or run.contract.nodes)
+            if injection in silent
+            else injection
+            for injection in run.injections
         ),
     )
 

@@ -90,8 +90,8 @@ class ClientProgram:
             case "ok" if answer.value is msgspec.UNSET and fields["f"] in _WITH_VALUE:
                 raise NodeError(f"{self._argv[0]} answered `{fields['f']}` without a value")
             case "ok":
-                given = ((name, getattr(answer, name)) for name in Reply.__struct_fields__)
-                return Reply(**{name: value for name, value in given if value is not msgspec.UNSET})
+                pairs = ((name, getattr(answer, name)) for name in Reply.__struct_fields__)
+                return Reply(**{name: value for name, value in pairs if value is not msgspec.UNSET})
             case "fail":
                 raise OperationFailed(answer.error)
             case "absent":
@@ -192,7 +192,7 @@ class _Running:
             ids = [msgspec.json.decode(line, type=_Addressed).id]
         except _MALFORMED:
             ids = list(self._waiting)
-        return [_Answer(id=each, outcome="info", error=why) for each in ids]
+        return [_Answer(id=id_, outcome="info", error=why) for id_ in ids]
 
     async def _read(self) -> None:
         assert self._process.stdout is not None, "the program was started with a pipe"

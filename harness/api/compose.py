@@ -53,5 +53,5 @@ class Compose(Struct, frozen=True, kw_only=True, omit_defaults=True):
         if not self.url:
             return self
         names = itertools.chain([self.url_env], (f"{self.url_env}_{number}" for number in itertools.count(2)))
-        name = next(each for each in names if os.environ.setdefault(each, self.url) == self.url)
+        name = next(name for name in names if os.environ.setdefault(name, self.url) == self.url)
         return replace(self, url="", url_env=name)

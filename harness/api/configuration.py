@@ -65,12 +65,12 @@ class Measurement(Struct, frozen=True, kw_only=True):
     @property
     def broken(self) -> frozenset[Copy]:
         """The types of copy for which the guarantee was broken."""
-        return frozenset(each.copy for each in self.copies if each.state == "broken")
+        return frozenset(copy.copy for copy in self.copies if copy.state == "broken")
 
     @property
     def exceeds(self) -> bool:
         """Whether the system waited for more copies than it guarantees."""
-        return any((each.measured or 0) > each.guaranteed for each in self.copies)
+        return any((copy.measured or 0) > copy.guaranteed for copy in self.copies)
 
     @property
     def conclusion(self) -> str:
@@ -81,8 +81,8 @@ class Measurement(Struct, frozen=True, kw_only=True):
             return f"behaves as {self.behaves_as}" + ", with fewer copies than guaranteed" * bool(self.broken)
         if Copy.PRIMARY_DISK in self.broken:
             return "waits for fewer copies than any mode guarantees"
-        some = any(each.measured is not None for each in self.copies)
-        return "was measured only in part" if some else "was not measured"
+        partly = any(copy.measured is not None for copy in self.copies)
+        return "was measured only in part" if partly else "was not measured"
 
 
 Fix = Mapping[str, str | int | bool]

@@ -212,7 +212,7 @@ class Contract(Struct, frozen=True, kw_only=True):
         hindering = (
             (Effect.PARTLY_KILLED, Effect.PAUSED, Effect.SLOWED) if self.failover.fenced_by_supervisor else ()
         )
-        unfenced = any(each.has_effect(Effect.UNFENCED, *hindering) for each in injections)
+        unfenced = any(injection.has_effect(Effect.UNFENCED, *hindering) for injection in injections)
         return self.with_reads(stale_reads=True) if unfenced else self
 
     @property
@@ -304,8 +304,8 @@ class Contract(Struct, frozen=True, kw_only=True):
         held = set(on_disk)
         if self.copies.replica_storage is Medium.MEMORY:
             held |= set(in_memory)
-        own = self.copies.any_majority or primary in on_disk
-        return own and len(held) >= self.copies.count and held.issuperset(self.copies.required_nodes)
+        primary_ok = self.copies.any_majority or primary in on_disk
+        return primary_ok and len(held) >= self.copies.count and held.issuperset(self.copies.required_nodes)
 
 
 def contract_for(

@@ -195,5 +195,5 @@ class Injection(Struct, frozen=True, kw_only=True):
 
 def only_maintenance(injections: Iterable[Injection]) -> bool:
     """Return whether the faults were only maintenance: clean shutdowns or switchovers, possibly with slowdowns."""
-    acted = [each for each in injections if not each.idle and each.effects != (Effect.SLOWED,)]
-    return bool(acted) and all(each.has_effect(Effect.SHUT_DOWN, Effect.SWITCHED_OVER) for each in acted)
+    acted = [fault for fault in injections if not fault.idle and fault.effects != (Effect.SLOWED,)]
+    return bool(acted) and all(fault.has_effect(Effect.SHUT_DOWN, Effect.SWITCHED_OVER) for fault in acted)

@@ -319,9 +319,9 @@ class HasSimulatedTime(Protocol):
 def describe_unexpected_exits(unexpected_exits: Iterable[UnexpectedExit]) -> tuple[str, ...]:
     """Return a line for each unexpected exit. Exits that differ only in numbers, such as times, share a line."""
     groups: dict[object, list[UnexpectedExit]] = {}
-    for each in unexpected_exits:
-        key = each.node, each.process, each.status, re.sub(r"\d+", "", each.last_line)
-        groups.setdefault(key, []).append(each)
+    for crash in unexpected_exits:
+        key = crash.node, crash.process, crash.status, re.sub(r"\d+", "", crash.last_line)
+        groups.setdefault(key, []).append(crash)
     return tuple(
         f"at {first.at_ns / 1e9:.3f} s {first.description}"
         + f"; this happened {len(later) + 1} times" * bool(later)

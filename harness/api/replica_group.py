@@ -237,7 +237,7 @@ class ReplicaGroup:
     @staticmethod
     def of(system: object) -> "ReplicaGroup | None":
         """Return the group that a system keeps in one of its attributes, if any."""
-        return next((each for each in vars(system).values() if isinstance(each, ReplicaGroup)), None)
+        return next((value for value in vars(system).values() if isinstance(value, ReplicaGroup)), None)
 
     def epoch_of(self, node: str) -> int:
         """Return a node's `NodeStatus.epoch`. A replica reports the current epoch only once it has caught up."""
@@ -318,7 +318,7 @@ class ReplicaGroup:
                 await member.interrupt()
                 await member.kill()
             member.left_alone = False
-            self._join(*(each for each in self._members.values() if not each.joining))
+            self._join(*(member for member in self._members.values() if not member.joining))
             return replaced
 
     async def replace_data(self, node: str, replace: Callable[[], Awaitable[None]]) -> int:
@@ -332,10 +332,10 @@ class ReplicaGroup:
                 raise OperationFailed(f"{node} is down")
             affected = list(self._members.values()) if node == self.primary else [member]
             try:
-                for each in affected:
-                    await each.interrupt()
-                    each.needs_clone, each.caught_up, each.led = True, False, 0
-                    await each.kill()
+                for stale in affected:
+                    await stale.interrupt()
+                    stale.needs_clone, stale.caught_up, stale.led = True, False, 0
+                    await stale.kill()
                 await replace()
                 member.needs_clone = False
             finally:

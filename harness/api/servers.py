@@ -73,7 +73,7 @@ def check_parameter(name: str, value: object, reserved: Collection[str]) -> None
     """Raise SettingError if the parameter's name is malformed or `reserved`, or if its value is invalid."""
     if not re.fullmatch(r"\w[\w.-]*", name, re.ASCII):
         raise SettingError("parameters", f"{name!r} is not the name of a server parameter")
-    if name.lower().replace("-", "_") in (each.replace("-", "_") for each in reserved):
+    if name.lower().replace("-", "_") in (word.replace("-", "_") for word in reserved):
         raise SettingError("parameters", f"Acked sets {name} itself")
     if not isinstance(value, Parameter) or not str(value).isprintable():
         raise SettingError("parameters", f"{name} must be a number or one line of text, not {value!r}")
@@ -85,18 +85,16 @@ def timeout_s(
     """Return a server's timeout in seconds. A bare number is a multiple of `unit_s`. Raises SettingError."""
     value = str(parameters.get(name, default))
     units = {"": unit_s, "us": 1e-6, "ms": 1e-3, "s": 1, "min": 60, "h": 3600, "d": 86400}
-    if not (found := re.fullmatch(rf"\s*([0-9]+(?:\.[0-9]*)?)\s*({'|'.join(units)})\s*", value)):
+    if not (match := re.fullmatch(rf"\s*([0-9]+(?:\.[0-9]*)?)\s*({'|'.join(units)})\s*", value)):
         raise SettingError("parameters", f"{name} must be a duration, not {value!r}")
-    return float(found[1]) * units[found[2]]
+    return float(match[1]) * units[match[2]]
 
 
 def server_timeout(
     parameters: Mapping[str, Parameter], name: str, *, unit_s: float = 1.0, default: float = 0
 ) -> Timeout:
     """Return a parameter as a `Timeout`. The lookup ignores case and treats `-` as `_`. Raises SettingError."""
-    spelled = (
-        each for each in parameters if each.lower().replace("-", "_") == name.lower().replace("-", "_")
-    )
+    spelled = (key for key in parameters if key.lower().replace("-", "_") == name.lower().replace("-", "_"))
     name = next(spelled, name)
     return Timeout(
         f"parameters.{name}", timeout_s(parameters, name, unit_s=unit_s, default=str(default)), unit_s

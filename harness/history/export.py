@@ -71,18 +71,18 @@ def completion(operation: Operation) -> dict[str, Any]:
     refused = ok and operation.f == "cas" and _is_keyed(operation) and operation.value is not True
     kind = "fail" if refused else str(operation.outcome)
     value = _return_value(operation) if ok and not refused else _call_value(operation)
-    found = _map(operation, kind, value)
+    entry = _map(operation, kind, value)
     if operation.error is not None:
-        found["error"] = operation.error
-    return found
+        entry["error"] = operation.error
+    return entry
 
 
 def _map(operation: Operation, kind: str, value: Any) -> dict[str, Any]:
     name = _NAMES.get(operation.f, operation.f) if _is_keyed(operation) else operation.f
-    found = {"type": Keyword(kind), "process": operation.process, "f": _keyword(name), "value": value}
+    entry = {"type": Keyword(kind), "process": operation.process, "f": _keyword(name), "value": value}
     if operation.node is not None:
-        found["node"] = operation.node
-    return found
+        entry["node"] = operation.node
+    return entry
 
 
 def _is_keyed(operation: Operation) -> bool:
@@ -94,7 +94,7 @@ def _call_value(operation: Operation) -> Any:
     if not args:
         return None
     if operation.f == _TRANSACTION and len(args) == 1 and isinstance(args[0], list):
-        return [_micro(each) for each in args[0]]
+        return [_micro(step) for step in args[0]]
     if not _is_keyed(operation):
         return args[0] if len(args) == 1 else list(args)
     key, rest = args[0], list(args[1:])
@@ -103,7 +103,7 @@ def _call_value(operation: Operation) -> Any:
 
 def _return_value(operation: Operation) -> Any:
     if operation.f == _TRANSACTION and isinstance(operation.value, list):
-        return [_micro(each) for each in operation.value]
+        return [_micro(step) for step in operation.value]
     if not _is_keyed(operation):
         return operation.value
     return [operation.args[0], operation.value] if operation.f == "get" else _call_value(operation)
@@ -138,7 +138,7 @@ def write(value: Any) -> str:
             text = value.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n").replace("\r", "\\r")
             return f'"{text}"'
         case dict():
-            return "{" + ", ".join(f"{write(key)} {write(each)}" for key, each in value.items()) + "}"
+            return "{" + ", ".join(f"{write(key)} {write(item)}" for key, item in value.items()) + "}"
         case list():
             return "[" + " ".join(map(write, value)) + "]"
     return str(value)

@@ -162,9 +162,9 @@ class History(Struct, frozen=True, kw_only=True, dict=True):
         operations: Iterable[Operation], *, origin: Origin | None = None, truncated: bool = False
     ) -> "History":
         """Build a history from operations in any order. Those that returned at the same time keep their order."""
-        given = list(operations)
-        returned = sorted((op for op in given if op.return_ns is not None), key=attrgetter("return_ns"))
-        pending = sorted((op for op in given if op.return_ns is None), key=attrgetter("call_ns"))
+        unsorted = list(operations)
+        returned = sorted((op for op in unsorted if op.return_ns is not None), key=attrgetter("return_ns"))
+        pending = sorted((op for op in unsorted if op.return_ns is None), key=attrgetter("call_ns"))
         return History(operations=returned + pending, origin=origin, truncated=truncated)
 
     def __len__(self) -> int:

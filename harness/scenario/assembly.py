@@ -134,19 +134,19 @@ def _system(scenario: Scenario, settings: Mapping[str, Any]) -> System:
         compose=scenario.compose,
         ready_s=scenario.ready_s,
     )
-    made = plugins.make(System, scenario.system, config)
-    if not hasattr(made, "_last_statuses"):
-        raise UsageError(f"the `__init__` of {made.name} must begin with `super().__init__(config)`")
-    if not isinstance(made.ports, Mapping) or not all(map(is_port, made.ports.values())):
-        raise UsageError(f"the `ports` of {made.name} must map names to port numbers, not {made.ports!r}")
-    if not isinstance(made.timeouts, tuple | list) or not all(
-        isinstance(each, Timeout) for each in made.timeouts
+    built = plugins.make(System, scenario.system, config)
+    if not hasattr(built, "_last_statuses"):
+        raise UsageError(f"the `__init__` of {built.name} must begin with `super().__init__(config)`")
+    if not isinstance(built.ports, Mapping) or not all(map(is_port, built.ports.values())):
+        raise UsageError(f"the `ports` of {built.name} must map names to port numbers, not {built.ports!r}")
+    if not isinstance(built.timeouts, tuple | list) or not all(
+        isinstance(timeout, Timeout) for timeout in built.timeouts
     ):
-        raise UsageError(f"the `timeouts` of {made.name} must be a tuple of Timeout, not {made.timeouts!r}")
-    if (mode := contract(made).mode) != scenario.mode and scenario.config is None:
-        why = f"with these nodes and settings, {made.name} has the mode {mode}, not {scenario.mode}"
+        raise UsageError(f"the `timeouts` of {built.name} must be a tuple of Timeout, not {built.timeouts!r}")
+    if (mode := contract(built).mode) != scenario.mode and scenario.config is None:
+        why = f"with these nodes and settings, {built.name} has the mode {mode}, not {scenario.mode}"
         raise SettingError("mode", why, (mode,))
-    return made
+    return built
 
 
 def contract(system: System) -> Contract:
@@ -162,33 +162,33 @@ def disk_mb(scenario: Scenario, system: System) -> int:
 
 def workload(scenario: Scenario, system: System | None = None) -> Workload:
     """Build the workload. If a system is given, check that its client supports the workload's operations."""
-    made = plugins.make(Workload, scenario.workload, scenario.workload_options)
-    if made.checkers is not None and not made.checkers:
+    built = plugins.make(Workload, scenario.workload, scenario.workload_options)
+    if built.checkers is not None and not built.checkers:
         raise UsageError(
             f"the workload {scenario.workload} names no checkers, so its writes would not be checked"
         )
-    if made.least_clients > scenario.clients:
+    if built.least_clients > scenario.clients:
         raise SettingError(
             "clients",
-            f"the workload needs {made.least_clients} clients (numbered 0 to {made.least_clients - 1}), "
+            f"the workload needs {built.least_clients} clients (numbered 0 to {built.least_clients - 1}), "
             f"but the scenario has {scenario.clients}",
         )
     if system is not None and system.client_class is not None:
-        lacking = ", ".join(f for f in made.operations if not hasattr(system.client_class, f))
+        lacking = ", ".join(f for f in built.operations if not hasattr(system.client_class, f))
         if lacking:
             raise UsageError(
                 f"{system.name} cannot run the workload {scenario.workload}: its client lacks {lacking}"
             )
-    return made
+    return built
 
 
 def fault(step: FaultStep, system: System | None = None) -> Fault:
     """Build the fault for a step of a scenario, and bind the fault to the system if one is given."""
-    made = plugins.make(Fault, step.fault, step.options)
+    instance = plugins.make(Fault, step.fault, step.options)
     if system is not None:
-        made.bind(system)
-    effects_of(made)
-    return made
+        instance.bind(system)
+    effects_of(instance)
+    return instance
 
 
 def checker(asked: CheckerSpec) -> Checker:
@@ -200,13 +200,13 @@ def checker(asked: CheckerSpec) -> Checker:
 
 def expectations(expect: Mapping[str, Any]) -> Mapping[str, tuple[Expectation, Any]]:
     """Map each name in a scenario's `expect` section to its Expectation plugin and its parsed value."""
-    found = {}
+    options = {}
     for name, value in expect.items():
         known: Mapping[str, Expectation] = plugins.import_builtin("expectations")
         if name not in known:
             raise SettingError(str(name), f"unknown expectation {name!r}", tuple(sorted(known)))
-        found[name] = known[name], known[name].read(name, value)
-    return found
+        options[name] = known[name], known[name].read(name, value)
+    return options
 
 
 T = TypeVar("T")
@@ -273,9 +273,9 @@ def in_fuzzing() -> Mapping[str, FuzzSpec]:
 
     The built-in faults come first, in `FUZZ_ORDER`. Third-party faults follow, sorted by name.
     """
-    found = _declared("in_fuzzing", FuzzSpec)
-    built_in = sorted(filter(is_built_in, found), key=FUZZ_ORDER.index)
-    return {name: found[name] for name in built_in} | dict(found)
+    specs = _declared("in_fuzzing", FuzzSpec)
+    built_in = sorted(filter(is_built_in, specs), key=FUZZ_ORDER.index)
+    return {name: specs[name] for name in built_in} | dict(specs)
 
 
 @functools.cache
@@ -290,12 +290,12 @@ def is_built_in(name: str) -> bool:
 
 
 def _declared(attribute: str, kind: type[Declared]) -> Mapping[str, Declared]:
-    found: dict[str, Declared] = {}
+    by_name: dict[str, Declared] = {}
     for name in plugins.installed(_GROUP):
         with plugins.translate_errors(f"the fault {name} cannot be loaded"):
             declared = getattr(plugins.load(Fault, name), attribute)
         if isinstance(declared, kind):
-            found[name] = declared
+            by_name[name] = declared
         elif declared is not None:
             raise UsageError(f"the fault {name}: its {attribute} is {declared!r:.100}, not a {kind.__name__}")
-    return found
+    return by_name

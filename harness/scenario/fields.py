@@ -122,7 +122,7 @@ class Validator:
         self, error: SettingError, named: YamlNode, *options: YamlNode, also: Iterable[str] = ()
     ) -> None:
         """Record a setting that a plugin has rejected. See the method `plugin` for the other arguments."""
-        table = next((each for each in options if each.locate(error.field) is not None), options[0])
+        table = next((table for table in options if table.locate(error.field) is not None), options[0])
         where = table.locate(error.field) or named.key_where or named.where
         message = f"{error}{_spelling_hint(error, options[0], also)}"
         self.problems.append(Problem(where, table[error.field].path, message))

@@ -69,14 +69,14 @@ def of_options(nodes: Sequence[str]) -> Hosts:
 
 
 def _parse(text: str) -> dict[str, Any]:
-    found = _DESTINATION.fullmatch(text)
-    if found is None or int(found["port"] or 1) not in range(1, 65536) or not _is_ipv6(found["ipv6"] or "::"):
+    match = _DESTINATION.fullmatch(text)
+    if match is None or int(match["port"] or 1) not in range(1, 65536) or not _is_ipv6(match["ipv6"] or "::"):
         raise InvalidValue(
             "expected user@host:port, where user and port may be left out; "
             "put an IPv6 address in [] if a port follows it"
         )
-    host = found["ipv6"] or found["bracketed"] or found["host"]
-    values = {"host": host, "user": found["user"], "port": int(found["port"] or 0)}
+    host = match["ipv6"] or match["bracketed"] or match["host"]
+    values = {"host": host, "user": match["user"], "port": int(match["port"] or 0)}
     return {name: value for name, value in values.items() if value}
 
 
@@ -106,13 +106,13 @@ def _read(table: YamlNode, readers: Readers, validator: Validator) -> dict[str, 
     }
 
 
-def _distinct(found: Sequence[tuple[Host, str]]) -> tuple[Host, ...]:
+def _distinct(entries: Sequence[tuple[Host, str]]) -> tuple[Host, ...]:
     places: dict[tuple[str, int], str] = {}
     problems = []
-    for host, where in found:
+    for host, where in entries:
         former = places.setdefault((host.host, host.port or 22), where)
         if former != where:
             problems.append(Problem(where, "hosts", f"{host.destination} is listed already, at {former}"))
     if problems:
         raise ScenarioError(problems)
-    return tuple(host for host, _ in found)
+    return tuple(host for host, _ in entries)

@@ -175,7 +175,7 @@ class FaultStep(Struct, frozen=True, kw_only=True):
 
     def bound_s(self, preconditions: tuple[Precondition, ...]) -> float:
         """Return how long the step waits for these preconditions."""
-        return max((each.seconds + (self.wait_s or WAIT_S) for each in preconditions), default=0.0)
+        return max((condition.seconds + (self.wait_s or WAIT_S) for condition in preconditions), default=0.0)
 
 
 FINAL_CUT = FaultStep(fault=POWER_CUT, target="all", at_s=0)

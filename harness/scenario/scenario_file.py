@@ -167,12 +167,12 @@ def plain(scenario: Scenario, *, mode: bool = True) -> dict[str, Any]:
         **msgspec.to_builtins(scenario),
         "workload": {**workload, **scenario.workload_options},
         "faults": [entry(step) for step in scenario.faults],
-        "checkers": [{one.name: one.options} if one.options else one.name for one in scenario.checkers],
+        "checkers": [{spec.name: spec.options} if spec.options else spec.name for spec in scenario.checkers],
     }
     if scenario.config and not (mode and scenario.config.answers):
         values["mode"] = None
-    kept = [name for name in FIELDS if values[name] is not False and values[name] not in (None, "", {}, [])]
-    return {name: values[name] for name in kept}
+    in_use = [name for name in FIELDS if values[name] is not False and values[name] not in (None, "", {}, [])]
+    return {name: values[name] for name in in_use}
 
 
 def _read_fields(root: YamlNode, validator: Validator) -> Scenario:
@@ -244,7 +244,7 @@ def _read_config(system: str, validator: Validator, node: YamlNode) -> Configura
         if isinstance(node.value, dict):
             return msgspec.convert(node.plain(), Configuration)
         return maker.read_config(
-            [validator.home(node) / fields.text(each) for each in node.elements or [node]]
+            [validator.home(node) / fields.text(item) for item in node.elements or [node]]
         )
     except (UsageError, msgspec.ValidationError) as error:
         raise InvalidValue(str(error)) from error
@@ -482,8 +482,8 @@ def _repetitions(recurring: Sequence[tuple[FaultStep, Sequence[float]]]) -> list
             at_s=at_s,
             bind=step.bind and f"{step.bind}.{number}",
             target=step.target and "+".join(latest(token, at_s) for token in _tokens(step.target)),
-            before=tuple(renamed(each, at_s) for each in step.before),
-            during=tuple(renamed(each, at_s) for each in step.during),
+            before=tuple(renamed(condition, at_s) for condition in step.before),
+            during=tuple(renamed(condition, at_s) for condition in step.during),
         )
         for step, times in recurring
         for number, at_s in enumerate(times, start=2)

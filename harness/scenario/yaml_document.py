@@ -42,8 +42,8 @@ class ScenarioError(UsageError):
     def __init__(self, problems: Sequence[Problem], document: object = None) -> None:
         mask = Mask(document)
         problems = [
-            structs.replace(each, where=mask.text(each.where), message=mask.text(each.message))
-            for each in problems
+            structs.replace(problem, where=mask.text(problem.where), message=mask.text(problem.message))
+            for problem in problems
         ]
         super().__init__("\n".join(str(problem) for problem in problems))
         self.problems = tuple(problems)
@@ -162,9 +162,9 @@ def read(text: str, source: str, *, lines: bool = True) -> YamlNode:
 def of_value(value: Any, where: str, key_where: str = "") -> YamlNode:
     """Return the nodes for ordinary Python objects, all with the position `where`."""
     if isinstance(value, Mapping):
-        value = {str(key): of_value(each, where, where) for key, each in value.items()}
+        value = {str(key): of_value(item, where, where) for key, item in value.items()}
     elif isinstance(value, list | tuple):
-        value = [of_value(each, where) for each in value]
+        value = [of_value(item, where) for item in value]
     return YamlNode(value, where, key_where)
 
 

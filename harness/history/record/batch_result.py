@@ -151,7 +151,7 @@ class LossesByMode(Struct, frozen=True, kw_only=True):
     @property
     def sentences(self) -> tuple[str, ...]:
         """A sentence for each mode."""
-        return tuple(f"{mode} {does}." for mode, does in self.modes.items())
+        return tuple(f"{mode} {effect}." for mode, effect in self.modes.items())
 
 
 class ProbeAnswer(Struct, frozen=True, kw_only=True):

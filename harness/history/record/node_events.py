@@ -168,7 +168,7 @@ def read(directory: Path, nodes: tuple[str, ...], system: System, origin: Origin
     of_nodes = [_of_node(directory, node, system, origin) for node in nodes]
     events = sorted((event for reported in of_nodes for event in reported.events), key=attrgetter("at_ns"))
     errors_ns = sorted(reported.clock_error_ns for reported in of_nodes)
-    if (cut_ns := min((each.cut_ns for each in of_nodes if each.cut_ns is not None), default=None)) is None:
+    if (cut_ns := min((log.cut_ns for log in of_nodes if log.cut_ns is not None), default=None)) is None:
         return RecordedEvents(tuple(events), sum(errors_ns[-2:]), complete=True)
     before_cut = tuple(event for event in events if event.at_ns < cut_ns)
     return RecordedEvents(clock_error_ns=sum(errors_ns[-2:]), cut_ns=cut_ns, before_cut=before_cut)

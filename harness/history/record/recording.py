@@ -116,7 +116,7 @@ class Recording:
         reported = node_events.read(
             self.directory, assembly.machine_names(self.scenario), self.system, origin
         )
-        events = (self.mask.record(each) if hasattr(each, "reason") else each for each in reported.events)
+        events = (self.mask.record(event) if hasattr(event, "reason") else event for event in reported.events)
         return reported._replace(events=tuple(events))
 
     @cached_property

@@ -60,9 +60,9 @@ def first_cause_title(verdict: Verdict, causes: Iterable[RootCause]) -> str:
 
 def format_ids(ids: Iterable[int]) -> str:
     """Format ids as ranges, such as "4-9,11". Negative ids denote initial values, not writes, and are omitted."""
-    found = {each for each in ids if each >= 0}
-    firsts = sorted(each for each in found if each - 1 not in found)
-    lasts = sorted(each for each in found if each + 1 not in found)
+    valid = {id_ for id_ in ids if id_ >= 0}
+    firsts = sorted(id_ for id_ in valid if id_ - 1 not in valid)
+    lasts = sorted(id_ for id_ in valid if id_ + 1 not in valid)
     return ",".join(str(a) if a == b else f"{a}-{b}" for a, b in zip(firsts, lasts, strict=True))
 
 
@@ -240,7 +240,7 @@ class RunResult(Struct, frozen=True, kw_only=True):
                 f"{'the run was skipped' if self.applies else 'the scenario does not apply'}: {self.skipped}"
             )
         if self.verdict is Verdict.PASSED:
-            return _kept(self)
+            return _passed_headline(self)
         if self.interrupted and self.verdict is Verdict.INCONCLUSIVE:
             return "the run was interrupted" + ("" if self.checks else " before it could be checked")
         if not self.checks:
@@ -254,7 +254,7 @@ def _forbidden(result: RunResult) -> str:
     return f"{lost}, and {'the scenario' if result.guarantee else result.mode} forbids {what}"
 
 
-def _kept(result: RunResult) -> str:
+def _passed_headline(result: RunResult) -> str:
     if result.lost is None:
         return "no check found a violation, but the run was not checked for lost writes"
     lost = lost_of(result.lost, result.looked_for)

@@ -148,7 +148,7 @@ def summarize(result: RunResult, *, directory: Path | None) -> RunSummary:
     # A server is expected to exit after a disk error.
     broken = affected_nodes(result.injections, [Effect.DISK_FAILED])
     unexpected_exits = tuple(
-        each for each in result.unexpected_exits if each.node not in broken or each.status < 0
+        crash for crash in result.unexpected_exits if crash.node not in broken or crash.status < 0
     )
     fields.update(headline=result.headline, causes=causes, unexpected_exits=unexpected_exits)
     fields.update(only_maintenance=only_maintenance(result.injections) and not result.unexpected_exits)
@@ -166,10 +166,10 @@ class CommandFailure(Struct, frozen=True, kw_only=True):
 
 def side_by_side(runs: Sequence[RunSummary]) -> Mapping[str, Mapping[str, RunSummary]]:
     """Return the test cases that ran on several backends, keyed by title and then by backend."""
-    found: dict[str, dict[str, RunSummary]] = {}
+    by_title: dict[str, dict[str, RunSummary]] = {}
     for run in runs:
-        found.setdefault(run.title, {})[run.backend] = run
-    return {title: by_backend for title, by_backend in found.items() if len(by_backend) > 1}
+        by_title.setdefault(run.title, {})[run.backend] = run
+    return {title: by_backend for title, by_backend in by_title.items() if len(by_backend) > 1}
 
 
 def compared_backends(runs: Sequence[RunSummary]) -> tuple[str, ...]:

@@ -67,12 +67,14 @@ _ISOLATED = {"shape": "isolated"}
 
 def of_system(system: str) -> Mapping[str, FaultScenario]:
     """Return the built-in fault scenarios, followed by the system's own. Raises UsageError or PluginError."""
-    own = {
-        name: FaultScenario(what=each.what, asks=each.asks, steps=partial(_own, each), nodes=2, failover=True)
-        for name, each in plugins.load(System, system).fault_scenarios.items()
+    custom = {
+        name: FaultScenario(
+            what=spec.what, asks=spec.asks, steps=partial(_steps, spec), nodes=2, failover=True
+        )
+        for name, spec in plugins.load(System, system).fault_scenarios.items()
         if name not in FAULT_SCENARIOS
     }
-    return {**FAULT_SCENARIOS, **own}
+    return {**FAULT_SCENARIOS, **custom}
 
 
 def _without_lag(contract: Contract) -> str:
@@ -88,7 +90,7 @@ def usual(offered: Iterable[str]) -> tuple[str, ...]:
     return tuple(name for name in offered if name != NONE)
 
 
-def _own(fault_scenario: CustomFaultScenario, timing: ScenarioTiming) -> Iterator[FaultStep]:
+def _steps(fault_scenario: CustomFaultScenario, timing: ScenarioTiming) -> Iterator[FaultStep]:
     end_s, last = destroyed_at_s(timing.calm_s), None
     for faults, at_s, for_s in (
         (fault_scenario.before, 0.0, end_s),

@@ -153,7 +153,7 @@ def fit_to_backends(plan: Plan, *, configured: bool) -> tuple[Plan, Sequence[str
         offered = fault_scenarios.usual(fault_scenarios.of_system(plan.system))
     except UsageError:  # the caller reports an unknown backend or system later
         return plan, ()
-    choices = list(filter(None, (each.default_matrix() for each in backends)))
+    choices = list(filter(None, (backend.default_matrix() for backend in backends)))
     if not choices or not plan.has_columns:
         return plan, ()
     default = choices[0]
@@ -171,7 +171,7 @@ def fit_to_backends(plan: Plan, *, configured: bool) -> tuple[Plan, Sequence[str
         least_timeout_s=default.least_timeout_s,
         rate=default.rate or plan.rate,
     )
-    timeout_s = max(each.server_timeout_s for each in choices)
+    timeout_s = max(choice.server_timeout_s for choice in choices)
     if timeout_s > plan.operation_timeout_s and not assembly.can_simulate(plan.system):
         # Lengthen the run, and with it the faults, so that a client can time out and try another node meanwhile.
         plan = replace(
@@ -193,10 +193,10 @@ def usual_jobs(plan: Plan, cpus: int) -> int:
 
 def refuse_changes(changes: Sequence[Override]) -> None:
     """Raise UsageError if an override changes a field that the matrix sets for each test case."""
-    for each in changes:
-        if each.path[0] in ("name", "mode", "system", "backend", "seed", "faults"):
+    for change in changes:
+        if change.path[0] in ("name", "mode", "system", "backend", "seed", "faults"):
             raise UsageError(
-                f"{each.label}: the matrix sets this field; use an option such as --mode or --seed instead"
+                f"{change.label}: the matrix sets this field; use an option such as --mode or --seed instead"
             )
 
 
@@ -204,16 +204,16 @@ def columns(plan: Plan) -> list[MatrixColumn]:
     """Return the columns of a plan; raises UsageError for unknown names."""
     offered = tuple(fault_scenarios.of_system(plan.system))
     refuse_unknown("scenario", plan.fault_scenarios, offered)
-    found = [
+    columns = [
         MatrixColumn(name)
         for name in (fault_scenarios.usual(offered) if plan.by_default else plan.fault_scenarios)
     ]
     for fault in FULL_MATRIX_FAULTS if plan.by_default and plan.full else plan.faults:
         try:
-            found += every_variant(fault)
+            columns += every_variant(fault)
         except InvalidValue as error:
             raise UsageError(f"--fault {fault}: {error}") from None
-    return list({column.title: column for column in found}.values())
+    return list({column.title: column for column in columns}.values())
 
 
 def every_variant(fault: str) -> list[MatrixColumn]:
@@ -223,7 +223,7 @@ def every_variant(fault: str) -> list[MatrixColumn]:
         raise InvalidValue("that is a fault scenario, not a single fault")
     if name not in in_matrix():
         raise InvalidValue(f"unknown fault{hint(name, in_matrix())}")
-    variants = {each.label: each for each in in_matrix()[name].variants}
+    variants = {variant.label: variant for variant in in_matrix()[name].variants}
     if colon and label not in variants:
         raise InvalidValue(f"unknown variant of {name}{hint(label, variants)}")
     return [MatrixColumn(name, each) for each in variants.values() if not colon or each.label == label]

@@ -93,11 +93,11 @@ def steps(timing: ScenarioTiming) -> Iterator[FaultStep]:
     cut = replace(stall, fault="partition", options={"shape": shape, "brief": True})
     replicas = numbered_replicas(len(contract.nodes))
     sets, critical = _replica_sets(contract, replicas)
-    own = ["primary"]
+    with_primary = ["primary"]
     if contract.mode is Mode.QUORUM and len(replicas) > 1:  # a quorum need not include the primary
-        own.append("+".join(("primary", *replicas[copies.count - 1 :])))
+        with_primary.append("+".join(("primary", *replicas[copies.count - 1 :])))
     at_s = 0.0
-    for step, targets, pause_s in ((stall, own + sets, _FLOW_S), (cut, sets, for_s + _RESEND_S)):
+    for step, targets, pause_s in ((stall, with_primary + sets, _FLOW_S), (cut, sets, for_s + _RESEND_S)):
         for target in targets:
             for _ in range(_ROUNDS):
                 yield replace(step, target=target, at_s=at_s, for_s=for_s, when=Condition.ACKNOWLEDGED)
@@ -105,7 +105,7 @@ def steps(timing: ScenarioTiming) -> Iterator[FaultStep]:
     limit_s = _SLOW_SAMPLING_S if timing.slow_backend else _SAMPLING_S
     # A write that waits for a replica's disk also waits for its memory, so one kind of stall is enough.
     for step, targets, within_s in (
-        (stall, own[-1:] if copies.any_majority else own[:1], limit_s),
+        (stall, with_primary[-1:] if copies.any_majority else with_primary[:1], limit_s),
         (cut if copies.replica_storage is Medium.MEMORY else stall, critical, 2 * limit_s),
     ):
         # TCP must retransmit between two partitions, or a connection could starve until a timeout expires.
@@ -134,8 +134,8 @@ def _replica_sets(contract: Contract, replicas: Sequence[str]) -> tuple[list[str
 def _subsets(replicas: Sequence[str], size: int) -> list[str]:
     """Return the sets of one size. If there are too many, return those whose members are adjacent in a ring."""
     if math.comb(count := len(replicas), size) <= _MOST_SETS:
-        return ["+".join(each) for each in combinations(replicas, size) if each]
+        return ["+".join(nodes) for nodes in combinations(replicas, size) if nodes]
     return [
-        "+".join(each for index, each in enumerate(replicas) if (index - first) % count < size)
+        "+".join(node for index, node in enumerate(replicas) if (index - first) % count < size)
         for first in range(count)
     ]

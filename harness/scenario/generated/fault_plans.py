@@ -80,7 +80,7 @@ class Planner:
             steps = self._timed(steps[-1].at_s + FAILOVER_S, steps)
         else:
             steps = self._extended(at_s, [])
-        while long and (at_s := max(map(ends_at_s, steps))) + sum(each.wait_s or 0 for each in steps) < end_s:
+        while long and (at_s := max(map(ends_at_s, steps))) + sum(step.wait_s or 0 for step in steps) < end_s:
             steps = self._extended(at_s, steps)
         if draws.chance(OVERLAPPED):
             self._add_overlap(steps)
@@ -238,7 +238,7 @@ class Planner:
 
     def _ended_with(self, step: FaultStep, steps: Sequence[FaultStep]) -> FaultStep:
         """Sometimes make a step end together with an overlapping step, so that their nodes recover at once."""
-        ends_s = [one.at_s + one.for_s for one in steps if one.for_s]
+        ends_s = [other.at_s + other.for_s for other in steps if other.for_s]
         ends_s = [end_s for end_s in ends_s if end_s > step.at_s + 2 * NEAR_S]
         if not ends_s or not self._draws.chance(TOGETHER):
             return step
@@ -247,12 +247,12 @@ class Planner:
 
     def _maybe_reuse_targets(self, step: FaultStep, steps: Sequence[FaultStep]) -> FaultStep:
         """Sometimes give `step` the targets of an earlier step. Otherwise give `step` a name for later use."""
-        named = [one.bind for one in steps if one.bind is not None and one.at_s <= step.at_s]
+        named = [other.bind for other in steps if other.bind is not None and other.at_s <= step.at_s]
         draws = self._draws
         if named and not in_fuzzing()[step.fault].own_target and draws.chance(0.3):
             return replace(step, target=f"${draws.choice(named)}")
-        taken = {one.bind for one in steps}
-        name = next(name for number in range(len(steps) + 1) if (name := f"f{number}") not in taken)
+        bound = {other.bind for other in steps}
+        name = next(name for number in range(len(steps) + 1) if (name := f"f{number}") not in bound)
         return replace(step, bind=name) if _has_targets(step) else step
 
 

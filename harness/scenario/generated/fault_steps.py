@@ -54,7 +54,7 @@ def needs(kind: str) -> Mapping[str, Capability]:
 def effects(*kinds: str) -> frozenset[Effect]:
     """Return the effects that the classes of these faults declare."""
     declared = (plugins.load(Fault, kind).effects for kind in kinds)
-    return frozenset(effect for each in declared if isinstance(each, Collection) for effect in each)
+    return frozenset(effect for group in declared if isinstance(group, Collection) for effect in group)
 
 
 class Timing(Struct, frozen=True, kw_only=True):
@@ -93,7 +93,7 @@ class StepGenerator:
         self.removing = [
             kind for kind in kinds if kind in self.isolating or effects(kind) & {Effect.KILLED, Effect.PAUSED}
         ]
-        self.timeouts_s = [each / self.scale for each in timing.timeouts_s]
+        self.timeouts_s = [timeout_s / self.scale for timeout_s in timing.timeouts_s]
         self.degrades, self.triggers = timing.degrades, timing.triggers
         self.nodes, self.names = scenario.nodes, assembly.machine_names(scenario)
         span_s = scenario.time_limit_s / self.scale
@@ -111,7 +111,7 @@ class StepGenerator:
                 for_s=injection.for_s or for_s,
                 options=injection.options,
             )
-        if self.lacking and any(each.__name__ in self.lacking for each in assembly.fault(step).needs):
+        if self.lacking and any(need.__name__ in self.lacking for need in assembly.fault(step).needs):
             return replace(step, options={})
         return step
 

@@ -159,8 +159,8 @@ def _few_kinds(draws: Draws, mode: Mode, kinds: Sequence[str]) -> Sequence[str]:
     """
     ending = Effect.MEMORY_LOST if mode is Mode.SEMI_SYNC_MEMORY else Effect.KILLED
     groups = (
-        [each for each in kinds if in_fuzzing()[each].isolating],
-        [each for each in kinds if ending in effects(each)],
+        [kind for kind in kinds if in_fuzzing()[kind].isolating],
+        [kind for kind in kinds if ending in effects(kind)],
     )
     removing = [draws.choice(group) for group in groups if group and draws.chance(REMOVAL)]
     return [*removing, *draws.shuffled(kinds)[: 2 + draws.below(4) - len(removing)]]
@@ -197,8 +197,8 @@ def _timing(scenario: Scenario, fuzz_target: FuzzTarget) -> Timing:
         return Timing(timeouts_s=TIMEOUTS_S, lacking=fuzz_target.lacking)
     timeouts_s = tuple(each.seconds for each in system.timeouts if each.seconds <= LONGEST_S) or TIMEOUTS_S
     scale = 1.0 if plugins.implements(system, System.draw_setup) else max(1.0, max(timeouts_s) / PLANNED_S)
-    methods = (each for kind in in_fuzzing() for each in needs(kind).values() if not isinstance(each, type))
-    lacking = tuple(each.__name__ for each in methods if not plugins.implements(system, each))
+    methods = (need for kind in in_fuzzing() for need in needs(kind).values() if not isinstance(need, type))
+    lacking = tuple(method.__name__ for method in methods if not plugins.implements(system, method))
     # Promoting a stale replica loses writes even in a correct system. If the nodes do not report what they stored,
     # Acked cannot tell such a loss from a bug, so the plan always promotes the most advanced replica.
     return Timing(

@@ -62,16 +62,16 @@ def fuzz_target(
     given: dict[str, str | int] = {"system": system, "backend": backend, "nodes": nodes or NODES}
     options = [overrides.of_option(f"--{key}", key, value) for key, value in given.items()]
     accepted = _accepted(wanted, [*options, *changes])
-    kept = _assigned(changes, accepted[0])
+    assigned = _assigned(changes, accepted[0])
     if accepted[0].compose:
         nodes = accepted[0].nodes
     return replace(
         base,
         system=system,
         backend=backend,
-        modes=wanted if len(accepted) == len(Mode) else tuple(each.mode for each in accepted),
-        settings={**base.settings, **kept.get("settings", {})},
-        kept=kept if assembly.is_simulator(backend) else {**REAL_PATIENCE, **kept},
+        modes=wanted if len(accepted) == len(Mode) else tuple(scenario.mode for scenario in accepted),
+        settings={**base.settings, **assigned.get("settings", {})},
+        kept=assigned if assembly.is_simulator(backend) else {**REAL_PATIENCE, **assigned},
         faults=named or base.faults,
         nodes=base.nodes if nodes is None else nodes,
     )
@@ -144,6 +144,6 @@ def one_of(name: str, names: Iterable[str], option: str) -> str:
         return name
     known = f"known: {', '.join(names)}"
     if len(names) > MOST_NAMES:
-        some = difflib.get_close_matches(name, names, n=NEAREST, cutoff=0.0)
-        known = f"the nearest of {len(names)} are: {', '.join(some)}"
+        nearest = difflib.get_close_matches(name, names, n=NEAREST, cutoff=0.0)
+        known = f"the nearest of {len(names)} are: {', '.join(nearest)}"
     raise UsageError(f"{option} {name}: unknown name ({known}){suggest(name, names)}")

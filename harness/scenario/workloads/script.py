@@ -88,10 +88,10 @@ class script(StandardWorkload):  # noqa: N801 - named as in scenarios
     def generator(self, nodes: tuple[str, ...], *, seed: int) -> Generator:
         """Return the writes that Acked uses to check that the system is up, and then the listed operations."""
         base = self._base.generator(nodes, seed=seed)
-        own, _ = reserve(self._base, base, RESERVED)
-        taken = {element for write in own for element in self._base.writes(write)}
+        generated, _ = reserve(self._base, base, RESERVED)
+        written = {element for write in generated for element in self._base.writes(write)}
         for place, call in enumerate(self._calls):
-            for key, value in taken.intersection(self._base.writes(call.invocation)):
+            for key, value in written.intersection(self._base.writes(call.invocation)):
                 raise UsageError(f"calls.{place}: {key}={value} collides with one of Acked's own writes")
         lines: dict[int, list[_Call]] = {}
         for call in sorted(self._calls, key=lambda call: call.at_ns):
@@ -103,7 +103,7 @@ class script(StandardWorkload):  # noqa: N801 - named as in scenarios
             span_ns=self._until_ns,
             start_ns=None,
         )
-        return in_order([*own, listed])
+        return in_order([*generated, listed])
 
     def final_reads(self, keys: Iterable[str], node: str) -> Iterator[Invocation]:
         """Yield the final reads of the base workload."""

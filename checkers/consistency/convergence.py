@@ -167,8 +167,8 @@ def _views(views: Mapping[str, Any]) -> Iterator[str]:
     for node, view in sorted(views.items()):
         shown = _elements(view)
         missing = [element for element in everything if element not in set(shown)]
-        lacks = f", lacks {_sample(missing)}" if missing else ""
-        yield f"{node}: {plural(len(shown), 'element')}{lacks}, ends with {_sample(shown[-3:])}"
+        lacks = f", lacks {_few(missing)}" if missing else ""
+        yield f"{node}: {plural(len(shown), 'element')}{lacks}, ends with {_few(shown[-3:])}"
 
 
 def _elements(view: Any) -> list[Any]:
@@ -177,7 +177,7 @@ def _elements(view: Any) -> list[Any]:
     return list(view) if isinstance(view, list | tuple) else [view]
 
 
-def _sample(elements: Sequence[Any]) -> str:
+def _few(elements: Sequence[Any]) -> str:
     return first_few(elements, 10) or "nothing"
 
 
@@ -293,10 +293,10 @@ def _diagnose_writes(
         title=title,
         sentence=_sentence(facts, wrong),
         operations=[flaw.write.id for flaw in flaws],
-        follows=("durability/exactly-once",)
+        possible_causes=("durability/exactly-once",)
         if kind == _REPEATS
         else ("durability/unique-epochs", "truncation"),
-        through=[(flaw.write.id,) for flaw in flaws if flaw.kind == flaws[0].kind],
+        involved_ids=[(flaw.write.id,) for flaw in flaws if flaw.kind == flaws[0].kind],
     )
     read = decisive(facts.read_ns(write.key), wrong, kind)
     return with_explanation(diagnosis, *write_steps(facts, write), *faults, read)

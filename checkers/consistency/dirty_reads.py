@@ -223,8 +223,8 @@ def _diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagn
         sentence=f"At {at(seen.return_ns)} {seen.read} showed {write.element}, which "
         f"{'was never acknowledged and ' * unanswered}is missing from the final state.{_PEEK_HINT * needs_hint}",
         operations=ids,
-        follows=(f"durability/{loss.status}-loss", "convergence"),
-        through=_with_predecessors(facts, writes) if unanswered else list(zip(ids)),
+        possible_causes=(f"durability/{loss.status}-loss", "convergence"),
+        involved_ids=_with_predecessors(facts, writes) if unanswered else list(zip(ids)),
         consequence=(reads, f"read {what}", f"reads {what}"),
     )
     shown = decisive(seen.return_ns, f"{seen.read} shows the write", loss.how)

@@ -492,7 +492,7 @@ def _finding(violations: Sequence[_Violation], place: int, checked: int) -> Find
         sentence=f"Operation {last.id} on {quoted(reported.key)} ({_describe(last)}) {why}.",
         steps=in_order((*steps, decisive(last.return_ns, last_step))),
         operations=[last.id, *(call.id for other in covered for call in other.proof)],
-        through=[[call.id for call in other.proof] for other in covered],
+        involved_ids=[[call.id for call in other.proof] for other in covered],
         consequence=(len(covered), f"{noun} is {therefore}", f"{noun}s are {therefore}"),
     )
     omitted = len(reported.proof) - len(listed)

@@ -189,7 +189,7 @@ def _diagnosis(run: RecordedRun, clause: str, title: str, faults: Sequence[Injec
         sentence=sentence,
         steps=in_order((*map(fault_step, faults[-3:]), *steps)),
         injections=tuple(injection.id for injection in reversed(faults[-3:])),
-        follows=("retention/readable-disk",) if refusing else (),
+        possible_causes=("retention/readable-disk",) if refusing else (),
     )
 
 

@@ -304,8 +304,8 @@ def _late_finding(write: LedgerRow, newer: LedgerRow) -> Finding:
             decisive(write.end_ns, f"{old} acknowledges the write in epoch {write.epoch}"),
         ),
         operations=(write.id,),
-        follows=("durability/forbidden-loss",),
-        through=[(write.id,)],
+        possible_causes=("durability/forbidden-loss",),
+        involved_ids=[(write.id,)],
     )
     return violation(
         f"epoch {write.epoch} acknowledged {write.element} after epoch {newer.epoch} had taken over",

@@ -434,9 +434,7 @@ def _dependency_graph(
         key, shown = key_list.key, set(key_list.longest)
         order = [(key_list.writer[value].id, value) for value in key_list.longest]
         unread = [
-            (id_, suffix[-1])
-            for id_, suffix in key_list.appends.items()
-            if id_ in graph and suffix[-1] not in shown
+            (id_, new[-1]) for id_, new in key_list.appends.items() if id_ in graph and new[-1] not in shown
         ]
         for writer, value in unread:
             graph.nodes[writer]["unread"][key] = value
@@ -654,8 +652,10 @@ def _finding(cases: Sequence[Anomaly], level: str, transactions: Mapping[int, Tr
         sentence=f"{cases[0].sentence}.",
         steps=(*steps, replace(last, decisive=True)),
         operations=[id_ for case in cases[:_SHOWN] for id_ in case.ids],
-        follows=tuple(f"{RunTransactions.name}/{graver}" for graver in ANOMALIES[: ANOMALIES.index(name)]),
-        through=[case.ids for case in cases[:_SHOWN]],
+        possible_causes=tuple(
+            f"{RunTransactions.name}/{kind}" for kind in ANOMALIES[: ANOMALIES.index(name)]
+        ),
+        involved_ids=[case.ids for case in cases[:_SHOWN]],
         consequence=(
             len(cases),
             "isolation anomaly follows from that",

@@ -135,7 +135,7 @@ def _wrong_balances(run: RecordedRun, wrong: Mapping[str, tuple[Any, int]]) -> I
         clause="whole-transfers",
         title=title,
         sentence=f"In the end {examples[0]}.",
-        follows=("durability/exactly-once", "convergence"),
+        possible_causes=("durability/exactly-once", "convergence"),
     )
     yield violation(title, *_examples(examples), diagnosis=with_explanation(diagnosis, *faults, read))
 

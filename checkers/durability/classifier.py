@@ -52,7 +52,7 @@ class LossClassifier:
 
     def __init__(self, facts: RunFacts) -> None:
         self._facts = facts
-        self._why_inconclusive = checker.why(facts.run)
+        self._why_inconclusive = checker.describe_undeclared(facts.run)
         self._at_worst = (
             LossClassifier(RunFacts(checker.assume_all_effects(facts.run)))
             if self._why_inconclusive

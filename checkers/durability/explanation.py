@@ -62,8 +62,8 @@ def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> D
         operations=sorted(ids, key=lambda id_: id_ != first.write.id),
         lost=True,
         lost_ns=_certain_ns(facts, first),
-        follows=follows,
-        through=through,
+        possible_causes=follows,
+        involved_ids=through,
         consequence=(len(ids), "acknowledged write was lost", "acknowledged writes were lost"),
     )
     return with_explanation(diagnosis, *faults, *steps)

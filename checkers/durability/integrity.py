@@ -88,8 +88,8 @@ def _diagnosis(facts: RunFacts, clause: str, title: str, damages: Sequence[_Dama
         title=title.format(plural(len(ids or damages), "write")),
         sentence=f"At {at(read_ns)} {read} showed {first.what}.",
         operations=ids or [damage.read.id for damage in damages if damage.read],
-        follows=("convergence", "durability/exactly-once") if clause == "list-order" else (),
-        through=list(zip(ids)),
+        possible_causes=("convergence", "durability/exactly-once") if clause == "list-order" else (),
+        involved_ids=list(zip(ids)),
     )
     written = write_steps(facts, first.write) if first.write else ()
     return with_explanation(diagnosis, *written, *faults, decisive(read_ns, f"{read} shows {first.what}"))
@@ -234,8 +234,10 @@ def _diagnose_counter(facts: RunFacts, key: str, final: int, possible: range, fa
                 f"the final read of {facts.run.final_primary} shows that {key} is {final:,}",
             ),
         ),
-        follows=("durability/failed-writes",) if refused else ("convergence",) if final < least else (),
-        through=() if refused else [[op.id for op in history.called("increment") if op.args[0] == key]],
+        possible_causes=(
+            ("durability/failed-writes",) if refused else ("convergence",) if final < least else ()
+        ),
+        involved_ids=() if refused else [[op.id for op in history.called("increment") if op.args[0] == key]],
     )
 
 
@@ -263,7 +265,9 @@ class Integrity(Checker):
             return result_of(self.name, f"{tools} found no damage on {names(run.inspections)}")
         damaged_disks = set(runbook.affected_nodes(run.injections, UNRELIABLE_DISK)) & set(run.contract.nodes)
         permitted_cause = (
-            f"a fault damaged the disk of {names(damaged_disks)}" if damaged_disks else checker.why(run)
+            f"a fault damaged the disk of {names(damaged_disks)}"
+            if damaged_disks
+            else checker.describe_undeclared(run)
         )
         findings = []
         for node, inspection in damaged.items():

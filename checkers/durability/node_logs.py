@@ -135,7 +135,7 @@ class _DurableLog:
             clause="readable-disk",
             title=f"{self._node} rejected its disk, though no fault had damaged it",
             sentence=f"At {at(event.at_ns)} {self._node} could not use its own files: {event.reason}.",
-            follows=(f"copies/ack/{kind}",) if kind else (),
+            possible_causes=(f"copies/ack/{kind}",) if kind else (),
         )
         undamaged = self._sealed and all(at_ns > event.at_ns for at_ns in self._unexpected_exits_ns)
         return Finding(
@@ -161,8 +161,8 @@ class _DurableLog:
             sentence=f"At {at(started.at_ns)} {node} started with {log}, although it had reported entry {last} "
             f"of epoch {epoch} on its disk.",
             operations=ledger.id[gone].tolist(),
-            follows=("copies",),
-            through=[ledger.id[gone].tolist()],
+            possible_causes=("copies",),
+            involved_ids=[ledger.id[gone].tolist()],
         )
         return self._with_explanation(diagnosis, started.at_ns, f"starts with {log}", kind)
 

@@ -151,7 +151,9 @@ def link_to_causes(run: RecordedRun, result: CheckResult) -> CheckResult:
     shared = {id(each.diagnosis): each.diagnosis for each in result.findings if each.diagnosis is not UNSET}
     for key, old in shared.items():
         shared[key] = replace(
-            old, follows=(*_WRONG_DATA, *old.follows), through=_add_involved_writes(run, old.through)
+            old,
+            possible_causes=(*_WRONG_DATA, *old.possible_causes),
+            involved_ids=_add_involved_writes(run, old.involved_ids),
         )
     findings = (replace(each, diagnosis=shared.get(id(each.diagnosis), UNSET)) for each in result.findings)
     return replace(result, findings=tuple(findings))

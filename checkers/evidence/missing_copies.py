@@ -158,7 +158,7 @@ def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: Explanati
     predicate = "acknowledged while too few nodes could be reached"
     return replace(
         diagnosis,
-        follows=("durability/forbidden-loss",),
-        through=[diagnosis.operations],
+        possible_causes=("durability/forbidden-loss",),
+        involved_ids=[diagnosis.operations],
         consequence=(ledger.operations(mask), f"write was {predicate}", f"writes were {predicate}"),
     )

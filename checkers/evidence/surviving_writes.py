@@ -172,8 +172,8 @@ def miss_diagnosis(
         title=f"{plural(len(ids), 'read')} {what}",
         sentence=f"At {at(answered_ns)} {node} answered {role} without {write}{since}.",
         operations=ids,
-        follows=("convergence", "durability/list-order", "durability/atomicity", "recency", *early),
-        through=[(write.id, missed.id) for write, missed in misses],
+        possible_causes=("convergence", "durability/list-order", "durability/atomicity", "recency", *early),
+        involved_ids=[(write.id, missed.id) for write, missed in misses],
     )
     elected = (ExplanationStep(election.at_ns, becomes_primary(election)) for election in elections[-1:])
     asked = ExplanationStep(read.call_ns, f"a client reads {write.key}")

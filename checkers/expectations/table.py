@@ -87,7 +87,7 @@ def _group_under(answer: Answer, results: Results, checker: str, name: str, titl
         diagnosis = finding.diagnosis
         if diagnosis is not UNSET and (diagnosis.lost or name != "loss"):
             unmet = replace(diagnosis, clause=name, title=title, consequence=_NOT_MET)
-            diagnosis = replace(unmet, follows=(f"{checker}/{diagnosis.clause}",), through=())
+            diagnosis = replace(unmet, possible_causes=(f"{checker}/{diagnosis.clause}",), involved_ids=())
             return replace(answer, lines=(finding.title, *finding.lines), diagnosis=diagnosis)
     return answer
 

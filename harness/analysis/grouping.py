@@ -54,7 +54,7 @@ def validate_findings(check: CheckResult) -> None:
         msgspec.json.decode(msgspec.json.encode(group_findings([check])[1]), type=list[RootCause])
         for symptom in _symptoms(0, check):  # also exercise the fields that link findings of different checks
             _consequences([symptom.diagnosis])
-            frozenset().union(*symptom.diagnosis.through)
+            frozenset().union(*symptom.diagnosis.involved_ids)
     except (TypeError, ValueError, AttributeError, msgspec.MsgspecError) as error:
         raise TypeError(f"{check.checker} returned a malformed Finding or Diagnosis: {error}") from error
 
@@ -126,13 +126,13 @@ def _find_parent(symptom: _Symptom, symptoms: Sequence[_Symptom]) -> _Symptom | 
                 return other
     candidates = [
         other
-        for name in symptom.diagnosis.follows
+        for name in symptom.diagnosis.possible_causes
         for other in symptoms
         if f"{other.key}/".startswith(f"{name}/") and other.verdict is symptom.verdict
         if other.root is not symptom
     ]
     votes = Counter[_Symptom]()
-    for ids in symptom.diagnosis.through:
+    for ids in symptom.diagnosis.involved_ids:
         match = next((other for other in candidates if not other.operations.isdisjoint(ids)), None)
         if match is None:
             return None
@@ -142,7 +142,8 @@ def _find_parent(symptom: _Symptom, symptoms: Sequence[_Symptom]) -> _Symptom | 
 
 def _cause(symptoms: Sequence[_Symptom]) -> RootCause:
     roots = [symptom for symptom in symptoms if symptom.parent is None]
-    followers = sorted((each for each in symptoms if each.parent), key=lambda each: not each.diagnosis.lost)
+    followers = [symptom for symptom in symptoms if symptom.parent]
+    followers.sort(key=lambda symptom: not symptom.diagnosis.lost)
     root, diagnosis = roots[0], roots[0].diagnosis
     losses = [symptom for symptom in symptoms if symptom.diagnosis.lost]
     loss = next((symptom.diagnosis for symptom in (root, *losses) if symptom.diagnosis.lost), None)

@@ -196,7 +196,7 @@ def _replaced(window: _Window) -> PreconditionResult:
     earlier = (sample for sample in window.observed.samples if sample.at_ns <= window.until_ns)
     last_epoch = max((sample.epoch for sample in earlier if sample.node in window.nodes), default=0)
     if new := next(
-        (claim for claim in window.samples if claim.role is Role.PRIMARY and claim.epoch > last_epoch), None
+        (later for later in window.samples if later.role is Role.PRIMARY and later.epoch > last_epoch), None
     ):
         return window.fact(
             f"{new.node} replaced {window.who} {window.seconds(new.at_ns):.1f} s {window.when}", met=True
@@ -291,15 +291,13 @@ def _caught_up(window: _Window) -> PreconditionResult:
 
 def _rebuilding(window: _Window) -> PreconditionResult:
     """Check that a node is still copying data. A node that does not respond is assumed to be copying."""
-    had_offset, took_s = window.last_offset(), window.seconds(window.until_ns)
-    if had_offset and any((sample.offset or 0) >= had_offset for sample in window.answers):
+    goal, took_s = window.last_offset(), window.seconds(window.until_ns)
+    if goal and any((sample.offset or 0) >= goal for sample in window.answers):
         return window.fact(f"{window.who} had its data back before {_label(window.injection)}", met=False)
     if window.answers and window.answers[-1].needs_operator:
         return window.fact(f"{window.who} had not joined the cluster or begun to copy data", met=False)
     state = (
-        "had not yet recovered all its data"
-        if had_offset and window.answers
-        else "had not reported a full copy"
+        "had not yet recovered all its data" if goal and window.answers else "had not reported a full copy"
     )
     text = f"{took_s:.1f} s {window.when}, {window.who} {state}"
     return window.fact(text, met=window.up_s() >= CONNECT_S or took_s >= window.precondition.seconds)

@@ -60,10 +60,10 @@ class Diagnosis(Struct, frozen=True, kw_only=True):
     """Whether the `operations` are acknowledged writes that were lost."""
     lost_ns: int | None = None
     """When the loss of the first write became certain. This may be long after the guarantee was violated."""
-    follows: tuple[str, ...] = ()
+    possible_causes: tuple[str, ...] = ()
     """Other possible causes of these findings, in the form `checker[/clause[/shape]]`."""
-    through: Sequence[Sequence[int]] = ()
-    """Sets of operation ids. A cause in `follows` applies only if it affected an operation in every set."""
+    involved_ids: Sequence[Sequence[int]] = ()
+    """Sets of operation ids. A possible cause applies only if it affected an operation in every set."""
     consequence: tuple[int, str, str] | None = None
     """Replaces `title` if another cause explains these findings. Example: (3, "stale read", "stale reads")."""
 
@@ -305,7 +305,7 @@ def broken(seen: str, *lines: str, **statistics: float) -> Answer:
     return Answer(verdict=Verdict.FAILED, seen=seen, lines=lines, statistics=statistics)
 
 
-def why(run: RecordedRun) -> str | None:
+def describe_undeclared(run: RecordedRun) -> str | None:
     """Return a sentence that names the faults without declared effects, or None if there are none."""
     names = [f"{injection.fault} (injection {injection.id})" for injection in _undeclared(run)]
     return f"no effects are declared for {', '.join(names)}, so any effect is possible" if names else None
@@ -327,7 +327,7 @@ def assume_all_effects(run: RecordedRun) -> RecordedRun:
 
 def apply_undeclared_faults(check: Callable[[RecordedRun], CheckResult], run: RecordedRun) -> CheckResult:
     """Run a check. A violation becomes inconclusive if a fault with undeclared effects could explain it."""
-    result, reason = check(run), why(run)
+    result, reason = check(run), describe_undeclared(run)
     if reason is None or result.verdict is not Verdict.FAILED:
         return result
     worst_case = check(assume_all_effects(run))

@@ -81,15 +81,17 @@ class FuzzTarget(Struct, frozen=True, kw_only=True):
     backend: str = SIMULATOR
     lacking: tuple[str, ...] = ()
     """The capabilities that the backend lacks."""
-    kept: Mapping[str, Any] = {}
+    assigned: Mapping[str, Any] = {}
     """The scenario fields that the user set. They override the generated values."""
 
     def applied_to(self, scenario: Scenario) -> Scenario:
-        """Return the scenario with the fields in `kept` applied. `settings` are merged instead of replaced."""
-        if not self.kept:
+        """Return the scenario with the fields in `assigned` applied. `settings` are merged instead of replaced."""
+        if not self.assigned:
             return scenario
-        settings = {**scenario.settings, **self.kept.get("settings", {})}
-        return msgspec.convert({**msgspec.to_builtins(scenario), **self.kept, "settings": settings}, Scenario)
+        settings = {**scenario.settings, **self.assigned.get("settings", {})}
+        return msgspec.convert(
+            {**msgspec.to_builtins(scenario), **self.assigned, "settings": settings}, Scenario
+        )
 
 
 def scenario(seed: int, fuzz_target: FuzzTarget) -> Scenario:
@@ -100,7 +102,7 @@ def scenario(seed: int, fuzz_target: FuzzTarget) -> Scenario:
     long = (
         simulated
         and fuzz_target.span_s >= SPAN_S
-        and "time_limit_s" not in fuzz_target.kept
+        and "time_limit_s" not in fuzz_target.assigned
         and draws.chance(LONG)
     )
     cut = simulated or (POWER_CUT in (fuzz_target.faults or usual()) and draws.chance(REAL_FINAL_CUT))
@@ -116,7 +118,7 @@ def scenario(seed: int, fuzz_target: FuzzTarget) -> Scenario:
         generated=True,
         **setup,
     )
-    if "settings" in fuzz_target.kept:
+    if "settings" in fuzz_target.assigned:
         try:
             assembly.system(fuzz_target.applied_to(generated))
         except SettingError:  # a generated setting contradicts one of the user's

@@ -71,7 +71,7 @@ def fuzz_target(
         backend=backend,
         modes=wanted if len(accepted) == len(Mode) else tuple(scenario.mode for scenario in accepted),
         settings={**base.settings, **assigned.get("settings", {})},
-        kept=assigned if assembly.is_simulator(backend) else {**REAL_PATIENCE, **assigned},
+        assigned=assigned if assembly.is_simulator(backend) else {**REAL_PATIENCE, **assigned},
         faults=named or base.faults,
         nodes=base.nodes if nodes is None else nodes,
     )

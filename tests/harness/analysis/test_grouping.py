@@ -156,12 +156,12 @@ def check(name, **fields):
 
 
 @pytest.mark.parametrize(
-    ("follows", "through", "count"),
+    ("cause", "involved_ids", "count"),
     [("a", [(1,), (2, 9)], 1), ("a/rule", [], 1), ("a", [(1,), (9,)], 2), ("a/ru", [(1,)], 2)],
 )
-def test_a_finding_is_grouped_only_if_the_named_cause_explains_all_of_it(follows, through, count):
+def test_a_finding_is_grouped_only_if_the_named_cause_explains_all_of_it(cause, involved_ids, count):
     checks, causes = group_findings(
-        [check("b", follows=(follows,), through=through), check("a", operations=(1, 2))]
+        [check("b", possible_causes=(cause,), involved_ids=involved_ids), check("a", operations=(1, 2))]
     )
     assert len(causes) == count
     assert sorted(place for cause in causes for place in cause.findings) == [(0, 0), (1, 0)]
@@ -169,7 +169,8 @@ def test_a_finding_is_grouped_only_if_the_named_cause_explains_all_of_it(follows
 
 
 def test_findings_that_follow_from_each_other_are_one_cause():
-    assert len(group_findings([check("a", follows=("b",)), check("b", follows=("a", "b"))])[1]) == 1
+    checks = [check("a", possible_causes=("b",)), check("b", possible_causes=("a", "b"))]
+    assert len(group_findings(checks)[1]) == 1
 
 
 def test_causes_fall_back_to_title_or_summary_and_never_mix_verdicts():
@@ -238,8 +239,8 @@ def test_packed_operation_ids_round_trip(ids):
         {"steps": (ExplanationStep(1.5, "a time in seconds"),)},
         {"operations": ["k"]},
         {"sentence": None},
-        {"follows": ("sound",), "through": [1]},
-        {"follows": ("sound",), "consequence": "2 reads"},
+        {"possible_causes": ("sound",), "involved_ids": [1]},
+        {"possible_causes": ("sound",), "consequence": "2 reads"},
     ],
 )
 def test_a_malformed_diagnosis_of_a_plugin_costs_no_other_verdict(fields, monkeypatch):

@@ -167,8 +167,8 @@ def _views(views: Mapping[str, Any]) -> Iterator[str]:
     for node, view in sorted(views.items()):
         shown = _elements(view)
         missing = [element for element in everything if element not in set(shown)]
-        lacks = f", lacks {_few(missing)}" if missing else ""
-        yield f"{node}: {plural(len(shown), 'element')}{lacks}, ends with {_few(shown[-3:])}"
+        lacks = f", lacks {_abridged(missing)}" if missing else ""
+        yield f"{node}: {plural(len(shown), 'element')}{lacks}, ends with {_abridged(shown[-3:])}"
 
 
 def _elements(view: Any) -> list[Any]:
@@ -177,7 +177,7 @@ def _elements(view: Any) -> list[Any]:
     return list(view) if isinstance(view, list | tuple) else [view]
 
 
-def _few(elements: Sequence[Any]) -> str:
+def _abridged(elements: Sequence[Any]) -> str:
     return first_few(elements, 10) or "nothing"
 
 

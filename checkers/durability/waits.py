@@ -113,11 +113,11 @@ def measure(run: RecordedRun) -> Measurement:
 def _measure_copy(unmeasured: MeasuredCopy, sets: Sequence[_StalledSet], contract: Contract) -> MeasuredCopy:
     copy = unmeasured.copy
     of_copy = [stall for stall in sets if stall.copy is copy]
-    measured = (_measure_primary if copy is Copy.PRIMARY_DISK else _measure_replicas)(unmeasured, of_copy)
+    result = (_measure_primary if copy is Copy.PRIMARY_DISK else _measure_replicas)(unmeasured, of_copy)
     must_block = [stall for stall in of_copy if _must_block(stall, unmeasured, contract)]
-    measured = _compare_with_guarantee(measured, unmeasured, of_copy, must_block)
-    if measured.state != "kept" or not measured.measured:
-        return measured
+    result = _compare_with_guarantee(result, unmeasured, of_copy, must_block)
+    if result.state != "kept" or not result.measured:
+        return result
     # A write that waited for a replica's disk also waited for that replica to receive it.
     if copy is Copy.REPLICA_MEMORY and contract.copies.replica_storage is Medium.DISK:
         of_copy += [stall for stall in sets if stall.copy is Copy.REPLICA_DISK]
@@ -129,7 +129,7 @@ def _measure_copy(unmeasured: MeasuredCopy, sets: Sequence[_StalledSet], contrac
     if not samples:
         return replace(unmeasured, evidence=_TOO_FEW)
     evidence = f"0 of {samples} stalls; would detect a miss rate above {detectable_percent(samples)}%"
-    return replace(measured, samples=samples, evidence=evidence)
+    return replace(result, samples=samples, evidence=evidence)
 
 
 def _must_block(stalled: _StalledSet, copy: MeasuredCopy, contract: Contract) -> bool:
@@ -282,27 +282,27 @@ def _with_measurement(
 
 
 def _compare_with_guarantee(
-    measured: MeasuredCopy,
+    result: MeasuredCopy,
     unmeasured: MeasuredCopy,
     sets: Sequence[_StalledSet],
     must_block: Sequence[_StalledSet],
 ) -> MeasuredCopy:
     """Set the state of a measurement, which is "broken" if a write provably lacked a guaranteed copy."""
-    fewer = measured.measured is not None and measured.measured < measured.guaranteed
+    fewer = result.measured is not None and result.measured < result.guaranteed
     for stalled in reversed(must_block):
         if stalled.short:
             if not fewer:
-                measured = _with_measurement(
-                    unmeasured, measured.guaranteed - 1, f"does NOT wait for {listed(stalled.nodes)}", stalled
+                result = _with_measurement(
+                    unmeasured, result.guaranteed - 1, f"does NOT wait for {listed(stalled.nodes)}", stalled
                 )
-            return replace(measured, state="broken")
-    if fewer or (measured.measured is None and any(stall.ignored for stall in sets)):
+            return replace(result, state="broken")
+    if fewer or (result.measured is None and any(stall.ignored for stall in sets)):
         return replace(
             unmeasured, evidence="writes were acknowledged, but perhaps after a timeout or a failover"
         )
-    if measured.measured is None:
+    if result.measured is None:
         return replace(unmeasured, evidence=_TOO_FEW)
-    return measured
+    return result
 
 
 def _mode(contract: Contract, copies: Sequence[MeasuredCopy]) -> Mode | None:

@@ -247,14 +247,14 @@ def _surviving_writes_by_log(run: RecordedRun) -> dict[str | None, tuple[Ints, I
     If all keys share one log, the result has a single item, under None.
     """
     ledger = run.derived(_ledger)
-    survived, survivors = ledger.acknowledged() & ledger.present, {}
+    survived, by_key = ledger.acknowledged() & ledger.present, {}
     one_log = any(sample.offset is not None for sample in run.statuses)
     for key, rows in [(None, np.arange(len(survived)))] if one_log else run.derived(_rows_by_key).items():
         if not ledger.present[rows].all():
             ordered = rows[survived[rows]]
             ordered = ordered[np.argsort(ledger.call_ns[ordered], kind="stable")]
-            survivors[key] = ledger.call_ns[ordered], ordered
-    return survivors
+            by_key[key] = ledger.call_ns[ordered], ordered
+    return by_key
 
 
 def _ledger(run: RecordedRun) -> Ledger:

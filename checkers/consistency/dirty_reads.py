@@ -126,7 +126,9 @@ def _perhaps_degraded(facts: RunFacts, write: LedgerRow, seen: ReadSummary) -> b
     """
     run, terms = facts.run, facts.run.derived(Terms)
     promoted = (
-        term for term in terms.promotions if term.from_ns <= seen.return_ns and term.until_ns >= write.call_ns
+        promotion
+        for promotion in terms.promotions
+        if promotion.from_ns <= seen.return_ns and promotion.until_ns >= write.call_ns
     )
     if any(promotion.node == seen.node for promotion in promoted):
         return True

@@ -142,7 +142,7 @@ def _must_block(stalled: _StalledSet, copy: MeasuredCopy, contract: Contract) ->
 
 def _may_replicate_from_client(facts: RunFacts, copies: Sequence[MeasuredCopy]) -> bool:
     """Return whether no partition dropped a packet, or writes waited for replicas' disks but not their links."""
-    cuts = [cut for cut in facts.run.injections if any(evidence.cut for evidence in cut.injected)]
+    cuts = [fault for fault in facts.run.injections if any(evidence.cut for evidence in fault.injected)]
     if not cuts or not copies[1:] or facts.contract.copies.client_replicates:
         return False
     return all(cut.idle for cut in cuts) or (copies[1].measured == 0 and bool(copies[2].measured))

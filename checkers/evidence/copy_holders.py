@@ -262,7 +262,8 @@ def _possible_origins(facts: RunFacts, node: str | None, call_ns: int, until_ns:
     """
     promotions = facts.run.derived(Terms).promotions
     inherited = any(
-        term.node == node and term.from_ns <= until_ns and term.until_ns >= call_ns for term in promotions
+        promotion.node == node and promotion.from_ns <= until_ns and promotion.until_ns >= call_ns
+        for promotion in promotions
     )
     return facts.contract.nodes if inherited or node not in facts.contract.nodes else (str(node),)
 
@@ -338,7 +339,12 @@ def _first_report(facts: RunFacts, rows: Ints, node: str, medium: Medium) -> Int
 def _primaries(facts: RunFacts, rows: Ints) -> tuple[Ints, tuple[str | None, ...]]:
     """Return the node that acknowledged each write, as indexes into a tuple of names."""
     ledger, elections = facts.ledger, facts.lineage.elections
-    primaries = (*ledger.nodes, *(won.node for won in elections.values()), _only_primary(facts), None)
+    primaries = (
+        *ledger.nodes,
+        *(election.node for election in elections.values()),
+        _only_primary(facts),
+        None,
+    )
     unnamed = ledger.node[rows] < 0
     codes = np.where(unnamed, len(primaries) - 1, ledger.node[rows])
     codes[unnamed & (ledger.return_ns[rows] < facts.first_disruption_ns)] = len(primaries) - 2

@@ -69,9 +69,13 @@ class Terms:
                 self._answers[sample.node].append(sample)
             if sample.role in (Role.REPLICA, Role.UNKNOWN):
                 self._as_replica[sample.node].append(sample.at_ns)
-        promotions = (replace(term, epoch=self._epoch(run, term)) for term in _promotions(facts))
+        promotions = (
+            replace(promotion, epoch=self._epoch(run, promotion)) for promotion in _promotions(facts)
+        )
         self.promotions = sorted(promotions, key=lambda promotion: promotion.from_ns)
-        self.changes_ns = {at_ns for term in self.promotions for at_ns in (term.from_ns, term.until_ns + 1)}
+        self.changes_ns = {
+            at_ns for promotion in self.promotions for at_ns in (promotion.from_ns, promotion.until_ns + 1)
+        }
 
     def at(self, node: str | None, at_ns: int) -> Term | None:
         """Return the last term that `node` had begun by `at_ns`. A `node` of None means any node."""
@@ -116,7 +120,10 @@ class Terms:
         return (
             self.stepped_down(node, since_ns, until_ns)
             or any(term.node == node and since_ns < term.first_ns <= until_ns for term in self.terms)
-            or any(term.node == node and since_ns < term.from_ns <= until_ns for term in self.promotions)
+            or any(
+                promotion.node == node and since_ns < promotion.from_ns <= until_ns
+                for promotion in self.promotions
+            )
         )
 
     def _next(self, node: str, at_ns: int) -> StatusSample | None:

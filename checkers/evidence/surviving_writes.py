@@ -160,7 +160,9 @@ def miss_diagnosis(
     node, answered_ns = read.node or "a node", read.return_ns or read.call_ns
     ids = list(dict.fromkeys(write.id for write, _ in misses))
     faults = last_fault(run.injections, [read.node, write.node], answered_ns)
-    elections = [won for won in RunFacts(run).lineage.elections.values() if won.at_ns <= answered_ns][1:]
+    elections = [
+        election for election in RunFacts(run).lineage.elections.values() if election.at_ns <= answered_ns
+    ][1:]
     early = ("copies",) if all(write.node == missed.node for write, missed in misses) else ()
     acknowledger, since = write.node or "the system", ""
     written = ExplanationStep(write.call_ns, f"a client writes {write}")

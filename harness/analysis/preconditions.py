@@ -82,7 +82,9 @@ def describe_crash(run: RecordedRun, acknowledged: int) -> str:
     exits = {each.node: each for each in run.unexpected_exits if each.at_ns > answered_ns.get(each.node, 0)}
     if not exits:
         return ""
-    starts = [(kill.targets, kill.healing_ns) for kill in run.injections if kill.has_effect(Effect.KILLED)]
+    starts = [
+        (fault.targets, fault.healing_ns) for fault in run.injections if fault.has_effect(Effect.KILLED)
+    ]
     at_start = all(
         any(node in nodes and at_ns and 0 <= crash.at_ns - at_ns < _START_NS for nodes, at_ns in starts)
         for node, crash in exits.items()

@@ -164,7 +164,8 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
     def rescue(self) -> Injection | None:
         """The promotion that Acked forced at the end of the run to get a primary, or None if none was needed."""
         return next(
-            (cut for cut in self.injections if cut.compared and cut.from_ns >= self.final_cut_ns), None
+            (fault for fault in self.injections if fault.compared and fault.from_ns >= self.final_cut_ns),
+            None,
         )
 
     @property

@@ -404,7 +404,7 @@ def _without_spared(injection: Injection) -> Injection:
     nodes = {evidence.node for evidence in injection.injected if evidence.idle}
     spared = tuple(node for node in injection.targets if node in nodes or None in nodes)
     affected = dict.fromkeys(
-        (*injection.targets, *(proof.node for proof in injection.injected if proof.shown and proof.node))
+        (*injection.targets, *(item.node for item in injection.injected if item.shown and item.node))
     )
     return replace(injection, targets=tuple(node for node in affected if node not in spared), spared=spared)
 

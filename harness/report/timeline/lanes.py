@@ -107,13 +107,13 @@ def of_node(node: str, facts: NodeFacts, injections: Sequence[Injection], end_ns
     """Return the lane of a node."""
     samples = [sample for sample in facts.samples if sample.node == node]
     reported = [event for event in facts.reported if event.node == node]
-    unexpected_exits = [death for death in facts.unexpected_exits if death.node == node]
+    unexpected_exits = [crash for crash in facts.unexpected_exits if crash.node == node]
     roles = _periods([(sample.at_ns, *_role(sample)) for sample in samples], end_ns)
     lags = [(s.at_ns, BEHIND if (s.lag_s or 0) >= BEHIND_S else "", "behind") for s in samples]
     conditions = [*_fault_periods(node, facts.names, injections, end_ns), *_periods(lags, end_ns)]
     starts = [event.at_ns for event in reported if isinstance(event, events.Started)]
     if starts:
-        conditions += (TrackSpan(death.at_ns, death.at_ns, DOWN, "down (died)") for death in unexpected_exits)
+        conditions += (TrackSpan(crash.at_ns, crash.at_ns, DOWN, "down (died)") for crash in unexpected_exits)
         conditions = [_until_restart(span, starts, end_ns) for span in conditions]
     truncations = list(_truncations(reported))
     rejoins = list(_rejoins(roles, facts.dropped_ns.get(node, ())))
@@ -128,7 +128,7 @@ def of_node(node: str, facts: NodeFacts, injections: Sequence[Injection], end_ns
     moments = [
         *_reported(reported),
         *(_moment(at_ns, f"{node} {text}", severe=True) for at_ns, text in rejoins),
-        *(_moment(death.at_ns, death.description, severe=True) for death in unexpected_exits),
+        *(_moment(crash.at_ns, crash.description, severe=True) for crash in unexpected_exits),
     ]
     return Track(
         kind="node",

@@ -41,6 +41,7 @@ OTHER_WORDS = {
     "nodes/reference/commands.py": "a command of the store",
     "nodes/reference/requests.py": "a request to the store",
     "nodes/systems/postgresql/patroni_configuration.py": "a setting of Patroni",
+    "nodes/systems/compose/system.py": "the fault scenario of the same name",
     "nodes/systems/program.py": "a request to a client program",
     "nodes/systems/reference.py": "a request to the store",
 }

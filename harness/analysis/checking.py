@@ -23,7 +23,6 @@ from harness.api.checker import (
     not_applicable,
     result_of,
 )
-from harness.api.contract import Guarantee
 from harness.errors import AckedError, DamagedError, SettingError, UsageError
 from harness.scenario import assembly
 from harness.scenario.scenario import CheckerSpec
@@ -60,20 +59,16 @@ def third_party() -> tuple[str, ...]:
 
 
 def run_checkers(
-    run: RecordedRun, asked: Sequence[CheckerSpec], others: Sequence[str], *, only_durability: bool = False
+    run: RecordedRun, asked: Sequence[CheckerSpec], others: Sequence[str], usual: Sequence[str] | None = None
 ) -> tuple[CheckResult, ...]:
     """Run all checkers that apply to a run, and return their results.
 
     `asked` lists the checkers that the scenario requests. `others` lists the third-party checkers that were
     installed when the run was recorded. The run is inconclusive if no checker applies, or if the scenario or
     the workload requires a checker that does not apply.
-    Set `only_durability` if the system guarantees nothing else.
+    `usual` lists the checkers that the system chooses, if any.
     """
-    if only_durability:
-        usual = ("durability", *["dirty-read"] * (run.guarantee is Guarantee.READS_LAST))
-    elif run.workload.checkers is not None:
-        usual = run.workload.checkers
-    else:
+    if usual is None and (usual := run.workload.checkers) is None:
         usual = tuple(checker.name for checker in _built_in() if _fits(checker, run))
     needed = [CheckerSpec(name=run.workload.needed_checker)] if run.workload.needed_checker else []
     wanted = {checker.name: checker for checker in (*needed, *asked)}

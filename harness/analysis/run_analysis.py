@@ -188,9 +188,8 @@ def _run_checks(run: RecordedRun, recording: Recording, *, killed: bool) -> RunR
     )
     checks = [precondition_check]
     installed = state.installed if state else checking.third_party()
-    for check in checking.run_checkers(
-        run, scenario.checkers, installed, only_durability=bool(scenario.compose)
-    ):
+    usual = recording.system.choose_checkers(run.guarantee)
+    for check in checking.run_checkers(run, scenario.checkers, installed, usual):
         earlier = early.get(check.checker, check)
         checks.append(earlier if earlier.verdict is Verdict.FAILED or not check.applies else check)
     if scenario.expect:

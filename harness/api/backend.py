@@ -13,9 +13,9 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from harness.api.compose import Compose
 from harness.api.machine import Check, Cluster, ClusterConfig
 from harness.api.planning import DefaultMatrix
+from harness.api.system import SystemConfig
 from harness.plugins import Plugin
 
 
@@ -68,6 +68,10 @@ class Backend(Plugin):
 
     no_shell: str = ""
     """If the backend cannot run programs on the nodes, this is an error message that explains why."""
+    needs_environment: bool = False
+    """Whether the user's environment variables stay set during a run. By default, Acked hides them."""
+    unsaved_options: tuple[str, ...] = ()
+    """The options, with placeholders, that a saved scenario lacks because their values are secret."""
 
     @abstractmethod
     def cluster(self, config: ClusterConfig) -> Cluster:
@@ -110,9 +114,9 @@ class Backend(Plugin):
         """Return a backend that runs on these hosts. A cluster of n nodes uses the first n hosts."""
         raise NotImplementedError
 
-    def for_deployment(self, deployment: Compose) -> "Backend":
-        """Return a backend that runs the containers of a Compose file."""
-        raise NotImplementedError
+    def for_system(self, config: SystemConfig) -> "Backend":
+        """Return a backend for this system. Override this if a `DeployedSystem` determines the machines."""
+        return self
 
     async def clean_up(self) -> Mapping[str, str]:
         """Remove what earlier runs left on the hosts. Return an error message for each host, or "" on success."""

@@ -1,10 +1,6 @@
 """The scenario field `compose`, which describes a user's own deployment of containers."""
 
-import itertools
-import os
-
 from msgspec import Struct
-from msgspec.structs import replace
 
 from harness import masking
 from harness.errors import UsageError
@@ -47,11 +43,3 @@ class Compose(Struct, frozen=True, kw_only=True, omit_defaults=True):
             f"the deployment needs a URL, such as postgresql://app@proxy:5000/app. Give it with --url, or in the "
             f"environment variable {self.url_env}. Acked does not save the URL, because it may contain a password."
         )
-
-    def export_url(self) -> "Compose":
-        """Move the URL into this process's environment, and return a record that is safe to save with results."""
-        if not self.url:
-            return self
-        names = itertools.chain([self.url_env], (f"{self.url_env}_{number}" for number in itertools.count(2)))
-        name = next(name for name in names if os.environ.setdefault(name, self.url) == self.url)
-        return replace(self, url="", url_env=name)

@@ -19,7 +19,7 @@ from harness.api.capabilities import Killable, NamedProcesses
 from harness.api.clients import RoutedClient
 from harness.api.compose import Compose
 from harness.api.configuration import Configuration, Deployment, Fix, Procedure, Risk, ServerSetting
-from harness.api.contract import Contract, Mode
+from harness.api.contract import Contract, Guarantee, Mode
 from harness.api.events import NodeEvent
 from harness.api.injection import Effect
 from harness.api.machine import DISK_MB, Cluster, Machine
@@ -216,6 +216,26 @@ class System(Plugin):
     def client(self, node: str) -> Client:
         """Return a new client that talks only to `node`. The client should connect at its first operation."""
 
+    # Systems whose replication the adapter does not control
+
+    knows_mode: bool = True
+    """If false, the contract's mode is a placeholder. Reports omit it, and it makes no scenario inapplicable.
+    The fuzzer then destroys disks only on request. Set this on the class."""
+
+    failover_deadline_s: float = 0.0
+    """If set, `timeouts` are only estimates. Fault scenarios then wait up to this long for the failover itself."""
+
+    def choose_checkers(self, guarantee: Guarantee | None) -> Sequence[str] | None:
+        """Return the names of the checkers to run, or None for all that suit the workload."""
+        return None
+
+    async def primary_lags(self, primary: str) -> bool:
+        """Return whether the primary lacks data of another node that accepts writes by design.
+
+        Define this only if replicas need not recover. Acked then waits for a single primary, and reads only it.
+        """
+        raise NotImplementedError
+
     # Setup and teardown
 
     @cached_property
@@ -409,6 +429,10 @@ class System(Plugin):
     """The Python module that `start` runs, if the backend `sim` can simulate the system. Such a system must
     override `route` or `routed_client`, because the defaults rely on status polling, which simulations omit."""
 
+    def why_not_applicable(self, scenario: str, nodes: int) -> str:
+        """Return why Acked must not run a fault scenario, which needs this many data nodes, or "" to run it."""
+        return ""
+
     @staticmethod
     def draw_setup(draws: Draws, wanted: SetupConstraints) -> Setup:
         """Generate a fuzzing scenario's settings and workload. Without this method, only the faults vary."""
@@ -468,13 +492,16 @@ class ConfigurableSystem(System):
 class DeployedSystem(System):
     """An adapter for a deployment whose nodes are not known until it has been started once."""
 
-    @abstractmethod
-    async def discover(self) -> tuple[Compose, Sequence[str]]:
-        """Return `SystemConfig.compose` with the role of each container, and lines that describe the roles."""
+    undiscovered: Path | None
+    """The file that describes the deployment, or None if the scenario already records the machines' roles."""
 
     @abstractmethod
-    async def lags(self, primary: str) -> bool:
-        """Return whether the primary lacks data of another node that accepts writes by design."""
+    def export_secrets(self) -> Mapping[str, Any]:
+        """Move secrets into this process's environment, and return the scenario fields without them."""
+
+    @abstractmethod
+    async def discover(self) -> tuple[Mapping[str, Any], Sequence[str]]:
+        """Return the scenario fields that record the role of each machine, and lines that describe the roles."""
 
 
 async def set_up(system: System, cluster: Cluster) -> None:

@@ -205,7 +205,8 @@ def _limit_s(scenario: Scenario) -> float:
     bounds_s = scenario.ready_s + scenario.time_limit_s + 2 * scenario.recovery_s
     bounds_s += scenario.final_power_cut * (2 * scenario.recovery_s + CATCH_UP_S + GRACE_S)
     bounds_s += sum(step.longest_wait_s for step in scenario.faults)
-    return bounds_s + assembly.patience_of_run_s(scenario) + CATCH_UP_S + GRACE_S
+    phases = 5 + 2 * len(scenario.faults) + 4 * scenario.final_power_cut
+    return bounds_s + phases * assembly.patience_s(scenario) + CATCH_UP_S + GRACE_S
 
 
 def _describe_hang(limit_s: float) -> str:

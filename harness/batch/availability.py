@@ -23,7 +23,7 @@ from harness import files, plugins
 from harness.api import Capability, Cluster, ClusterConfig, WipeableDisk
 from harness.api.backend import Backend, Host, Hosts
 from harness.api.machine import require
-from harness.api.system import set_up
+from harness.api.system import System, set_up
 from harness.errors import AckedError, UsageError
 from harness.files import Scratch
 from harness.history.record.run_directory import ELSEWHERE
@@ -32,7 +32,7 @@ from harness.scenario import assembly
 from harness.scenario.assembly import in_fuzzing
 from harness.scenario.generated import fault_steps, scenarios
 from harness.scenario.generated.scenarios import FuzzTarget
-from harness.scenario.scenario import MOST_NODES, Scenario
+from harness.scenario.scenario import MOST_NODES, Scenario, node_names
 
 LEAST_FREE_BYTES = 16 << 20
 
@@ -197,9 +197,7 @@ class _MachineTrial:
         return None
 
     def _cluster(self, nodes: int) -> Cluster:
-        return self.backend.cluster(
-            ClusterConfig(names=assembly.node_names(nodes), directory=self._directory)
-        )
+        return self.backend.cluster(ClusterConfig(names=node_names(nodes), directory=self._directory))
 
 
 def fit(fuzz_target: FuzzTarget, named: Collection[str] = ()) -> FuzzTarget:
@@ -223,7 +221,8 @@ def fit(fuzz_target: FuzzTarget, named: Collection[str] = ()) -> FuzzTarget:
     fuzz_target = replace(
         fuzz_target, lacking=tuple(sorted(name for name in subjects if answers[name].works is False))
     )
-    if sample.compose and not named:  # a random plan could destroy every copy of a write
+    # If the number of copies is unknown, a random plan could destroy every copy of a write.
+    if not (plugins.load(System, sample.system).knows_mode or named):
         fuzz_target = replace(fuzz_target, lacking=(*fuzz_target.lacking, WipeableDisk.__name__))
     if impossible := [name for name in named if name not in fault_steps.possible(fuzz_target.lacking)]:
         raise UsageError(

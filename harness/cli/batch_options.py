@@ -124,10 +124,8 @@ def _budget(text: str) -> int:
 
 def _pop_compose_options(values: dict[str, Any]) -> Iterator[Override]:
     for option in click.get_current_context().command.params:
-        if (name := option.name or "").startswith("compose_") and (value := values.pop(name)) not in (
-            None,
-            (),
-        ):
+        name = option.name or ""
+        if name.startswith("compose_") and (value := values.pop(name)) not in (None, ()):
             yield overrides.of_value(option.opts[0], name.replace("_", ".", 1), value)
 
 

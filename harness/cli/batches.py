@@ -16,8 +16,7 @@ import click
 from msgspec.structs import replace
 
 from harness import files, host
-from harness.api import sharing
-from harness.api.compose import COMPOSE
+from harness.api import DeployedSystem, sharing
 from harness.batch import batch_directory, conclusion, workers
 from harness.batch.attempts import Attempts
 from harness.batch.availability import require_host, trial_directory
@@ -131,10 +130,10 @@ def ask_server(scenario: Scenario, chosen: BatchOptions) -> tuple[Override, ...]
 
     Returns an empty tuple if the scenario has no server configuration or already contains the effective settings.
     Raises UsageError if the server rejects the configuration, and another AckedError if the server cannot start.
-    For a Compose file, start the deployment instead, and return overrides with the role of each container.
+    For a user's deployment, start that instead, and return overrides with the role of each machine.
     """
-    if scenario.compose:
-        return _inspect_deployment(replace(scenario, compose=scenario.compose.export_url()), chosen)
+    if assembly.is_deployment(scenario.system):
+        return _inspect_deployment(scenario, chosen)
     if scenario.config is None or scenario.config.answers:
         return ()
     hosts = chosen.hosts.hosts if chosen.hosts and assembly.runs_on_hosts(scenario.backend) else None
@@ -147,22 +146,20 @@ def ask_server(scenario: Scenario, chosen: BatchOptions) -> tuple[Override, ...]
 
 def _inspect_deployment(scenario: Scenario, chosen: BatchOptions) -> tuple[Override, ...]:
     click.get_current_context().with_resource(sharing.share())
-    if scenario.compose and scenario.compose.others is None:
-        say(
-            f"Starting {short_path(Path(scenario.compose.files[0]))} once, to find its database nodes.",
-            err=True,
-        )
+    system = assembly.system(scenario)
+    assert isinstance(system, DeployedSystem), "only a deployment is inspected"
+    scenario = replace(scenario, **system.export_secrets())
+    if system.undiscovered:
+        say(f"Starting {short_path(system.undiscovered)} once, to find its database nodes.", err=True)
         with trial_directory(chosen.results) as directory:
-            compose, lines = server_settings.discover(scenario, directory)
+            scenario, lines = server_settings.discover(scenario, directory)
         for line in lines:
             Display(stderr=chosen.as_json).paragraph("", line)
-        scenario = replace(scenario, compose=compose)
-    implied = (COMPOSE, "guarantee", "ready_s", "recovery_s", "operation_timeout_s")
-    return tuple(overrides.of_value("--compose", name, getattr(scenario, name)) for name in implied)
+    return scenario_file.deployment_overrides(scenario)
 
 
 def with_server_settings(chosen: BatchOptions, **fields: str | int) -> tuple[BatchOptions, Scenario | None]:
-    """Read the effective settings of a server that is started with the `--config` or `--compose` files.
+    """Read the effective settings of a server that is started with the user's configuration or deployment.
 
     Returns `chosen` and a scenario, both updated with those settings. Without such files, the scenario is None.
     """

@@ -82,7 +82,7 @@ exit_codes = click.option(
 )
 
 
-def compose(command: Callable[..., int]) -> Callable[..., int]:
+def deployment(command: Callable[..., int]) -> Callable[..., int]:
     """Add the options for a Compose file. An option named `compose_X` sets the scenario field `compose.X`."""
     many = partial(click.option, multiple=True)
     added = (

@@ -145,11 +145,11 @@ def report_line(directory: Path) -> str:
 
 def repeat_command(scenario: Path, backend: str, hosts: Sequence[str]) -> str:
     """Return the command that runs a saved scenario. `hosts` has the options that selected the hosts, if known."""
-    remote = plugins.implements(plugins.load_installed(Backend, backend), Backend.on_hosts)
-    if remote or (hosts and assembly.runs_on_hosts(backend)):
+    installed = plugins.load_installed(Backend, backend)
+    if plugins.implements(installed, Backend.on_hosts) or (hosts and assembly.runs_on_hosts(backend)):
         hosts = (*(hosts or ("--nodes-file", "FILE")), "--backend", backend)
-    else:  # the URL of a deployment is not saved, because it may contain a password
-        hosts = ("--url", "URL") if assembly.runs_deployments(backend) else ()
+    else:
+        hosts = installed.unsaved_options
     path = str(short_path(scenario))
     return acked_command("run", f"./{path}" if path.startswith("-") else path, *hosts)
 

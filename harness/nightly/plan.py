@@ -17,7 +17,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness import plugins, text
-from harness.api.compose import COMPOSE
 from harness.api.contract import Mode
 from harness.api.system import System
 from harness.batch import availability, known_findings
@@ -315,7 +314,8 @@ def _test_cases(
     if seeds == {"fixed_seeds": (), "new_seeds": 0}:
         validator.reject(entry["seeds"], "selects no seeds; give a fixed seed, or allow new seeds")
     configured = any("config" in node.keys for node in (entry, entry["set"], *entry["systems"].elements))
-    has_mode = configured or any(key.partition(".")[0] in ("mode", COMPOSE) for key in entry["set"].keys)
+    assigned = [key.partition(".")[0] for key in entry["set"].keys]
+    has_mode = configured or "mode" in (*assigned, *scenario_file.implied_fields(assigned))
     every_mode = [] if has_mode else [YamlNode(mode.value, entry.where) for mode in Mode]
     shared = (*_config(entry, validator), *_changes(entry["set"]))
     systems = [_system(node, validator) for node in entry["systems"].elements]
@@ -353,7 +353,7 @@ def _test_cases(
             continue
         build = partial(scenario_file.load, source) if isinstance(source, Path) else source.load
         try:
-            if (scenario := build(changes)).config or scenario.compose:
+            if (scenario := build(changes)).supplied:
                 changes = (*changes, *ask(scenario))
                 scenario = build(changes)
         except ScenarioError as error:
@@ -468,12 +468,12 @@ def _identity(source: _Source, changes: Sequence[Override], system: str) -> Nigh
         name = Path(name).stem if key == "system" and plugins.is_yaml(name) else name
         return "".join(char if char.isascii() else "_" for char in name)
 
-    deployed = COMPOSE * (COMPOSE in root.keys)
+    implied = scenario_file.implied_fields(root.keys)
     parts = {
         "scenario": part("name", title),
-        "system": system or part("system", deployed or scenario.DEFAULT_SYSTEM),
+        "system": system or part("system", implied.get("system", scenario.DEFAULT_SYSTEM)),
         "mode": part("mode", "any"),
-        "backend": part("backend", deployed or scenario.DEFAULT_BACKEND),
+        "backend": part("backend", implied.get("backend", scenario.DEFAULT_BACKEND)),
     }
     return NightlyTestCase(name=".".join(parts.values()), rotation=None, **parts)
 

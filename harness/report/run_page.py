@@ -86,15 +86,11 @@ def to_batch(directory: Path) -> PageLink | None:
 
 def commands(directory: Path, scenario: Scenario | None) -> Iterator[tuple[str, str]]:
     """Yield (description, command line) for each command that repeats or checks the run."""
-    again = [
-        "acked",
-        "run",
-        str(file if (file := directory / _MAIN_FILES["scenario"]).is_file() else directory),
-        *(("--url", "URL") if scenario and scenario.compose else ()),
-    ]
+    backend = plugins.load_installed(Backend, scenario.backend) if scenario else Backend
+    file = directory / _MAIN_FILES["scenario"]
+    again = ("acked", "run", str(file if file.is_file() else directory), *backend.unsaved_options)
     yield "Run the scenario again", shlex.join(again)
     yield "Check the recording again", check_command(directory, scenario)
-    backend = plugins.load_installed(Backend, scenario.backend) if scenario else Backend
     # Suggest --times only for the backend that runs local processes.
     others = (Backend.new_event_loop, Backend.on_hosts, Backend.provision)
     if not (
@@ -119,6 +115,7 @@ class RunPage(Struct, frozen=True, kw_only=True):
     started_ns: int | None
     """When the clients started."""
     commands: tuple[tuple[str, str], ...]
+    knows_mode: bool = True
     files: RunFiles = RunFiles()
     back: PageLink | None = None
     sequence: Chart | None = None
@@ -177,6 +174,7 @@ def load(recording: Recording, result: RunResult | None = None) -> RunPage:
         scenario=recording.mask.record(scenario),
         info=json_lines.read_record(info, RunInfo) if info.is_file() else None,
         contract=system.contract() if system else None,
+        knows_mode=bool(system and system.knows_mode),
         timeline=timeline,
         started_ns=state.started_ns if state else None,
         commands=tuple(commands(directory, scenario)),

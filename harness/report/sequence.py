@@ -29,7 +29,6 @@ from harness.history.history import Operation, Outcome
 from harness.history.record.recording import Recording
 from harness.history.record.result import RootCause, ranges
 from harness.report import summary_text
-from harness.scenario import assembly
 from harness.text import brief, plural
 from harness.verdict import Verdict
 
@@ -242,7 +241,7 @@ def build_chart(recording: Recording, causes: Iterable[RootCause]) -> Chart:
     rows = mark_cause(rows, violations[0]) if violations else rows
     shown = excerpt(rows, moments_ns, EXCERPT_ROWS) if long or len(rows) > MOST_ROWS else rows
     return Chart(
-        columns=(CLIENTS, *assembly.machine_names(recording.scenario)),
+        columns=(CLIENTS, *recording.scenario.machine_names),
         rows=tuple(Gap(rows=None) if long and isinstance(row, Gap) else row for row in shown),
         violations=violations,
     )

@@ -89,7 +89,7 @@ class RunContext:
         """Set when an unrelated server takes one of the system's ports, or the adapter blocks the event loop."""
         self.cluster = make_cluster(
             ClusterConfig(
-                names=assembly.machine_names(self.scenario),
+                names=self.scenario.machine_names,
                 directory=self.directory,
                 ip=self.scenario.ip,
                 seed=self.scenario.seed,

@@ -11,7 +11,8 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from harness.api.system import primary_of
+from harness import plugins
+from harness.api.system import System, primary_of
 from harness.api.workload import Workload
 from harness.errors import NodeError
 from harness.history.history import History, Invocation, Outcome, Reply
@@ -43,8 +44,8 @@ async def read(run: RunContext) -> None:
         keys, proven = _survey(read_recorded(run.directory / HISTORY_FILE), run.workload)
         # Even if recovery failed, the client is known to work, because it wrote data earlier in the run.
         proven = proven or (state.recovered is False and state.final_primary is not None)
-        # A user's deployment does not guarantee that its replicas recover, so only its primary is read.
-        nodes = tuple(filter(None, [state.final_primary])) if run.scenario.compose else run.nodes
+        only_primary = plugins.implements(run.system, System.primary_lags)  # its replicas need not recover
+        nodes = tuple(filter(None, [state.final_primary])) if only_primary else run.nodes
         reads = together(_examine(run, keys, node, proven=proven) for node in nodes)
         failures = await run.with_grace(reads)
         primary = primary_of(await run.with_grace(ask(run.system, run.nodes)))

@@ -212,7 +212,7 @@ async def _until_clients_stop(run: RunContext, stack: contextlib.ExitStack) -> N
     """
     generator = phases.reserve_writes(run)
     await phases.up(run)
-    if run.scenario.compose or not (run.simulated or assembly.is_endpoints(run.scenario.backend)):
+    if not (run.simulated or plugins.load_installed(Backend, run.scenario.backend).needs_environment):
         stack.enter_context(masking.withhold())
     if phases.check_capabilities(run):  # some backends know their capabilities only after `up`
         await phases.start(run)

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from harness import plugins
 from harness.api import Effect, Injection, NodeError, NodeStatus, Role, System, runbook
 from harness.api.fault import effects_of
-from harness.api.system import MOST_ADVANCED, DeployedSystem, primary_of
+from harness.api.system import MOST_ADVANCED, primary_of
 from harness.errors import PluginError
 from harness.history.record import node_events
 from harness.run import hangs, phases
@@ -118,8 +118,8 @@ async def _recover(run: RunContext) -> None:
     loop, state = asyncio.get_running_loop(), run.state
     async with harness_session(run) as session:
         try:
-            if run.scenario.compose:
-                await _recover_deployment(run, session)
+            if plugins.implements(run.system, System.primary_lags):
+                await _recover_primary(run, session)
                 return
             state.final_primary, end = await _write_again(run, session)
             if run.system.contract().copies.degrades:
@@ -137,11 +137,11 @@ async def _recover(run: RunContext) -> None:
         run.mark_inconclusive((await describe_status_errors(run.system, run.nodes)).removeprefix("; "))
 
 
-async def _recover_deployment(run: RunContext, session: Session) -> None:
-    """Wait until a user's deployment has one primary, and until that primary acknowledges a write.
+async def _recover_primary(run: RunContext, session: Session) -> None:
+    """For a system whose replicas need not recover, wait until it has one primary, which acknowledges a write.
 
     A returning node may take over or overwrite the primary, so first wait for every node.
-    With two primaries, the run cannot pass, because the deployment may yet discard the writes of either.
+    With two primaries, the run cannot pass, because the system may yet discard the writes of either.
     """
     loop, state = asyncio.get_running_loop(), run.state
     end = loop.time() + run.scenario.recovery_s
@@ -157,10 +157,9 @@ async def _recover_deployment(run: RunContext, session: Session) -> None:
         run.warn(f"{', '.join(silent)} did not rejoin within {run.scenario.recovery_s:g} s")
     wait_s = max(REACH_S, end - loop.time())
     state.final_primary = await write_until_acknowledged(run, session, run.recovery_writes, wait_s)
-    assert isinstance(run.system, DeployedSystem), "the scenario has the field `compose`"
     with contextlib.suppress(TimeoutError):  # the writes that have not arrived by then are lost
         async with asyncio.timeout(wait_s):
-            while await run.system.lags(state.final_primary):  # noqa: ASYNC110
+            while await run.system.primary_lags(state.final_primary):  # noqa: ASYNC110
                 await asyncio.sleep(_PAUSE_S)
     state.recovered, state.settled = True, None
 

@@ -27,13 +27,12 @@ from harness.api import (
     ServerSetting,
     UnexpectedExit,
 )
-from harness.api.compose import Compose
 from harness.api.system import DeployedSystem, set_up
 from harness.errors import AckedError, HarnessError, MissingError, NodeError, UsageError
 from harness.history.record.run_directory import LOGS
 from harness.masking import Mask
 from harness.scenario import assembly
-from harness.scenario.scenario import Scenario
+from harness.scenario.scenario import Scenario, node_names
 from harness.tasks import run_to_completion
 
 _POLL_S = 0.1
@@ -48,7 +47,7 @@ class _Request(Struct):
 
 class _Reply(Struct):
     answers: tuple[ServerSetting, ...] = ()
-    compose: Compose | None = None
+    discovered: Scenario | None = None
     error: str = ""
     kind: str = ""
     notes: tuple[str, ...] = ()
@@ -72,12 +71,12 @@ def ask(scenario: Scenario, hosts: Hosts | None, directory: Path) -> Configurati
     raise NodeError(mask.text(f"{scenario.system} did not come up with this configuration: {reply.error}"))
 
 
-def discover(scenario: Scenario, directory: Path) -> tuple[Compose, Sequence[str]]:
-    """Start the deployment, and return the result of `DeployedSystem.discover`. Raises an AckedError."""
+def discover(scenario: Scenario, directory: Path) -> tuple[Scenario, Sequence[str]]:
+    """Start a deployment. Return the scenario with its roles, and lines for the user. Raises an AckedError."""
     reply = _call_child(_Request(scenario, None, str(directory)))
-    if reply.compose is None:
+    if reply.discovered is None:
         raise _ERRORS.get(reply.kind, NodeError)(Mask(scenario).text(reply.error))
-    return reply.compose, reply.notes
+    return reply.discovered, reply.notes
 
 
 def describe_refusal(config: Configuration, pattern: str, output: str) -> str | None:
@@ -114,20 +113,20 @@ def _call_child(request: _Request) -> _Reply:
 
 async def _start_and_discover(scenario: Scenario, backend: Backend, directory: Path) -> _Reply:
     system, cluster = assembly.system(scenario), backend.cluster(ClusterConfig(names=(), directory=directory))
-    assert isinstance(system, DeployedSystem), "the scenario has the field `compose`"
+    assert isinstance(system, DeployedSystem), "only a deployment is discovered"
     try:
         await cluster.up()
         with masking.withhold():
             await set_up(system, cluster)
-            compose, lines = await system.discover()
+            fields, lines = await system.discover()
     finally:
         await run_to_completion(cluster.down())
-    return _Reply(compose=compose, notes=tuple(lines))
+    return _Reply(discovered=replace(scenario, **fields), notes=tuple(lines))
 
 
 async def _start_and_ask(scenario: Scenario, backend: Backend, directory: Path) -> _Reply:
     system, unexpected_exits = assembly.system(scenario), list[UnexpectedExit]()
-    (node,), reason = assembly.node_names(1), "no answer"
+    (node,), reason = node_names(1), "no answer"
     cluster = backend.cluster(
         ClusterConfig(
             names=(node,),
@@ -167,7 +166,7 @@ def _serve() -> None:
     try:
         backend = assembly.backend(request.scenario, request.hosts)
         backend.enter()
-        start = _start_and_discover if request.scenario.compose else _start_and_ask
+        start = _start_and_ask if request.scenario.config else _start_and_discover
         reply = asyncio.run(start(request.scenario, backend, Path(request.directory)))
     except AckedError as error:
         reply = _Reply(

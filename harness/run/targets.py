@@ -134,7 +134,7 @@ class Targets:
         """Resolve one part of a combined target such as `a+b`. `before` is the result for the preceding part."""
         if part.startswith("$"):
             nodes = await _retry(lambda: self._bound_to(part[1:]))
-        elif part in self._nodes and part not in ROLES:  # a Compose service may be named `primary`
+        elif part in self._nodes and part not in ROLES:  # a deployment's container may be named `primary`
             nodes = (part,)
         elif part == "all":
             nodes = self._nodes

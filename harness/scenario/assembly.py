@@ -14,33 +14,17 @@ from typing import Any, TypeVar
 from harness import plugins
 from harness.api.backend import Backend, Hosts
 from harness.api.checker import Checker, Expectation
-from harness.api.contract import Contract
 from harness.api.fault import Fault, effects_of
 from harness.api.options import is_port
 from harness.api.planning import Column, FuzzSpec
 from harness.api.protocol import ProtocolSimulator
-from harness.api.system import System, SystemConfig, Timeout
+from harness.api.system import DeployedSystem, System, Timeout
 from harness.api.workload import Workload
 from harness.errors import SettingError, UsageError
 from harness.scenario import yaml_document
 from harness.scenario.fields import Validator
 from harness.scenario.scenario import CheckerSpec, FaultStep, Scenario
 from harness.scenario.yaml_document import hint
-
-
-def node_names(count: int) -> tuple[str, ...]:
-    """Return the names of a cluster's machines: n1, n2 and so on."""
-    return tuple(f"n{index}" for index in range(1, count + 1))
-
-
-def machine_names(scenario: Scenario) -> tuple[str, ...]:
-    """Return the names of a scenario's machines. The machines of a deployment are named after its containers."""
-    compose = scenario.compose
-    return (
-        (*compose.nodes, *compose.others)
-        if compose and compose.others is not None
-        else node_names(scenario.nodes)
-    )
 
 
 def backend(scenario: Scenario, hosts: Hosts | None = None) -> Backend:
@@ -54,7 +38,7 @@ def backend(scenario: Scenario, hosts: Hosts | None = None) -> Backend:
             raise UsageError(
                 f"backend: {scenario.backend} runs on hosts; name them with --nodes-file or --node"
             )
-        return chosen.for_deployment(scenario.compose) if scenario.compose else chosen
+        return chosen.for_system(scenario.system_config(scenario.settings))
     if not plugins.implements(chosen, Backend.on_hosts):
         raise UsageError(
             f"backend: {scenario.backend} does not run on hosts; leave out --nodes-file and --node"
@@ -76,9 +60,9 @@ def is_endpoints(backend: str) -> bool:
     return bool(plugins.load_installed(Backend, backend).no_shell)
 
 
-def runs_deployments(backend: str) -> bool:
-    """Return whether a backend runs the user's own Compose file."""
-    return plugins.implements(plugins.load_installed(Backend, backend), Backend.for_deployment)
+def is_deployment(system: str) -> bool:
+    """Return whether a system is the user's own deployment, whose machines Acked must discover."""
+    return issubclass(plugins.load_installed(System, system), DeployedSystem)
 
 
 def runs_on_hosts(backend: str) -> bool:
@@ -112,11 +96,6 @@ def patience_s(scenario: Scenario) -> float:
     return plugins.make(Backend, scenario.backend).patience_s
 
 
-def patience_of_run_s(scenario: Scenario) -> float:
-    """Return the total extra time that a slow backend gets for a run."""
-    return (5 + 2 * len(scenario.faults) + 4 * scenario.final_power_cut) * patience_s(scenario)
-
-
 def system(scenario: Scenario) -> System:
     """Build the system under test."""
     if plugins.is_yaml(scenario.system):
@@ -125,16 +104,7 @@ def system(scenario: Scenario) -> System:
 
 
 def _system(scenario: Scenario, settings: Mapping[str, Any]) -> System:
-    config = SystemConfig(
-        mode=scenario.mode,
-        nodes=machine_names(scenario),
-        settings=settings,
-        seed=scenario.seed,
-        configuration=scenario.config,
-        compose=scenario.compose,
-        ready_s=scenario.ready_s,
-    )
-    built = plugins.make(System, scenario.system, config)
+    built = plugins.make(System, scenario.system, scenario.system_config(settings))
     if not hasattr(built, "_last_statuses"):
         raise UsageError(f"the `__init__` of {built.name} must begin with `super().__init__(config)`")
     if not isinstance(built.ports, Mapping) or not all(map(is_port, built.ports.values())):
@@ -143,16 +113,12 @@ def _system(scenario: Scenario, settings: Mapping[str, Any]) -> System:
         isinstance(timeout, Timeout) for timeout in built.timeouts
     ):
         raise UsageError(f"the `timeouts` of {built.name} must be a tuple of Timeout, not {built.timeouts!r}")
-    if (mode := contract(built).mode) != scenario.mode and scenario.config is None:
+    with plugins.translate_errors(f"the contract of {type(built).__name__}"):
+        mode = built.contract().mode
+    if mode != scenario.mode and scenario.config is None:
         why = f"with these nodes and settings, {built.name} has the mode {mode}, not {scenario.mode}"
         raise SettingError("mode", why, (mode,))
     return built
-
-
-def contract(system: System) -> Contract:
-    """Return a system's contract, which describes the guarantees of its mode."""
-    with plugins.translate_errors(f"the contract of {type(system).__name__}"):
-        return system.contract()
 
 
 def disk_mb(scenario: Scenario, system: System) -> int:

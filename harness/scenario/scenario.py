@@ -11,6 +11,7 @@ from harness.api.configuration import Configuration
 from harness.api.contract import Guarantee, Mode
 from harness.api.machine import LOG_LIMIT_MB
 from harness.api.runbook import POWER_CUT
+from harness.api.system import SystemConfig
 from harness.plugins import is_yaml
 
 DEFAULT_SYSTEM = "reference"
@@ -200,6 +201,11 @@ def files_named(scenario: "Scenario") -> tuple[str, ...]:
     return tuple(dict.fromkeys((*files, *paths, *commands)))
 
 
+def node_names(count: int) -> tuple[str, ...]:
+    """Return the names of a cluster's machines: n1, n2 and so on."""
+    return tuple(f"n{index}" for index in range(1, count + 1))
+
+
 class Scenario(Struct, frozen=True, kw_only=True):
     """The description of one run. `make -C docs reference` copies the fields' docstrings into the manual."""
 
@@ -269,6 +275,30 @@ class Scenario(Struct, frozen=True, kw_only=True):
     def mode_name(self) -> str:
         """The mode as results show it. Acked does not know the replication mode of a user's deployment."""
         return "as-deployed" if self.compose else self.mode.value
+
+    @property
+    def supplied(self) -> object | None:
+        """The user's own configuration or deployment, which Acked must start once before it can test it."""
+        return self.config or self.compose
+
+    @property
+    def machine_names(self) -> tuple[str, ...]:
+        """The names of the machines. Those of a deployment are named after its containers, once they are known."""
+        if self.compose and self.compose.others is not None:
+            return (*self.compose.nodes, *self.compose.others)
+        return node_names(self.nodes)
+
+    def system_config(self, settings: Mapping[str, Any]) -> SystemConfig:
+        """Return the parts of the scenario that an adapter receives."""
+        return SystemConfig(
+            mode=self.mode,
+            nodes=self.machine_names,
+            settings=settings,
+            seed=self.seed,
+            configuration=self.config,
+            compose=self.compose,
+            ready_s=self.ready_s,
+        )
 
     @property
     def recovery_expected(self) -> bool:

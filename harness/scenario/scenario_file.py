@@ -10,7 +10,7 @@ The field `faults` is a list of steps. Each step is one fault with its target an
 """
 
 import bisect
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -175,6 +175,18 @@ def plain(scenario: Scenario, *, mode: bool = True) -> dict[str, Any]:
     return {name: values[name] for name in in_use}
 
 
+def implied_fields(names: Collection[str]) -> Mapping[str, Any]:
+    """Return the fields whose values are determined in a scenario that has the fields `names`."""
+    implied = {"system": COMPOSE, "backend": COMPOSE, "mode": Mode.ASYNC, "ip": 4, "config": None}
+    return implied if COMPOSE in names else {}
+
+
+def deployment_overrides(scenario: Scenario) -> tuple[Override, ...]:
+    """Return overrides that give another scenario the same deployment, guarantee and timeouts."""
+    names = (COMPOSE, "guarantee", "ready_s", "recovery_s", "operation_timeout_s")
+    return tuple(overrides.of_value("--compose", name, getattr(scenario, name)) for name in names)
+
+
 def _read_fields(root: YamlNode, validator: Validator) -> Scenario:
     """Read everything except the faults. An invalid field gets its default, so that validation can continue."""
     values = validator.table(root, FIELDS, homes=dict.fromkeys(_WORKLOAD, "workload"))
@@ -220,7 +232,7 @@ def _with_deployment(values: Mapping[str, Any], root: YamlNode, validator: Valid
     compose = Compose(**{"files": (), **validator.table(root[COMPOSE], readers)})
     if not compose.files and validator.valid(COMPOSE):
         validator.reject(root[COMPOSE]["files"], "missing; name the Compose file")
-    implied = {"system": COMPOSE, "backend": COMPOSE, "mode": Mode.ASYNC, "ip": 4, "config": None}
+    implied = implied_fields(root.keys)
     for name in implied.keys() & root.keys:
         if root[name].value != implied[name]:
             validator.reject(root[name], "the Compose file determines this, so leave it out")
@@ -429,7 +441,7 @@ def _check_step(step: FaultStep, node: YamlNode, validator: Validator, scenario:
         validator.reject(node["wait_s"], "needs a condition to wait for: when or until")
     if step.otherwise and step.otherwise not in (NOTHING, *(known := plugins.installed("acked.faults"))):
         validator.reject(node["or"], f"unknown fault{hint(step.otherwise, known)}")
-    allowed = (*ROLES, *assembly.machine_names(scenario), "$name of an earlier step")
+    allowed = (*ROLES, *scenario.machine_names, "$name of an earlier step")
     undiscovered = scenario.compose and scenario.compose.others is None
     for token in () if undiscovered else _tokens(step.target):
         known_role = token in allowed or token in numbered_replicas(scenario.nodes)

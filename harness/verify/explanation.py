@@ -42,7 +42,7 @@ class Explainer:
     def __init__(self, cluster: Scenario) -> None:
         system = _system(cluster)
         assert cluster.config is not None, "only a configuration can be explained"
-        self._cluster, self._system, self._contract = cluster, system, assembly.contract(system)
+        self._cluster, self._system, self._contract = cluster, system, system.contract()
         self._config: Configuration = cluster.config
         self._with_hidden = tuple(find_risks(cluster))
         self._deployment = system.deployment()

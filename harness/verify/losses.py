@@ -4,6 +4,8 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
+from harness import plugins
+from harness.api import System
 from harness.batch.conclusion import measurements
 from harness.history.record.batch_result import LossesByMode, ProbeAnswer, TestCaseResult, TestCaseState
 from harness.history.record.result import PreconditionResult
@@ -55,13 +57,8 @@ def count_losses(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResu
             run.fault for run in asked if by_name[run.test_case].state.verdict is not Verdict.PASSED
         }
         mode, *more = {run.scenario.mode_name for run in asked}
-        who = (
-            f"each of {len(more) + 1} modes"
-            if more
-            else "the deployment"
-            if asked[0].scenario.compose
-            else mode
-        )
+        subject = mode if plugins.load(System, asked[0].scenario.system).knows_mode else "the deployment"
+        who = f"each of {len(more) + 1} modes" if more else subject
         share = f"{len(passed)} of {plural(len(names), 'scenario')}"
         yield (
             f"in {share}, {who} kept its guarantee"

@@ -231,8 +231,9 @@ class Verification(ListedRuns[VerifyRun]):
             self._settings[mode] = row.scenario.settings
         if row.scenario.config:
             self._explainer = Explainer(row.scenario)
+        knows_mode = plugins.load(System, plan.system).knows_mode
         for column in columns:
-            name = column.title if row.scenario.compose else f"{mode}-{column.title}"
+            name = f"{mode}-{column.title}" if knows_mode else column.title
             test_case = replace(row, name=name, fault=column.name, variant=column.label)
             if row.skipped:
                 yield test_case

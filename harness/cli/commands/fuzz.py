@@ -48,7 +48,7 @@ PROTOCOL_EVERY = 10
     "--nodes", type=click.IntRange(2, 99), help="Number of nodes in each cluster. [default: random]"
 )
 @options.config
-@options.compose
+@options.deployment
 @batch_options.add()
 def command(*, batch: BatchOptions, seeds: int | None, first: int, **what: Any) -> int:
     system = batch.system or scenario.DEFAULT_SYSTEM

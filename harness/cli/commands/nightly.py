@@ -105,7 +105,7 @@ def _plan(path: Path, batch: BatchOptions, *, runs: bool) -> NightlyPlan:
     asked: dict[str, Sequence[Override]] = {}
 
     def ask(scenario: Scenario) -> Sequence[Override]:
-        key = repr((scenario.system, scenario.backend, scenario.config, scenario.compose, scenario.settings))
+        key = repr((scenario.system, scenario.backend, scenario.supplied, scenario.settings))
         if runs and key not in asked:
             asked[key] = batches.ask_server(scenario, batch)
         return asked.get(key, ())

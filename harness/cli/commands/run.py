@@ -55,7 +55,7 @@ class _Source(NamedTuple):
 @options.repeat
 @click.option("--times", type=options.COUNT, default=1, help="Number of runs, all with the same seed.")
 @options.config
-@options.compose
+@options.deployment
 @options.trust
 @options.exit_codes
 @click.option(
@@ -153,13 +153,8 @@ def _run_here(
     backend.refuse_directory(directory or batch.results)
     steps.provision([(scenario.backend, scenario.nodes)])
     directory = steps.new_directory(batch.results, scenario.name, scenario.seed, exactly=directory)
-    if (
-        not isinstance(text, str)
-        or changes
-        or scenario.config
-        or scenario.compose
-        or any(name not in text for name in files_named(scenario))
-    ):
+    changed = changes or scenario.supplied
+    if changed or not isinstance(text, str) or any(name not in text for name in files_named(scenario)):
         text = scenario_file.dump(scenario)  # This includes the overrides and uses absolute paths.
     files.write(directory / "scenario.yaml", text.encode())
     run = Recording(directory, scenario, system, workload)

@@ -12,7 +12,7 @@ from pathlib import Path
 import click
 
 from harness import files, masking, plugins
-from harness.api import Cluster, ClusterConfig, System, UnexpectedExit
+from harness.api import Backend, Cluster, ClusterConfig, System, UnexpectedExit
 from harness.cli import batch_options, options, steps
 from harness.cli.display import Colored, Display, print_result, say
 from harness.errors import UsageError
@@ -108,7 +108,7 @@ def check(
     backend.enter()
     alarms = asyncio.Queue[UnexpectedExit | str]()
     config = ClusterConfig(
-        names=assembly.node_names(scenario.nodes),
+        names=scenario.machine_names,
         directory=directory,
         ip=scenario.ip,
         disk_mb=assembly.disk_mb(scenario, system),
@@ -151,7 +151,7 @@ async def _run_steps(
     async with contextlib.AsyncExitStack() as teardown:
         teardown.push_async_callback(cluster.down)
         await cluster.up()
-        if not assembly.is_endpoints(scenario.backend):
+        if not plugins.load_installed(Backend, scenario.backend).needs_environment:
             teardown.enter_context(masking.withhold())
         async for step in conformance.check_adapter(scenario, system, cluster, alarms):
             checked.append(step)

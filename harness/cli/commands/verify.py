@@ -70,7 +70,7 @@ _DURATION = options.Finite(min=1)
     "--full", is_flag=True, help="Also run the example scenarios, and each common fault on its own."
 )
 @options.config
-@options.compose
+@options.deployment
 @batch_options.add()
 def command(
     *,
@@ -105,7 +105,7 @@ def command(
         )
         if cluster:
             own = asked.modes or (cluster.mode,)
-            plan = replace(plan, modes=own if plan.has_columns else (), expect_no_loss=not cluster.compose)
+            plan = replace(plan, modes=own if plan.has_columns else (), expect_no_loss=bool(cluster.config))
         suite = Verification(plan, batch.changes)
     except PluginError as error:
         raise steps.with_traceback(error, steps.new_directory(batch.results, "verify", plan.seed)) from error

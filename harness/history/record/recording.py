@@ -113,9 +113,7 @@ class Recording:
         """What the nodes reported about their logs and roles, with secrets masked."""
         origin = self.history.origin
         assert origin is not None, "a history file has its origin in its header"
-        reported = node_events.read(
-            self.directory, assembly.machine_names(self.scenario), self.system, origin
-        )
+        reported = node_events.read(self.directory, self.scenario.machine_names, self.system, origin)
         events = (self.mask.record(event) if hasattr(event, "reason") else event for event in reported.events)
         return reported._replace(events=tuple(events))
 

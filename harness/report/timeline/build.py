@@ -26,7 +26,6 @@ from harness.report.timeline import lanes, operations, static_picture
 from harness.report.timeline.lanes import NodeFacts, Track, TrackSpan, safe_label
 from harness.report.timeline.operations import LAYERS, Ints, PlottedOperations
 from harness.report.timeline.static_picture import Panel, TimeAxis
-from harness.scenario import assembly
 from harness.text import brief
 from harness.verdict import Verdict
 
@@ -80,7 +79,7 @@ def of_run(recording: Recording, result: RunResult, system: System | None) -> Ti
     names = tuple(dict.fromkeys(sample.node for sample in recording.statuses))
     facts = NodeFacts(names=names, samples=recording.statuses, unexpected_exits=result.unexpected_exits)
     if system and history.origin:
-        names = assembly.machine_names(recording.scenario)
+        names = recording.scenario.machine_names
         every_ns = max(10_000_000, axis.end_ns // 8000)
         facts = replace(facts, names=names, reported=recording.reports.events)
         if facts.reported:

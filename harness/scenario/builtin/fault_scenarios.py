@@ -310,7 +310,6 @@ FAULT_SCENARIOS: Mapping[str, FaultScenario] = {
         what="each copy of a write is briefly delayed while clients keep writing",
         asks="what does an acknowledgement wait for?",
         steps=probe.steps,
-        needs_adapter="a deployment does not declare which copies a write waits for",
         operation_timeout_s=probe.TIMEOUT_S,
         most_clients=probe.CLIENTS,
     ),

@@ -177,7 +177,7 @@ def fit_to_backends(plan: Plan, *, configured: bool) -> tuple[Plan, Sequence[str
         plan = replace(
             plan, operation_timeout_s=timeout_s, time_limit_s=max(plan.time_limit_s, 4 * timeout_s)
         )
-    if any(map(assembly.runs_deployments, plan.backends)):  # Acked describes the containers instead
+    if assembly.is_deployment(plan.system):  # its discovery describes the machines instead
         return plan, ()
     chosen = {"modes": plan.modes, "scenarios": plan.fault_scenarios, "faults": plan.faults}
     outline = [f"  {what}: {', '.join(names)}" for what, names in chosen.items() if names]
@@ -231,10 +231,12 @@ def every_variant(fault: str) -> list[MatrixColumn]:
 
 def lacks(cluster: Scenario, column: MatrixColumn) -> str | None:
     """Return why a cluster cannot run a column, or None if it can."""
-    if column.variant or cluster.compose:  # `scenario` marks what is not applicable to a deployment
+    if column.variant:
         return None
     fault_scenario, system = fault_scenarios.of_system(cluster.system)[column.name], assembly.system(cluster)
-    contract = assembly.contract(system)
+    if system.why_not_applicable(column.name, fault_scenario.nodes):  # `scenario` marks the test case
+        return None
+    contract = system.contract()
     if len(contract.nodes) < fault_scenario.nodes:
         return f"it needs {fault_scenario.nodes} nodes with data"
     if (
@@ -256,7 +258,7 @@ def known_bad_scenario(cluster: Scenario, column: MatrixColumn) -> str:
 
 def notes(cluster: Scenario, column: MatrixColumn) -> Iterator[str]:
     """Yield notes for a test case's report: which settings Acked changed, and who replaces the primary."""
-    if column.variant or cluster.compose:
+    if column.variant or assembly.is_deployment(cluster.system):
         return
     if column.name == probe.PROBE:
         yield from probe.notes(cluster)
@@ -267,10 +269,7 @@ def notes(cluster: Scenario, column: MatrixColumn) -> Iterator[str]:
     if small := {**_small_files(cluster, fault_scenario), **_large_writes(cluster, fault_scenario)}:
         named = ", ".join(f"{name} = {value}" for name, value in small.items())
         yield f"{column.name} ran with {named}, so that the system soon needs more disk space."
-    if (
-        fault_scenario.failover
-        and assembly.contract(assembly.system(cluster)).failover.kind is Failover.MANUAL
-    ):
+    if fault_scenario.failover and assembly.system(cluster).contract().failover.kind is Failover.MANUAL:
         yield (
             "This system has no automatic failover, so Acked promotes the most advanced replica. "
             "If the old primary is still running, Acked lets clients attempt writes on it before stopping it."
@@ -293,14 +292,13 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: f
         fault_scenarios.of_system(cluster.system)[column.name],
         timeouts.shorten(cluster),
     )
-    too_few = f"it needs {fault_scenario.nodes} database nodes" * (cluster.nodes < fault_scenario.nodes)
-    if cluster.compose and (why := too_few or fault_scenario.needs_adapter):
+    if why := assembly.system(cluster).why_not_applicable(column.name, fault_scenario.nodes):
         return replace(cluster, seed=seed, does_not_apply=why)
     if column.name == probe.PROBE:
         cluster = probe.prepare(cluster)
     system = assembly.system(cluster)
     timing = ScenarioTiming(
-        contract=assembly.contract(system),
+        contract=system.contract(),
         calm_s=cluster.time_limit_s / 4,
         longest_timeout_s=max(timeouts.longest_s(cluster), outlast_s),
         shortest_timeout_s=shortest_timeout_s(system),
@@ -308,7 +306,7 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: f
         operated=system.switchover_by == ReplicaGroup.OPERATOR,
         start_s=cluster.ready_s + assembly.patience_s(cluster),
         real=not assembly.can_simulate(cluster.system),
-        failover_timeout_s=cluster.compose.failover_timeout_s if cluster.compose else 0.0,
+        failover_timeout_s=system.failover_deadline_s,
     )
     placed = tuple(_place(sorted(fault_scenario.steps(timing), key=lambda step: step.at_s), timing, cluster))
     end_s = max((step.at_s + (step.for_s or 0) for step in placed), default=timing.calm_s)
@@ -317,7 +315,7 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: f
         description=f"Mode {cluster.mode_name}: {fault_scenario.what} ({fault_scenario.asks})",
         seed=seed,
         faults=placed,
-        does_not_apply="" if cluster.compose else fault_scenario.ruled_out(timing.contract),
+        does_not_apply=fault_scenario.ruled_out(timing.contract) if system.knows_mode else "",
         time_limit_s=round(end_s + 1.5 * timing.calm_s, 3),
         settings={**cluster.settings, **_small_files(cluster, fault_scenario)},
         workload_options={**cluster.workload_options, **_large_writes(cluster, fault_scenario)},
@@ -347,7 +345,11 @@ def _place(steps: Sequence[FaultStep], timing: ScenarioTiming, cluster: Scenario
     enough = min(ENOUGH_WRITES, math.ceil(cluster.rate * timing.calm_s / 4) or ENOUGH_WRITES)
     first_fault_s = min((step.at_s for step in steps if step.at_s >= 0), default=0)
     for step in steps:
-        before, when, more_s = step.before, step.when, 0.0 if cluster.compose else timing.start_s / 4
+        before, when, more_s = (
+            step.before,
+            step.when,
+            0.0 if timing.failover_timeout_s else timing.start_s / 4,
+        )
         if step.at_s == first_fault_s:
             writing = Precondition(
                 PreconditionKind.WRITING, seconds=max(timing.calm_s, cluster.operation_timeout_s)

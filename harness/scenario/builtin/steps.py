@@ -58,7 +58,7 @@ class ScenarioTiming(Struct, frozen=True, kw_only=True):
     operated: bool = False
     """Whether Acked performs maintenance as an operator would, because the system has no cluster manager."""
     failover_timeout_s: float = 0.0
-    """If set, the system is a user's deployment. Its timeouts are unknown, but it fails over within this time."""
+    """If set, the system's timeouts are unknown, as in a user's deployment, but it fails over within this time."""
 
     @property
     def beyond_s(self) -> float:
@@ -103,8 +103,6 @@ class FaultScenario(Struct, frozen=True, kw_only=True):
     most_clients: int | None = None
     small_files: bool = False
     """Whether to use small data files and long keys, so that the system soon needs more disk space."""
-    needs_adapter: str = ""
-    """Why the scenario is not applicable to a user's deployment, or an empty string if it is applicable."""
     ruled_out: Callable[[Contract], str] = lambda contract: ""
     """Returns why the scenario is not applicable to a contract, or an empty string if it is applicable."""
 

@@ -95,7 +95,7 @@ class StepGenerator:
         ]
         self.timeouts_s = [timeout_s / self.scale for timeout_s in timing.timeouts_s]
         self.degrades, self.triggers = timing.degrades, timing.triggers
-        self.nodes, self.names = scenario.nodes, assembly.machine_names(scenario)
+        self.nodes, self.names = scenario.nodes, scenario.machine_names
         span_s = scenario.time_limit_s / self.scale
         self.end_s = max(span_s - last_s, span_s / 4)
         self.quiet_s = scenario.quiet_s / self.scale

@@ -192,7 +192,7 @@ def _setup(draws: Draws, seed: int, mode: Mode, kinds: Sequence[str], fuzz_targe
 def _timing(scenario: Scenario, fuzz_target: FuzzTarget) -> Timing:
     try:
         system = assembly.system(scenario)
-        manual = assembly.contract(system).failover.kind is Failover.MANUAL and plugins.implements(
+        manual = system.contract().failover.kind is Failover.MANUAL and plugins.implements(
             system, System.promote
         )
     except SettingError:  # the invalid setting is reported when the scenario runs
@@ -207,7 +207,7 @@ def _timing(scenario: Scenario, fuzz_target: FuzzTarget) -> Timing:
         timeouts_s=timeouts_s,
         scale=scale,
         manual=manual,
-        degrades=assembly.contract(system).copies.degrades,
+        degrades=system.contract().copies.degrades,
         triggers=system.triggers,
         careful=not plugins.implements(system, System.report),
         final_cut=POWER_CUT in possible(fuzz_target.lacking)

@@ -63,7 +63,7 @@ def fuzz_target(
     options = [overrides.of_option(f"--{key}", key, value) for key, value in given.items()]
     accepted = _accepted(wanted, [*options, *changes])
     assigned = _assigned(changes, accepted[0])
-    if accepted[0].compose:
+    if assembly.is_deployment(system):
         nodes = accepted[0].nodes
     return replace(
         base,

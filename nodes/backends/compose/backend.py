@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import ClassVar, NamedTuple
 
 from harness import files
-from harness.api import Backend, ClusterConfig, FaultyDisk, UnexpectedExit, sharing, together
+from harness.api import Backend, ClusterConfig, FaultyDisk, SystemConfig, UnexpectedExit, sharing, together
 from harness.api.compose import COMPOSE, Compose
 from harness.api.machine import CLIENTS, Check, require
 from harness.api.planning import DefaultMatrix
@@ -61,14 +61,15 @@ class ComposeBackend(Backend):
     """The containers of your own Compose file, in a private Docker engine."""
 
     no_shell = ContainerMachine.no_shell
+    unsaved_options = ("--url", "URL")
     _inputs: ClassVar[_Inputs | None] = None
     """Set by `enter`, which applies to the whole process."""
 
     def __init__(self, deployment: Compose | None = None) -> None:
         self._deployment = deployment
 
-    def for_deployment(self, deployment: Compose) -> "ComposeBackend":
-        return ComposeBackend(deployment)
+    def for_system(self, config: SystemConfig) -> "ComposeBackend":
+        return ComposeBackend(config.compose)
 
     def probe_host(self, directory: Path) -> Sequence[Check]:
         return list(_requirements())

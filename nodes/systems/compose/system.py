@@ -8,11 +8,14 @@ The *current primary* is the writable node to which the URL leads. Acked starts 
 
 import asyncio
 import contextlib
+import itertools
 import math
+import os
 import time
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
+from pathlib import Path
 
 from msgspec.structs import replace
 
@@ -20,6 +23,7 @@ from harness import api
 from harness.api import (
     Compose,
     DeployedSystem,
+    Guarantee,
     Mode,
     NodeError,
     NodeStatus,
@@ -42,6 +46,12 @@ IDLE_CONNECTIONS = 4
 
 BALANCED_S = 20.0
 """If several nodes always accept writes, the URL must avoid the current primary for this long to replace it."""
+
+_NOT_APPLICABLE = {
+    "probe": "a deployment does not declare which copies a write waits for",
+    "switchover": "Acked never promotes a node of a deployment",
+    "replica-rebuilt": "Acked cannot observe the rebuild of a replica in a deployment",
+}
 
 
 class Primaries:
@@ -124,7 +134,7 @@ class ComposeSystem(DeployedSystem):
     """The PostgreSQL, MySQL, MariaDB or Redis deployment in your own Compose file. Select it with `--compose`."""
 
     name = title = "Compose deployment"
-    modes = (Mode.ASYNC,)
+    modes, knows_mode = (Mode.ASYNC,), False
     client_class = UrlClient
     disk_mb = 2048
     key_bytes = 1000
@@ -137,8 +147,10 @@ class ComposeSystem(DeployedSystem):
                 "this system needs a Compose file: use --compose, or the scenario field `compose`"
             )
         self._options, self.ports = config.compose, {}
+        self.failover_deadline_s = self._options.failover_timeout_s
+        self.undiscovered = Path(self._options.files[0]) if self._options.others is None else None
         # Fuzzing scales its faults to this estimate. The fault scenarios wait for the failover itself.
-        self.timeouts = (api.Timeout("the assumed lease", min(60.0, self._options.failover_timeout_s / 3)),)
+        self.timeouts = (api.Timeout("the assumed lease", min(60.0, self.failover_deadline_s / 3)),)
         self.identities: dict[str, str] = {}
         """Maps the identity of each server to its node."""
         self.keys = set[str]()
@@ -152,6 +164,20 @@ class ComposeSystem(DeployedSystem):
         contract = api.contract_for(Mode.ASYNC, self._options.nodes or self.config.nodes)
         return replace(contract.with_reads(stale_reads=True), guarantee="never lost")
 
+    def choose_checkers(self, guarantee: Guarantee | None) -> Sequence[str]:
+        return ("durability", "dirty-read") if guarantee is Guarantee.READS_LAST else ("durability",)
+
+    def why_not_applicable(self, scenario: str, nodes: int) -> str:
+        too_few = len(self.contract().nodes) < nodes
+        return f"it needs {nodes} database nodes" if too_few else _NOT_APPLICABLE.get(scenario, "")
+
+    def export_secrets(self) -> Mapping[str, Compose]:
+        url, name = self._options.url, self._options.url_env
+        if url:  # another deployment of the same command may already use the variable
+            names = itertools.chain([name], map(f"{name}_{{}}".format, itertools.count(2)))
+            name = next(variable for variable in names if os.environ.setdefault(variable, url) == url)
+        return {"compose": replace(self._options, url="", url_env=name)}
+
     async def setup(self, cluster: api.Cluster) -> None:
         """Start the deployment, and wait until a write has reached every node that is already known."""
         assert isinstance(cluster, ComposeCluster), (
@@ -160,10 +186,11 @@ class ComposeSystem(DeployedSystem):
         self._cluster, self.deployment = cluster, Deployment(self._options, cluster)
         await self.deployment.start(self.config.ready_s)
 
-    async def discover(self) -> tuple[Compose, Sequence[str]]:
-        return await self.deployment.discover(self.config.ready_s)
+    async def discover(self) -> tuple[Mapping[str, Compose], Sequence[str]]:
+        options, lines = await self.deployment.discover(self.config.ready_s)
+        return {"compose": options}, lines
 
-    async def lags(self, primary: str) -> bool:
+    async def primary_lags(self, primary: str) -> bool:
         keys = list(self.keys)
         for peer in self._primaries.peers - {primary}:
             with contextlib.suppress(*ERRORS):

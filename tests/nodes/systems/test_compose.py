@@ -6,10 +6,9 @@ from unittest import mock
 import pytest
 
 from harness.analysis.step_preconditions import Observed, evaluate
-from harness.api import Injection, Mode, Operation, Outcome, Role, UsageError
-from harness.api.compose import Compose
+from harness.api import Guarantee, Injection, Mode, Operation, Outcome, Role, UsageError
 from harness.api.observer import StatusSample
-from harness.scenario import scenario_file
+from harness.scenario import assembly, scenario_file
 from harness.scenario.builtin import matrix
 from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
 from harness.scenario.generated import scenarios
@@ -58,7 +57,8 @@ def test_a_malformed_url_is_refused_without_its_password(text):
 
 def test_the_urls_of_two_deployments_move_to_different_variables():
     with mock.patch.dict(os.environ, clear=True):
-        saved = [Compose(files=("f",), url=url).export_url() for url in ("one", "two", "one")]
+        given = [deployment(compose={"files": "f", "url": url}) for url in ("one", "two", "one")]
+        saved = [assembly.system(scenario).export_secrets()["compose"] for scenario in given]
         assert [(each.url, each.url_env, each.read_url()) for each in saved] == [
             ("", "ACKED_URL", "one"),
             ("", "ACKED_URL_2", "two"),
@@ -118,6 +118,14 @@ def test_no_scenario_promotes_a_node_or_passes_without_the_failover_that_it_need
     assert {step.fault for step in scenario.faults}.isdisjoint({"promote", "switchover"})
     required = {each.that for step in scenario.faults for each in (*step.before, *step.during)}
     assert bool(required & {"replaced", "successor"}) == (kind.failover and not scenario.does_not_apply)
+
+
+@pytest.mark.parametrize(
+    ("guarantee", "checkers"),
+    [(Guarantee.NO_LOSS, ("durability",)), (Guarantee.READS_LAST, ("durability", "dirty-read"))],
+)
+def test_a_deployment_is_checked_only_for_its_guarantee(guarantee, checkers):
+    assert assembly.system(deployment()).choose_checkers(guarantee) == checkers
 
 
 @pytest.mark.parametrize(

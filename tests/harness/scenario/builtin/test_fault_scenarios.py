@@ -15,11 +15,10 @@ from harness.history.history import Outcome
 from harness.history.record.recording import Recording
 from harness.history.record.result import RunResult
 from harness.run import lifecycle
-from harness.scenario.assembly import node_names
 from harness.scenario.builtin import matrix
 from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
 from harness.scenario.builtin.matrix import MatrixColumn
-from harness.scenario.scenario import FaultStep, PreconditionKind, Scenario
+from harness.scenario.scenario import FaultStep, PreconditionKind, Scenario, node_names
 from harness.verdict import Verdict
 from tests.support.effort import sample, size
 

@@ -5,6 +5,7 @@ replication lag are derived from them, because they are more precise than period
 """
 
 import base64
+import datetime
 import zlib
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -22,10 +23,9 @@ from harness.api.system import Role, System
 from harness.history.history import History, Operation
 from harness.history.record.recording import Recording
 from harness.history.record.result import RootCause, RunResult, ranges
-from harness.report.timeline import lanes, operations, static_picture
+from harness.report.timeline import lanes, operations
 from harness.report.timeline.lanes import NodeFacts, Track, TrackSpan, safe_label
 from harness.report.timeline.operations import LAYERS, Ints, PlottedOperations
-from harness.report.timeline.static_picture import Panel, TimeAxis
 from harness.text import brief
 from harness.verdict import Verdict
 
@@ -35,14 +35,24 @@ _LATEST_NS = 2**52
 """The largest time that JavaScript numbers safely represent, about 52 days."""
 
 
+class TimeAxis(Struct, frozen=True, kw_only=True):
+    """The time range of the timeline. `unix_ms` is the wall-clock time at the start of the run, if known."""
+
+    start_ns: int
+    end_ns: int
+    unix_ms: int | None
+
+    def wall_time(self, at_ns: int) -> list[str]:
+        """Return the date and the time of day in UTC."""
+        since = datetime.timedelta(milliseconds=(self.unix_ms or 0) + at_ns // 1_000_000)
+        return (datetime.datetime(1970, 1, 1) + since).isoformat(timespec="milliseconds").split("T")
+
+
 class Timeline(Struct, frozen=True, kw_only=True):
-    """The static picture of a timeline, and the data from which the page's scripts redraw it."""
+    """The labels and legends of a timeline, and the data from which the page's scripts draw it."""
 
     axis: TimeAxis
     tracks: Sequence[Track]
-    rates: Panel
-    latency: Panel
-    lag: Panel | None
     lagging: Sequence[str]
     """The nodes that have a line in the lag panel."""
     names: Sequence[str]
@@ -147,9 +157,8 @@ def _timeline(history: History, axis: TimeAxis, result: RunResult, facts: NodeFa
         "unixMs": axis.unix_ms,
         "tracks": rows,
         "lag": lags,
-        "leastLag": static_picture.LEAST_LAG_NS,
         "outcomes": list(LAYERS.values()),
-        "decades": static_picture.decades(plotted),
+        "decades": operations.decades(plotted),
         "firstSlice": first_slice_ns,
         "slice": slice_ns,
         "levelsADecade": operations.LEVELS_A_DECADE,
@@ -162,9 +171,6 @@ def _timeline(history: History, axis: TimeAxis, result: RunResult, facts: NodeFa
     return Timeline(
         axis=axis,
         tracks=rows,
-        rates=static_picture.rates(plotted, axis),
-        latency=static_picture.latency(plotted, axis),
-        lag=static_picture.lag(lags, axis) if lags else None,
         lagging=lags.nodes if lags else (),
         names=plotted.names,
         outcomes={layer: (name, total) for (layer, name), total in zip(LAYERS.items(), totals, strict=True)},

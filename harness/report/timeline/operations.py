@@ -4,6 +4,7 @@ The page describes some operations individually. All other operations are only c
 latency. From both sets together, the page can compute throughput and quantiles for any period and any filter.
 """
 
+import math
 import zlib
 from collections import Counter
 from collections.abc import Sequence
@@ -82,6 +83,15 @@ class PlottedOperations(Struct, frozen=True, kw_only=True):
     def series(self) -> Ints:
         """For each operation, one number that encodes both its name and its outcome."""
         return self.name * len(LAYERS) + self.layer
+
+
+def decades(plotted: PlottedOperations) -> tuple[int, int]:
+    """Return the range of the latency axis as base-10 exponents. The fastest 0.1% of operations are ignored."""
+    took_ns = plotted.took_ns[plotted.took_ns > 0]
+    if not len(took_ns):
+        return 0, 2
+    low = math.floor(math.log10(np.quantile(took_ns, 0.001)))
+    return low, max(low + 2, math.ceil(math.log10(took_ns.max())))
 
 
 def select_detailed(

@@ -89,11 +89,16 @@ def test_every_link_of_the_run_page_resolves_and_every_command_works(
 
 
 @pytest.mark.needs("pdftotext")
-def test_the_printed_run_page_is_complete_without_javascript(visit: Visit, failed: Path) -> None:
-    pdf = visit(failed, java_script_enabled=False, color_scheme="dark").pdf(format="A4")
+@pytest.mark.parametrize(("javascript", "timeline"), [(True, "Replica lag"), (False, "with JavaScript")])
+def test_the_printed_run_page_is_complete(
+    visit: Visit, failed: Path, javascript: bool, timeline: str
+) -> None:
+    page = visit(failed, java_script_enabled=javascript, color_scheme="dark")
+    expect(page.get_by_text(timeline, exact=javascript)).to_be_visible()
+    pdf = page.pdf(format="A4")
     text = " ".join(subprocess.check_output(["pdftotext", "-raw", "-", "-"], input=pdf).decode().split())
     for part in (
-        "semi_sync forbids it", "Timeline", "the fault that caused the violation", "the lost write",
+        "semi_sync forbids it", timeline, "the fault that caused the violation", "the lost write",
         "the last row before the loss became certain", "neither a pass nor a failure", "acked run",
     ):  # fmt: skip
         assert part in text

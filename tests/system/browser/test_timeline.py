@@ -89,26 +89,25 @@ def drag(page, *shares):
         button()
 
 
-@pytest.mark.parametrize("script", [True, False])
-def test_the_timeline_shows_roles_faults_and_lag_with_and_without_javascript(report, visit, live, script):
-    page = live(report) if script else visit(report, java_script_enabled=False)
+def test_the_timeline_shows_roles_faults_and_lag(report, live):
+    page = live(report)
     lanes = ("primary · epoch.*down \\(kill\\)", "replica.*deleted \\d+ entries", "isolated.*primary")
     expect(page.locator(".tl-node")).to_have_text([re.compile(each, re.DOTALL) for each in lanes])
     expect(page.locator(".tl-fault")).to_contain_text(["partition n3", "kill n1"])
     lost = json.loads(report.with_name("results.json").read_text())["lost"]
     expect(page.locator(".tl-count-violation")).to_have_text(str(lost))
-    still = (
-        ".tl-rates .tl-violation",
-        ".tl-latency .tl-violation",
-        ".tl-latency .tl-median",
-        ".tl-lag .tl-hue-2",
-    )
-    for selector in (".tl-row .tl-behind", *((".tl-lag canvas",) if script else still)):
+    for selector in (".tl-row .tl-behind", ".tl-lag canvas", ".tl-overview .tl-violation"):
         expect(page.locator(selector).last).to_be_visible()
-    expect(page.get_by_label("Zoom in")).to_be_visible(visible=script)
+    expect(page.locator(".tl-latency .tl-rules")).to_contain_text("10 ms100 ms")
+    expect(page.locator(".tl-unavailable")).to_be_hidden()
     assert "UTC" not in page.text_content("#timeline")
     pins = [pin.bounding_box()["x"] for pin in page.locator(".tl-pin").all()]
     assert min(right - left for left, right in pairwise(pins)) >= 18
+
+
+def test_without_javascript_the_timeline_is_one_sentence(report, visit):
+    text = visit(report, java_script_enabled=False).inner_text("#timeline")
+    assert re.split(r"\n+", text) == ["Timeline", "The timeline needs a current browser with JavaScript."]
 
 
 def test_the_mouse_zooms_pans_and_hovers(report, live):

@@ -2,6 +2,8 @@
 
 const BUCKET = 2; // the size in pixels of one bucket of the latency density plot
 const MOST_MARKERS = 5000;
+const OVERVIEW_BARS = 150;
+const LEAST_LAG_NS = 3e8; // the lag axis extends at least this far, so that a healthy replica's line looks flat
 
 class Plots {
   constructor(root, data, view) {
@@ -15,6 +17,9 @@ class Plots {
     this.latency = this.plot("latency", [line("soft", 1.2, [4, 3]), line("text", 1.5)], {
       scale: { distr: 3 }, hooks: { drawAxes: [(plot) => this.points(plot)] },
     });
+    const [low, high] = data.decades;
+    this.labelAxis("latency", high - low, (i) => view.clocks.duration(10 ** (low + i)));
+    this.drawOverview();
     if (data.lag) {
       const dashes = [[], [6, 3], [2, 2]];
       this.lag = this.plot("lag", data.lag.lines.map((_, i) => ({
@@ -25,7 +30,6 @@ class Plots {
 
   plot(name, series, { scale, hooks = {} } = {}) {
     const box = this.root.querySelector(`.tl-${name} .tl-marks`);
-    box.replaceChildren();
     return new uPlot({
       width: box.clientWidth, height: box.clientHeight, padding: [0, 0, 0, 0], hooks,
       axes: [{ show: false }, { show: false }], legend: { show: false }, cursor: { show: false }, select: { show: false },
@@ -60,8 +64,7 @@ class Plots {
 
   draw(summary) {
     const { data, view } = this, { middles, counts, step } = summary, unit = 1e9 / step;
-    const tallest = Math.max(1, ...middles.map((_, bar) => counts.reduce((sum, layer) => sum + layer[bar], 0)));
-    const full = this.scale("rates", 1.03 * tallest * unit, 5, compact), least = full / 50; // one lost write among a million stays visible
+    const full = this.scale("rates", 1.03 * tallestBar(counts) * unit, 5, compact), least = full / 50; // one lost write among a million stays visible
     let below = middles.map(() => 0);
     const stacked = counts.map((layer) => {
       below = below.map((sum, bar) => sum + (layer[bar] && Math.max(least, layer[bar] * unit)));
@@ -75,16 +78,37 @@ class Plots {
     if (!data.lag) return;
     const { at } = data.lag, part = (values) => values.slice(Math.max(0, bisect(at, view.from) - 1), bisect(at, view.until) + 1);
     const lags = data.lag.lines.map((values, i) => part(values).map((lag) => view.hidden.has(`node-${i}`) ? null : lag));
-    const most = Math.max(data.leastLag, ...lags.map((lag) => Math.max(...lag))), top = this.scale("lag", 1.03 * most, 4, (ns) => view.clocks.duration(ns));
+    const most = Math.max(LEAST_LAG_NS, ...lags.map((lag) => Math.max(...lag))), top = this.scale("lag", 1.03 * most, 4, (ns) => view.clocks.duration(ns));
     this.update(this.lag, [part(at), ...lags], -top / 50, top); // a line at zero stays whole
   }
 
   // Labels a linear axis, and returns its top.
   scale(name, most, steps, label) {
     const step = roundStep(most / steps), count = Math.ceil(most / step);
-    this.root.querySelector(`.tl-${name} .tl-rules`).replaceChildren(...Array.from({ length: count + 1 }, (_, i) =>
-      element("div", "", `bottom:${100 * i / count}%`, element("span", "", "", i ? label(i * step) : "0"))));
+    this.labelAxis(name, count, (i) => i ? label(i * step) : "0");
     return count * step;
+  }
+
+  // Divides a chart's height into `count` equal parts, and labels the lines from the bottom up.
+  labelAxis(name, count, label) {
+    this.root.querySelector(`.tl-${name} .tl-rules`).replaceChildren(...Array.from({ length: count + 1 }, (_, i) =>
+      element("div", "", `bottom:${100 * i / count}%`, element("span", "", "", label(i)))));
+  }
+
+  // Draws the unfiltered throughput of the whole run into the strip below the charts.
+  drawOverview() {
+    const { data, view } = this, wanted = view.wanted.map(() => 1);
+    const { first, step, middles, counts } = summarise(data, { from: data.start, until: data.end, wanted }, OVERVIEW_BARS);
+    const tallest = tallestBar(counts), tops = middles.map(() => 0);
+    const areas = counts.map((layer, i) => {
+      const corners = middles.flatMap((_, bar) => {
+        tops[bar] += layer[bar];
+        const y = layer[bar] ? 100 - 100 * tops[bar] / tallest : 100;
+        return [bar, bar + 1].map((edge) => `${view.percent(first + edge * step)}% ${y}%`);
+      });
+      return element("i", `tl-${LAYERS[i]}`, `clip-path:polygon(0 100%,${corners},100% 100%)`);
+    });
+    this.root.querySelector(".tl-overview .tl-marks").replaceChildren(...areas.reverse());
   }
 
   update(plot, columns, min, max) {
@@ -157,6 +181,11 @@ const MARKERS = [
   (pen, x, y, r) => { pen.moveTo(x, y - 1.4 * r); pen.lineTo(x + 1.4 * r, y + r); pen.lineTo(x - 1.4 * r, y + r); pen.fill(); },
   (pen, x, y, r) => pen.fillRect(x - 0.8 * r, y - 0.8 * r, 1.6 * r, 1.6 * r),
 ];
+
+// Returns the greatest number of operations in one bar, and at least 1. `counts` has an array of bars for each layer.
+function tallestBar(counts) {
+  return Math.max(1, ...counts[0].map((_, bar) => counts.reduce((sum, layer) => sum + layer[bar], 0)));
+}
 
 function canvas(width, height) {
   return Object.assign(document.createElement("canvas"), { width, height }).getContext("2d");

@@ -1,7 +1,6 @@
 """What the timeline is drawn from: lanes, lag, and the packed operations."""
 
 import datetime
-import re
 import zlib
 
 import numpy as np
@@ -147,17 +146,10 @@ def test_hundreds_of_faults_fit_into_a_few_rows():
     assert sum(len(row.periods) for row in rows) == 600
 
 
-def test_the_still_picture_counts_every_operation_and_draws_lost_ones_apart():
+def test_the_legend_counts_every_operation_and_separates_the_lost_ones():
     cause = RootCause(verdict=Verdict.FAILED, checker="", key="", title="", lost="0-99")
     timeline = timeline_of(history_of(400), [cause, replace(cause, verdict=Verdict.PASSED, lost="0-159")])
     assert [count for _, count in timeline.outcomes.values()] == [120, 30, 50, 100, 100]
-    full = float(timeline.rates.labels[-1]) * timeline.axis.end_ns / S
-    for layer, stacked in (("ok", 120), ("lost", 30), ("violation", 50), ("info", 300), ("fail", 400)):
-        x, y = (
-            np.array(re.findall(r"([\d.]+)% ([\d.]+)%", timeline.rates.polygons[f"tl-{layer}"]), float).T
-            / 100
-        )
-        assert np.diff(x) @ (1 - y[:-1]) * full == pytest.approx(stacked, rel=0.02)
 
 
 def test_operations_near_findings_and_faults_and_the_slowest_ones_keep_their_details(monkeypatch):
@@ -192,7 +184,7 @@ def test_a_single_operation_has_a_timeline(call_ns, took_ns):
     one = Operation(
         id=0, process=0, f="add", call_ns=call_ns, return_ns=None if took_ns is None else call_ns + took_ns
     )
-    assert "clip-path" in pages.render("timeline.html", timeline=timeline_of(History.of([one])))
+    assert "data-details" in pages.render("timeline.html", timeline=timeline_of(History.of([one])))
 
 
 @pytest.mark.parametrize("utc", ["2000-01-01T00:00:00.000Z", "1970-01-01T00:00:00.000Z", "soon"])

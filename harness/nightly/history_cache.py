@@ -2,6 +2,9 @@
 
 The cache is one file in the results directory. If an entry is missing, damaged or out of date, it is rebuilt from
 the files of its nightly run.
+
+Without the cache, summarizing a year of 1,000 runs a night takes about a minute of CPU time, and each command does
+that three times. Most of the time is spent on drawing conclusions, so faster decoding would not replace the cache.
 """
 
 import contextlib

@@ -1,8 +1,12 @@
 """Injects disk faults into an ext4 image: slow, stalled, failing and lying flushes.
 
-A lying flush succeeds but makes nothing durable. Every write goes to the image immediately, but the old content of
-its blocks is kept until a flush makes the write durable. The old content is restored if the power is cut while
-flushes are slow, stalled or lying, or while a volatile write cache is emulated.
+A machine's file system is on a loop device, whose reads, writes and flushes `fuse_server` passes to a
+`FaultyImage`. Every write goes to the image immediately, but the old content of its blocks is saved until a
+flush makes the write durable. A lying flush succeeds but makes nothing durable. The old content is restored if
+the power is cut while flushes are slow, stalled or lying, or while a volatile write cache is emulated.
+
+A flush error must make one fsync of a process fail and lose its data, without damaging the file system. The image
+sees only blocks, so `FlushError` has to choose which write or flush of the loop device fails.
 
 To show that a fault took effect, `CallCounter` counts the flushes and failed system calls of the processes on one
 machine. It uses kernel tracepoints (perf_event_open(2)), so it does not interfere with other runs on the host.
@@ -18,7 +22,8 @@ import struct
 import threading
 import time
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from enum import Enum, auto
 from pathlib import Path
 from typing import NamedTuple, NoReturn
 
@@ -38,6 +43,117 @@ _ANY_DIRECT_S = 1.7
 """For this long after a flush error is injected, an O_DIRECT flush fails only if it includes a full block and no
 commit of ext4's journal. A failed commit would make the file system read-only."""
 _TAIL_BYTES = 16
+"""A write is taken to fill a block if it changes any of this many bytes at the end of the block."""
+
+
+class FlushErrorState(Enum):
+    """The progress of a flush error. Each method of `FlushError` changes the state as follows.
+
+    from            arm       fail_write    fail_flush      note_eio    disarm
+    IDLE            ARMED     UNREPORTED*
+    ARMED                     FAILING       FLUSH_FAILED                IDLE
+    FAILING                                 FLUSH_FAILED    IDLE        UNREPORTED
+    FLUSH_FAILED    FAILING                                 IDLE        UNREPORTED
+    UNREPORTED      FAILING                                 IDLE
+
+    An empty cell means no change. `fail_write` and `fail_flush` change the state only if they return true.
+    The transition marked * occurs only for a write that would repair a lost block.
+    """
+
+    IDLE = auto()
+    """No error is injected, or a process has already received it."""
+    ARMED = auto()
+    """The error waits for a suitable write or flush."""
+    FAILING = auto()
+    """Something has failed. Further writes of data fail until a process receives EIO."""
+    FLUSH_FAILED = auto()
+    """Like FAILING, but further flushes fail too, because ext4 itself may have issued the one that failed."""
+    UNREPORTED = auto()
+    """The error is no longer armed, but a process has yet to receive EIO for something that failed."""
+
+
+class BlockWrite(NamedTuple):
+    """The first block of a write, without its last `_TAIL_BYTES`, and the number of the fsync that caused it."""
+
+    offset: int
+    head: bytes
+    fsync_number: int
+
+
+class FlushError:
+    """Decides which writes and flushes fail, so that a process receives EIO from fsync and loses data.
+
+    Buffered data is lost by failing its write, which the kernel issues during the fsync. O_DIRECT data has been
+    written before the fsync begins, so it is lost by failing the flush. Times are read from a monotonic clock.
+    """
+
+    def __init__(self) -> None:
+        self.state = FlushErrorState.IDLE
+        self._armed_at_s = 0.0
+        self._repair: BlockWrite | None = None
+        """If a process appends to a block while the write of that block fails, its next fsync writes the block
+        again. That write must fail too, even after the error was received, or it would restore the lost data."""
+
+    @property
+    def armed(self) -> bool:
+        """Whether the error is injected and no process has received it yet."""
+        return self.state not in (FlushErrorState.IDLE, FlushErrorState.UNREPORTED)
+
+    @property
+    def targets_writes(self) -> bool:
+        """Whether `fail_write` can return true."""
+        return self.armed or self._repair is not None
+
+    def targets_direct_flushes(self, now_s: float) -> bool:
+        """Return whether the error has waited long enough for a buffered write."""
+        return self.armed and now_s - self._armed_at_s >= _DIRECT_S
+
+    def arm(self, now_s: float) -> None:
+        """Inject the error."""
+        self.state = FlushErrorState.FAILING if self._awaits_eio else FlushErrorState.ARMED
+        self._armed_at_s = now_s
+
+    def disarm(self) -> None:
+        """Let all further writes and flushes succeed."""
+        self.state = FlushErrorState.UNREPORTED if self._awaits_eio else FlushErrorState.IDLE
+        self._repair = None
+
+    def note_eio(self) -> bool:
+        """Record that a process has received EIO, and return whether this error was the cause."""
+        if caused := self._awaits_eio:
+            self.state = FlushErrorState.IDLE
+        return caused
+
+    def fail_write(
+        self, write: BlockWrite, now_s: float, *, fills: bool, is_data: Callable[[], bool]
+    ) -> bool:
+        """Return whether a write fails. `fills` tells whether it fills its block. `is_data` may be slow."""
+        if not self.armed:
+            if repairs := write == self._repair:
+                self.state = FlushErrorState.UNREPORTED
+            return repairs
+        suitable = fills or self._awaits_eio or now_s - self._armed_at_s > _FULL_BLOCKS_ONLY_S
+        if not (suitable and is_data()):
+            return False
+        if fills:
+            self._repair = write._replace(fsync_number=write.fsync_number + 1)
+        if self.state is FlushErrorState.ARMED:
+            self.state = FlushErrorState.FAILING
+        return True
+
+    def fail_flush(self, now_s: float, *, fills: bool, commits: bool) -> bool:
+        """Return whether the flush of an O_DIRECT file fails.
+
+        `fills` tells whether it includes a full block of the file, and `commits` whether it includes the journal.
+        """
+        suitable = (fills and not commits) or now_s - self._armed_at_s > _ANY_DIRECT_S
+        if fails := suitable and self.targets_direct_flushes(now_s):
+            self.state = FlushErrorState.FLUSH_FAILED
+        return fails
+
+    @property
+    def _awaits_eio(self) -> bool:
+        return self.state not in (FlushErrorState.IDLE, FlushErrorState.ARMED)
 
 
 class FaultyImage:
@@ -49,18 +165,18 @@ class FaultyImage:
         self._image = -1
         self._journal = range(0)
         self._active: dict[str, tuple[str, int]] = {}
-        self._replaced: dict[int, bytes] = {}
-        self._off = False
+        """The name and the amount of each active fault, by the key of its injection."""
+        self._old_blocks: dict[int, bytes] = {}
+        """The durable content of each block that has an unflushed write, by offset."""
+        self._powered_off = False
         self._counter: CallCounter | None = None
         self._calls = Calls()
         self._effect_counts = Counter[str]()
-        self._armed_at: float | None = None
-        self._failing = self._flush_failed = False
+        self._flush_error = FlushError()
         self._refused: set[int] = set()
+        """The offsets of the blocks whose last write failed."""
         self._refusals = 0
-        self._repair: tuple[int, bytes, int] | None = None
-        """The offset, leading bytes and flush number of a repeated write that must fail. See `_must_fail`."""
-        self._init = 0
+        self._init_pid = 0
         self._extents: list[tuple[int, int, int]] = []
 
     # Called by the harness
@@ -78,21 +194,21 @@ class FaultyImage:
         old, self._counter, self._calls = self._counter, CallCounter((init, *threads)), Calls()
         if old is not None:
             old.close()
-        self._init = init
+        self._init_pid = init
 
     def locate(self, extents: list[tuple[int, int, int]]) -> None:
         """Record the inode, offset and length of each file extent. Call this before injecting a flush error."""
         self._extents = extents
 
     def begin(self, key: str, fault: str, amount: int) -> None:
-        """Start a fault, unless the power is being cut."""
-        if self._off:
+        """Start a fault, unless the power is being cut. For a slow disk, `amount` is the delay in nanoseconds."""
+        if self._powered_off:
             return
         self._count()
         if fault in (_SLOW, _LYING):
-            self._effect_counts[fault] += self._calls.begun - self._calls.ended
+            self._effect_counts[fault] += self._calls.flushing
         if fault == _ERROR:
-            self._armed_at, self._flush_failed = time.monotonic(), False
+            self._flush_error.arm(time.monotonic())
         self._active[key] = fault, amount
 
     def end(self, key: str) -> str | None:
@@ -100,15 +216,15 @@ class FaultyImage:
         self._count()
         fault, _ = self._active.pop(key, (None, 0))
         if not self.amounts(_ERROR):
-            self._armed_at = self._repair = None
+            self._flush_error.disarm()
         if fault == _LYING and not self.amounts(_LYING):
-            self._replaced.clear()
+            self._old_blocks.clear()
         self.lock.notify_all()
         return fault
 
     def amounts(self, fault: str) -> list[int]:
         """Return the `amount` of each active injection of a fault."""
-        return [amount for each, amount in self._active.values() if each == fault]
+        return [amount for name, amount in self._active.values() if name == fault]
 
     def effect_counts(self) -> dict[str, int]:
         """Return how many of the machine's system calls each fault has affected."""
@@ -123,10 +239,10 @@ class FaultyImage:
         """End all faults, and return whether flushes were slow, stalled or lying. Later writes are not durable."""
         self._count()
         stalled = bool(self.amounts(_SLOW) or self.amounts(STALLED) or self.amounts(_LYING))
-        if not stalled and not self._off and not self.amounts(_VOLATILE):
-            self._replaced.clear()
+        if not stalled and not self._powered_off and not self.amounts(_VOLATILE):
+            self._old_blocks.clear()
         self._active.clear()
-        self._off, self._armed_at, self._repair, self._failing = True, None, None, False
+        self._powered_off, self._flush_error = True, FlushError()
         self.lock.notify_all()
         return stalled
 
@@ -136,10 +252,10 @@ class FaultyImage:
         The file system must be unmounted.
         """
         self.lose_power()
-        for offset, block in self._replaced.items():
+        for offset, block in self._old_blocks.items():
             os.pwrite(self._image, block, offset)
         refused = list(self._refused)
-        self._replaced, self._refused, self._off = {}, set(), False
+        self._old_blocks, self._refused, self._powered_off = {}, set(), False
         return refused
 
     # Called for the loop device
@@ -152,24 +268,23 @@ class FaultyImage:
         if self._must_fail(data[:BLOCK], offset):
             self._refuse(blocks)
         self._refused.difference_update(blocks)
-        self._replaced |= {at: self.read(BLOCK, at) for at in blocks if at not in self._replaced}
+        self._old_blocks |= {at: self.read(BLOCK, at) for at in blocks if at not in self._old_blocks}
         return os.pwrite(self._image, data, offset)
 
     def flush(self) -> None:
         """Mark all writes as durable, or raise OSError. No real fsync is needed, because the host stays up."""
         # ext4 flushes again after writing a journal commit block. Do not apply the delay to that second flush.
-        if len(self._replaced) > 1 or any(at not in self._journal for at in self._replaced):
-            begun = time.monotonic()
-            while (left_s := begun + sum(self.amounts(_SLOW)) / 1e9 - time.monotonic()) > 0:
+        if len(self._old_blocks) > 1 or any(at not in self._journal for at in self._old_blocks):
+            begun_s = time.monotonic()
+            while (left_s := begun_s + sum(self.amounts(_SLOW)) / 1e9 - time.monotonic()) > 0:
                 self.lock.wait(left_s)
         self.lock.wait_for(lambda: not self.amounts(STALLED))
         if (lost := self._lost_by_flush()) is not None:
             for offset in lost:
-                os.pwrite(self._image, self._replaced.pop(offset), offset)
-            self._flush_failed = True
+                os.pwrite(self._image, self._old_blocks.pop(offset), offset)
             self._refuse(lost)
-        if not self._off and not self.amounts(_LYING):
-            self._replaced.clear()
+        if not self._powered_off and not self.amounts(_LYING):
+            self._old_blocks.clear()
 
     def _count(self) -> None:
         """Attribute new system calls to the active faults. A flush error ends once a process has received EIO."""
@@ -179,12 +294,10 @@ class FaultyImage:
             self._effect_counts[fault] += (
                 now.no_space - before.no_space if fault == _FULL else now.begun - before.begun
             )
-        if self._failing and now.io_errors > before.io_errors:
+        if now.io_errors > before.io_errors and self._flush_error.note_eio():
             self._effect_counts[_ERROR] += 1
-            self._armed_at, self._failing = None, False
 
     def _refuse(self, blocks: Iterable[int]) -> NoReturn:
-        self._failing = True
         self._refused.update(blocks)
         self._refusals += 1
         raise OSError(errno.EIO, os.strerror(errno.EIO))
@@ -195,44 +308,44 @@ class FaultyImage:
         Only blocks of the O_DIRECT file that is being flushed are discarded, because the kernel reports the error
         only for that file.
         """
-        if self._armed_at is not None:
+        error = self._flush_error
+        if error.armed:
             self._count()
-        if self._armed_at is None or not (flushing := self._calls.begun - self._calls.ended):
+        if not error.armed or not self._calls.flushing:
             return None
-        if self._flush_failed:
-            # No process saw the previous failure, perhaps because ext4 itself issued that flush. Fail again.
+        if error.state is FlushErrorState.FLUSH_FAILED:
             return []
-        waited_s = time.monotonic() - self._armed_at
-        if waited_s < _DIRECT_S or flushing > 1 or (inode := procfs.direct_flush(self._init)) is None:
+        now_s = time.monotonic()
+        if not error.targets_direct_flushes(now_s) or self._calls.flushing > 1:
             return None
-        places = [range(start, start + length) for each, start, length in self._extents if each == inode]
-        lost = [at for at in self._replaced if any(at in place for place in places)]
-        fills = any(self._changes_tail(self._replaced[at], at) for at in lost)
-        commits = any(at in self._journal for at in self._replaced)
-        return lost if (fills and not commits) or waited_s > _ANY_DIRECT_S else None
+        if (flushed_inode := procfs.direct_flush(self._init_pid)) is None:
+            return None
+        extents = [
+            range(start, start + length) for inode, start, length in self._extents if inode == flushed_inode
+        ]
+        lost = [at for at in self._old_blocks if any(at in extent for extent in extents)]
+        fills = any(self._changes_tail(self._old_blocks[at], at) for at in lost)
+        commits = any(at in self._journal for at in self._old_blocks)
+        return lost if error.fail_flush(now_s, fills=fills, commits=commits) else None
 
     def _changes_tail(self, block: bytes, offset: int) -> bool:
+        """Return whether the end of `block` differs from the image's content at `offset`."""
         return block[-_TAIL_BYTES:] != self.read(len(block), offset)[-_TAIL_BYTES:]
 
     def _must_fail(self, block: bytes, offset: int) -> bool:
         """Return whether a write that begins with `block` must fail because of a flush error.
 
-        Writes fail only while a process is flushing, because otherwise no process would get the error. If a
-        process appends to a block while the write of that block fails, the next flush writes the block again. This
-        second write must fail too, or it would restore the lost data.
+        Writes fail only while a process is flushing, because otherwise no process would get the error.
         """
-        if self._armed_at is not None or self._repair:
-            self._count()
-        if self._calls.begun == self._calls.ended:
+        if not self._flush_error.targets_writes:
             return False
-        if self._armed_at is None:
-            return self._repair == (offset, block[:-_TAIL_BYTES], self._calls.begun)
-        fills = self._changes_tail(block, offset)
-        chosen = fills or self._failing or time.monotonic() > self._armed_at + _FULL_BLOCKS_ONLY_S
-        fails = chosen and self._is_data(block, offset)
-        if fails and fills:
-            self._repair = offset, block[:-_TAIL_BYTES], self._calls.begun + 1
-        return fails
+        self._count()
+        return bool(self._calls.flushing) and self._flush_error.fail_write(
+            BlockWrite(offset, block[:-_TAIL_BYTES], fsync_number=self._calls.begun),
+            time.monotonic(),
+            fills=self._changes_tail(block, offset),
+            is_data=lambda: self._is_data(block, offset),
+        )
 
     def _is_data(self, block: bytes, offset: int) -> bool:
         """Return whether a block holds file data, as opposed to zeros or ext4 metadata."""
@@ -257,6 +370,11 @@ class Calls(NamedTuple):
     io_errors: int = 0
     no_space: int = 0
 
+    @property
+    def flushing(self) -> int:
+        """How many flushes are in progress."""
+        return self.begun - self.ended
+
 
 _EVENTS = (
     ("ext4/ext4_sync_file_exit", ""),
@@ -270,7 +388,7 @@ class CallCounter:
     """Counts the `Calls` of some threads and of all descendants that they start from now on. Raises OSError."""
 
     def __init__(self, threads: tuple[int, ...]) -> None:
-        self._counters = [[_open(*event, thread) for thread in threads] for event in _EVENTS]
+        self._counters = [[_open_counter(*event, thread) for thread in threads] for event in _EVENTS]
 
     def read(self) -> Calls:
         return Calls(*(sum(struct.unpack("Q", os.read(fd, 8))[0] for fd in fds) for fds in self._counters))
@@ -290,15 +408,15 @@ def require() -> None:
     ):
         raise OSError(errno.ENOSYS, "no perf events")
     for event, _ in _EVENTS:
-        _number(event)
+        _tracepoint_id(event)
 
 
-def _number(event: str) -> int:
+def _tracepoint_id(event: str) -> int:
     return int((_TRACEFS / "events" / event / "id").read_text())
 
 
-def _open(event: str, condition: str, pid: int) -> int:
-    attributes = _ATTRIBUTES.pack(_TYPE_TRACEPOINT, _ATTRIBUTES.size, _number(event), _INHERIT)
+def _open_counter(event: str, condition: str, pid: int) -> int:
+    attributes = _ATTRIBUTES.pack(_TYPE_TRACEPOINT, _ATTRIBUTES.size, _tracepoint_id(event), _INHERIT)
     call = ctypes.c_long(_PERF_EVENT_OPEN[platform.machine()])
     fd: int = _libc.syscall(call, attributes, *map(ctypes.c_long, (pid, -1, -1, _FD_CLOEXEC)))
     if fd < 0:

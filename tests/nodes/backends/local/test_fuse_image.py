@@ -7,7 +7,74 @@ import pytest
 
 from nodes.agent.linux.extents import BLOCK
 from nodes.backends.local import fuse_image
-from nodes.backends.local.fuse_image import Calls
+from nodes.backends.local.fuse_image import BlockWrite, Calls, FlushError, FlushErrorState
+
+WRITE = BlockWrite(offset=BLOCK, head=b"data", fsync_number=1)
+REPAIR = WRITE._replace(fsync_number=2)
+EVENTS = {
+    "arm": lambda error: error.arm(0),
+    "write": lambda error: error.fail_write(WRITE, 0, fills=True, is_data=lambda: True),
+    "repair": lambda error: error.fail_write(REPAIR, 0, fills=True, is_data=lambda: True),
+    "flush": lambda error: error.fail_flush(2, fills=True, commits=False),
+    "eio": FlushError.note_eio,
+    "disarm": FlushError.disarm,
+}
+
+
+def error_after(events: str) -> FlushError:
+    error = FlushError()
+    for event in events.split():
+        EVENTS[event](error)
+    return error
+
+
+@pytest.mark.parametrize(
+    ("events", "states", "accepted"),
+    [
+        ("", "ARMED IDLE IDLE IDLE IDLE", ""),
+        ("arm", "ARMED FAILING FLUSH_FAILED ARMED IDLE", "write flush"),
+        ("arm write", "FAILING FAILING FLUSH_FAILED IDLE UNREPORTED", "write flush eio"),
+        ("arm flush", "FAILING FLUSH_FAILED FLUSH_FAILED IDLE UNREPORTED", "write flush eio"),
+        ("arm write disarm", "FAILING UNREPORTED UNREPORTED IDLE UNREPORTED", "eio"),
+        ("arm write eio", "ARMED IDLE IDLE IDLE IDLE", ""),
+    ],
+)
+def test_the_transitions_from_each_state(events: str, states: str, accepted: str) -> None:
+    for event, state in zip(("arm", "write", "flush", "eio", "disarm"), states.split(), strict=True):
+        error = error_after(events)
+        assert bool(EVENTS[event](error)) is (event in accepted.split()), event
+        assert error.state is FlushErrorState[state], event
+
+
+def test_a_repair_fails_until_the_error_is_disarmed() -> None:
+    assert error_after("arm write eio repair").state is FlushErrorState.UNREPORTED
+    assert error_after("arm write eio disarm repair").state is FlushErrorState.IDLE
+
+
+@pytest.mark.parametrize(
+    ("events", "now_s", "is_data", "fails"),
+    [
+        ("arm", 0.9, True, False),
+        ("arm", 1.1, True, True),
+        ("arm", 1.1, False, False),
+        ("arm write", 0, True, True),
+    ],
+)
+def test_a_partly_filled_block_of_data_fails_only_late_or_after_another_failure(
+    events: str, now_s: float, is_data: bool, fails: bool
+) -> None:
+    assert error_after(events).fail_write(WRITE, now_s, fills=False, is_data=lambda: is_data) is fails
+
+
+@pytest.mark.parametrize(
+    ("fills", "commits", "first_s"), [(True, False, 1.3), (True, True, 1.8), (False, False, 1.8)]
+)
+def test_a_direct_flush_fails_sooner_if_it_has_a_full_block_and_no_commit(
+    fills: bool, commits: bool, first_s: float
+) -> None:
+    error = error_after("arm")
+    assert not error.fail_flush(first_s - 0.2, fills=fills, commits=commits)
+    assert error.fail_flush(first_s, fills=fills, commits=commits)
 
 
 def test_the_next_flush_does_not_repair_the_block_that_a_flush_error_lost(tmp_path: Path) -> None:

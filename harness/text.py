@@ -8,8 +8,6 @@ from collections.abc import Iterable, Mapping, Sequence
 from datetime import timedelta
 from typing import Final
 
-from harness import renamed
-
 LONGEST_WORD: Final = 48
 
 _UNSEEN = re.compile(
@@ -63,10 +61,6 @@ def first_few(texts: Sequence[object], most: int) -> str:
 def suggest(wrong: str, allowed: Iterable[str]) -> str:
     """Return "; did you mean 'x'?" with a synonym or the closest spelling, or "". Case is ignored."""
     plain = {_plain(name): name for name in allowed}
-    if (new := renamed.NAMES.get(wrong)) and _plain(new) in plain:
-        return f"; it was renamed to '{new}' in release 0.4."
-    if (new := renamed.REMOVED_FAULTS.get(wrong)) in plain.values():
-        return f"; it was removed in release 0.4, and the most similar fault is '{new}'."
     word = _TIME_UNIT.sub("", _plain(wrong))
     synonyms = [name for name in plain if word in _SYNONYMS.get(name, ())]
     matches = synonyms or difflib.get_close_matches(_plain(wrong), plain, n=1)

@@ -22,7 +22,6 @@ NAMED = {
     "harness/scenario/builtin/matrix.py": "it lists the order of the built-in faults in the matrix",
     "nodes/reference/bugs/": "a planted bug says which faults bring it to light",
     "nodes/mirror/bugs.py": "the planted bugs of the mirror do the same",
-    "harness/renamed.py": "it lists the names of release 0.3",
 }
 """Where faults are named, and why."""
 

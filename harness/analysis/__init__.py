@@ -1,1 +1,1 @@
-"""Computes the verdict of a recorded run or of an imported history."""
+"""Computes the verdict of a recorded run."""

@@ -6,7 +6,6 @@ known:
   - {finding: KEY, test_cases: "*.redis.*", loses: true, issue: DB-123, reason: Redis replicates asynchronously.}
 """
 
-import re
 from collections.abc import Iterable
 from fnmatch import fnmatchcase
 from pathlib import Path
@@ -22,7 +21,6 @@ _REQUIRED = {
     "issue": "give the URL or the ID of the issue that tracks the finding",
     "reason": "explain why the finding is acceptable for now",
 }
-_RENAMED = re.compile(r"(phantom|expectations/phantoms)(/|$)")
 
 
 class KnownFinding(Struct, frozen=True, kw_only=True):
@@ -84,9 +82,6 @@ def _key(node: YamlNode) -> str:
         raise InvalidValue(
             f"{node} has a wildcard; allowed: a key, or its leading components (a/b matches a/b/c)"
         )
-    if _RENAMED.match(key):
-        renamed = key.replace("phantoms", "dirty_reads").replace("phantom", "dirty-read")
-        raise InvalidValue(f"{node} is a key of Acked 0.2; write {renamed!r}")
     return key.removesuffix("/")
 
 

@@ -250,7 +250,6 @@ def exit_code_of(result: BatchResult, chosen: BatchOptions) -> int:
 
 
 def _resume(path: Path, record: BatchRecord) -> tuple[Path, BatchRecord] | None:
-    run_directory.refuse_old_format(path)
     if not (path / run_directory.PROGRESS_FILE).exists():
         return None
     directory = run_directory.find(path)

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import click
 
-from harness import host, renamed
+from harness import host
 from harness.cli import help_text
 from harness.errors import AckedError, UsageError
 from harness.text import escape_invisible
@@ -39,8 +39,6 @@ class _LazyGroup(click.Group):
     """Imports a command only when it is invoked, so that `acked --help` is fast."""
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        if cmd_name in renamed.REMOVED:
-            ctx.fail(_describe_removal(cmd_name))
         if cmd_name not in self.commands:
             return None
         module = importlib.import_module(f"harness.cli.commands.{cmd_name}")
@@ -91,7 +89,7 @@ def main(args: Sequence[str], command: click.Command = cli) -> int:
     except click.ClickException as error:
         context = error.ctx if isinstance(error, click.UsageError) else None
         path = context.command_path if context else "acked"
-        message = _masked(args, _name_replacement(error) or error.format_message())
+        message = _masked(args, _describe_usage_error(error))
         click.echo(escape_invisible(f"{path}: {' '.join(message.split())}"), err=True)
         return _fail(args, ExitCode.USAGE, message)
     except (click.Abort, KeyboardInterrupt):
@@ -128,25 +126,16 @@ def interrupted(args: Sequence[str]) -> int:
     return _fail(args, ExitCode.INTERRUPTED, "interrupted")
 
 
-def _name_replacement(error: click.ClickException) -> str | None:
-    if isinstance(error, click.NoSuchOption) and error.ctx:
-        new = renamed.OPTIONS.get(error.option_name)
-        if any(new in param.opts for param in error.ctx.command.params):
-            return f"The option {error.option_name} was renamed to {new} in release 0.4."
-        if error.option_name in renamed.REMOVED:
-            return _describe_removal(error.option_name)
-        if error.ctx.info_name == "run" and error.option_name in ("--mode", "--nodes"):
-            return f"This command has no option {error.option_name}. Use --set {error.option_name[2:]}=VALUE."
-    if isinstance(error, click.BadParameter) and error.param and isinstance(error.param.type, click.Choice):
-        for old, new in renamed.NAMES.items():
-            replacements = [choice for choice in error.param.type.choices if choice in (new, f"{new}s")]
-            if replacements and error.message.startswith(f"{old!r} "):
-                return f"The value {old} was renamed to {replacements[0]} in release 0.4."
-    return None
-
-
-def _describe_removal(name: str) -> str:
-    return f"`{name}` was removed in release 0.4. Use {renamed.REMOVED[name]}."
+def _describe_usage_error(error: click.ClickException) -> str:
+    # The other commands that run scenarios have these two options, so users try them with `acked run` too.
+    if (
+        isinstance(error, click.NoSuchOption)
+        and error.ctx
+        and error.ctx.info_name == "run"
+        and error.option_name in ("--mode", "--nodes")
+    ):
+        return f"This command has no option {error.option_name}. Use --set {error.option_name[2:]}=VALUE."
+    return error.format_message()
 
 
 def _masked(args: Sequence[str], message: str) -> str:

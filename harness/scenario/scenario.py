@@ -206,7 +206,7 @@ def node_names(count: int) -> tuple[str, ...]:
     return tuple(f"n{index}" for index in range(1, count + 1))
 
 
-class Scenario(Struct, frozen=True, kw_only=True):
+class Scenario(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The description of one run. `make -C docs reference` copies the fields' docstrings into the manual."""
 
     name: str

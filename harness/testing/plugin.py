@@ -5,12 +5,11 @@ fixture is used. The project's other tests thus start quickly, and work even if 
 same name as one of Acked's.
 """
 
-import argparse
 import os
 from collections.abc import Generator, Iterator
 from importlib import import_module
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import TYPE_CHECKING, Any
 
 import pytest
 
@@ -27,7 +26,6 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     """Add the options that choose where the tests run."""
     add = parser.getgroup("acked", "fault injection with Acked").addoption
     add("--acked-backend", metavar="NAME", help="Override the backend: sim, local, ssh, vagrant.")
-    add("--acked-machines", type=_refuse_old_option, help=argparse.SUPPRESS)
     add("--acked-nodes-file", metavar="FILE", type=Path, help="The hosts for --acked-backend=ssh.")
     add("--acked-seed", metavar="N", type=int, help="Override the seed.")
     add(
@@ -37,10 +35,6 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         default="runs",
         help="Save the runs in this directory. Default: runs",
     )
-
-
-def _refuse_old_option(_: str) -> NoReturn:
-    raise argparse.ArgumentTypeError("it was renamed to --acked-backend in release 0.4")
 
 
 def pytest_configure(config: pytest.Config) -> None:

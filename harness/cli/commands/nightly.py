@@ -25,7 +25,6 @@ from harness.cli.display import Display, print_result, say, short_path
 from harness.cli.progress import BatchProgress
 from harness.errors import AckedError, DirectoryError, NodeError, UsageError
 from harness.files import hold
-from harness.history.record import run_directory
 from harness.history.record.batch_result import BatchResult
 from harness.history.record.summary import CommandFailure
 from harness.nightly import directories, history_cache, history_page
@@ -71,15 +70,11 @@ def command(*, batch: BatchOptions, path: Path, name: str | None, only_list: boo
     if batch.resume and name:
         raise UsageError("--resume already selects a nightly run, so leave out --name")
     if batch.resume:
-        run_directory.refuse_old_format(batch.resume)
         if batch.resume.resolve() not in directories.nightly_runs_in(batch.resume.resolve().parent):
             raise UsageError(
                 f"--resume {batch.resume}: not a nightly run; to start one there, use --results and --name"
             )
         root, name = batch.resume.resolve().parent, batch.resume.resolve().name
-    # Reject results in an old format. Silently skipping them would hide the failures that they record.
-    for earlier in sorted(root.glob("*")):
-        run_directory.refuse_old_format(earlier)
     with batch_directory.lock(root) as mine:
         if not mine:
             error = f"a nightly run is already running in {root}, so this command does nothing"

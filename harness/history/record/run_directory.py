@@ -159,29 +159,7 @@ def find(run: Path) -> Path:
     for path, status in contents(directory):
         if not (stat.S_ISREG(status.st_mode) or stat.S_ISDIR(status.st_mode)):
             raise DamagedError(f"{path}: not a regular file or directory")
-    refuse_old_format(directory)
     return directory
-
-
-def refuse_old_format(directory: Path) -> None:
-    """Raise UsageError if Acked 0.3 created the directory. This release must not modify it."""
-    if any(directory.glob("shard-*-of-*.json")) or _has_old_scenario(directory / SCENARIO_FILE):
-        raise UsageError(
-            f"{directory}: Acked 0.3 recorded this directory, and this release cannot read it. "
-            "Read it with Acked 0.3, or move it elsewhere to start again."
-        )
-
-
-class _OldScenario(Struct):
-    machines: str = ""
-    """Only scenarios recorded by Acked 0.3 have this field. It has since been renamed to `backend`."""
-
-
-def _has_old_scenario(file: Path) -> bool:
-    try:
-        return file.is_file() and bool(json_lines.read_record(file, _OldScenario).machines)
-    except (DamagedError, PermissionError):
-        return False
 
 
 def contents(directory: Path) -> Iterator[tuple[Path, os.stat_result]]:

@@ -82,8 +82,6 @@ def acked(capsys: pytest.CaptureFixture[str]) -> Acked:
         (["verify", "--backend", "sim"], "acked: --backend sim: no backend is called 'sim' (installed"),
         (["verify", "--time-limit", "5s"], "'5s' is not a valid number"),
         (["verify", "primary-isolated"], "Use --scenario primary-isolated."),
-        (["verify", "--shard", "1/2"], "`--shard` was removed in release 0.4."),
-        (["report"], "Use `acked check`."),
         (["run", "a.yaml", "--mode", "sync"], "Use --set mode=VALUE."),
         (["run", "s.yaml/x"], "Not a directory"),
         (["check", "x" * 300], "File name too long"),

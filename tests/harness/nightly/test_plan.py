@@ -264,19 +264,3 @@ def test_a_wildcard_in_a_key_is_refused_because_it_would_match_nothing(tmp_path)
     (path := tmp_path / "known.yaml").write_text("known: [{finding: lost/*, issue: 12, reason: why}]")
     with pytest.raises(UsageError, match=r"known.0.finding: 'lost/\*' has a wildcard"):
         known_findings.load(path)
-
-
-@pytest.mark.parametrize(
-    "old,new",
-    [
-        ("phantom", "dirty-read"),
-        ("phantom/forbidden-phantom", "dirty-read/forbidden-dirty-read"),
-        ("expectations/phantoms", "expectations/dirty_reads"),
-    ],
-)
-def test_a_key_of_a_renamed_check_is_refused_with_its_new_spelling(tmp_path, old, new):
-    (path := tmp_path / "known.yaml").write_text(f"known: [{{finding: {old}, issue: 12, reason: why}}]")
-    with pytest.raises(UsageError, match=f"known.0.finding: '{old}' is a key of Acked 0.2; write '{new}'"):
-        known_findings.load(path)
-    path.write_text(path.read_text().replace(old, new))
-    assert known_findings.load(path)[0].finding == new

@@ -18,11 +18,12 @@ from operator import attrgetter
 import numpy as np
 from msgspec.structs import replace
 
-from checkers.durability.black_box import WriteTrace
-from checkers.durability.classification import LossStatus
-from checkers.durability.classifier import LossClassifier, LostElement
+from checkers.durability.black_box_evidence import WriteTrace
+from checkers.durability.classification import LossStatus, LostElement
+from checkers.durability.classifier import LossClassifier
 from checkers.durability.explanation import VERDICTS
 from checkers.durability.lost_writes import LossTotals
+from checkers.durability.reasons import conclusion
 from checkers.evidence.anomalous_reads import AnomalousReads, ReadSummary
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.keys import NODE_READS
@@ -50,7 +51,6 @@ from harness.api import (
 from harness.history.history import INFO, OK
 from harness.text import plural
 
-_UNACKNOWLEDGED = "never-acknowledged"
 _PEEK_HINT = (
     " Only `peek` showed such writes. If `peek` may show pending writes, set `peek_shows_pending_writes` "
     "(in YAML: `eager_peek`) in the contract."
@@ -107,13 +107,11 @@ def _read_and_lost(facts: RunFacts) -> Iterator[LostElement]:
         if outcome == OK:
             acknowledged.append(write.row)
         elif outcome == INFO:
-            degraded = _perhaps_degraded(facts, write, seen)
-            trace = WriteTrace(write=replace(write, node=None), existed_ns=seen.return_ns, degraded=degraded)
-            classification = replace(classifier.classify_trace(trace), how=_UNACKNOWLEDGED)
-            if (guarantee := facts.run.guarantee) is Guarantee.READS_LAST:
-                reason = f"the scenario guarantees that {guarantee}"
-                classification = classification.with_status(LossStatus.FORBIDDEN, reason)
-            yield LostElement(write=write, classification=classification)
+            unnamed, degraded = replace(write, node=None), _perhaps_degraded(facts, write, seen)
+            trace = WriteTrace(
+                write=unnamed, existed_ns=seen.return_ns, degraded=degraded, acknowledged=False
+            )
+            yield LostElement(write, classifier.classify_trace(trace), acknowledged=False)
     yield from classifier.classify(acknowledged)
 
 
@@ -192,15 +190,16 @@ def _statistics(losses: Sequence[LostElement]) -> dict[str, int]:
 
 def _explanation(facts: RunFacts, lost: LostElement) -> Finding:
     write, status = lost.write, lost.classification.status
-    acknowledged = facts.ledger.outcome[write.row] == OK
     return Finding(
         verdict=VERDICTS[status],
         title=f"{write.element} was read and then lost: {status}",
         lines=(
             f"{at(write.call_ns)}: invoked",
-            f"{at(write.end_ns)}: acknowledged" if acknowledged else "the writer never learned the outcome",
+            f"{at(write.end_ns)}: acknowledged"
+            if lost.acknowledged
+            else "the writer never learned the outcome",
             str(_first_read(facts, lost)),
-            f"{status}: {lost.classification.reason}",
+            conclusion(facts, write, lost.classification),
         ),
     )
 
@@ -214,7 +213,7 @@ def _diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagn
         for read in facts.run.history.with_ids(facts.run.derived(AnomalousReads).saw_absent)
         if read.call_ns < facts.run.stopped_ns and not elements.isdisjoint(facts.run.workload.sees(read))
     )
-    reads, unanswered = kinds.total(), loss.how == _UNACKNOWLEDGED
+    reads, unanswered = kinds.total(), not first.acknowledged
     needs_hint = unanswered and set(kinds) == {"peek"} and facts.run.guarantee is not Guarantee.READS_LAST
     what = "had seen unacknowledged writes that were lost" if unanswered else "had seen the lost writes"
     before = last_fault(facts.run.injections, [seen.node], seen.return_ns)
@@ -229,7 +228,7 @@ def _diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagn
         involved_ids=_with_predecessors(facts, writes) if unanswered else list(zip(ids)),
         consequence=(reads, f"read {what}", f"reads {what}"),
     )
-    shown = decisive(seen.return_ns, f"{seen.read} shows the write", loss.how)
+    shown = decisive(seen.return_ns, f"{seen.read} shows the write", first.kind)
     missing = ExplanationStep(
         facts.read_ns(write.key), f"the final read of {facts.run.final_primary} lacks the write"
     )

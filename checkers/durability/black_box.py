@@ -1,469 +1,376 @@
-"""Decides whether the loss of a write is permitted, if the nodes do not report what they store.
+"""The rules that classify a lost write without node events. `classifier` gives their order and their outcomes.
 
 The evidence consists of the faults, the clients' operations, and periodic samples of the nodes' roles. A loss is
-**permitted** if the evidence shows a cause that the system's guarantees allow, such as the destruction of every
-disk that had the write. It is **unproved** if such a cause is only possible, and **forbidden** otherwise.
+permitted if the evidence shows a cause that the system's guarantees allow. It is unproved if such a cause is only
+possible, and forbidden otherwise. The rules use these terms:
 
-Suppose that n1 acknowledges write A, that n2 later acknowledges write B, and that only B survives. A log has no
-gaps, so A was already missing when B was acknowledged. That time is the *horizon* of A, and n2 is the
-*successor*. Only faults before the horizon can explain the loss. If no later write survives, every fault is
-considered, and the successor is the final primary.
+- Suppose that n1 acknowledges write A, that n2 later acknowledges write B, and that only B survives. A log has no
+  gaps, so A was already missing when B was acknowledged. That time is the *horizon* of A, and n2 is the
+  *successor*. Only faults between the write and its horizon can explain the loss. If no later write survives,
+  all later faults count, and the successor is the final primary.
+- A *holder set* is a smallest set of nodes that satisfies the guarantee and that the write could reach. If n1
+  waits for one of two replicas, the holder sets are {n1, n2} and {n1, n3}. It is unknown which of them had the
+  write, so a cause needs to explain the loss for only one of them.
+- A fault *destroys* a copy if it erases or damages the disk. A kill, a pause or a partition destroys nothing. A
+  power cut destroys only a replica's copy in `semi_sync_memory`.
+- An operator's promotion *bypasses* a holder set if neither the promoted node nor any node whose log the operator
+  compared has an intact copy in that set.
 
-If the system guarantees only a copy on the primary's disk, `classify_by_roles` looks for a failover or for the
-destruction of that disk.
-
-If it guarantees copies on several nodes, it is usually unknown which nodes had them. For example, if n1 waits for
-one of two replicas, the write was on {n1, n2} or on {n1, n3}. Each such possibility is called a *holder set*.
-`classify_by_holders` permits the loss if permitted causes explain it for at least one holder set.
-
-If a promoted node lacks the write, it is assumed never to have received it. This assumption is not made if the
-node crashed after the write, because it may then have lost a copy that it had confirmed.
+Each rule assumes that the rules before it did not match.
 """
 
-from bisect import bisect_left
 from collections.abc import Iterator
-from functools import cached_property
-from itertools import islice
-from operator import attrgetter
 
-from msgspec import Struct
-from msgspec.structs import replace
-
-from checkers.durability.classification import (
-    Classification,
-    LossStatus,
-    ViolationKind,
-    forbidden,
-    permitted,
-    unproved,
-)
-from checkers.evidence.anomalous_reads import AnomalousReads
-from checkers.evidence.copy_holders import Nodes, Reachability, holder_sets
-from checkers.evidence.facts import RunFacts
-from checkers.evidence.fault_effects import FOREVER, active_injections, crashed_nodes, sole_member_intervals
-from checkers.evidence.ledger import LedgerRow
-from checkers.evidence.primaries import SAMPLE_NS, Promotion, Term, Terms
-from checkers.evidence.text import names
-from harness.api import Contract, Effect, Failover, Medium, Permit, RecordedRun
-from harness.text import plural
-
-
-class WriteTrace(Struct, frozen=True, kw_only=True):
-    """The origin of a write. `existed_ns` is the deadline for its copies, normally its acknowledgement.
-
-    `degraded` means that the primary was running with too few replicas, so only its own copy was guaranteed.
-    """
-
-    write: LedgerRow
-    existed_ns: int
-    degraded: bool
-
-    @classmethod
-    def of(cls, write: LedgerRow, contract: Contract) -> "WriteTrace":
-        """Return the trace of an acknowledged write."""
-        return cls(write=write, existed_ns=write.end_ns, degraded=write.degraded and contract.copies.degrades)
-
-
-class BlackBoxLoss:
-    """The black-box evidence about one lost write.
-
-    `node` is the node that acknowledged the write. Both `node` and `successor` are None if unknown. The argument
-    `horizon_ns` overrides the horizon with an earlier time at which `node` is known to have lacked the write.
-    """
-
-    def __init__(self, facts: RunFacts, trace: WriteTrace, horizon_ns: int | None = None) -> None:
-        self.facts, self.run, self.contract = facts, facts.run, facts.contract
-        self.terms, self.reach = facts.run.derived(Terms), facts.run.derived(Reachability)
-        self.node, self.call_ns, self.existed_ns = trace.write.node, trace.write.call_ns, trace.existed_ns
-        self.degraded = trace.degraded
-        self._write = trace.write
-        following = facts.next_surviving(trace.write.key, trace.existed_ns)
-        self.successor = following.node if following else facts.run.final_primary
-        self.successor_ns = following.end_ns if following else FOREVER
-        self.horizon_ns = (
-            FOREVER if following is None or self._two_primaries(following) else self.successor_ns
-        )
-        if horizon_ns is not None:
-            self.successor, self.successor_ns, self.horizon_ns = self.node, horizon_ns, horizon_ns
-
-    @cached_property
-    def shrunk(self) -> bool:
-        """Whether all other members may have left the cluster before the acknowledgement."""
-        alone = self.run.derived(sole_member_intervals)
-        return any(from_ns <= self.existed_ns and self.call_ns <= until_ns for from_ns, until_ns in alone)
-
-    @cached_property
-    def holder_sets(self) -> tuple[tuple[str, Nodes], ...]:
-        """The holder sets of the write. Each is paired with the node that is assumed to have been the primary."""
-        silent = self.contract.copies.degrades_silently and self.existed_ns >= self.facts.first_disruption_ns
-        alone = self.degraded or silent or self.shrunk
-        return holder_sets(self.facts, self.node, self.call_ns, self.existed_ns, degraded=alone)
-
-    def destroyed(self, primary: str | None, until_ns: int | None = None) -> Nodes:
-        """Return the nodes whose guaranteed copy a fault may have destroyed by `until_ns` (default: the horizon).
-
-        A power cut cannot destroy the primary's copy, which is always on disk. Disk damage counts even after the
-        horizon, because it can remove old entries from the middle of a log.
-        """
-        in_memory = self.contract.copies.replica_storage is Medium.MEMORY
-        return frozenset(
-            gone.node
-            for gone in self.facts.destructions
-            if gone.until_ns >= self.call_ns
-            and max(gone.from_ns, self.call_ns) <= (until_ns or (FOREVER if gone.damage else self.horizon_ns))
-            and (gone.disk or (in_memory and gone.node != primary))
-        )
-
-    def intact_holders(self, until_ns: int | None = None) -> list[Nodes]:
-        """Return, for each holder set, the nodes whose copy was intact at `until_ns` (default: the horizon)."""
-        gone = {primary: self.destroyed(primary, until_ns) for primary in self._primaries}
-        return [holders - gone[primary] for primary, holders in self.holder_sets]
-
-    def seen_on(self, node: str, at_ns: int) -> bool:
-        """Return whether a read proves that `node`, which became the primary by `at_ns`, had the write then."""
-        shown_ns = self._shown_ns(node)
-        return shown_ns is not None and node not in crashed_nodes(self.run, shown_ns, at_ns)
-
-    def at_final_cut(self) -> "BlackBoxLoss | None":
-        """Return the evidence for deciding whether a final power cut of all nodes lost the write.
-
-        If a read showed the write on the primary shortly before the power cut, earlier faults cannot have lost it,
-        so they are ignored. Return None if there was no such read. Also return None if that primary's disk was
-        damaged, because the damage may have stayed hidden until the restart.
-        """
-        node = self.run.last_primary
-        damaged = any(each.damage and each.node == node for each in self.facts.destructions)
-        if not (self.run.final_cut_ns and node) or damaged:
-            return None
-        if (shown_ns := self._shown_ns(node) or 0) <= self.run.derived(_last_write_before_cut_ns):
-            return None
-        write = replace(self._write, node=node, call_ns=shown_ns)
-        trace = WriteTrace(write=write, existed_ns=shown_ns, degraded=self.degraded)
-        return BlackBoxLoss(self.facts, trace)
-
-    def lacked_ns(self, node: str, promoted_ns: int = FOREVER) -> int | None:
-        """Return the first time at which `node` was the primary and evidently lacked the write, or None.
-
-        Reads before `promoted_ns` are ignored, because a replica may have a write that it has not applied yet.
-        """
-        since_ns = max(promoted_ns, self.existed_ns, (self._shown_ns(node) or 0) + 1)
-        reads = self.run.derived(AnomalousReads).reads.get((node, self._write.key), ())
-        last_ns = (
-            self.successor_ns
-            if node == self.successor
-            else FOREVER
-            if node == self.run.final_primary
-            else None
-        )
-        for read in islice(reads, bisect_left(reads, since_ns, key=attrgetter("return_ns")), None):
-            if read.call_ns >= since_ns and self.terms.is_sampled_primary(node, read.call_ns):
-                return min(read.return_ns, last_ns or FOREVER)
-        return last_ns
-
-    @cached_property
-    def deposed(self) -> bool:
-        """Whether the primary may have changed between the write and its horizon."""
-        successor = self.successor
-        if successor is None or (successor != self.node and (self.node or self._shown_ns(successor) is None)):
-            return True
-        if self.horizon_ns == FOREVER and self.run.final_primary not in (None, successor):
-            return True
-        return self.terms.term_changed(successor, self.call_ns, self.horizon_ns + 2 * SAMPLE_NS)
-
-    @cached_property
-    def promotions(self) -> list[Promotion]:
-        """The promotions that may have dropped the write."""
-        begun = [each for each in self.terms.promotions if each.from_ns <= self.horizon_ns]
-        earlier = {each.node: each for each in begun if each.until_ns < self.call_ns}
-        later = (each for each in begun if each.until_ns >= self.call_ns)
-        return [
-            each if each.from_ns >= self.existed_ns else replace(each, compared=frozenset())
-            for each in (*filter(self._unheard_of, earlier.values()), *later)
-            if self.deposed and not self.seen_on(each.node, each.until_ns)
-        ]
-
-    @cached_property
-    def _primaries(self) -> set[str]:
-        return {primary for primary, _ in self.holder_sets}
-
-    def _shown_ns(self, node: str) -> int | None:
-        return (
-            self.run.derived(AnomalousReads)
-            .last_shown.get((self._write.key, self._write.value), {})
-            .get(node)
-        )
-
-    def _unheard_of(self, earlier: Promotion) -> bool:
-        if self.run.reports:
-            former = (term.node for term in self.terms.terms if term.first_ns <= self.existed_ns)
-            return not self.contract.fenced and any(node != earlier.node for node in former)
-        return not all(self.terms.heard_of(primary, earlier, self.call_ns) for primary in self._primaries)
-
-    def _two_primaries(self, following: LedgerRow) -> bool:
-        """Return whether two primaries may have been active when the `following` write was acknowledged.
-
-        If so, `following` does not prove that the lost write was already gone, because the other primary may still
-        have had it. A deposed primary keeps its writes until it learns that it was replaced.
-        """
-        led = self.terms.at(self.successor, self.successor_ns + 2 * SAMPLE_NS)
-        later = {each.node for each in self.terms.promotions if each.until_ns >= following.call_ns}
-        later |= {term.node for term in self.terms.terms if term.first_ns >= following.call_ns}
-        if led and any(self.terms.outdated(node, led, following.call_ns) for node in later):
-            return True
-        promotions = [each for each in self.terms.promotions if each.from_ns <= self.successor_ns]
-        if not promotions or self.node is None or self.successor is None:
-            return bool(promotions)
-        # The client may have sent `following` to a newly promoted node too, whose term no sample has shown.
-        recent = (each for each in promotions if each.until_ns >= self.call_ns - SAMPLE_NS)
-        if not all(self.terms.heard_of(self.successor, each, self.successor_ns) for each in recent):
-            return True
-        promoted = any(each.node == self.successor and each.until_ns >= self.call_ns for each in promotions)
-        followed = promoted or self.terms.stepped_down(self.successor, self.call_ns, self.successor_ns)
-        return (self.successor != self.node and not followed) or any(
-            term.node != self.successor
-            and term.first_ns <= self.successor_ns + 2 * SAMPLE_NS
-            and term.last_ns >= following.call_ns - SAMPLE_NS
-            for term in self.terms.terms
-        )
-
-
-def _last_write_before_cut_ns(run: RecordedRun) -> int:
-    calls_ns = RunFacts(run).ledger.call_ns
-    return int(calls_ns[calls_ns < run.final_cut_ns].max(initial=0))
-
+from checkers.durability.black_box_evidence import BlackBoxLoss
+from checkers.durability.classification import Grounds
+from checkers.evidence.fault_effects import active_injections, crashed_nodes
+from checkers.evidence.primaries import SAMPLE_NS, Promotion, Term
+from harness.api import Effect, Failover, Injection, Medium, Permit
 
 PROMOTIONS = 8
 """The maximum number of promotions examined for one write. It limits the cost if a long run loses every write."""
 
-
-def classify_by_holders(loss: BlackBoxLoss) -> Classification:
-    """Classify a lost write in a mode that guarantees copies on several nodes."""
-    guarantee = f"the contract guarantees copies {loss.contract.guarantee}"
-    if not loss.holder_sets:
-        return forbidden(
-            ViolationKind.COPY_REMAINED, f"{guarantee}, but the write could not reach enough nodes"
-        )
-    unproved_cause = None
-    for cause in _permitted_causes(loss):
-        if cause.status is LossStatus.PERMITTED:
-            return cause
-        unproved_cause = unproved_cause or cause
-    if unproved_cause:
-        return unproved_cause
-    if loss.degraded:
-        guarantee = "a degraded write must still be on the primary's disk"
-    gone = loss.destroyed(loss.node)
-    destruction = (
-        f"{_describe_destruction(gone)}, but the other nodes kept theirs"
-        if gone
-        else "no fault destroyed a copy"
-    )
-    return forbidden(ViolationKind.COPY_REMAINED, f"{guarantee}; {destruction}")
+# The rules of asynchronous modes look for a failover, or for the destruction of the primary's disk.
 
 
-def _permitted_causes(loss: BlackBoxLoss) -> Iterator[Classification]:
-    """Yield the possible permitted causes of the loss. Each is unproved unless there is evidence for it."""
-    intact = loss.intact_holders()
-    if not all(intact):
-        yield _classify_destruction(loss)
-    yield from filter(
-        None, (_classify_promotion(loss, promotion) for promotion in loss.promotions[:PROMOTIONS])
-    )
-    if more := len(loss.promotions[PROMOTIONS:]):
-        yield unproved(f"{plural(more, 'further promotion')} may have dropped the write")
-    gave_up = not loss.run.reports or any(each.gave_up_on for each in loss.facts.lineage.elections.values())
-    if (
-        Permit.GAVE_UP_ON_PRIMARY in loss.contract.permits
-        and gave_up
-        and loss.deposed
-        and min(map(len, intact)) == 1
-    ):
-        reason = "only one node still had the write, and an election may proceed without that node"
-        shown = _possible_holders(loss) == {loss.node} and loss.successor != loss.node
-        yield permitted(Permit.GAVE_UP_ON_PRIMARY, reason) if shown else unproved(reason)
+def primary_disk_destroyed(loss: BlackBoxLoss) -> Grounds | None:
+    """A fault destroyed the primary's copy, and `replica-held-write` does not apply.
+
+    Example: n1 acknowledges a write, and loses its disk 10 ms later.
+    """
+    destroyed = loss.primary in loss.destroyed(loss.primary)
+    return Grounds(node=loss.primary) if destroyed and not replica_held_write(loss) else None
 
 
-def _classify_destruction(loss: BlackBoxLoss) -> Classification:
-    gone = loss.destroyed(loss.node)
-    if loss.degraded and loss.node in gone:
-        return permitted(
-            Permit.HOLDERS_DISKS_LOST, f"the write was degraded, and {_describe_destruction(gone)}"
-        )
-    if loss.shrunk and loss.node in gone:
-        return permitted(
-            Permit.HOLDERS_DISKS_LOST, f"members had left the quorum, and {_describe_destruction(gone)}"
-        )
-    if left := _possible_holders(loss):
-        return unproved(
-            f"{_describe_destruction(gone)}, but {names(left - gone or left)} may have kept a copy"
-        )
-    disks = {each.node for each in loss.facts.destructions if each.disk and each.until_ns >= loss.call_ns}
-    unflushed = loss.contract.copies.replica_storage is Medium.MEMORY and not gone <= disks
-    permit = Permit.UNFLUSHED_COPIES_LOST if unflushed else Permit.HOLDERS_DISKS_LOST
-    return permitted(permit, f"{_describe_destruction(gone)}, and no other node held the write")
+def most_advanced_replica_promoted(loss: BlackBoxLoss) -> Grounds | None:
+    """An operator compared the replicas' logs without the primary's, and promoted the most advanced replica.
+
+    Example: n1 crashes, and the scenario promotes `most-advanced`.
+    """
+    promotion = _confirmed_promotion(loss)
+    return Grounds(node=promotion.node) if promotion and promotion.compared else None
 
 
-def _possible_holders(loss: BlackBoxLoss) -> Nodes:
-    """Return the nodes that may have held the write at its horizon."""
-    never = frozenset(
-        node
-        for node in loss.contract.nodes
-        if (at_ns := loss.lacked_ns(node)) and node not in crashed_nodes(loss.run, loss.call_ns, at_ns)
-    )
-    return loss.reach.left(loss.node, loss.call_ns, loss.horizon_ns, without=never)
+def chosen_replica_promoted(loss: BlackBoxLoss) -> Grounds | None:
+    """An operator promoted another node without comparing the logs.
+
+    Example: The scenario promotes n2 by name while the isolated n1 still acknowledges writes.
+    """
+    return Grounds(node=promotion.node) if (promotion := _confirmed_promotion(loss)) else None
 
 
-def _classify_promotion(loss: BlackBoxLoss, promotion: Promotion) -> Classification | None:
-    """Classify the loss as caused by a promotion. Return None if the promotion cannot explain the loss."""
-    asked, intact = promotion.compared | {promotion.node}, loss.intact_holders(promotion.until_ns)
-    if all(asked & holders for holders in intact):
-        forgotten = (
-            promotion.node in crashed_nodes(loss.run, promotion.until_ns, loss.call_ns)
-            and promotion.epoch is None
-        )
-        if forgotten and promotion.until_ns < loss.call_ns and len(intact[0]) < len(loss.contract.nodes):
-            return unproved(
-                f"{promotion}; that node crashed, and another node may have taken over with its log"
-            )
+def stale_primary(loss: BlackBoxLoss) -> Grounds | None:
+    """The system has fencing, but the successor was already primary of a newer epoch when the write was invoked.
+
+    Example: A sample shows n2 as primary of epoch 2 at 5 s. n1 acknowledges a write that was invoked at 6 s.
+    """
+    successor, terms = loss.successor, loss.terms
+    if not loss.contract.fenced or loss.origin is None or successor in (None, loss.origin):
         return None
-    later = promotion.shown and promotion.until_ns >= loss.call_ns
-    if later and asked.isdisjoint(loss.reach.left(loss.node, loss.call_ns, promotion.until_ns)):
-        return permitted(Permit.OPERATOR_PROMOTED_NON_HOLDER, f"{promotion}, which the write could not reach")
-    lacked_ns = loss.lacked_ns(promotion.node, promotion.until_ns)
-    if lacked_ns is None or not promotion.shown:
-        return unproved(f"{promotion}; nothing shows whether that node held the write")
-    if suspects := asked & crashed_nodes(loss.run, loss.call_ns, lacked_ns) & frozenset().union(*intact):
-        return unproved(f"{promotion}; {names(suspects)} had crashed, and may have lost a confirmed copy")
-    return permitted(Permit.OPERATOR_PROMOTED_NON_HOLDER, f"{promotion}, which did not hold the write")
+    old, new = terms.at(loss.origin, loss.call_ns), terms.at(successor, loss.call_ns - SAMPLE_NS)
+    if not (old and new and new.epoch > old.epoch) or _promotions_of_others(loss):
+        return None
+    interrupted = terms.term_changed(new.node, new.first_ns, loss.successor_ns)
+    return None if interrupted else Grounds(node=new.node, number=new.epoch)
 
 
-def _describe_destruction(gone: Nodes) -> str:
-    return f"faults destroyed or damaged the data of {names(gone)}"
+def endpoint_failed_over(loss: BlackBoxLoss) -> Grounds | None:
+    """A fault confirmed that another server took over the endpoint.
+
+    Example: The fault `failover-command` makes a managed database switch to its standby.
+    """
+    for injection in _active_faults(loss):
+        if injection.has_effect(Effect.FAILED_OVER) and injection.injection_proven:
+            return Grounds(nodes=set(injection.targets))
+    return None
 
 
-def classify_by_roles(loss: BlackBoxLoss) -> Classification:
-    """Classify a lost write in a mode that guarantees only the primary's own disk."""
-    sampled = loss.terms.at(None, loss.existed_ns)
-    primary = loss.node or (sampled.node if sampled else None)
-    intact_replicas = _intact_replicas(loss, primary)
-    if primary in loss.destroyed(primary) and not intact_replicas:
-        reason = f"a fault destroyed or damaged the disk of {primary}, which acknowledged the write"
-        return permitted(Permit.PRIMARY_DISK_LOST, reason)
-    promotions = [each for each in loss.promotions if loss.node not in (each.node, *each.compared)]
-    replaced = loss.run.reports or loss.successor not in (None, primary)
-    for each in promotions:
-        if each.shown and each.compared:
-            return permitted(
-                Permit.FAILOVER_SUFFIX, f"after a failover to {each.node}, the most advanced replica"
-            )
-        if each.shown and (each.until_ns >= loss.call_ns or replaced):
-            return permitted(
-                Permit.OPERATOR_PROMOTED_NON_HOLDER, f"{each}, and the write did not survive the promotion"
-            )
-    if not promotions and (rival := _rival_term(loss)):
-        reason = f"{primary} accepted the write after {rival.node} had become primary of epoch {rival.epoch}"
-        return forbidden(ViolationKind.STALE_PRIMARY, reason)
-    # If the reply names no node, it may also have come from the node that was the primary when the call began.
-    former = None if loss.node else loss.terms.at(None, loss.call_ns)
-    if takeover := _takeover(loss, primary) or (former and _takeover(loss, former.node)):
-        return permitted(Permit.FAILOVER_SUFFIX, takeover)
-    if unproved_cause := next(map(str, promotions), None) or _unseen_takeover(loss):
-        return unproved(unproved_cause)
-    if intact_replicas:
-        reason = (
-            f"{primary} lost its disk and continued without the write, "
-            f"although {names(intact_replicas)} held it"
-        )
-        return forbidden(ViolationKind.HOLDER_UNHEARD, reason, intact_replicas)
-    if loss.successor is not None and loss.node not in (None, loss.successor) and not loss.run.reports:
-        return forbidden(
-            ViolationKind.WINNER_HELD, f"{loss.successor} took over, and must have held the write then"
-        )
-    reason = "nothing shows a failover after the write, and no fault destroyed the primary's disk"
-    return forbidden(ViolationKind.NO_FAILOVER, reason)
+def new_term_observed(loss: BlackBoxLoss) -> Grounds | None:
+    """A sample or a reported election shows a new primary, and nothing shows that this node had the write.
+
+    Example: n1 crashes, and the next samples show n2 as the primary.
+    """
+    for term in _new_terms(loss) if loss.deposed else ():
+        other_node = loss.run.reports or _former_primaries(loss) - {term.node}
+        if other_node and not _must_have_had_write(loss, term.node, term.first_ns):
+            return Grounds(node=term.node, number=term.epoch)
+    return None
 
 
-def _intact_replicas(loss: BlackBoxLoss, primary: str | None) -> list[str]:
-    """Return the replicas known to have the write, provided that the primary lost its disk but kept its role."""
-    damaged = any(each.damage for each in loss.facts.destructions)
+def successor_took_over(loss: BlackBoxLoss) -> Grounds | None:
+    """The successor is not the node that acknowledged the write, and nothing shows that it had the write.
+
+    Example: n1 acknowledges the lost write, and n2 acknowledges the next write that survives.
+    """
+    replaced = {node for node in _former_primaries(loss) if node and node != loss.successor}
+    if loss.run.reports or loss.successor is None or not replaced:
+        return None
+    began_ns = (term.first_ns for term in _new_terms(loss) if term.node == loss.successor)
+    had_write = _must_have_had_write(loss, loss.successor, min(began_ns, default=loss.horizon_ns))
+    return None if had_write else Grounds(node=loss.successor, nodes=replaced)
+
+
+def promotion_unconfirmed(loss: BlackBoxLoss) -> Grounds | None:
+    """An operator promoted another node or tried to, but nothing confirms that this node replaced the primary.
+
+    Example: The command that promotes n2 times out, and n1 is the primary again in the end.
+    """
+    return Grounds(node=promotions[0].node) if (promotions := _promotions_of_others(loss)) else None
+
+
+def fault_may_hide_failover(loss: BlackBoxLoss) -> Grounds | None:
+    """Replies do not name their node, and a fault may have caused a failover that Acked cannot observe.
+
+    Example: A write to an endpoint is lost after a partition, and there are no samples of the roles behind it.
+    """
+    single = len(loss.contract.nodes) == 1
+    if loss.run.reports or loss.origin or not (single or not loss.run.statuses or loss.destroyed(None)):
+        return None
+    # A single node may be an endpoint of several servers, but a power cut does not make an operator fail over.
+    manual = loss.contract.failover.kind is Failover.MANUAL
+    harmless = (Effect.MEMORY_LOST,) if single and manual and not loss.destroyed(None) else ()
+    for injection in _active_faults(loss):
+        if not injection.idle and not injection.has_effect(Effect.PROMOTED, *harmless):
+            return Grounds(injection=injection)
+    return None
+
+
+def samples_may_hide_failover(loss: BlackBoxLoss) -> Grounds | None:
+    """Failover is automatic, the primary may have changed, and the samples do not show every term in between.
+
+    Example: n1 is primary of epoch 1 before the write and of epoch 3 after it, but no sample shows epoch 2.
+    """
+    run, terms = loss.run, loss.terms
+    if run.reports or loss.contract.failover.kind is Failover.MANUAL or not run.statuses or not loss.deposed:
+        return None
+    first = terms.at(loss.origin, loss.existed_ns)
+    last = terms.at(loss.successor, loss.horizon_ns + 2 * SAMPLE_NS)
+    if not (first and last) or last.last_ns < min(loss.horizon_ns, run.statuses[-1].at_ns) - 2 * SAMPLE_NS:
+        return Grounds()
+    sampled = {term.epoch for term in terms.terms if first.epoch < term.epoch <= last.epoch}
+    complete = first == last or (first.epoch and len(sampled) == last.epoch - first.epoch)
+    return Grounds() if terms.stepped_down(last.node, last.last_ns, loss.horizon_ns) or not complete else None
+
+
+def replica_held_write(loss: BlackBoxLoss) -> Grounds | None:
+    """Only the primary lost its disk, and it kept its role although a read shows that a replica had the write.
+
+    Example: n1 returns with a blank disk, and its replicas follow it and erase their data.
+    """
+    primary, damaged = loss.primary, any(gone.damage for gone in loss.facts.destructions)
     if damaged or loss.promotions or loss.successor != primary or loss.destroyed(primary) != {primary}:
-        return []
-    return [node for node in loss.contract.nodes if node != primary and loss.seen_on(node, loss.horizon_ns)]
-
-
-def _rival_term(loss: BlackBoxLoss) -> Term | None:
-    if not loss.contract.fenced or loss.node is None or loss.successor in (None, loss.node):
         return None
-    own, later = (
-        loss.terms.at(loss.node, loss.call_ns),
-        loss.terms.at(loss.successor, loss.call_ns - SAMPLE_NS),
-    )
-    if own is None or later is None or loss.terms.term_changed(later.node, later.first_ns, loss.successor_ns):
-        return None
-    return later if later.epoch > own.epoch else None
+    holders = {
+        node for node in loss.contract.nodes if node != primary and loss.seen_on(node, loss.horizon_ns)
+    }
+    return Grounds(node=primary, nodes=holders) if holders else None
 
 
-def _takeover(loss: BlackBoxLoss, primary: str | None) -> str | None:
-    """Describe the evidence of a failover to a node that may have lacked the write, or return None."""
-    run = loss.run
-    for each in active_injections(run.injections, since_ns=loss.call_ns, until_ns=loss.horizon_ns):
-        if each.has_effect(Effect.FAILED_OVER) and each.injection_proven:
-            return f"another server took over the endpoint of {names(each.targets)}"
-    since_ns = loss.call_ns - (0 if run.reports else SAMPLE_NS)
-    if not loss.contract.fenced and (own := loss.terms.at(loss.node, loss.call_ns)):
-        # Without fencing, a primary may not know that it was replaced.
-        since_ns = min(since_ns, own.first_ns + 1)
-    until_ns = loss.horizon_ns + 2 * SAMPLE_NS
-    terms = [
-        term
-        for term in loss.terms.terms
-        if since_ns <= term.first_ns <= until_ns and term.last_ns >= loss.call_ns - SAMPLE_NS
-    ]
-    for term in terms if loss.deposed else ():
-        if (term.node != primary or run.reports) and not _must_have_had_write(loss, term.node, term.first_ns):
-            return f"{term.node} took over" + (f" in epoch {term.epoch}" if term.epoch else "")
-    if run.reports or primary is None or loss.successor is None or loss.successor == primary:
+def successor_held_write(loss: BlackBoxLoss) -> Grounds | None:
+    """Another node took over, and a read or the operator's comparison of the logs shows that it had the write.
+
+    Example: A read from n2 shows the write. n2 then replaces n1 without having crashed, and lacks the write.
+    """
+    replaced = loss.successor is not None and loss.origin not in (None, loss.successor)
+    return Grounds(node=loss.successor) if replaced and not loss.run.reports else None
+
+
+def no_failover(loss: BlackBoxLoss) -> Grounds:
+    """The primary kept its role and its disk.
+
+    Example: n1 acknowledges a write, loses power, and restarts as the primary without the write.
+    """
+    return Grounds()
+
+
+# The rules of replicated modes look for a cause that explains the loss for one of the holder sets.
+
+
+def too_few_nodes_reachable(loss: BlackBoxLoss) -> Grounds | None:
+    """There is no holder set, because the write could not reach enough nodes before it was acknowledged.
+
+    Example: In `semi_sync`, n1 acknowledges a write while it is isolated from both replicas.
+    """
+    return None if loss.holder_sets else Grounds()
+
+
+def sole_copy_destroyed(loss: BlackBoxLoss) -> Grounds | None:
+    """The contract allowed the primary to acknowledge the write alone, and a fault destroyed its copy.
+
+    Example: n1 marks a write as degraded, or is the last member of a Galera cluster. It then loses its disk.
+    """
+    destroyed = loss.destroyed(loss.origin)
+    alone = (loss.degraded or loss.shrunk) and loss.origin in destroyed
+    return Grounds(nodes=destroyed) if alone and loss.holder_set_destroyed else None
+
+
+def unflushed_copies_destroyed(loss: BlackBoxLoss) -> Grounds | None:
+    """As `all-copies-destroyed`, but a replica's copy was in memory and was destroyed by a power cut.
+
+    Example: In `semi_sync_memory`, n1 loses its disk while n2 and n3 lose power.
+    """
+    if loss.contract.copies.replica_storage is not Medium.MEMORY or not (
+        grounds := all_copies_destroyed(loss)
+    ):
         return None
-    first_ns = min((term.first_ns for term in terms if term.node == loss.successor), default=loss.horizon_ns)
+    disks = {gone.node for gone in loss.facts.destructions if gone.disk and gone.until_ns >= loss.call_ns}
+    return None if grounds.nodes <= disks else grounds
+
+
+def all_copies_destroyed(loss: BlackBoxLoss) -> Grounds | None:
+    """Faults destroyed the copies of a holder set, and every other node was out of reach or never had the write.
+
+    Example: In `semi_sync`, n1 and n2 lose their disks. n3 takes over without the write, and has not crashed since
+    the write, so it is assumed never to have received it.
+    """
+    if not loss.holder_set_destroyed or loss.possible_holders:
+        return None
+    return Grounds(nodes=loss.destroyed(loss.origin))
+
+
+def promoted_node_unreachable(loss: BlackBoxLoss) -> Grounds | None:
+    """A promotion bypassed a holder set, and the write could not reach the promoted or compared nodes.
+
+    Example: In `semi_sync`, n3 is isolated before the write, and is promoted after n1 and n2 have crashed.
+    """
+    for promotion in _bypassing_promotions(loss):
+        if promotion.shown and promotion.until_ns >= loss.call_ns:
+            reached = loss.reach.left(loss.origin, loss.call_ns, promotion.until_ns)
+            if promotion.examined.isdisjoint(reached):
+                return Grounds(node=promotion.node)
+    return None
+
+
+def promoted_node_lacked_write(loss: BlackBoxLoss) -> Grounds | None:
+    """A promotion bypassed a holder set, and the promoted node lacked the write without having crashed.
+
+    Example: In `semi_sync`, n1 crashes, and the scenario promotes `least-advanced`, which lacks the write.
+    """
+    for promotion in _bypassing_promotions(loss):
+        if promotion.shown and (lacked_ns := loss.lacked_ns(promotion.node, promotion.until_ns)) is not None:
+            holders = frozenset().union(*loss.intact_holders(promotion.until_ns))
+            if not promotion.examined & holders & crashed_nodes(loss.run, loss.call_ns, lacked_ns):
+                return Grounds(node=promotion.node)
+    return None
+
+
+def gave_up_on_primary(loss: BlackBoxLoss) -> Grounds | None:
+    """As `may-have-given-up`, but only the primary can still have had the write, and another node took over.
+
+    Example: In `semi_sync_memory`, n2 and n3 lose power while n1 is down. After a timeout they elect n2.
+    """
+    replaced = loss.successor != loss.origin
     return (
-        None
-        if _must_have_had_write(loss, loss.successor, first_ns)
-        else f"{loss.successor} took over from {primary}"
+        Grounds() if may_have_given_up(loss) and replaced and loss.possible_holders == {loss.origin} else None
     )
+
+
+def copy_may_remain(loss: BlackBoxLoss) -> Grounds | None:
+    """Faults destroyed the copies of a holder set, but another node may also have had the write.
+
+    Example: In `semi_sync`, n1 and n2 lose their disks, and n3 crashes before it is seen to lack the write.
+    """
+    if not loss.holder_set_destroyed:
+        return None
+    destroyed = loss.destroyed(loss.origin)
+    return Grounds(nodes=destroyed, others=loss.possible_holders - destroyed or loss.possible_holders)
+
+
+def promoted_node_may_have_held_write(loss: BlackBoxLoss) -> Grounds | None:
+    """A promotion may have bypassed a holder set, but the promoted node may also have had the write.
+
+    Example: n3 crashes after the write, restarts without it, and is promoted. It may have lost a confirmed copy.
+    """
+    return next((Grounds(node=promotion.node) for promotion in _bypassing_promotions(loss)), None)
+
+
+def promotion_may_be_forgotten(loss: BlackBoxLoss) -> Grounds | None:
+    """A node was promoted before the write, and crashed before a sample showed its epoch.
+
+    Example: n2 is promoted and crashes at once. n1 acknowledges the write, and n3 later takes over with n2's log.
+    """
+    for promotion in loss.promotions[:PROMOTIONS]:
+        unsampled = promotion.until_ns < loss.call_ns and promotion.epoch is None
+        crashed = unsampled and promotion.node in crashed_nodes(loss.run, promotion.until_ns, loss.call_ns)
+        if crashed and len(loss.intact_holders(promotion.until_ns)[0]) < len(loss.contract.nodes):
+            return Grounds(node=promotion.node)
+    return None
+
+
+def too_many_promotions(loss: BlackBoxLoss) -> Grounds | None:
+    """More than eight promotions may have dropped the write, and only the first eight were examined.
+
+    Example: A long run promotes a node every few seconds, and no later write survives.
+    """
+    return Grounds(number=len(loss.promotions) - PROMOTIONS) if len(loss.promotions) > PROMOTIONS else None
+
+
+def may_have_given_up(loss: BlackBoxLoss) -> Grounds | None:
+    """A holder set had one copy left, and the contract lets an election stop waiting for the node that has it.
+
+    Example: In `semi_sync_memory`, n2 loses power while n1 is down, and it is unknown whether n3 had the write.
+    """
+    if Permit.GAVE_UP_ON_PRIMARY not in loss.contract.permits or not loss.deposed:
+        return None
+    elections = loss.facts.lineage.elections.values()
+    gave_up = not loss.run.reports or any(election.gave_up_on for election in elections)
+    return Grounds() if gave_up and min(map(len, loss.intact_holders())) == 1 else None
+
+
+def guaranteed_copy_remained(loss: BlackBoxLoss) -> Grounds:
+    """Every holder set has a copy that no fault destroyed and that no promotion bypassed.
+
+    Example: In `quorum`, n1 loses its disk, n2 and n3 lose power, and the write is missing after they restart.
+    """
+    return Grounds(others=loss.destroyed(loss.origin))
+
+
+def _active_faults(loss: BlackBoxLoss) -> list[Injection]:
+    return active_injections(loss.run.injections, since_ns=loss.call_ns, until_ns=loss.horizon_ns)
+
+
+def _promotions_of_others(loss: BlackBoxLoss) -> list[Promotion]:
+    """Return the promotions that may have dropped the write and did not examine the primary's log."""
+    return [promotion for promotion in loss.promotions if loss.origin not in promotion.examined]
+
+
+def _confirmed_promotion(loss: BlackBoxLoss) -> Promotion | None:
+    """Return the first of `_promotions_of_others` that evidently replaced the write's primary."""
+    replaced = loss.run.reports or loss.successor not in (None, loss.primary)
+    for promotion in _promotions_of_others(loss):
+        if promotion.shown and (promotion.compared or promotion.until_ns >= loss.call_ns or replaced):
+            return promotion
+    return None
+
+
+def _bypassing_promotions(loss: BlackBoxLoss) -> Iterator[Promotion]:
+    """Yield the promotions for which some holder set has no intact copy on the promoted or compared nodes."""
+    for promotion in loss.promotions[:PROMOTIONS]:
+        if any(map(promotion.examined.isdisjoint, loss.intact_holders(promotion.until_ns))):
+            yield promotion
+
+
+def _former_primaries(loss: BlackBoxLoss) -> set[str | None]:
+    """Return the nodes that may have acknowledged the write. An unnamed reply may be from an earlier primary."""
+    at_invocation = None if loss.origin else loss.terms.at(None, loss.call_ns)
+    return {loss.primary, at_invocation.node if at_invocation else loss.primary}
+
+
+def _new_terms(loss: BlackBoxLoss) -> list[Term]:
+    """Return the terms that may have begun between the write and its horizon."""
+    since_ns = loss.call_ns - (0 if loss.run.reports else SAMPLE_NS)
+    if not loss.contract.fenced and (of_write := loss.terms.at(loss.origin, loss.call_ns)):
+        since_ns = min(since_ns, of_write.first_ns + 1)  # An unfenced primary may have been replaced already.
+    until_ns, active_ns = loss.horizon_ns + 2 * SAMPLE_NS, loss.call_ns - SAMPLE_NS
+    terms = loss.terms.terms
+    return [term for term in terms if since_ns <= term.first_ns <= until_ns and term.last_ns >= active_ns]
 
 
 def _must_have_had_write(loss: BlackBoxLoss, node: str, at_ns: int) -> bool:
+    """Return whether a read showed the write on `node`, or the node was found to be as advanced as the primary."""
     return loss.seen_on(node, at_ns) or any(
-        each.node == node and loss.node in each.compared and each.from_ns <= at_ns + SAMPLE_NS
-        for each in loss.promotions
+        promotion.node == node
+        and loss.origin in promotion.compared
+        and promotion.from_ns <= at_ns + SAMPLE_NS
+        for promotion in loss.promotions
     )
-
-
-def _unseen_takeover(loss: BlackBoxLoss) -> str | None:
-    """Return why a failover may have happened although nothing shows one."""
-    run, terms = loss.run, loss.terms
-    if run.reports:
-        return None
-    if loss.node is None and (len(loss.contract.nodes) == 1 or not run.statuses or loss.destroyed(None)):
-        # A single node may be an endpoint of several servers, but a power cut does not make an operator fail over.
-        alone = len(loss.contract.nodes) == 1 and loss.contract.failover.kind is Failover.MANUAL
-        harmless = (Effect.MEMORY_LOST,) if alone and not loss.destroyed(None) else ()
-        for each in active_injections(run.injections, since_ns=loss.call_ns, until_ns=loss.horizon_ns):
-            if not each.idle and not each.has_effect(Effect.PROMOTED, *harmless):
-                return (
-                    f"{each.fault} in injection {each.id} may have led to a failover, but nothing shows one"
-                )
-    if loss.contract.failover.kind is Failover.MANUAL or not run.statuses or not loss.deposed:
-        return None
-    first, last = (
-        terms.at(loss.node, loss.existed_ns),
-        terms.at(loss.successor, loss.horizon_ns + 2 * SAMPLE_NS),
-    )
-    watched = (
-        last is not None and last.last_ns >= min(loss.horizon_ns, run.statuses[-1].at_ns) - 2 * SAMPLE_NS
-    )
-    if first and last and watched and not terms.stepped_down(last.node, last.last_ns, loss.horizon_ns):
-        seen = {term.epoch for term in terms.terms if first.epoch < term.epoch <= last.epoch}
-        if first == last or (first.epoch and len(seen) == last.epoch - first.epoch):
-            return None
-    return "another node may have been the primary between two samples of the nodes' roles"

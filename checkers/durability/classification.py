@@ -1,13 +1,20 @@
-"""Defines the classification of a lost write: permitted, forbidden or unproved, with the reason."""
+"""Defines the classification of a lost write, and the form of the rules that produce it.
+
+A *rule* is a function that examines a loss. It returns `Grounds` if it matches, and None otherwise. A table maps
+each rule to its outcome, and `checkers.durability.classifier` contains all tables. Rules return only data, which
+`checkers.durability.reasons` turns into sentences.
+"""
 
 import enum
-from collections.abc import Iterable
+from collections.abc import Callable, Mapping, Set
+from typing import TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from checkers.evidence.copy_lifetimes import Copy
-from harness.api import Elected, Permit
+from checkers.evidence.ledger import LedgerRow
+from harness.api import Elected, Injection, Permit
 
 
 class LossStatus(enum.StrEnum):
@@ -28,23 +35,32 @@ class ViolationKind(enum.StrEnum):
     OLDER_EPOCH = "older-epoch-survived"
     NOT_IN_STATE = "in-the-log-but-not-in-the-state"
     TOO_FEW_COPIES = "too-few-copies"
-    DISKS_LOST = "disks-lost"
     AT_SWITCHOVER = "lost-at-a-switchover"
     NO_FAILOVER = "no-failover"
     COPY_REMAINED = "guaranteed-copy-not-destroyed"
 
 
-class Classification(Struct, frozen=True, kw_only=True):
-    """The status of one lost write, with the reason and the evidence."""
+class Grounds(Struct, frozen=True, kw_only=True):
+    """The facts that made a rule match. The rule's docstring gives the meaning of the fields that it sets."""
 
+    node: str | None = None
+    nodes: Set[str] = frozenset()
+    others: Set[str] = frozenset()
+    number: int = 0
+    at_ns: int = 0
+    injection: Injection | None = None
+    basis: "Classification | None" = None
+    """The classification that the rule revises or adopts."""
+
+
+class Classification(Struct, frozen=True, kw_only=True):
+    """The status of one lost write, the rule that decided it, and the evidence."""
+
+    rule: str
+    grounds: Grounds
     status: LossStatus
-    reason: str
-    how: str = ""
-    """The `ViolationKind` or the `Permit` as text. Losses with the same value are reported together."""
-    holders: tuple[str, ...] = ()
-    """The nodes that had the write, and whose copies should have prevented the loss."""
-    permit: Permit | None = None
-    """The clause of the contract that permits the loss."""
+    cause: Permit | ViolationKind | None
+    """The clause that permits the loss, or the kind of violation. None if the cause is unproved."""
     election: Elected | None = None
     """The election whose winner lacked the write."""
     copies: tuple[Copy, ...] = ()
@@ -52,25 +68,61 @@ class Classification(Struct, frozen=True, kw_only=True):
     injections: tuple[int, ...] = ()
     """The ids of the fault injections that explain the loss, with the main cause first."""
 
-    def with_status(self, status: LossStatus, reason: str) -> "Classification":
-        """Return this classification with a new status and reason, and with `permit` cleared."""
-        return replace(self, status=status, permit=None, reason=reason)
+    @property
+    def permit(self) -> Permit | None:
+        """The clause of the contract that permits the loss, or None if the loss is not permitted."""
+        return self.cause if self.status is LossStatus.PERMITTED and isinstance(self.cause, Permit) else None
+
+    @property
+    def kind(self) -> str:
+        """The cause as it appears in the key of a finding."""
+        return self.cause.replace("_", "-") if self.cause else "copies-unknown"
 
 
-def permitted(permit: Permit, reason: str) -> Classification:
-    """Classify a loss as permitted by a clause of the contract."""
-    return Classification(
-        status=LossStatus.PERMITTED, reason=reason, how=permit.replace("_", "-"), permit=permit
-    )
+class LostElement(Struct, frozen=True):
+    """A lost write of one value to one key, and its classification."""
+
+    write: LedgerRow
+    classification: Classification
+    acknowledged: bool = True
+    """False if the write had to be durable only because a read showed it."""
+
+    @property
+    def kind(self) -> str:
+        """How the write was lost. Losses with the same status and kind are reported together."""
+        return self.classification.kind if self.acknowledged else "never-acknowledged"
 
 
-def forbidden(how: ViolationKind, reason: str, holders: Iterable[str] = ()) -> Classification:
-    """Classify a loss as a violation."""
-    return Classification(
-        status=LossStatus.FORBIDDEN, reason=reason, how=how.value, holders=tuple(sorted(holders))
-    )
+Loss = TypeVar("Loss")
+
+Outcome = Permit | ViolationKind | LossStatus
+"""A `Permit` makes a loss permitted, and a `ViolationKind` makes it forbidden. `LossStatus.UNPROVED` leaves the
+cause unknown. The other two statuses keep the cause of `Grounds.basis`."""
+
+Rules = Mapping[Callable[[Loss], Grounds | None], Outcome]
 
 
-def unproved(reason: str) -> Classification:
-    """Classify a loss for which the evidence is inconclusive."""
-    return Classification(status=LossStatus.UNPROVED, reason=reason, how="copies-unknown")
+def first_match(rules: Rules[Loss], loss: Loss) -> Classification | None:
+    """Return the classification by the first rule that matches, or None if no rule matches."""
+    for rule, outcome in rules.items():
+        if grounds := rule(loss):
+            return classification_by(rule.__name__, outcome, grounds)
+    return None
+
+
+def classification_by(function_name: str, outcome: Outcome, grounds: Grounds) -> Classification:
+    """Return the classification by a rule that matched. It inherits the evidence of `grounds.basis`."""
+    rule, status, basis = function_name.replace("_", "-"), status_of(outcome), grounds.basis
+    cause = None if isinstance(outcome, LossStatus) else outcome
+    if basis is None:
+        return Classification(rule=rule, grounds=grounds, status=status, cause=cause)
+    if outcome is not LossStatus.UNPROVED:
+        cause = cause or basis.cause
+    return replace(basis, rule=rule, grounds=grounds, status=status, cause=cause)
+
+
+def status_of(outcome: Outcome) -> LossStatus:
+    """Return the status that a rule with this outcome gives to a loss."""
+    if isinstance(outcome, LossStatus):
+        return outcome
+    return LossStatus.PERMITTED if isinstance(outcome, Permit) else LossStatus.FORBIDDEN

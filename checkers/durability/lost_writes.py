@@ -8,7 +8,7 @@ The result is inconclusive if no write was acknowledged, or if the final state c
 """
 
 from array import array
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import islice
@@ -17,8 +17,8 @@ from typing import Any
 import numpy as np
 from msgspec.structs import replace
 
-from checkers.durability.classification import LossStatus
-from checkers.durability.classifier import LossClassifier, LostElement
+from checkers.durability.classification import LossStatus, LostElement
+from checkers.durability.classifier import LossClassifier
 from checkers.durability.explanation import VERDICTS, loss_diagnosis, loss_explanation
 from checkers.durability.integrity import integrity_violations
 from checkers.evidence.facts import RunFacts
@@ -84,7 +84,7 @@ def _find_reused_epochs(facts: RunFacts) -> Iterator[Finding]:
         if not facts.may_forget(before, after):
             twice = "twice" if before.epoch == after.epoch else f"after epoch {before.epoch}"
             lost = facts.lost_its_disk(before, after)
-            why = (
+            reason = (
                 f"its disk was destroyed, but {names(after.heard)} voted for the node, so a voter should have "
                 "remembered the earlier epoch"
                 if lost
@@ -94,14 +94,16 @@ def _find_reused_epochs(facts: RunFacts) -> Iterator[Finding]:
             kind = "forgotten-with-the-disk" if lost else "forgotten"
             when = f"at {at(before.at_ns)} and at {at(after.at_ns)}"
             yield violation(
-                title, f"{when}: {why}", diagnosis=_diagnose_reused_epoch(facts, title, before, after, kind)
+                title,
+                f"{when}: {reason}",
+                diagnosis=_diagnose_reused_epoch(facts, title, before, after, kind),
             )
     for first, second in facts.lineage.rivals:
         forgetful = facts.nodes_with_faked_flushes(since_ns=0, until_ns=second.at_ns + facts.tolerance_ns)
         title = f"epoch {first.epoch} had two primaries, {first.node} and {second.node}"
         if forgetful:
-            why = f"the disks of {names(forgetful)} may have lost a vote, because they lied about flushes"
-            yield inconclusive_finding(title, why)
+            reason = f"the disks of {names(forgetful)} may have lost a vote, because they lied about flushes"
+            yield inconclusive_finding(title, reason)
         else:
             diagnosis = _diagnose_reused_epoch(facts, title, first, second, "two-primaries")
             yield violation(title, diagnosis=diagnosis)
@@ -184,6 +186,7 @@ class _LossGroup:
 
     def __init__(self) -> None:
         self.first: list[LostElement] = []
+        self.rules = Counter[str]()
         self.ids, self.epochs, self.offsets = array("q"), array("q"), array("q")
 
 
@@ -231,12 +234,13 @@ class LossTotals:
         for status in LossStatus:
             for group in self._with(status):
                 diagnosis = diagnose(group.first[0], array("q", dict.fromkeys(group.ids)))
-                found = list(map(explanation, group.first[:left]))
-                left -= len(found)
-                others = islice(zip(group.epochs, group.offsets, strict=True), len(found), None)
+                diagnosis = replace(diagnosis, rules=dict(group.rules))
+                findings = list(map(explanation, group.first[:left]))
+                left -= len(findings)
+                others = islice(zip(group.epochs, group.offsets, strict=True), len(findings), None)
                 if entries := [entry if min(entry) >= 0 else (None, None) for entry in others]:
-                    found.append(summarize_remaining(VERDICTS[status], f"{what}, {status}", entries))
-                yield from (replace(finding, diagnosis=diagnosis) for finding in found)
+                    findings.append(summarize_remaining(VERDICTS[status], f"{what}, {status}", entries))
+                yield from (replace(finding, diagnosis=diagnosis) for finding in findings)
 
     def _loss_windows_ns(self, ledger: Ledger, injections: Iterable[Injection]) -> Iterator[int]:
         """Divide all lost writes into windows of time, and yield the length of each window.
@@ -264,12 +268,13 @@ class LossTotals:
         yield end_ns - start_ns
 
     def _with(self, status: LossStatus) -> Iterator[_LossGroup]:
-        return (group for (each, _), group in self._groups.items() if each is status)
+        return (group for key, group in self._groups.items() if key[0] is status)
 
     def _add(self, loss: LostElement) -> None:
-        write, group = loss.write, self._groups[loss.classification.status, loss.classification.how]
+        write, group = loss.write, self._groups[loss.classification.status, loss.kind]
         if len(group.first) < EXPLANATIONS:
             group.first.append(loss)
+        group.rules[loss.classification.rule] += 1
         group.ids.append(write.id)
         group.epochs.append(-1 if write.epoch is None else write.epoch)
         group.offsets.append(-1 if write.offset is None else write.offset)

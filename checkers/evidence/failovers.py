@@ -1,25 +1,19 @@
 """Finds the failovers of a run, and decides which of them tested whether acknowledged writes survive.
 
-A failover counts as such a test if all of these conditions are met:
-
-- The former primary acknowledged writes shortly before a fault made it unavailable. The fault either stopped it,
-  or isolated it from its successor or from its clients.
-- Another node took over before the former primary resumed its role. This may happen after the workload has ended.
-- The new primary acknowledged a write, and the final data derives from the new primary's log.
-
-Failovers are taken from the elections that the nodes report. If the system reports none, they are inferred from
-status samples and from the replies to clients.
+The first of the `RULES` that applies to the run finds the failovers. A failover counts as a test unless there is
+an `Objection` to it. Only the changes of primary that led to the final state are considered.
 """
 
-from collections.abc import Iterable, Iterator
+import enum
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import pairwise
 
 import numpy as np
 from msgspec import Struct
+from msgspec.structs import replace
 
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import FOREVER, active_injections
-from checkers.evidence.text import at
 from harness.api import CLIENTS, Cause, Effect, Elected, Injection, RecordedRun, Role
 from harness.api.observer import StatusSample
 
@@ -27,17 +21,29 @@ RECENT_ACK_NS = 1_000_000_000
 """A failover counts as a test only if a write was acknowledged at most this long before the fault."""
 
 
+class Objection(enum.Enum):
+    """Why a failover did not test whether acknowledged writes survive."""
+
+    HANDED_OVER = enum.auto()
+    """The former primary had not failed, and gave up its role in a switchover."""
+    STILL_AVAILABLE = enum.auto()
+    """No fault is known to have stopped the former primary, or isolated it from its successor or its clients."""
+    NO_WRITE_BEFORE = enum.auto()
+    """No write was acknowledged shortly before the fault."""
+    NO_WRITE_AFTER = enum.auto()
+    """The new primary acknowledged no write."""
+
+
 class Takeover(Struct, frozen=True, kw_only=True):
     """A failover in which `successor` had taken over from `former` by `at_ns`."""
 
     former: str
-    successor: str
+    successor: str | None
+    """None if `former` is an endpoint, behind which an unknown server took over."""
     at_ns: int
-    why_inconclusive: str | None = None
-    """Why this failover does not count as a test, or None if it counts."""
-
-    def __str__(self) -> str:
-        return f"{self.successor} had taken over from {self.former} by {at(self.at_ns)}"
+    objection: Objection | None
+    rule: str = ""
+    """The name of the rule that found this failover."""
 
 
 class _Term(Struct, frozen=True, kw_only=True):
@@ -56,69 +62,105 @@ def failovers(run: RecordedRun) -> tuple[Takeover, ...]:
     """Return the failovers that led to the final state, oldest first."""
     if run.final_primary is None:
         return ()
-    facts = RunFacts(run)
-    if run.reports:
-        return _failovers_between(facts, _terms_by_elections(facts))
-    if any(injection.has_effect(Effect.FAILED_OVER) for injection in run.injections):
-        return tuple(_behind_endpoints(facts))
-    if any(sample.role is Role.PRIMARY for sample in run.statuses):
-        return _failovers_between(facts, _terms_by_samples(run, run.final_primary))
-    found = _failovers_between(facts, _terms_by_status(run, run.final_primary))
-    if any(each.why_inconclusive is None for each in found):
-        return found
-    return _failovers_between(facts, _terms_by_replies(facts, run.final_primary))
+    for rule in RULES:
+        if (takeovers := rule(RunFacts(run), run.final_primary)) is not None:
+            return tuple(replace(takeover, rule=rule.__name__.replace("_", "-")) for takeover in takeovers)
+    raise AssertionError("the last rule always applies")
 
 
-def _behind_endpoints(facts: RunFacts) -> Iterator[Takeover]:
-    """Yield the failovers of a system that is visible only as one endpoint, such as a managed database."""
-    returns_ns = facts.ledger.return_ns[facts.ledger.acknowledged()]
-    for injection in facts.run.injections:
-        if (
-            injection.has_effect(Effect.FAILED_OVER)
-            and injection.injection_proven
-            and injection.healing_ns is not None
-        ):
-            busy = (abs(returns_ns - injection.from_ns) <= RECENT_ACK_NS).any()
-            yield Takeover(
-                former=f"the server behind {', '.join(injection.targets)}",
-                successor="another server",
-                at_ns=injection.healing_ns,
-                why_inconclusive=None if busy else "no write was acknowledged around the start of the fault",
+def reported_elections(facts: RunFacts, final_primary: str) -> Sequence[Takeover] | None:
+    """The nodes report their elections. A failover is an election of another node.
+
+    Example: n1 reports that it began epoch 1, and n2 reports that it began epoch 2.
+    """
+    if not facts.run.reports:
+        return None
+    epochs = () if facts.final_primary_epoch is None else facts.lineage.chain(facts.final_primary_epoch)
+    elections = filter(None, map(facts.lineage.elections.get, reversed(epochs)))
+    terms = (
+        _Term(node=election.node, at_ns=election.at_ns, election=election, followed=True)
+        for election in elections
+    )
+    return _failovers_between(facts, terms)
+
+
+def endpoint_switched(facts: RunFacts, final_primary: str) -> Sequence[Takeover] | None:
+    """A fault declares that it moves an endpoint to another server. A failover is a confirmed injection of it.
+
+    Example: The fault `failover-command` makes a managed database switch to its standby.
+    """
+    switches = [injection for injection in facts.run.injections if injection.has_effect(Effect.FAILED_OVER)]
+    if not switches:
+        return None
+    returns_ns, takeovers = facts.ledger.return_ns[facts.ledger.acknowledged()], []
+    for switch in switches:
+        if switch.injection_proven and switch.healing_ns is not None:
+            busy = (abs(returns_ns - switch.from_ns) <= RECENT_ACK_NS).any()
+            former, objection = ", ".join(switch.targets), None if busy else Objection.NO_WRITE_BEFORE
+            takeovers.append(
+                Takeover(former=former, successor=None, at_ns=switch.healing_ns, objection=objection)
             )
+    return takeovers
 
 
-def _failovers_between(facts: RunFacts, terms: Iterable[_Term]) -> tuple[Takeover, ...]:
-    found: list[Takeover] = []
-    resumed, until_ns = None, FOREVER
+def sampled_roles(facts: RunFacts, final_primary: str) -> Sequence[Takeover] | None:
+    """The samples of the nodes' roles show a primary. A failover is a sample that shows a new one.
+
+    Example: The samples show n1 as the primary until it is killed at 3 s, and n2 from 5 s on.
+    """
+    if not any(sample.role is Role.PRIMARY for sample in facts.run.statuses):
+        return None
+    return _failovers_between(facts, _terms_by_samples(facts.run, final_primary))
+
+
+def first_and_last_primary(facts: RunFacts, final_primary: str) -> Sequence[Takeover] | None:
+    """The primaries at the start, at the end of the workload and after recovery show a failover that counts.
+
+    Example: n1 is the primary when the clients start, and loses its disk. n2 is the primary after recovery.
+    """
+    takeovers = _failovers_between(facts, _terms_by_status(facts.run, final_primary))
+    return takeovers if any(takeover.objection is None for takeover in takeovers) else None
+
+
+def acknowledging_nodes(facts: RunFacts, final_primary: str) -> Sequence[Takeover]:
+    """No other evidence exists. A failover is a change of the node that acknowledges the writes.
+
+    Example: The replies name n1 until it is killed, and then n2.
+    """
+    ledger = facts.ledger
+    rows = np.flatnonzero(ledger.acknowledged() & (ledger.node >= 0))
+    rows = rows[np.argsort(ledger.return_ns[rows], kind="stable")]
+    changes = rows[np.flatnonzero(np.diff(ledger.node[rows], prepend=-1))]
+    terms = (_Term(node=ledger.nodes[ledger.node[row]], at_ns=int(ledger.return_ns[row])) for row in changes)
+    return _failovers_between(facts, (*terms, _final_term(facts.run, final_primary)))
+
+
+RULES = (reported_elections, endpoint_switched, sampled_roles, first_and_last_primary, acknowledging_nodes)
+"""The ways to find failovers, with the strongest evidence first. Each returns None if it does not apply."""
+
+
+def _failovers_between(facts: RunFacts, terms: Iterable[_Term]) -> list[Takeover]:
+    """Return the changes of primary between successive terms, except those that a later primary may have undone.
+
+    A node may become primary again without a valid failover, and without having followed another primary. It may
+    then have resumed with its old data, so the failovers since its earlier term had no effect on the final state.
+    """
+    newest_first: list[Takeover] = []
+    resumed_node, until_ns = None, FOREVER
     for former, term in reversed(list(pairwise(terms))):
         if former.node == term.node:
             continue
-        if resumed is None:
-            why_inconclusive = _why_not_a_test(facts, former, term, until_ns)
-            found.append(
-                Takeover(
-                    former=former.node,
-                    successor=term.node,
-                    at_ns=term.at_ns,
-                    why_inconclusive=why_inconclusive,
-                )
+        if resumed_node is None:
+            objection = _objection(facts, former, term, until_ns)
+            newest_first.append(
+                Takeover(former=former.node, successor=term.node, at_ns=term.at_ns, objection=objection)
             )
-            if why_inconclusive is not None and not term.followed:
-                # If this node was primary before, it may have resumed with its old data. The failovers since
-                # that earlier term then had no effect on the final data, so skip them.
-                resumed = term.node
-        elif former.node == resumed and facts.run.statuses:
-            resumed = None
+            if objection and not term.followed:
+                resumed_node = term.node
+        elif former.node == resumed_node and facts.run.statuses:
+            resumed_node = None
         until_ns = term.at_ns
-    return tuple(reversed(found))
-
-
-def _terms_by_elections(facts: RunFacts) -> Iterator[_Term]:
-    if facts.final_primary_epoch is None:
-        return
-    for epoch in reversed(facts.lineage.chain(facts.final_primary_epoch)):
-        if election := facts.lineage.elections.get(epoch):
-            yield _Term(node=election.node, at_ns=election.at_ns, election=election, followed=True)
+    return newest_first[::-1]
 
 
 def _terms_by_samples(run: RecordedRun, final_primary: str) -> Iterator[_Term]:
@@ -158,57 +200,43 @@ def _terms_by_status(run: RecordedRun, final_primary: str) -> Iterator[_Term]:
     yield _final_term(run, final_primary)
 
 
-def _terms_by_replies(facts: RunFacts, final_primary: str) -> Iterator[_Term]:
-    ledger = facts.ledger
-    rows = np.flatnonzero(ledger.acknowledged() & (ledger.node >= 0))
-    rows = rows[np.argsort(ledger.return_ns[rows], kind="stable")]
-    for row in rows[np.flatnonzero(np.diff(ledger.node[rows], prepend=-1))]:
-        yield _Term(node=ledger.nodes[ledger.node[row]], at_ns=int(ledger.return_ns[row]))
-    yield _final_term(facts.run, final_primary)
-
-
 def _final_term(run: RecordedRun, final_primary: str) -> _Term:
     """Return the final primary's term, with a time at which the workload and all faults had ended."""
     healed_ns = (injection.until_ns for injection in run.injections if injection.until_ns is not None)
     return _Term(node=final_primary, at_ns=max((run.stopped_ns, *healed_ns)))
 
 
-def _why_not_a_test(facts: RunFacts, before: _Term, term: _Term, until_ns: int) -> str | None:
+def _objection(facts: RunFacts, former: _Term, term: _Term, until_ns: int) -> Objection | None:
     """Return why a failover does not count, or None if it does. The new term lasted until `until_ns`."""
-    injections, former = facts.run.injections, before.node
+    run = facts.run
     causes = [
-        injection
-        for injection in injections
-        if _made_unavailable(injection, former, term, facts.tolerance_ns)
+        fault for fault in run.injections if _made_unavailable(fault, former.node, term, facts.tolerance_ns)
     ]
-    # A fault may have blocked writes before the former primary failed. If so, look for writes before that fault.
-    stopping = [each for each in injections if before.at_ns <= each.from_ns <= term.at_ns and _may_stop(each)]
-    own = [each for each in stopping if former in each.targets]
-    if not causes and active_injections(
-        facts.switchovers, since_ns=term.vacant_ns or term.at_ns, until_ns=term.at_ns
-    ):
-        return f"{former} handed over to {term.node} and had not failed"
-    if not (causes or _elected_without(term.election, former) or _replaced_in_recovery(facts.run, term, own)):
-        return f"nothing shows that {former} was unavailable when {term.node} became the primary"
-    causes = causes or own
-    fault_ns = max((injection.from_ns for injection in causes), default=term.at_ns)
-    acting = active_injections(stopping, since_ns=fault_ns, until_ns=fault_ns)
-    first_ns = min((injection.from_ns for injection in acting), default=fault_ns)
+    in_term = [fault for fault in run.injections if former.at_ns <= fault.from_ns <= term.at_ns]
+    disruptive = list(filter(_may_stop, in_term))
+    if not causes:
+        if active_injections(facts.switchovers, since_ns=term.vacant_ns or term.at_ns, until_ns=term.at_ns):
+            return Objection.HANDED_OVER
+        causes = [fault for fault in disruptive if former.node in fault.targets]
+        if not (_elected_without(term.election, former.node) or _replaced_in_recovery(run, term, causes)):
+            return Objection.STILL_AVAILABLE
+    fault_ns = max((fault.from_ns for fault in causes), default=term.at_ns)
+    # Another fault may have blocked writes before the former primary failed. If so, look for writes before it.
+    blocking = active_injections(disruptive, since_ns=fault_ns, until_ns=fault_ns)
+    blocked_ns = min((fault.from_ns for fault in blocking), default=fault_ns)
     returns_ns = facts.ledger.return_ns[facts.ledger.acknowledged()]
-    if not ((returns_ns >= first_ns - RECENT_ACK_NS) & (returns_ns <= fault_ns)).any():
-        return f"nothing had been acknowledged in the last {RECENT_ACK_NS / 1e9:g} s before the fault"
-    if not _acknowledged_in_term(facts, former, term, until_ns):
-        return f"{term.node} acknowledged nothing as the primary"
-    return None
+    if not ((returns_ns >= blocked_ns - RECENT_ACK_NS) & (returns_ns <= fault_ns)).any():
+        return Objection.NO_WRITE_BEFORE
+    return None if _acknowledged_in_term(facts, former.node, term, until_ns) else Objection.NO_WRITE_AFTER
 
 
 def _replaced_in_recovery(run: RecordedRun, term: _Term, faults: Iterable[Injection]) -> bool:
     """Return whether the former primary could not resume, because it was wiped or an operator replaced it."""
     promoted = run.rescue is not None and term.node in run.rescue.targets
-    replaced = any(
-        each.injection_proven and (promoted or each.has_effect(Effect.DISK_LOST)) for each in faults
+    proven = (fault for fault in faults if fault.injection_proven)
+    return term.at_ns >= run.stopped_ns and any(
+        promoted or fault.has_effect(Effect.DISK_LOST) for fault in proven
     )
-    return replaced and term.at_ns >= run.stopped_ns
 
 
 def _may_stop(injection: Injection) -> bool:
@@ -220,9 +248,7 @@ def _made_unavailable(injection: Injection, former: str, term: _Term, tolerance_
     """Return whether an injection kept the former primary down or isolated when its term ended."""
     since_ns = term.at_ns if term.vacant_ns is None else term.vacant_ns
     if term.vacant_ns is not None and injection.has_effect(Effect.NETWORK_CUT):
-        since_ns -= (
-            RECENT_ACK_NS  # An isolated primary still claims its role for a while after it is replaced.
-        )
+        since_ns -= RECENT_ACK_NS  # An isolated primary claims its role for a while after it is replaced.
     healing_ns = FOREVER if injection.healing_ns is None else injection.healing_ns
     if (
         injection.from_ns - tolerance_ns > term.at_ns

@@ -44,9 +44,10 @@ class Promotion(Struct, frozen=True, kw_only=True):
     epoch: int | None = None
     """The node's epoch after the promotion, or None if no sample recorded it before the node's next crash."""
 
-    def __str__(self) -> str:
-        which = " as the most advanced node" * bool(self.compared)
-        return f"an operator promoted {self.node}{which}" + ("" if self.shown else ", or tried to")
+    @property
+    def examined(self) -> frozenset[str]:
+        """The promoted node and the compared nodes."""
+        return self.compared | {self.node}
 
 
 class Terms:

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from checkers.evidence.copy_holders import count_copies
 from checkers.evidence.facts import RunFacts
-from checkers.evidence.failovers import failovers
+from checkers.evidence.failovers import RECENT_ACK_NS, Objection, failovers
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.text import at, names, seconds
 from harness.api import (
@@ -26,6 +26,13 @@ from harness.text import plural
 
 _CAME_BACK = (Effect.PAUSED, Effect.SLOWED, Effect.NETWORK_CUT)
 """The effects from which a primary can return without a restart."""
+
+_OBJECTIONS = {
+    Objection.HANDED_OVER: "{former} handed over to {successor} and had not failed",
+    Objection.STILL_AVAILABLE: "nothing shows that {former} was unavailable when {successor} became the primary",
+    Objection.NO_WRITE_BEFORE: f"nothing was acknowledged in the {RECENT_ACK_NS / 1e9:g} s before the fault",
+    Objection.NO_WRITE_AFTER: "{successor} acknowledged nothing as the primary",
+}
 
 
 def fenced(run: RecordedRun) -> Answer:
@@ -130,11 +137,17 @@ def _before_final_cut(run: RecordedRun) -> RecordedRun:
 
 
 def _failover_shown(run: RecordedRun) -> Answer:
-    seen = failovers(run)
-    if counted := [failover for failover in seen if failover.why_inconclusive is None]:
-        return met(str(counted[-1]), failovers=len(counted))
-    if seen:
-        return not_shown(f"{seen[-1]}, but {seen[-1].why_inconclusive}")
+    if takeovers := failovers(run):
+        counted = [takeover for takeover in takeovers if takeover.objection is None]
+        last = (counted or takeovers)[-1]
+        former = last.former if last.successor else f"the server behind {last.former}"
+        successor = last.successor or "another server"
+        seen = f"{successor} had taken over from {former} by {at(last.at_ns)}"
+        if last.objection:
+            return not_shown(
+                f"{seen}, but {_OBJECTIONS[last.objection].format(former=former, successor=successor)}"
+            )
+        return met(seen, failovers=len(counted), failover_rule=last.rule)
     if run.contract.failover.kind is Failover.MANUAL:
         return not_shown("no other node became the primary")
     return not_shown(

@@ -207,7 +207,9 @@ def _run_checks(run: RecordedRun, recording: Recording, *, killed: bool) -> RunR
     faults = preconditions.tally(
         scenario.faults + (FINAL_CUT,) * bool(run.final_cut_ns), run.injections, optional
     )
-    return replace(result, faults=faults, preconditions=facts, failovers=count_failovers(run))
+    failovers = check_expectations({"failover": "shown"}, run, ()).statistics
+    result = replace(result, faults=faults, preconditions=facts, failovers=failovers.get("failovers", 0))
+    return replace(result, failover_rule=failovers.get("failover_rule", ""))
 
 
 def _conclude(
@@ -286,8 +288,3 @@ def _finding(name: str, answer: Answer) -> Finding:
     sentence = f"The run {outcome} what the scenario expects under '{name}'."
     plain = Diagnosis(clause=name, title=answer.seen, sentence=sentence, steps=steps_of(answer.lines))
     return replace(finding, diagnosis=answer.diagnosis or plain)
-
-
-def count_failovers(run: RecordedRun) -> int:
-    """Return the number of failovers that tested durability. See `RunResult.failovers`."""
-    return int(check_expectations({"failover": "shown"}, run, ()).statistics.get("failovers", 0))

@@ -60,6 +60,8 @@ class Diagnosis(Struct, frozen=True, kw_only=True):
     """Whether the `operations` are acknowledged writes that were lost."""
     lost_ns: int | None = None
     """When the loss of the first write became certain. This may be long after the guarantee was violated."""
+    rules: Mapping[str, int] = {}
+    """The rules that decided whether the losses are permitted, each with the number of values that it decided."""
     possible_causes: tuple[str, ...] = ()
     """Other possible causes of these findings, in the form `checker[/clause[/shape]]`."""
     involved_ids: Sequence[Sequence[int]] = ()
@@ -266,7 +268,7 @@ class Answer(Struct, frozen=True, kw_only=True):
     verdict: Verdict
     seen: str
     lines: tuple[str, ...] = ()
-    statistics: Mapping[str, float] = {}
+    statistics: Mapping[str, float | str] = {}
     diagnosis: Diagnosis | None = None
     """The cause of a violation, if it is known."""
 
@@ -291,7 +293,7 @@ class Expectation(Struct, frozen=True, kw_only=True):
     answer: Callable[[Any, RecordedRun, Results], Answer]
 
 
-def met(seen: str, *lines: str, **statistics: float) -> Answer:
+def met(seen: str, *lines: str, **statistics: float | str) -> Answer:
     """Return the answer for an expectation that was met."""
     return Answer(verdict=Verdict.PASSED, seen=seen, lines=lines, statistics=statistics)
 

@@ -51,6 +51,8 @@ class RootCause(Struct, frozen=True, kw_only=True):
     """The id of one of the writes in `lost`. It may differ from `operation`."""
     lost_ns: Int64 | None = None
     """When the loss of `lost_write` became certain."""
+    rules: Mapping[str, int] = {}
+    """The rules that decided whether the losses are permitted, each with the number of values that it decided."""
 
 
 def first_cause_title(verdict: Verdict, causes: Iterable[RootCause]) -> str:
@@ -204,6 +206,8 @@ class RunResult(Struct, frozen=True, kw_only=True):
     failovers: int = 0
     """The number of failovers that tested durability. The old primary must have acknowledged writes until the
     fault and never become primary again. The final state must have been read from its successor."""
+    failover_rule: str = ""
+    """The rule by which the `failovers` were found. Empty if there were none."""
     latency: Latency = Latency()
     saturation: Saturation | None = None
     """None if the harness never limited the rate of operations. Always None in a simulation."""

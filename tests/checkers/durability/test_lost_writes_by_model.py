@@ -34,7 +34,7 @@ def disagreements(world: World) -> list[str]:
     for value in sorted(set(found) & set(lost)):
         expected = world.ruling(lost[value])
         if found[value].status != expected:
-            wrong.append(f"{value}: checker {found[value].status} ({found[value].reason}), model {expected}")
+            wrong.append(f"{value}: checker {found[value].status} ({found[value].rule}), model {expected}")
     short = {write.value for write in facts.ledger.writes(classifier.copies.short)}
     if short != {ack.entry.value for ack in world.acks if ack.short}:
         wrong.append(

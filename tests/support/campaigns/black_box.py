@@ -160,7 +160,7 @@ def compare(generated: Scenario) -> list[Comparison]:
         ]
         short = count_copies(blind).short
         false_positives = {
-            own.reason
+            own.rule
             for true, own in pairs
             if (true.status, own.status) == (LossStatus.PERMITTED, LossStatus.FORBIDDEN)
         }
@@ -169,14 +169,14 @@ def compare(generated: Scenario) -> list[Comparison]:
         if (short & ~copies.short & ~copies.unproved).any() and not unconfirmed:
             false_positives.add("too few copies")
         if rows and named and not seed % 2:
-            false_positives.update(true.reason for true, _ in pairs if true.status is LossStatus.FORBIDDEN)
+            false_positives.update(true.rule for true, _ in pairs if true.status is LossStatus.FORBIDDEN)
             checks = checking.run_checkers(blind.run, (), ())
             false_positives.update(each.summary for each in checks if each.verdict is Verdict.FAILED)
         compared.append(
             Comparison(
                 seed=seed,
                 named=named,
-                losses=Counter((true.status, own.status, true.how) for true, own in pairs),
+                losses=Counter((true.status, own.status, true.kind) for true, own in pairs),
                 short=int(copies.short.sum()),
                 found=int((short & copies.short).sum()),
                 false_positives=tuple(sorted(false_positives)),

@@ -1,4 +1,4 @@
-"""Writes the parts of docs/reference that follow from the code, for `make -C docs reference`.
+"""Writes the parts of the manual that follow from the code, for `make -C docs reference`.
 
 Each part stands between the lines `<!-- make reference: NAME -->` and `<!-- end -->`.
 """
@@ -23,7 +23,7 @@ from harness.cli import catalog
 from harness.cli.command_line import cli
 from harness.scenario import scenario_file
 from harness.scenario.scenario import Scenario
-from tests.support.pages import adapter_api
+from tests.support.pages import adapter_api, rule_tables
 from tests.support.pages.marked_parts import replace_part
 
 DIRECTORY = Path(__file__).parents[3] / "docs/reference"
@@ -51,6 +51,7 @@ def current_pages() -> dict[Path, str]:
             "workloads": _plugins("workloads"),
         },
         "systems.md": _settings(),
+        "../explanation/verdicts.md": {"losses": rule_tables.losses(), "failovers": rule_tables.failovers()},
     }
     pages = {}
     for name, contents in parts.items():

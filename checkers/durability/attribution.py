@@ -1,0 +1,162 @@
+"""Attributes a group of lost writes to faults, and determines the key under which the group is reported.
+
+This module returns only data, which `checkers.durability.explanation` turns into sentences.
+"""
+
+from collections.abc import Sequence
+
+import numpy as np
+from msgspec import Struct
+from msgspec.structs import replace
+
+from checkers.durability.classification import Classification, LossStatus, LostElement, ViolationKind
+from checkers.evidence.copy_holders import count_copies
+from checkers.evidence.facts import RunFacts
+from checkers.evidence.fault_effects import FOREVER
+from checkers.evidence.ledger import LedgerRow
+from harness.api import Effect, Injection
+
+FAULTS = 3
+"""An explanation mentions at most this many faults, besides those that destroyed copies."""
+
+
+class Attribution(Struct, frozen=True, kw_only=True):
+    """What explains a group of writes that were lost in the same way."""
+
+    write: LedgerRow
+    """The write that serves as the example."""
+    classification: Classification
+    kind: str
+    """The last part of the finding's key."""
+    alone: bool
+    """Whether the write provably reached no other node's disk before its acknowledgement."""
+    faults: Sequence[Injection]
+    """The faults that explain the loss, and those that were active at the acknowledgement."""
+    destroyer: Injection | None
+    """The fault that destroyed the last copy or, without node events, the last one that may have done so."""
+    successor: LedgerRow | None
+    """The next write that survived, if another node acknowledged it. Set only without node events."""
+
+    @property
+    def later_faults(self) -> list[Injection]:
+        """The `faults` that began after the acknowledgement."""
+        return [fault for fault in self.faults if fault.from_ns > self.write.end_ns]
+
+
+def attribute(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Attribution:
+    """Return the attribution of the operations `ids`, which were lost in the same way as `first`."""
+    classification = first.classification
+    reported = classification.copies or classification.election
+    alone = None if reported else _acknowledged_alone(facts, ids)
+    lost = replace(first, write=alone or first.write)
+    attribution = Attribution(
+        write=lost.write,
+        classification=classification,
+        kind=classification.kind,
+        alone=alone is not None,
+        faults=_faults(facts, lost),
+        destroyer=_last_destroyer(facts, lost, alone=alone is not None),
+        successor=None if reported else _successor(facts, lost.write),
+    )
+    return replace(attribution, kind=_kind(attribution))
+
+
+def possible_causes(facts: RunFacts, classification: Classification) -> tuple[str, ...]:
+    """Return the keys of other findings that could explain a loss. See `Diagnosis.possible_causes`."""
+    logs = ("retention", "truncation", "durability/unique-epochs")
+    if classification.status is not LossStatus.FORBIDDEN:
+        return ()
+    if classification.cause is ViolationKind.NOT_IN_STATE:
+        return ("durability/atomicity", "convergence", *logs)
+    if classification.cause in (ViolationKind.VOTER_HELD, ViolationKind.WINNER_HELD):
+        return logs  # A voter or the winner had the write, so it was not lost because it had too few copies.
+    # Without node events, the checker `copies` finds only some of the writes that had too few copies.
+    copies = ("copies",) if facts.run.reports else ()
+    return (*copies, *logs, *(() if classification.election else ("convergence",)))
+
+
+def destroying_faults(facts: RunFacts, write: LedgerRow, classification: Classification) -> list[Injection]:
+    """Return the faults that destroyed a copy of the write before its loss was certain.
+
+    Without node events, any node may have had a copy. The result then contains up to two faults per node: the
+    first that erased its memory, and the first that destroyed its disk.
+    """
+    by_ns = (certain_ns(facts, write, classification) or FOREVER) + facts.tolerance_ns
+    if classification.copies:
+        ids = {copy.injection for copy in classification.copies if copy.lost_by(by_ns)}
+    else:
+        first: dict[tuple[str, bool], int] = {}
+        for gone in facts.destructions:
+            if gone.until_ns >= write.call_ns and gone.from_ns <= by_ns:
+                first.setdefault((gone.node, gone.disk), gone.injection)
+        ids = set(first.values())
+    return [injection for injection in facts.run.injections if injection.id in ids]
+
+
+def certain_ns(facts: RunFacts, write: LedgerRow, classification: Classification) -> int | None:
+    """Return when the loss became evident: at an election, at a new primary's first write or at the final read."""
+    if election := classification.election:
+        return max(election.at_ns, write.end_ns)  # A deposed primary may acknowledge after the election.
+    successor = None if classification.copies else _successor(facts, write)
+    return successor.end_ns if successor else facts.read_ns(write.key)
+
+
+def _kind(attribution: Attribution) -> str:
+    """Return the classification's kind, refined by the circumstances that tell different defects apart."""
+    classification, later = attribution.classification, attribution.later_faults
+    if classification.election:
+        degraded = classification.cause is ViolationKind.HOLDER_UNHEARD and attribution.write.degraded
+        return f"degraded-{classification.kind}" if degraded else classification.kind
+    if attribution.alone and classification.cause is ViolationKind.COPY_REMAINED:
+        return "acknowledged-while-cut-off"
+    power_cut = later and later[0].has_effect(Effect.MEMORY_LOST)
+    restarted = not (attribution.successor or classification.copies)
+    return f"{classification.kind}+power-cut" if power_cut and restarted else classification.kind
+
+
+def _last_destroyer(facts: RunFacts, lost: LostElement, *, alone: bool) -> Injection | None:
+    faults = destroying_faults(facts, lost.write, lost.classification)
+    if copies := lost.classification.copies:
+        last = max(copies, key=lambda copy: copy.lost_ns or FOREVER)
+        return next(
+            (fault for fault in faults if fault.id == last.injection and fault.injection_proven), None
+        )
+    following, primary = facts.next_surviving(lost.write.key, lost.write.end_ns), facts.primary_of(lost.write)
+    faults = [fault for fault in faults if following is None or fault.from_ns <= following.end_ns]
+    on_primary = [fault for fault in faults if primary in (None, *fault.targets)]
+    return max(
+        faults if on_primary and not alone else on_primary, key=lambda fault: fault.from_ns, default=None
+    )
+
+
+def _faults(facts: RunFacts, lost: LostElement) -> list[Injection]:
+    by_id, acked_ns = {injection.id: injection for injection in facts.run.injections}, lost.write.end_ns
+    active = (
+        injection.id
+        for injection in facts.run.injections
+        if injection.injection_proven and injection.from_ns <= acked_ns <= (injection.until_ns or acked_ns)
+    )
+    faults = [by_id[id_] for id_ in dict.fromkeys((*lost.classification.injections, *active))]
+    if lost.classification.copies:
+        return faults[:FAULTS]
+    # Show the earliest faults, and the first promotion after the acknowledgement.
+    faults = sorted(faults, key=lambda fault: fault.from_ns)[:FAULTS]
+    promotions = [fault for fault in facts.promotions if fault.injection_proven and fault.from_ns > acked_ns]
+    return faults + [promotion for promotion in promotions[:1] if promotion not in faults]
+
+
+def _acknowledged_alone(facts: RunFacts, ids: Sequence[int]) -> LedgerRow | None:
+    """Return the first of these writes that provably reached no other node before its acknowledgement."""
+    ledger, copies = facts.ledger, count_copies(facts)
+    alone = np.array([holders.disk | holders.unknown == {holders.primary} for holders in copies.patterns])
+    rows = alone[copies.pattern] & ledger.lost() & np.isin(ledger.id, ids)
+    return next(ledger.writes(rows), None) if len(facts.contract.nodes) > 1 else None
+
+
+def _successor(facts: RunFacts, write: LedgerRow) -> LedgerRow | None:
+    ledger = facts.ledger
+    rows = np.flatnonzero(ledger.acknowledged() & ledger.present & (ledger.call_ns > write.end_ns))
+    if write.node is None or not len(rows):
+        return None
+    following = ledger.write(int(rows[ledger.return_ns[rows].argmin()]))
+    return None if following.node in (None, write.node) else following

@@ -1,0 +1,118 @@
+"""Turns the classification of a lost write into a sentence that gives the reason for its status."""
+
+from checkers.durability.classification import Classification
+from checkers.evidence.facts import RunFacts
+from checkers.evidence.ledger import LedgerRow
+from checkers.evidence.text import names, seconds
+from harness.api import checker
+from harness.text import plural
+
+_DISKS_DESTROYED = "faults destroyed or damaged the data of {nodes}, and no other node held the write"
+_DISKS_LIED = "the disks of {nodes} lied about flushes, and may have lost the write in a power cut"
+_HOLDER_IGNORED = "{nodes} still held the write, but {winner} lacked it and was elected"
+_LAST_COPY = "only one node still had the write, and an election may proceed without that node"
+_NO_VOTER_HELD = "the election for epoch {epoch} found the write on none of {nodes}"
+_UNJUSTIFIED = "; {others} truncated the write, and no election justified that"
+
+TEMPLATES = {
+    "epoch-reused": "{nodes} had forgotten an epoch, so the order of epochs is unknown",
+    "hole-in-log": "a hole in the log: offset {number} of epoch {write.epoch} survived",
+    "election-not-reported": "an election that led to the final primary was not reported",
+    "disks-destroyed-without-election": _DISKS_DESTROYED,
+    "disks-lied-without-election": _DISKS_LIED,
+    "missing-from-state": "no election dropped the write: the log of epoch {number} must contain it",
+    "older-epoch-survived": "epoch {write.epoch} acknowledged the write, but the older epoch {number} survived",
+    "winner-held-write": "{winner} had stored the write before it became primary of epoch {epoch}",
+    "voter-held-write": "{winner} was chosen for epoch {epoch} over {nodes}, which had stored the write",
+    "too-few-copies": "the write was acknowledged with too few copies, so no clause permits its loss",
+    "operator-chose-winner": "an operator promoted {winner}, which did not hold the write",
+    "accepted-after-election": "{primary} accepted the write {time} after {winner} had begun epoch {epoch}",
+    "dropped-by-earlier-election": "{basis}",
+    "primary-copy-destroyed": "a fault destroyed or damaged the disk of {primary}, and " + _NO_VOTER_HELD,
+    "primary-disk-lied": _DISKS_LIED,
+    "reelected-without-copy": "{winner} was re-elected without the write, and never reported a copy",
+    "not-yet-replicated": "after a failover to {winner}: " + _NO_VOTER_HELD,
+    "voter-disk-lied": _DISKS_LIED,
+    "election-gave-up-on-holder": "{nodes} still held the write, but the election did not wait for that node",
+    "operator-could-not-reach-holder": "an operator promoted {winner}, and could not reach the copy on {nodes}",
+    "voter-stored-after-voting": _HOLDER_IGNORED,
+    "holder-not-heard": _HOLDER_IGNORED,
+    "holder-disks-lied": _DISKS_LIED,
+    "no-copy-reported": "no node reported a copy of the write",
+    "holder-disks-destroyed": _DISKS_DESTROYED,
+    "power-failed-before-flush": "{nodes} lost power before reporting a flush",
+    "primary-disk-destroyed": "a fault destroyed or damaged the disk of {node}, which acknowledged the write",
+    "most-advanced-replica-promoted": "after a failover to {node}, the most advanced replica",
+    "chosen-replica-promoted": "an operator promoted {node}, and the write did not survive the promotion",
+    "stale-primary": "{primary} accepted the write after {node} had become primary of epoch {number}",
+    "endpoint-failed-over": "another server took over the endpoint of {nodes}",
+    "new-term-observed": "{node} took over as the primary",
+    "successor-took-over": "{node} took over from {nodes}",
+    "promotion-unconfirmed": "an operator promoted {node} or tried to, but nothing shows that it took over",
+    "fault-may-hide-failover": "{injection} may have led to a failover, but nothing shows one",
+    "samples-may-hide-failover": "another node may have been the primary between two samples of the nodes' roles",
+    "replica-held-write": "{node} lost its disk and continued without the write, although {nodes} held it",
+    "successor-held-write": "{node} took over, and must have held the write then",
+    "no-failover": "nothing shows a failover after the write, and no fault destroyed the primary's disk",
+    "too-few-nodes-reachable": "the write had to be {required}, but it could not reach enough nodes",
+    "sole-copy-destroyed": "only the primary's copy was required, and faults destroyed the data of {nodes}",
+    "unflushed-copies-destroyed": _DISKS_DESTROYED,
+    "all-copies-destroyed": _DISKS_DESTROYED,
+    "promoted-node-unreachable": "an operator promoted {node}, which the write could not reach",
+    "promoted-node-lacked-write": "an operator promoted {node}, which did not hold the write",
+    "gave-up-on-primary": _LAST_COPY,
+    "copy-may-remain": "faults destroyed or damaged the data of {nodes}, but {others} may have kept a copy",
+    "promoted-node-may-have-held-write": "an operator chose {node}; nothing shows whether it had held the write",
+    "promotion-may-be-forgotten": "{node} crashed after its promotion, and another node may have adopted its log",
+    "too-many-promotions": "{promotions} may have dropped the write",
+    "may-have-given-up": _LAST_COPY,
+    "guaranteed-copy-remained": "the write had to be {required}, and no fault destroyed all of those copies",
+    "primary-reported-no-copy": "{primary} reported no copy of the write, and no fault affected its disk",
+    "missing-before-cause": "{primary} lacked the write at {time}, before any permitted cause of loss",
+    "held-until-final-power-cut": "{node} had the write until the final power cut, which must not lose writes",
+    "disks-may-have-lied": _DISKS_LIED,
+    "degraded-after-forced-promotion": "after a forced promotion, voters may not have known of degraded writes",
+    "switchover-may-lose": "the primary handed over to {nodes}, which lacked the write",
+    "switchover-must-not-lose": "the primary handed over to {nodes}, which lacked the write; no node had failed",
+    "undeclared-fault": "{undeclared}",
+    "scenario-guarantee": "the scenario guarantees that {guarantee}; {basis}",
+}
+"""The sentence for each rule. `reason` supplies the values of the fields."""
+
+_IF_OTHERS = {
+    "winner-held-write": _UNJUSTIFIED,
+    "voter-held-write": _UNJUSTIFIED,
+    "power-failed-before-flush": ", and faults destroyed or damaged the disks of {others}",
+    "guaranteed-copy-remained": "; only the data of {others} was destroyed or damaged",
+}
+"""The text that is appended to a rule's sentence if `Grounds.others` is not empty."""
+
+
+def reason(facts: RunFacts, write: LedgerRow, classification: Classification) -> str:
+    """Return why the loss has its status, as a sentence without a capital letter or a period."""
+    rule, grounds, election = classification.rule, classification.grounds, classification.election
+    template = TEMPLATES[rule] + (_IF_OTHERS.get(rule, "") if grounds.others else "")
+    degraded = write.degraded and facts.contract.copies.degrades
+    return template.format(
+        write=write,
+        primary=facts.primary_of(write) or "the primary",
+        winner=election and election.node,
+        epoch=election and election.epoch,
+        node=grounds.node,
+        nodes=names(grounds.nodes),
+        others=names(grounds.others),
+        number=grounds.number,
+        promotions=plural(grounds.number, "further promotion"),
+        time=seconds(grounds.at_ns),
+        injection=grounds.injection and f"{grounds.injection.fault} in injection {grounds.injection.id}",
+        basis=grounds.basis and reason(facts, write, grounds.basis),
+        required="on the primary's disk, because it was degraded" if degraded else facts.contract.guarantee,
+        guarantee=facts.run.guarantee,
+        undeclared=checker.describe_undeclared(facts.run),
+    )
+
+
+def conclusion(facts: RunFacts, write: LedgerRow, classification: Classification) -> str:
+    """Return the status of a loss with its reason, the rule that decided, and the clause that permits it."""
+    clause = f", clause {classification.permit}" if classification.permit else ""
+    return f"{classification.status}: {reason(facts, write, classification)} (rule {classification.rule}{clause})"

@@ -1,0 +1,191 @@
+"""The rules that revise the classification of a lost write. `classifier.REVISIONS` gives their order and outcomes.
+
+The other rules treat a planned switchover like a failover, and assume that faults did only what they declare.
+"""
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from checkers.durability.black_box_evidence import BlackBoxLoss, WriteTrace
+from checkers.durability.classification import (
+    Classification,
+    Grounds,
+    LossStatus,
+    Rules,
+    ViolationKind,
+    first_match,
+)
+from checkers.durability.reported_evidence import ABOUT_COPIES
+from checkers.evidence.facts import RunFacts
+from checkers.evidence.fault_effects import FOREVER, active_injections
+from checkers.evidence.ledger import LedgerRow
+from checkers.evidence.primaries import Terms
+from harness.api import Effect, Guarantee, Injection, Permit
+
+_AFTER_A_FAILOVER = (Permit.FAILOVER_SUFFIX, Permit.OPERATOR_PROMOTED_NON_HOLDER)
+_HOLDER_IGNORED = (ViolationKind.HOLDER_UNHEARD, ViolationKind.COPY_REMAINED)
+_SUCCESSOR_LACKED = (*_HOLDER_IGNORED, ViolationKind.STALE_PRIMARY, ViolationKind.VOTER_HELD)
+
+
+class Review(Struct, frozen=True, kw_only=True):
+    """A lost write, its classification so far, and the evidence for revising it."""
+
+    facts: RunFacts
+    trace: WriteTrace
+    classification: Classification
+    switchover: Injection | None = None
+    """The switchover that the write's primary began before the write was certainly lost, at `lost_ns`."""
+    lost_ns: int = FOREVER
+    black_box: BlackBoxLoss | None = None
+    """The black-box evidence, which `rules` classified. None if the loss was classified by node events."""
+    rules: Rules[BlackBoxLoss] = {}
+    at_worst: Classification | None = None
+    """The result if the faults without declared effects had all effects. None if there are no such faults."""
+
+    @classmethod
+    def of(
+        cls, facts: RunFacts, trace: WriteTrace, classification: Classification, lost_ns: int | None
+    ) -> "Review":
+        """Return the review of a loss. `lost_ns` is None if no change of primary can have caused the loss."""
+        if lost_ns is None or not (switchover := _switchover_ending_term(facts, trace.write, lost_ns)):
+            return cls(facts=facts, trace=trace, classification=classification)
+        causes = tuple(dict.fromkeys((switchover.id, *classification.injections)))
+        classification = replace(classification, injections=causes)
+        return cls(
+            facts=facts, trace=trace, classification=classification, switchover=switchover, lost_ns=lost_ns
+        )
+
+    def status_of(self, evidence: BlackBoxLoss) -> LossStatus | None:
+        """Return the status that the black-box rules would give to the loss if this were the evidence."""
+        classification = first_match(self.rules, evidence)
+        return classification.status if classification else None
+
+
+def primary_reported_no_copy(review: Review) -> Grounds | None:
+    """The fate of the reported copies permits the loss, but the primary reported none, and its disk was unharmed.
+
+    Example: n1 acknowledges a write that only n2 reports, and n2 loses its disk.
+    """
+    facts, write = review.facts, review.trace.write
+    if review.black_box or review.classification.permit not in ABOUT_COPIES:
+        return None
+    known = {copy.node for copy in review.classification.copies}
+    known.update(gone.node for gone in facts.destructions if gone.disk and gone.until_ns >= write.call_ns)
+    primary = facts.primary_of(write)
+    if primary is None or primary in known or facts.nodes_with_faked_flushes(since_ns=write.call_ns):
+        return None
+    return Grounds()
+
+
+def missing_before_cause(review: Review) -> Grounds | None:
+    """A black-box rule permits the loss, but a read from the primary lacked the write before the permitted cause.
+
+    Example: A read from n1 lacks the write at 2 s, and n1 loses its disk at 3 s. The write may have been lost
+    already, or the read may have been stale. The rule does not apply if the contract allows stale reads.
+    """
+    loss = review.black_box
+    if not (loss and loss.origin and review.classification.permit) or loss.contract.reads.stale_reads:
+        return None
+    at_ns = loss.lacked_ns(loss.origin, loss.existed_ns) or FOREVER
+    if at_ns >= loss.successor_ns:
+        return None
+    status_then = review.status_of(BlackBoxLoss(review.facts, review.trace, at_ns))
+    return Grounds(at_ns=at_ns) if status_then is LossStatus.FORBIDDEN else None
+
+
+def held_until_final_power_cut(review: Review) -> Grounds | None:
+    """A black-box rule permits the loss, but the primary still had the write before the run's final power cut.
+
+    Example: n2 replaces n1 at 2 s, a read from n2 shows the write at 9 s, and all nodes lose power at 10 s.
+    """
+    loss = review.black_box
+    if not (loss and review.classification.permit and (at_cut := loss.at_final_cut())):
+        return None
+    permitted = at_cut.call_ns <= loss.horizon_ns and review.status_of(at_cut) is LossStatus.PERMITTED
+    return None if permitted else Grounds(node=at_cut.origin)
+
+
+def disks_may_have_lied(review: Review) -> Grounds | None:
+    """A black-box rule forbids the loss, but a disk faked its flushes and lost power after the write.
+
+    Example: The disk of n2 ignores flushes, n2 loses power, and it then votes for a node that lacks the write.
+    """
+    if not review.black_box or review.classification.status is not LossStatus.FORBIDDEN:
+        return None
+    lying = review.facts.nodes_with_faked_flushes(since_ns=review.trace.write.call_ns)
+    return Grounds(nodes=lying) if lying else None
+
+
+def degraded_after_forced_promotion(review: Review) -> Grounds | None:
+    """A node still had the write, but the write was degraded, and an operator had forced a promotion before it.
+
+    Example: An operator forces n1 to be primary, and n1 acknowledges a write alone. n2 and n3 then elect n2,
+    because they never learned that n1 was degraded. The rule applies only to systems with fencing.
+    """
+    forced = review.facts.contract.fenced and review.facts.forced_ns <= review.trace.existed_ns
+    ignored = review.classification.cause in _HOLDER_IGNORED
+    return Grounds() if forced and review.trace.degraded and ignored else None
+
+
+def switchover_may_lose(review: Review) -> Grounds | None:
+    """The primary handed over to a node that lacked the write, and the contract permits that.
+
+    Example: Redis Sentinel promotes n2 on request, while n1 still acknowledges writes.
+    """
+    if not review.switchover or Permit.SWITCHOVER_SUFFIX not in review.facts.contract.permits:
+        return None
+    lacked = review.classification.cause in (*_AFTER_A_FAILOVER, *_SUCCESSOR_LACKED)
+    return Grounds(nodes=set(review.switchover.targets)) if lacked else None
+
+
+def switchover_must_not_lose(review: Review) -> Grounds | None:
+    """The loss would be permitted at a failover, but the primary handed over in a switchover, and nothing failed.
+
+    Example: In `async`, n1 hands over to n2 without waiting for n2 to receive the last writes.
+    """
+    run, switchover, until_ns = review.facts.run, review.switchover, review.lost_ns
+    if not switchover or review.classification.permit not in _AFTER_A_FAILOVER:
+        return None
+    since_ns = min(review.trace.write.call_ns, switchover.from_ns)
+    others = (other for other in run.injections if other is not switchover and not other.idle)
+    active = active_injections(others, since_ns=since_ns, until_ns=until_ns)
+    leaders = {term.node for term in run.derived(Terms).terms if since_ns < term.first_ns <= until_ns}
+    undisturbed = (
+        switchover.injection_proven
+        and not switchover.spared
+        and leaders.issubset(switchover.targets)
+        and all(injection.effects == (Effect.SLOWED,) for injection in active)
+        and not any(since_ns <= crash.at_ns <= until_ns for crash in run.unexpected_exits)
+    )
+    return Grounds(nodes=set(switchover.targets)) if undisturbed else None
+
+
+def undeclared_fault(review: Review) -> Grounds | None:
+    """The loss is forbidden, but it would not be if a fault that declares no effects had every possible effect.
+
+    Example: A custom fault without `effects` runs on all nodes, so it may have destroyed their disks.
+    """
+    if review.at_worst is None or review.at_worst.status is LossStatus.FORBIDDEN:
+        return None
+    return Grounds() if review.classification.status is LossStatus.FORBIDDEN else None
+
+
+def scenario_guarantee(review: Review) -> Grounds | None:
+    """The scenario forbids this loss whatever the mode permits.
+
+    Example: `acked verify --expect-no-loss` finds a write that `async` lost at a failover.
+    """
+    guarantee = review.facts.run.guarantee
+    applies = guarantee is Guarantee.READS_LAST or (guarantee and review.trace.acknowledged)
+    return review.classification.grounds if applies else None
+
+
+def _switchover_ending_term(facts: RunFacts, write: LedgerRow, until_ns: int) -> Injection | None:
+    for switchover in facts.switchovers:
+        terms, primary = facts.run.derived(Terms), facts.primary_of(write)
+        if switchover.from_ns > until_ns or primary in switchover.targets:
+            continue
+        of_write, ended = terms.at(primary, write.end_ns), terms.at(None, switchover.from_ns)
+        if of_write == ended and (of_write or write.call_ns <= (switchover.until_ns or FOREVER)):
+            return switchover
+    return None

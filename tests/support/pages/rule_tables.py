@@ -1,0 +1,55 @@
+"""Lists the rules that classify losses and find failovers, for docs/explanation/verdicts.md."""
+
+import inspect
+import re
+from collections.abc import Callable, Iterator
+from types import ModuleType
+
+from checkers.durability import black_box, by_node_events, classifier
+from checkers.durability.classification import status_of
+from checkers.evidence.failovers import RULES
+
+
+def losses() -> Iterator[str]:
+    """Yield the definitions of the terms and one table for each of the classifier's tables."""
+    yield from ("### With node events", "", *_terms(by_node_events))
+    yield from _table("All modes", {**classifier.LOG_RULES, **classifier.ELECTION_RULES})
+    yield from _table("Then, in `async`", classifier.ASYNC_ELECTION_RULES)
+    yield from _table("Then, in other modes", classifier.REPLICATED_ELECTION_RULES)
+    yield from ("### Without node events", "", *_terms(black_box))
+    yield from _table("In `async`", classifier.ASYNC_BLACK_BOX_RULES)
+    yield from _table("In other modes", classifier.REPLICATED_BLACK_BOX_RULES)
+    yield from ("### Revisions", "")
+    yield from _table("Revision", classifier.REVISIONS)
+
+
+def failovers() -> Iterator[str]:
+    """Yield the table of the rules that find failovers."""
+    yield from ("| Rule | Condition |", "| --- | --- |")
+    yield from (f"| {_name(rule)} | {_condition(rule)} |" for rule in RULES)
+
+
+def _terms(module: ModuleType) -> Iterator[str]:
+    """Yield the list in a module's docstring as a table."""
+    yield from ("| Terms |", "| --- |")
+    yield from (
+        f"| {' '.join(item.split())} |" for item in re.findall(r"^- (.*(?:\n  .*)*)", module.__doc__, re.M)
+    )
+    yield ""
+
+
+def _table(heading: str, rules: dict) -> Iterator[str]:
+    yield from (f"| {heading} | Result | Condition |", "| --- | --- | --- |")
+    yield from (
+        f"| {_name(rule)} | {status_of(outcome)} | {_condition(rule)} |" for rule, outcome in rules.items()
+    )
+    yield ""
+
+
+def _name(rule: Callable) -> str:
+    return f"`{rule.__name__.replace('_', '-')}`"
+
+
+def _condition(rule: Callable) -> str:
+    condition, example = " ".join(inspect.getdoc(rule).split()).split(" Example: ")
+    return f"{condition} *Example:* {example}"

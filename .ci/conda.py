@@ -1,6 +1,7 @@
 """Installs a package from conda-forge into a directory: python .ci/conda.py PACKAGE DIRECTORY."""
 
 import asyncio
+import os
 import sys
 
 import rattler
@@ -13,3 +14,5 @@ async def _install(wanted: str, prefix: str) -> None:
 
 
 asyncio.run(_install(*sys.argv[1:]))
+# rattler's threads may still be calling into Python, and would crash the interpreter's normal shutdown.
+os._exit(0)

@@ -113,7 +113,7 @@ def successor_took_over(loss: BlackBoxLoss) -> Grounds | None:
 def promotion_unconfirmed(loss: BlackBoxLoss) -> Grounds | None:
     """An operator promoted another node or tried to, but nothing confirms that this node replaced the primary.
 
-    Example: The command that promotes n2 times out, and n1 is the primary again in the end.
+    Example: n1 steps down, the command that promotes n2 times out, and n1 becomes the primary again.
     """
     return Grounds(node=promotions[0].node) if (promotions := _promotions_of_others(loss)) else None
 
@@ -287,7 +287,7 @@ def promoted_node_may_have_held_write(loss: BlackBoxLoss) -> Grounds | None:
 def promotion_may_be_forgotten(loss: BlackBoxLoss) -> Grounds | None:
     """A node was promoted before the write, and crashed before a sample showed its epoch.
 
-    Example: n2 is promoted and crashes at once. n1 acknowledges the write, and n3 later takes over with n2's log.
+    Example: In `hybrid`, n2 is promoted and crashes. n1 acknowledges the write, and n3 takes over with n2's log.
     """
     for promotion in loss.promotions[:PROMOTIONS]:
         unsampled = promotion.until_ns < loss.call_ns and promotion.epoch is None

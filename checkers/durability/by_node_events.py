@@ -157,7 +157,7 @@ def primary_disk_lied(dropped: DroppedWrite) -> Grounds | None:
 def reelected_without_copy(dropped: DroppedWrite) -> Grounds | None:
     """The primary was elected again without the write, and had not reported a copy.
 
-    Example: n1 acknowledges a write, is killed before it reports the flush, and returns without the write.
+    Example: The disk of n1 ignores flushes, so n1 reports none. n1 is killed, and returns without the write.
     """
     return Grounds() if dropped.election.node == dropped.loss.primary else None
 

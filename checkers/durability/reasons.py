@@ -9,8 +9,6 @@ from harness.text import plural
 
 _DISKS_DESTROYED = "faults destroyed or damaged the data of {nodes}, and no other node held the write"
 _DISKS_LIED = "the disks of {nodes} lied about flushes, and may have lost the write in a power cut"
-_HOLDER_IGNORED = "{nodes} still held the write, but {winner} lacked it and was elected"
-_LAST_COPY = "only one node still had the write, and an election may proceed without that node"
 _NO_VOTER_HELD = "the election for epoch {epoch} found the write on none of {nodes}"
 _UNJUSTIFIED = "; {others} truncated the write, and no election justified that"
 
@@ -30,19 +28,19 @@ TEMPLATES = {
     "dropped-by-earlier-election": "{basis}",
     "primary-copy-destroyed": "a fault destroyed or damaged the disk of {primary}, and " + _NO_VOTER_HELD,
     "primary-disk-lied": _DISKS_LIED,
-    "reelected-without-copy": "{winner} was re-elected without the write, and never reported a copy",
+    "reelected-without-copy": "{winner} was re-elected without the write, and had not reported a copy",
     "not-yet-replicated": "after a failover to {winner}: " + _NO_VOTER_HELD,
     "voter-disk-lied": _DISKS_LIED,
     "election-gave-up-on-holder": "{nodes} still held the write, but the election did not wait for that node",
     "operator-could-not-reach-holder": "an operator promoted {winner}, and could not reach the copy on {nodes}",
-    "voter-stored-after-voting": _HOLDER_IGNORED,
-    "holder-not-heard": _HOLDER_IGNORED,
+    "voter-stored-after-voting": "{nodes} stored a write that was invoked after {winner} had been elected",
+    "holder-not-heard": "{nodes} still held the write, but {winner} lacked it and was elected",
     "holder-disks-lied": _DISKS_LIED,
     "no-copy-reported": "no node reported a copy of the write",
     "holder-disks-destroyed": _DISKS_DESTROYED,
     "power-failed-before-flush": "{nodes} lost power before reporting a flush",
     "primary-disk-destroyed": "a fault destroyed or damaged the disk of {node}, which acknowledged the write",
-    "most-advanced-replica-promoted": "after a failover to {node}, the most advanced replica",
+    "most-advanced-replica-promoted": "the write was lost in a failover to {node}, the most advanced replica",
     "chosen-replica-promoted": "an operator promoted {node}, and the write did not survive the promotion",
     "stale-primary": "{primary} accepted the write after {node} had become primary of epoch {number}",
     "endpoint-failed-over": "another server took over the endpoint of {nodes}",
@@ -60,12 +58,12 @@ TEMPLATES = {
     "all-copies-destroyed": _DISKS_DESTROYED,
     "promoted-node-unreachable": "an operator promoted {node}, which the write could not reach",
     "promoted-node-lacked-write": "an operator promoted {node}, which did not hold the write",
-    "gave-up-on-primary": _LAST_COPY,
+    "gave-up-on-primary": "only {primary} still had the write, and an election may proceed without that node",
     "copy-may-remain": "faults destroyed or damaged the data of {nodes}, but {others} may have kept a copy",
     "promoted-node-may-have-held-write": "an operator chose {node}; nothing shows whether it had held the write",
     "promotion-may-be-forgotten": "{node} crashed after its promotion, and another node may have adopted its log",
-    "too-many-promotions": "{promotions} may have dropped the write",
-    "may-have-given-up": _LAST_COPY,
+    "too-many-promotions": "{promotions} after those that were examined may have dropped the write",
+    "may-have-given-up": "the write may have had only one copy left, and an election may proceed without it",
     "guaranteed-copy-remained": "the write had to be {required}, and no fault destroyed all of those copies",
     "primary-reported-no-copy": "{primary} reported no copy of the write, and no fault affected its disk",
     "missing-before-cause": "{primary} lacked the write at {time}, before any permitted cause of loss",
@@ -102,7 +100,7 @@ def reason(facts: RunFacts, write: LedgerRow, classification: Classification) ->
         nodes=names(grounds.nodes),
         others=names(grounds.others),
         number=grounds.number,
-        promotions=plural(grounds.number, "further promotion"),
+        promotions=plural(grounds.number, "promotion"),
         time=seconds(grounds.at_ns),
         injection=grounds.injection and f"{grounds.injection.fault} in injection {grounds.injection.id}",
         basis=grounds.basis and reason(facts, write, grounds.basis),

@@ -96,7 +96,7 @@ def missing_before_cause(review: Review) -> Grounds | None:
 def held_until_final_power_cut(review: Review) -> Grounds | None:
     """A black-box rule permits the loss, but the primary still had the write before the run's final power cut.
 
-    Example: n2 replaces n1 at 2 s, a read from n2 shows the write at 9 s, and all nodes lose power at 10 s.
+    Example: n1 loses its disk at 2 s, its successor n2 shows the write at 9 s, and all nodes lose power at 10 s.
     """
     loss = review.black_box
     if not (loss and review.classification.permit and (at_cut := loss.at_final_cut())):

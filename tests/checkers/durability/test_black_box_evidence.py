@@ -6,41 +6,11 @@ from msgspec.structs import replace
 from checkers.consistency.dirty_reads import DirtyReads
 from checkers.durability.black_box import PROMOTIONS
 from checkers.durability.copies import CopiesAtAck
-from checkers.durability.lost_writes import Durability
 from harness.api import Evidence, Failover, Mode, Outcome, Role, Verdict
-from harness.api.observer import StatusSample
-from tests.support.checkers.recorded_runs import NODES, Script, ms, result_text
+from tests.support.checkers.durability import classify_loss
+from tests.support.checkers.recorded_runs import NODES, Script, apart, ms, result_text, samples
 
 FIVE = (*NODES, "n4", "n5")
-
-
-def cut(script, links, *, at=100, until=5_000):
-    """Add a partition whose probes prove that these links are cut."""
-    injection = script.injection("partition", at=at, until=until)
-    script.injections[-1] = replace(
-        injection, injected=(Evidence(what="probes", shown=True, cut=tuple(links)),)
-    )
-
-
-def apart(one, others):
-    return [link for other in others for link in ((one, other), (other, one))]
-
-
-def samples(*terms, until=9_000):
-    """Return samples every 250 ms. Each term is its start, its primary (None: nobody answers) and its epoch."""
-    found = []
-    for at in range(0, until, 250):
-        _, primary, epoch = [term for term in terms if term[0] <= at][-1]
-        for node in NODES:
-            role = primary and (Role.PRIMARY if node == primary else Role.REPLICA)
-            found.append(StatusSample(at_ns=ms(at), node=node, role=role, epoch=epoch))
-    return tuple(found)
-
-
-def ruling(script, final_primary, **fields):
-    result = Durability().check(script.run(final_primary, **fields))
-    assert result.statistics["lost"] == 1
-    return next(name for name in ("permitted", "forbidden", "unproved") if result.statistics[name])
 
 
 class TestTooFewCopies:
@@ -50,7 +20,7 @@ class TestTooFewCopies:
 
     def test_a_primary_that_acknowledges_while_cut_off_fails_without_any_loss(self):
         script = Script(Mode.SEMI_SYNC, reports=False)
-        cut(script, apart("n1", ("n2", "n3")))
+        script.partition(apart("n1", ("n2", "n3")))
         script.append(1, at=1_000)
         script.append(2, at=6_000)
         result = CopiesAtAck().check(script.run())
@@ -73,7 +43,7 @@ class TestTooFewCopies:
     )
     def test_a_copy_needs_an_open_link_to_its_node_and_back(self, mode, links, short):
         script = Script(mode, reports=False)
-        cut(script, links)
+        script.partition(links)
         assert self.short(script) is short
 
     @pytest.mark.parametrize(
@@ -81,12 +51,12 @@ class TestTooFewCopies:
     )
     def test_a_partition_proves_a_missing_copy_only_if_it_lasts_from_call_to_reply(self, at, returned, short):
         script = Script(Mode.QUORUM, reports=False)
-        cut(script, apart("n1", ("n2", "n3")))
+        script.partition(apart("n1", ("n2", "n3")))
         assert self.short(script, at=at, returned=returned) is short
 
     def test_dead_nodes_and_several_faults_add_up(self):
         script = Script(Mode.QUORUM, FIVE, reports=False)
-        cut(script, apart("n2", ("n1", "n3", "n4", "n5")), until=1_200)
+        script.partition(apart("n2", ("n1", "n3", "n4", "n5")), until=1_200)
         script.injection("kill", "n2", at=1_100, until=3_000)
         script.injection("pause", "n3", "n4", at=500, until=3_000)
         assert self.short(script, returned=2_000)
@@ -99,7 +69,7 @@ class TestTooFewCopies:
 
     def test_a_write_that_names_no_node_may_have_gone_to_the_majority(self):
         script = Script(Mode.QUORUM, reports=False)
-        cut(script, apart("n1", ("n2", "n3")))
+        script.partition(apart("n1", ("n2", "n3")))
         assert not self.short(script, by=None)
         script.injection("kill", "n2", at=500, until=3_000)
         assert self.short(script, by=None)
@@ -118,16 +88,16 @@ class TestTooFewCopies:
     ):
         script = Script(Mode.SEMI_SYNC, reports=False)
         script.contract = script.contract.with_copies(**allows)
-        cut(script, apart("n1", ("n2", "n3")))
+        script.partition(apart("n1", ("n2", "n3")))
         assert self.short(script, degraded=marked) is short
 
     def test_nothing_permits_the_loss_of_a_write_acknowledged_by_an_isolated_primary(self):
         script = Script(Mode.SEMI_SYNC, reports=False)
-        cut(script, apart("n1", ("n2", "n3")))
+        script.partition(apart("n1", ("n2", "n3")))
         script.append(1, at=1_000)
         script.injection("disk-loss", *NODES, at=2_000, until=3_000)
         script.final("n2", {"list-0": []})
-        assert ruling(script, "n2") == "forbidden"
+        assert classify_loss(script.run("n2")).status == "forbidden"
 
 
 @pytest.mark.parametrize("mode", [Mode.ASYNC, Mode.SEMI_SYNC])
@@ -139,7 +109,7 @@ def test_a_promotion_that_every_node_has_heard_of_permits_no_later_loss(mode, by
     script.injection("power-cut", *NODES, at=6_000, until=7_000)
     script.final(by or "n2", {"list-0": []})
     terms = [(0, "n1", 1), (600, "n2", 2), *[(3_000, "n3", 3)] * (by == "n3")]
-    assert ruling(script, by or "n2", statuses=samples(*terms)) == "forbidden"
+    assert classify_loss(script.run(by or "n2", statuses=samples(*terms))).status == "forbidden"
 
 
 @pytest.mark.parametrize("mode", [Mode.ASYNC, Mode.SEMI_SYNC])
@@ -151,7 +121,7 @@ def test_nothing_permits_a_loss_that_a_later_write_to_the_key_had_shown_before(m
     script.append(2, at=900)
     script.injection(*later, at=2_000, until=2_100)
     script.final("n2", {"list-0": [2]})
-    assert ruling(script, "n2") == "forbidden"
+    assert classify_loss(script.run("n2")).status == "forbidden"
 
 
 @pytest.mark.parametrize(("offset", "expected"), [(None, "permitted"), (7, "forbidden")])
@@ -162,8 +132,8 @@ def test_a_later_write_to_another_key_dates_the_loss_if_the_system_has_one_log(o
     script.append(2, at=900, key="list-1")
     script.injection("promote", "n2", at=2_000)
     script.final("n2", {"list-0": [], "list-1": [2]})
-    statuses = [replace(each, offset=offset) for each in samples((0, "n1", 1), (2_100, "n2", 2))]
-    assert ruling(script, "n2", statuses=statuses) == expected
+    statuses = [replace(sample, offset=offset) for sample in samples((0, "n1", 1), (2_100, "n2", 2))]
+    assert classify_loss(script.run("n2", statuses=statuses)).status == expected
 
 
 @pytest.mark.parametrize("mode", [Mode.ASYNC, Mode.SYNC])
@@ -177,7 +147,7 @@ def test_a_loss_is_not_permitted_if_the_primary_lacked_the_write_before_the_perm
     script.op("get", "list-0", at=1_000, value=shown, node="n1")
     script.injection("disk-loss", *NODES, at=2_000, until=2_100)
     script.final("n1", {"list-0": []})
-    assert ruling(script, "n1", statuses=samples((0, "n1", 1))) == expected
+    assert classify_loss(script.run("n1", statuses=samples((0, "n1", 1)))).status == expected
 
 
 def test_a_node_that_the_write_could_not_reach_need_not_show_anything():
@@ -185,9 +155,9 @@ def test_a_node_that_the_write_could_not_reach_need_not_show_anything():
     script.append(1, at=200)
     script.injection("promote", "n3", at=1_000)
     script.final("n2", {"list-0": []})
-    assert ruling(script, "n2") == "unproved"
-    cut(script, apart("n3", ("n1", "n2")))
-    assert ruling(script, "n2") == "permitted"
+    assert classify_loss(script.run("n2")).status == "unproved"
+    script.partition(apart("n3", ("n1", "n2")))
+    assert classify_loss(script.run("n2")).status == "permitted"
 
 
 @pytest.mark.parametrize(("count", "expected"), [(PROMOTIONS, "forbidden"), (PROMOTIONS + 1, "unproved")])
@@ -197,7 +167,7 @@ def test_promotions_that_were_not_examined_leave_a_loss_open(count, expected):
     for number in range(count):
         script.injection("promote", "n2", at=1_000 + 10 * number)
     script.final("n2", {"list-0": []})
-    assert ruling(script, "n2") == expected
+    assert classify_loss(script.run("n2")).status == expected
 
 
 def test_a_fault_without_declared_effects_never_proves_that_a_node_was_down():
@@ -205,7 +175,7 @@ def test_a_fault_without_declared_effects_never_proves_that_a_node_was_down():
     script.injections = [replace(script.injection("kill", *NODES, at=100, until=5_000), effects=None)]
     script.append(1, at=200)
     script.final("n1", {"list-0": []})
-    assert ruling(script, "n1") == "unproved"
+    assert classify_loss(script.run("n1")).status == "unproved"
 
 
 def test_a_loss_is_unproved_if_the_disks_were_lost_one_after_the_other():
@@ -214,18 +184,18 @@ def test_a_loss_is_unproved_if_the_disks_were_lost_one_after_the_other():
     for number, node in enumerate(NODES, 1):
         script.injection("disk-loss", node, at=1_000 * number, until=1_000 * number + 100)
     script.final("n1", {"list-0": []})
-    assert ruling(script, "n1") == "unproved"
+    assert classify_loss(script.run("n1")).status == "unproved"
 
 
 def test_promoting_an_isolated_node_permits_the_loss_whatever_follows():
     script = Script(Mode.SEMI_SYNC, reports=False, failover=Failover.MANUAL)
-    cut(script, apart("n3", ("n1", "n2")), until=4_000)
+    script.partition(apart("n3", ("n1", "n2")), until=4_000)
     script.append(1, at=200)
     script.injection("kill", "n1", "n2", at=3_000, until=9_000)
     script.injection("promote", "n3", at=5_000, aim="most-advanced")
     script.injection("power-cut", "n3", at=6_000, until=7_000)
     script.final("n3", {"list-0": []})
-    assert ruling(script, "n3") == "permitted"
+    assert classify_loss(script.run("n3")).status == "permitted"
 
 
 @pytest.mark.parametrize(("shown", "expected"), [(None, "unproved"), ([], "permitted"), ([1], "forbidden")])
@@ -237,7 +207,9 @@ def test_a_read_of_the_promoted_node_decides_whether_its_loss_is_permitted(shown
         script.final("n2", {"list-0": shown}, at=1_010)
     script.injection("power-cut", "n2", at=3_000, until=4_000)
     script.final("n2", {"list-0": []})
-    assert ruling(script, "n2", statuses=samples((0, "n1", 1), (1_100, "n2", 2))) == expected
+    assert (
+        classify_loss(script.run("n2", statuses=samples((0, "n1", 1), (1_100, "n2", 2)))).status == expected
+    )
 
 
 @pytest.mark.parametrize(("shown", "expected"), [([], "permitted"), ([1], "forbidden")])
@@ -247,20 +219,20 @@ def test_a_blank_primary_may_not_wipe_out_what_its_replicas_hold(shown, expected
     script.final("n2", {"list-0": shown}, at=500)
     script.injection("disk-loss", "n1", at=1_000, until=1_100)
     script.final("n1", {"list-0": []})
-    assert ruling(script, "n1", statuses=samples((0, "n1", 1))) == expected
+    assert classify_loss(script.run("n1", statuses=samples((0, "n1", 1)))).status == expected
 
 
 @pytest.mark.parametrize("steps_down", [True, False])
 def test_a_later_write_does_not_date_the_loss_if_its_primary_was_unaware_of_a_promotion(steps_down):
     script = Script(Mode.SEMI_SYNC, reports=False, failover=Failover.MANUAL)
-    cut(script, apart("n3", ("n1", "n2")))
+    script.partition(apart("n3", ("n1", "n2")))
     script.append(1, at=1_000)
     script.injection("promote", "n3", at=2_010)
     script.injection("kill", "n3", at=2_100, until=6_000)
     script.append(2, at=2_050)
     script.final("n3", {"list-0": [2]})
     statuses = samples((0, "n1", 1), (6_000, "n3" if steps_down else None, 2))
-    assert ruling(script, "n3", statuses=statuses) == "permitted"
+    assert classify_loss(script.run("n3", statuses=statuses)).status == "permitted"
 
 
 def test_a_later_write_does_not_date_the_loss_if_it_may_have_gone_to_a_second_primary():
@@ -271,9 +243,11 @@ def test_a_later_write_does_not_date_the_loss_if_it_may_have_gone_to_a_second_pr
     script.injection("promote", "n3", at=3_000)
     script.final("n3", {"list-0": [2]})
     alone = samples((0, "n1", 1), (200, "n2", 2), (3_100, "n3", 3))
-    rivals = [replace(each, role=Role.PRIMARY, epoch=1) if each.node == "n1" else each for each in alone]
-    assert ruling(script, "n3", statuses=alone) == "forbidden"
-    assert ruling(script, "n3", statuses=rivals) == "permitted"
+    rivals = [
+        replace(sample, role=Role.PRIMARY, epoch=1) if sample.node == "n1" else sample for sample in alone
+    ]
+    assert classify_loss(script.run("n3", statuses=alone)).status == "forbidden"
+    assert classify_loss(script.run("n3", statuses=rivals)).status == "permitted"
 
 
 class TestAsynchronousFailover:
@@ -298,29 +272,31 @@ class TestAsynchronousFailover:
         self, by, terms, expected
     ):
         statuses = samples((0, "n1", 1), (2_000, None, 0), *terms)
-        assert ruling(self.lost(by=by), "n1", statuses=statuses) == expected
+        assert classify_loss(self.lost(by=by).run("n1", statuses=statuses)).status == expected
 
     def test_an_unfenced_primary_may_lose_its_writes_to_a_rival_and_lead_again(self):
         script = self.lost(at=1_500)
         script.contract = script.contract.with_reads(stale_reads=True)
         statuses = [
-            replace(each, role=Role.PRIMARY) if each.node == "n1" and each.at_ns < ms(2_000) else each
-            for each in samples((0, "n1", 0), (500, "n2", 0), (6_000, "n1", 0))
+            replace(sample, role=Role.PRIMARY) if sample.node == "n1" and sample.at_ns < ms(2_000) else sample
+            for sample in samples((0, "n1", 0), (500, "n2", 0), (6_000, "n1", 0))
         ]
-        assert ruling(script, "n1", statuses=statuses) == "permitted"
+        assert classify_loss(script.run("n1", statuses=statuses)).status == "permitted"
 
     def test_the_winning_primary_may_not_lose_a_write_that_it_has_shown(self):
         script = self.lost(final_primary="n2")
         statuses = samples((0, "n1", 1), (2_500, "n2", 2))
-        assert ruling(script, "n2", statuses=statuses) == "permitted"
+        assert classify_loss(script.run("n2", statuses=statuses)).status == "permitted"
         script.op("peek", ("list-0",), at=1_500, node="n2", value=[[1]], outcome=Outcome.OK)
-        assert ruling(script, "n2", statuses=statuses) == "forbidden"
+        assert classify_loss(script.run("n2", statuses=statuses)).status == "forbidden"
 
     @pytest.mark.parametrize(("stale_reads", "expected"), [(False, "forbidden"), (True, "permitted")])
     def test_a_former_primary_may_go_on_only_if_nothing_fences_it(self, stale_reads, expected):
         script = self.lost(at=1_500, final_primary="n2")
         script.contract = script.contract.with_reads(stale_reads=stale_reads)
-        assert ruling(script, "n2", statuses=samples((0, "n1", 1), (500, "n2", 2))) == expected
+        assert (
+            classify_loss(script.run("n2", statuses=samples((0, "n1", 1), (500, "n2", 2)))).status == expected
+        )
 
 
 @pytest.mark.parametrize(
@@ -329,14 +305,14 @@ class TestAsynchronousFailover:
 )
 def test_a_primary_may_show_an_unanswered_write_alone_only_if_it_may_have_degraded(later, failed):
     script = Script(Mode.SEMI_SYNC, reports=False, degrades=True)
-    cut(script, apart("n1", ("n2", "n3")))
+    script.partition(apart("n1", ("n2", "n3")))
     script.op("append", "list-0", 1, at=200, outcome=Outcome.INFO)
     script.op("get", "list-0", at=900, value=[1], node="n1")
     script.injection("disk-loss", "n1", at=2_000, until=3_000)
     script.final("n2", {"list-0": []})
     statuses = [
-        replace(each, **later) if each.node == "n1" and each.at_ns >= ms(1_000) else each
-        for each in samples((0, "n1", 1), (2_500, "n2", 2))
+        replace(sample, **later) if sample.node == "n1" and sample.at_ns >= ms(1_000) else sample
+        for sample in samples((0, "n1", 1), (2_500, "n2", 2))
     ]
     result = DirtyReads().check(script.run("n2", statuses=statuses))
     assert (result.verdict is Verdict.FAILED) is failed

@@ -4,13 +4,14 @@ import pytest
 
 from checkers.durability.lost_writes import Durability
 from harness.api import Failover, Mode
+from tests.support.checkers.durability import classify_loss
 from tests.support.checkers.recorded_runs import Script
 
 SWITCHOVER = ("switchover", "n2", 300)
 
 
-def classify_loss(mode, *faults, written=200, by="n1", **contract):
-    """Return the diagnosis of a run that loses one write, and in which n2 leads in the end."""
+def lost_run(mode, *faults, written=200, by="n1", **contract):
+    """Return a run that loses one write, and in which n2 leads in the end."""
     script = Script(mode, reports=False, **contract)
     script.append(0, at=100, by="n1")
     script.append(1, at=written, by=by)
@@ -18,7 +19,11 @@ def classify_loss(mode, *faults, written=200, by="n1", **contract):
         script.injection(fault, target, at=at, until=at + 100)
     script.append(2, at=900, by="n2")
     script.final("n2", {"list-0": [0, 2]})
-    return next(each.diagnosis for each in Durability().check(script.run("n2")).findings if each.diagnosis)
+    return script.run("n2")
+
+
+def diagnose(run):
+    return Durability().check(run).findings[0].diagnosis
 
 
 @pytest.mark.parametrize("written", [200, 350])
@@ -26,26 +31,31 @@ def classify_loss(mode, *faults, written=200, by="n1", **contract):
 @pytest.mark.parametrize("mode", [Mode.ASYNC, Mode.SEMI_SYNC])
 def test_only_the_contract_permits_a_loss_at_a_switchover(mode, failover, written):
     faults = (("flaky", "n2", 250), SWITCHOVER)
-    found = classify_loss(mode, *faults, failover=failover, written=written)
-    assert found.clause == "forbidden-loss"
-    assert "the switchover to n2 began at 0.300 s" in found.sentence
-    found = classify_loss(mode, *faults, failover=failover, written=written, lossy_switchover=True)
-    assert found.title.endswith("permits it, although no machine failed")
+    loss = classify_loss(lost_run(mode, *faults, failover=failover, written=written))
+    assert (loss.status, loss.injections[0]) == ("forbidden", 2)
+    loss = classify_loss(lost_run(mode, *faults, failover=failover, written=written, lossy_switchover=True))
+    assert (loss.rule, loss.permit) == ("switchover-may-lose", "switchover_suffix")
 
 
 def test_a_lossy_switchover_permits_no_loss_by_the_successor():
-    assert (
-        classify_loss(Mode.ASYNC, SWITCHOVER, written=600, by="n2", lossy_switchover=True).clause
-        == "forbidden-loss"
-    )
+    run = lost_run(Mode.ASYNC, SWITCHOVER, written=600, by="n2", lossy_switchover=True)
+    assert classify_loss(run).status == "forbidden"
 
 
 def test_a_primary_that_dies_during_its_switchover_has_failed_over():
-    assert classify_loss(Mode.ASYNC, SWITCHOVER, ("kill", "n1", 310)).title.endswith("async permits it")
+    assert classify_loss(lost_run(Mode.ASYNC, SWITCHOVER, ("kill", "n1", 310))).permit == "failover_suffix"
 
 
 def test_a_clean_shutdown_permits_only_what_the_failover_after_it_does():
-    found = classify_loss(Mode.ASYNC, ("stop", "n1", 300))
-    assert found.title.endswith("async permits it, although no machine failed")
-    assert "n1 shuts down cleanly" in [step.text for step in found.steps]
-    assert classify_loss(Mode.SEMI_SYNC, ("stop", "n1", 300)).clause == "forbidden-loss"
+    assert classify_loss(lost_run(Mode.ASYNC, ("stop", "n1", 300))).permit == "failover_suffix"
+    assert classify_loss(lost_run(Mode.SEMI_SYNC, ("stop", "n1", 300))).status == "forbidden"
+
+
+def test_the_diagnosis_names_the_maintenance_and_says_if_no_machine_failed():
+    switchover = diagnose(lost_run(Mode.SEMI_SYNC, ("flaky", "n2", 250), SWITCHOVER, lossy_switchover=True))
+    assert "the switchover to n2 began at 0.300 s" in switchover.sentence
+    shutdown = diagnose(lost_run(Mode.ASYNC, ("stop", "n1", 300)))
+    assert "n1 shuts down cleanly" in [step.text for step in shutdown.steps]
+    for diagnosis in (switchover, shutdown):
+        assert diagnosis.title.endswith("permits it, although no machine failed")
+    assert diagnose(lost_run(Mode.ASYNC, SWITCHOVER, ("kill", "n1", 310))).title.endswith("async permits it")

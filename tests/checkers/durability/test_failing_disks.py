@@ -12,7 +12,8 @@ from checkers.evidence.fault_effects import destructions, lying_disks
 from harness.api.contract import Mode
 from harness.api.events import Started
 from harness.verdict import Verdict
-from tests.support.checkers.recorded_runs import NODES, Script, result_text
+from tests.support.checkers.durability import classify_loss
+from tests.support.checkers.recorded_runs import NODES, Script
 
 LIE = "lying-flush"
 
@@ -29,13 +30,6 @@ def lost_write(mode=Mode.SEMI_SYNC, *, on=("n2",), heard=("n1", "n3"), winner="n
     return script
 
 
-def status(script, final_primary="n3"):
-    result = Durability().check(script.run(final_primary))
-    assert result.statistics["lost"] == 1
-    (found,) = (name for name in ("permitted", "forbidden", "unproved") if result.statistics[name])
-    return found, result_text(result)
-
-
 def lie_and_lose_power(script, *nodes, cut_at=300, lie_until=350):
     for node in nodes:
         script.injection(LIE, node, at=150, until=lie_until)
@@ -46,9 +40,9 @@ def lie_and_lose_power(script, *nodes, cut_at=300, lie_until=350):
 def test_an_election_that_heard_a_node_with_a_lying_disk_may_lose_the_write(mode):
     script = lost_write(mode, on=("n2", "n3") if mode is Mode.SYNC else ("n2",), winner="n1", heard=("n1",))
     lie_and_lose_power(script, "n1")
-    found, explanation = status(script, "n1")
-    assert found == "permitted"
-    assert "the disks of n1 lied about flushes, and may have lost the write in a power cut" in explanation
+    loss = classify_loss(script.run("n1"))
+    assert loss.status == "permitted"
+    assert (loss.rule, loss.grounds.nodes) == ("voter-disk-lied", {"n1"})
 
 
 @pytest.mark.parametrize("fault", ["kill", "disk-loss"])
@@ -56,71 +50,69 @@ def test_without_a_power_cut_a_lie_permits_no_loss(fault):
     script = lost_write()
     script.injection(LIE, "n1", at=150, until=350)
     script.injection(fault, "n1", at=300, until=320)
-    assert status(script)[0] == "forbidden"
+    assert classify_loss(script.run("n3")).status == "forbidden"
 
 
 def test_a_power_cut_after_the_lying_flush_ended_permits_no_loss():
     script = lost_write()
     lie_and_lose_power(script, "n1", cut_at=400, lie_until=350)
-    assert status(script)[0] == "forbidden"
+    assert classify_loss(script.run("n3")).status == "forbidden"
 
 
 def test_a_lie_that_was_over_before_the_write_permits_no_loss():
     script = lost_write(on=("n1", "n2"), heard=("n3",))
     script.injection(LIE, "n3", at=10, until=50)
     script.injection("power-cut", "n3", at=40, until=300)
-    found, explanation = status(script)
-    assert found == "forbidden"
-    assert "n1, n2 still held the write" in explanation
+    loss = classify_loss(script.run("n3"))
+    assert loss.status == "forbidden"
+    assert (loss.rule, loss.grounds.nodes) == ("holder-not-heard", {"n1", "n2"})
 
 
 def test_a_copy_on_a_node_that_the_election_did_not_hear_must_still_survive():
     script = lost_write(heard=("n3",))
     lie_and_lose_power(script, "n1")
-    found, explanation = status(script)
-    assert found == "forbidden"
-    assert "n2 still held the write, but n3 lacked it and was elected" in explanation
+    loss = classify_loss(script.run("n3"))
+    assert loss.status == "forbidden"
+    assert (loss.rule, loss.grounds.nodes) == ("holder-not-heard", {"n2"})
 
 
-def test_the_explanation_omits_a_lying_disk_that_never_held_the_write():
+def test_a_lying_disk_that_never_held_the_write_is_not_the_cause_of_its_loss():
     script = lost_write(on=("n1",), heard=("n3",))
     script.injection("disk-loss", "n1", at=300, until=320)
     lie_and_lose_power(script, "n2")
-    found, explanation = status(script)
-    assert found == "permitted"
-    assert "the disks of n2 had said" not in explanation
+    loss = classify_loss(script.run("n3"))
+    assert loss.status == "permitted"
+    assert (loss.rule, loss.grounds.nodes) == ("holder-disks-destroyed", {"n1"})
 
 
 def test_a_loss_is_permitted_if_all_disks_that_held_the_write_had_lied():
     script = lost_write(on=(), heard=("n3",))
     lie_and_lose_power(script, "n1", "n2")
-    found, explanation = status(script)
-    assert found == "permitted"
-    assert "n1, n2" in explanation
+    loss = classify_loss(script.run("n3"))
+    assert loss.status == "permitted"
+    assert (loss.rule, loss.grounds.nodes) == ("holder-disks-lied", {"n1", "n2"})
 
 
 def test_async_permits_a_loss_if_the_primarys_disk_had_lied():
     script = lost_write(Mode.ASYNC, on=(), winner="n1", heard=("n1", "n2"))
     lie_and_lose_power(script, "n1")
-    assert status(script, "n1")[0] == "permitted"
+    assert classify_loss(script.run("n1")).status == "permitted"
 
 
 def test_copies_on_damaged_disks_count_as_lost():
     for nodes, expected in ((("n1", "n2"), "permitted"), (("n1",), "forbidden")):
         script = lost_write(on=("n1", "n2"), heard=("n3",))
         script.injection("bit-rot", *nodes, at=300, until=350)
-        found, explanation = status(script)
-        assert found == expected
-        assert (
-            "its disk was damaged" if expected == "permitted" else "n2 still held the write"
-        ) in explanation
-        assert ("faults destroyed or damaged the disks of" in explanation) is (expected == "permitted")
+        loss = classify_loss(script.run("n3"))
+        assert loss.status == expected
+        assert loss.rule == ("holder-disks-destroyed" if expected == "permitted" else "holder-not-heard")
+        assert {copy.node for copy in loss.copies if copy.loss == "damaged"} == set(nodes)
 
 
 def test_async_permits_a_loss_if_the_primarys_disk_was_damaged():
     script = lost_write(Mode.ASYNC, on=("n1",), winner="n1", heard=("n1",))
     script.injection("bit-rot", "n1", at=300, until=350)
-    assert status(script, "n1")[0] == "permitted"
+    assert classify_loss(script.run("n1")).status == "permitted"
 
 
 def test_a_primary_may_continue_without_what_its_disk_has_lost():
@@ -132,13 +124,13 @@ def test_a_primary_may_continue_without_what_its_disk_has_lost():
         if lied:
             lie_and_lose_power(script, "n1")
         script.final("n1", {"list-0": [0]})
-        assert status(script, "n1")[0] == expected
+        assert classify_loss(script.run("n1")).status == expected
 
 
 def test_copies_made_after_the_heal_must_survive():
     script = lost_write(on=("n1", "n2"), heard=("n3",))
     script.injection("bit-rot", "n1", "n2", at=10, until=50)
-    assert status(script)[0] == "forbidden"
+    assert classify_loss(script.run("n3")).status == "forbidden"
 
 
 @pytest.mark.parametrize("fault", [LIE, "bit-rot"])
@@ -150,9 +142,9 @@ def test_no_disk_fault_permits_a_hole_in_the_log(fault):
     script.injection(fault, *NODES, at=150, until=350)
     script.injection("power-cut", *NODES, at=300, until=320)
     script.final("n1", {"list-0": [2]})
-    found, explanation = status(script, "n1")
-    assert found == "forbidden"
-    assert "a hole in the log" in explanation
+    loss = classify_loss(script.run("n1"))
+    assert loss.status == "forbidden"
+    assert loss.rule == "hole-in-log"
 
 
 def test_a_flush_error_that_is_swallowed_permits_no_loss():
@@ -160,8 +152,8 @@ def test_a_flush_error_that_is_swallowed_permits_no_loss():
     script.stored("n1", (1, 1), at=990)
     script.injection("flush-error", "n1", at=150, until=350)
     script.injection("power-cut", "n1", at=300, until=320)
-    found, _ = status(script)
-    assert found == "forbidden"
+    loss = classify_loss(script.run("n3"))
+    assert loss.status == "forbidden"
     copies = CopiesAtAck().check(script.run("n3"))
     assert copies.verdict is Verdict.FAILED
     assert copies.statistics["short"] == 1
@@ -226,7 +218,7 @@ def test_without_node_events_a_loss_with_a_lying_disk_is_unproved():
         script.injection("power-cut", "n1", at=300, until=320)
         script.final("n1", {"list-0": [0]})
         script.events.clear()
-        assert status(script, "n1")[0] == expected
+        assert classify_loss(script.run("n1")).status == expected
 
 
 def test_a_lie_destroys_only_with_the_power_and_damage_lasts_until_the_heal():
@@ -234,6 +226,6 @@ def test_a_lie_destroys_only_with_the_power_and_damage_lasts_until_the_heal():
     script.injection(LIE, "n1", "n2", at=10, until=50)
     script.injection("power-cut", "n2", at=20, until=30)
     script.injection("bit-rot", "n3", at=10, until=60)
-    found = [(gone.node, gone.disk, gone.damage) for gone in destructions(script.injections)]
-    assert sorted(found) == [("n2", False, False), ("n2", True, True), ("n3", True, True)]
+    destroyed = [(gone.node, gone.disk, gone.damage) for gone in destructions(script.injections)]
+    assert sorted(destroyed) == [("n2", False, False), ("n2", True, True), ("n3", True, True)]
     assert {lie.node for lie in lying_disks(script.injections)} == {"n1", "n2"}

@@ -19,7 +19,7 @@ from tests.support.checkers.recorded_runs import NODES, Script, effects, result_
 
 def rename_faults(script, name, declared):
     """Give all injections of a script another name, and these effects."""
-    script.injections = [replace(each, fault=name, effects=declared) for each in script.injections]
+    script.injections = [replace(fault, fault=name, effects=declared) for fault in script.injections]
     return script
 
 
@@ -48,18 +48,18 @@ def test_a_lost_disk_permits_the_same_under_any_name(mode):
 
 
 def test_a_power_cut_permits_the_same_under_any_name():
-    def classify_loss(name, *declared):
+    def check_loss(name, *declared):
         script = rename_faults(lossy(Mode.SEMI_SYNC_MEMORY, "n2", "n3", fault="power-cut"), name, declared)
         script.injection("disk-loss", "n1", at=300, until=400)
         return Durability().check(script.run())
 
     own, other = (
-        classify_loss("power-cut", *effects("power-cut")),
-        classify_loss("blackout", *effects("power-cut")),
+        check_loss("power-cut", *effects("power-cut")),
+        check_loss("blackout", *effects("power-cut")),
     )
     assert own.statistics["permitted"] == 1
     assert (other.verdict, other.statistics) == (own.verdict, own.statistics)
-    assert classify_loss("power-cut", Effect.KILLED).statistics["permitted"] == 0
+    assert check_loss("power-cut", Effect.KILLED).statistics["permitted"] == 0
 
 
 def test_the_name_of_a_fault_permits_no_loss():
@@ -71,8 +71,8 @@ def test_the_name_of_a_fault_permits_no_loss():
 def test_an_idle_fault_permits_no_loss_whatever_it_could_have_done(declared):
     script = rename_faults(lossy(Mode.SEMI_SYNC, *NODES), "blackout", declared)
     script.injections = [
-        replace(each, targets=(), spared=each.targets, injected=(idle("nothing there"),))
-        for each in script.injections
+        replace(fault, targets=(), spared=fault.targets, injected=(idle("nothing there"),))
+        for fault in script.injections
     ]
     result = checker.apply_undeclared_faults(Durability().check, script.run())
     assert (result.verdict, result.statistics["forbidden"]) == (Verdict.FAILED, 1)
@@ -106,7 +106,7 @@ class TestAFaultWithoutEffects:
         result = Durability().check(rename_faults(lossy(mode, *targets), "mishap", None).run())
         assert result.verdict is Verdict.INCONCLUSIVE
         assert result.statistics["unproved"] == 1
-        assert "no effects are declared for mishap (injection 1)" in result_text(result)
+        assert result.findings[0].diagnosis.rules == {"undeclared-fault": 1}
 
     def test_a_hole_in_the_log_is_still_a_violation(self):
         script = Script(Mode.ASYNC)
@@ -118,7 +118,7 @@ class TestAFaultWithoutEffects:
         script.final("n1", {"list-0": [0, 2]})
         result = Durability().check(rename_faults(script, "mishap", None).run())
         assert result.verdict is Verdict.FAILED
-        assert "a hole in the log" in result_text(result)
+        assert result.findings[0].diagnosis.rules == {"hole-in-log": 1}
 
     def test_a_permitted_loss_stays_permitted(self):
         script = lossy(Mode.ASYNC, "n1")

@@ -37,7 +37,7 @@ def forgetful_run(
 def test_losses_from_a_forgotten_epoch_onwards_are_unproved(again, entry, on):
     result = forgetful_run(entry=entry, on=on, again=again)
     assert (result.statistics["lost"], result.statistics["unproved"]) == (2, 2), result_text(result)
-    assert "n2 had forgotten an epoch, so the order of epochs is unknown" in result_text(result)
+    assert {rule for finding in result.findings for rule in finding.diagnosis.rules} == {"epoch-reused"}
     assert result.verdict is Verdict.INCONCLUSIVE
 
 
@@ -59,7 +59,7 @@ def test_losses_in_epochs_below_the_forgotten_one_are_still_checked(epoch, statu
     by = "n1" if epoch == 101 else "n2"
     script.write(1, at=750, entry=(epoch, 2), on=("n1", "n2"), by=by)
     script.final("n1", {"list-0": [0]})
-    assert classify_loss(script, "n1")[0] == status
+    assert classify_loss(script.run("n1")).status == status
 
 
 @pytest.mark.parametrize("lost,status", [(True, "permitted"), (False, "forbidden")])
@@ -74,9 +74,9 @@ def test_a_write_held_only_by_a_second_primary_may_be_lost_only_with_its_disk(lo
         script.injection("disk-loss", "n2", at=500, until=600)
     script.write(2, at=1100, entry=(101, 2), on=("n1", "n2"), by="n1")
     script.final("n1", {"list-0": [0, 2]})
-    found, text, _ = classify_loss(script, "n1")
-    assert found == status
-    assert ("epoch 1102 acknowledged the write, but the older epoch 101 survived" in text) is not lost
+    loss = classify_loss(script.run("n1"))
+    assert loss.status == status
+    assert loss.rule == ("disks-destroyed-without-election" if lost else "older-epoch-survived")
 
 
 BEGAN_TWICE = "n2 began epoch 1102 twice"
@@ -165,8 +165,8 @@ def test_a_power_cut_within_the_clock_error_permits_a_repeated_epoch(lie, cut, a
     """The epoch is begun at 300 and again at 500; the power is cut from `cut` to a millisecond later."""
     lies = [("lying-flush", *lie), ("power-cut", cut, cut + 5)]
     for tolerance_s, permitted in ((apart_ms / 1000, True), ((apart_ms - 1) / 1000, False)):
-        found = restarts("kill", heard=("n1", "n2"), lies=lies, tolerance_s=tolerance_s)
-        assert (BEGAN_TWICE not in found) is permitted
+        text = restarts("kill", heard=("n1", "n2"), lies=lies, tolerance_s=tolerance_s)
+        assert (BEGAN_TWICE not in text) is permitted
 
 
 def test_the_surviving_epoch_is_the_final_primarys_latest_not_its_highest():
@@ -179,4 +179,4 @@ def test_the_surviving_epoch_is_the_final_primarys_latest_not_its_highest():
     script.injection("disk-loss", "n2", at=500, until=600)
     script.elected("n2", 202, at=700, log=(101, 1), heard=("n2",), cause=Cause.OPERATOR)
     script.final("n2", {"list-0": [0]})
-    assert classify_loss(script, "n2")[0] == "unproved"
+    assert classify_loss(script.run("n2")).status == "unproved"

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from checkers.durability import classifier
-from checkers.durability.classification import Classification, LossStatus
+from checkers.durability.classification import Classification, Grounds, LossStatus
 from checkers.durability.lost_writes import EXPLANATIONS, Durability, LossTotals
 from harness.api.contract import Mode
 from tests.support.checkers.recorded_runs import NODES, Script
@@ -21,7 +21,8 @@ class Loss(SimpleNamespace):
 
 def loss(number, status, *, id=None):
     write = SimpleNamespace(id=number if id is None else id, epoch=1, offset=number, size_bytes=9, row=number)
-    return Loss(write=write, classification=Classification(status=status, reason="no reason"))
+    classification = Classification(rule="any", grounds=Grounds(), status=status, cause=None)
+    return Loss(write=write, classification=classification, kind=classification.kind)
 
 
 def test_loss_totals_keep_only_the_losses_that_get_an_explanation():
@@ -29,9 +30,9 @@ def test_loss_totals_keep_only_the_losses_that_get_an_explanation():
 
     def many():
         for number in range(300):
-            each = loss(number, list(LossStatus)[number % 3])
-            watched.append(weakref.ref(each))
-            yield each
+            lost = loss(number, list(LossStatus)[number % 3])
+            watched.append(weakref.ref(lost))
+            yield lost
 
     totals = LossTotals(many())
     assert sum(reference() is not None for reference in watched) == 3 * EXPLANATIONS
@@ -47,8 +48,8 @@ def test_an_operation_counts_once_by_the_worst_status_of_its_writes():
         (2, LossStatus.UNPROVED),
         (3, LossStatus.PERMITTED),
     ]
-    found = [loss(number, status, id=id) for number, (id, status) in enumerate(statuses)]
-    totals = LossTotals(found)
+    losses = [loss(number, status, id=id) for number, (id, status) in enumerate(statuses)]
+    totals = LossTotals(losses)
     assert totals.counts() == {"lost": 3, "forbidden": 1, "unproved": 1, "permitted": 1}
 
 
@@ -82,14 +83,14 @@ def test_the_rpo_of_a_split_brain_spans_all_lost_writes_whenever_the_faults_end(
     for fault, until in faults:
         script.injection(fault, "n1", at=150, until=until)
     script.elected("n2", 2, at=190, log=(1, 1), heard=("n2", "n3"))
-    kept, lost_ns = [0], []
+    surviving, lost_ns = [0], []
     for value, (at, node) in enumerate(sorted(writes), start=1):
         if node == "n1":
             lost_ns.append(script.write(value, at=at, entry=(1, len(lost_ns) + 2)).return_ns)
         else:
-            kept.append(value)
-            script.write(value, at=at, entry=(2, len(kept)), on=("n2",), by="n2")
-    script.final("n2", {"list-0": kept}, at=10_000)
+            surviving.append(value)
+            script.write(value, at=at, entry=(2, len(surviving)), on=("n2",), by="n2")
+    script.final("n2", {"list-0": surviving}, at=10_000)
     run = script.run("n2")
     statistics = Durability().check(run if node_events else replace(run, reports=False, events=())).statistics
     assert statistics["rpo_operations"] == len(lost_ns)

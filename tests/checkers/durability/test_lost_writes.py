@@ -8,7 +8,7 @@ from harness.api.contract import Failover, Guarantee, Mode
 from harness.api.events import Cause, Medium
 from harness.history.history import Outcome
 from harness.verdict import Verdict
-from tests.support.checkers.durability import check, classify_loss
+from tests.support.checkers.durability import check, classify_loss, report_text
 from tests.support.checkers.recorded_runs import NODES, STOPPED, Script, mixed_script, result_text
 
 
@@ -142,34 +142,32 @@ def test_a_failed_final_read_is_inconclusive():
 
 
 def test_async_may_lose_a_suffix_in_a_failover():
-    status, text, result = classify_loss(failover(Mode.ASYNC))
-    assert status == "permitted"
-    assert result.verdict is Verdict.PASSED
-    assert "clause failover_suffix" in text
-    assert "injection 1: kill of n1" in text
+    loss = classify_loss(failover(Mode.ASYNC).run("n2"))
+    assert loss.status == "permitted"
+    assert loss.permit == "failover_suffix"
+    assert loss.injections == (1,)
 
 
 def test_async_may_not_lose_a_write_held_by_a_node_that_the_election_heard():
-    status, text, result = classify_loss(failover(Mode.ASYNC, on=("n1", "n3")))
-    assert status == "forbidden"
-    assert result.verdict is Verdict.FAILED
-    assert "examined the log of n3, which had the write" in text
+    loss = classify_loss(failover(Mode.ASYNC, on=("n1", "n3")).run("n2"))
+    assert loss.status == "forbidden"
+    assert (loss.rule, loss.grounds.nodes) == ("voter-held-write", {"n3"})
 
 
 def test_async_may_lose_a_write_held_only_by_nodes_that_the_election_did_not_hear():
-    assert classify_loss(failover(Mode.ASYNC, on=("n1", "n3"), heard=("n2",)))[0] == "permitted"
+    assert classify_loss(failover(Mode.ASYNC, on=("n1", "n3"), heard=("n2",)).run("n2")).status == "permitted"
 
 
 def test_async_may_not_lose_a_write_that_the_winner_had():
-    status, text, _ = classify_loss(failover(Mode.ASYNC, on=("n1", "n2")))
-    assert status == "forbidden"
-    assert "n2 had the write when it became primary of epoch 2" in text
+    loss = classify_loss(failover(Mode.ASYNC, on=("n1", "n2")).run("n2"))
+    assert loss.status == "forbidden"
+    assert (loss.rule, loss.election.node) == ("winner-held-write", "n2")
 
 
 def test_a_copy_made_after_the_election_was_not_heard_of():
     script = failover(Mode.ASYNC)
     script.stored("n3", (1, 3), at=550)
-    assert classify_loss(script)[0] == "permitted"
+    assert classify_loss(script.run("n2")).status == "permitted"
 
 
 def test_async_may_not_leave_a_hole_in_the_log():
@@ -179,9 +177,9 @@ def test_async_may_not_leave_a_hole_in_the_log():
         script.write(offset, at=100 + offset, entry=(1, offset), on=("n1", "n2"))
     script.elected("n2", 2, at=500, log=(1, 3), heard=("n2", "n3"))
     script.final("n2", {"list-0": [1, 3]})
-    status, text, _ = classify_loss(script)
-    assert status == "forbidden"
-    assert "a hole in the log: offset 3 of epoch 1 survived" in text
+    loss = classify_loss(script.run("n2"))
+    assert loss.status == "forbidden"
+    assert (loss.rule, loss.grounds.number) == ("hole-in-log", 3)
 
 
 def test_an_entry_that_a_failover_left_out_is_no_hole_though_a_later_one_was_written_again():
@@ -193,8 +191,8 @@ def test_an_entry_that_a_failover_left_out_is_no_hole_though_a_later_one_was_wri
     script.write(3, at=300, entry=(1, 3), on=("n1",))
     script.elected("n2", 2, at=500, log=(1, 1), heard=("n2", "n3"))
     script.final("n2", {"list-0": [1, 3]})
-    status, text, _ = classify_loss(script)
-    assert (status, "clause failover_suffix" in text) == ("permitted", True)
+    loss = classify_loss(script.run("n2"))
+    assert loss.permit == "failover_suffix"
 
 
 @pytest.mark.parametrize("fault", ["kill", "power-cut", "pause"])
@@ -207,9 +205,9 @@ def test_async_may_not_lose_in_a_plain_restart(fault):
     script.elected("n1", 2, at=500, log=(1, 1), heard=("n1", "n2"))
     script.write(2, at=600, entry=(2, 3))
     script.final("n1", {"list-0": [0, 2]})
-    status, text, _ = classify_loss(script, "n1")
-    assert status == "forbidden"
-    assert "n1 had the write when it became primary of epoch 2" in text
+    loss = classify_loss(script.run("n1"))
+    assert loss.status == "forbidden"
+    assert (loss.rule, loss.election.node) == ("winner-held-write", "n1")
 
 
 def test_async_may_not_forget_without_any_election():
@@ -218,9 +216,9 @@ def test_async_may_not_forget_without_any_election():
     script.write(0, at=100, entry=(1, 1))
     script.write(1, at=200, entry=(1, 2))
     script.final("n1", {"list-0": [0]})
-    status, text, _ = classify_loss(script, "n1")
-    assert status == "forbidden"
-    assert "no election dropped the write" in text
+    loss = classify_loss(script.run("n1"))
+    assert loss.status == "forbidden"
+    assert loss.rule == "missing-from-state"
 
 
 def test_async_may_lose_with_the_primarys_disk():
@@ -231,9 +229,11 @@ def test_async_may_lose_with_the_primarys_disk():
     script.elected("n1", 2, at=500, log=(0, 0), heard=("n1", "n2"))
     script.write(1, at=600, entry=(2, 1))
     script.final("n1", {"list-0": [1]})
-    status, text, result = classify_loss(script, "n1")
-    assert status == "permitted"
-    assert "clause primary_disk_lost" in text
+    run = script.run("n1")
+    loss = classify_loss(run)
+    result = Durability().check(run)
+    assert loss.status == "permitted"
+    assert loss.permit == "primary_disk_lost"
     assert result.statistics["rpo_seconds"] == pytest.approx(0.199)
 
 
@@ -244,7 +244,7 @@ def test_a_disk_lost_after_the_election_permits_no_loss():
     script.elected("n1", 2, at=500, log=(0, 0), heard=("n1", "n2"))
     script.injection("disk-loss", "n1", at=700, until=800)
     script.final("n1", {"list-0": []})
-    assert classify_loss(script, "n1")[0] == "forbidden"
+    assert classify_loss(script.run("n1")).status == "forbidden"
 
 
 def test_a_stale_primary_may_not_accept_writes_after_its_successor_was_elected():
@@ -256,7 +256,7 @@ def test_a_stale_primary_may_not_accept_writes_after_its_successor_was_elected()
         script.stored("n1", (1, 2), at=505)
         script.append(1, at=called, returned=510, entry=(1, 2))
         script.final("n2", {"list-0": [0]})
-        assert classify_loss(script)[0] == status
+        assert classify_loss(script.run("n2")).status == status
     assert classify_with_manual_failover() == "permitted"
 
 
@@ -268,7 +268,7 @@ def classify_with_manual_failover():
     script.stored("n1", (1, 2), at=505)
     script.append(1, at=504, returned=510, entry=(1, 2))
     script.final("n2", {"list-0": [0]})
-    return classify_loss(script)[0]
+    return classify_loss(script.run("n2")).status
 
 
 def test_a_forked_epoch_may_be_lost_as_a_whole():
@@ -281,7 +281,7 @@ def test_a_forked_epoch_may_be_lost_as_a_whole():
     script.elected("n3", 3, at=300, log=(1, 1), heard=("n1", "n3"))
     script.write(2, at=310, entry=(3, 2), on=("n3",), by="n3")
     script.final("n3", {"list-0": [0, 2]})
-    assert classify_loss(script, "n3")[0] == "permitted"
+    assert classify_loss(script.run("n3")).status == "permitted"
 
 
 def test_an_acknowledgement_newer_than_the_surviving_epoch_is_lost_for_no_reason():
@@ -291,9 +291,9 @@ def test_an_acknowledgement_newer_than_the_surviving_epoch_is_lost_for_no_reason
     script.elected("n2", 2, at=200, log=(1, 1), heard=("n2", "n3"))
     script.write(1, at=210, entry=(2, 2), on=("n2",), by="n2")
     script.final("n1", {"list-0": [0]})
-    status, text, _ = classify_loss(script, "n1")
-    assert status == "forbidden"
-    assert "epoch 2 acknowledged the write, but the older epoch 1 survived" in text
+    loss = classify_loss(script.run("n1"))
+    assert loss.status == "forbidden"
+    assert (loss.rule, loss.grounds.number) == ("older-epoch-survived", 1)
 
 
 def test_a_loss_is_unproved_if_elections_were_not_reported():
@@ -302,13 +302,12 @@ def test_a_loss_is_unproved_if_elections_were_not_reported():
     script.write(0, at=100, entry=(1, 1))
     script.elected("n2", 3, at=200, log=(2, 5), heard=("n2", "n3"))
     script.final("n2", {"list-0": []})
-    assert classify_loss(script)[0] == "unproved"
-    assert classify_loss(script, "n2")[2].verdict is Verdict.INCONCLUSIVE
+    assert classify_loss(script.run("n2")).status == "unproved"
     silent = Script(Mode.ASYNC)
     silent.bootstrap("n1")
     silent.write(0, at=100, entry=(1, 1))
     silent.final("n3", {"list-0": []})
-    assert classify_loss(silent, "n3")[0] == "unproved"
+    assert classify_loss(silent.run("n3")).status == "unproved"
 
 
 # Modes with copies on several disks
@@ -329,9 +328,9 @@ class TestCopiesOnDisks:
         if "n2" in on:
             script = failover(mode, on=on, heard=("n3",), winner="n3")
         final_primary = "n3" if "n2" in on else "n2"
-        status, text, _ = classify_loss(script, final_primary)
-        assert status == "forbidden"
-        assert (f"{final_primary} had the write" if final_primary in on else "still held the write") in text
+        loss = classify_loss(script.run(final_primary))
+        assert loss.status == "forbidden"
+        assert loss.rule == ("winner-held-write" if final_primary in on else "holder-not-heard")
 
     def test_a_replicated_write_may_be_lost_with_the_disks_of_all_holders(self, mode, on):
         script = Script(mode)
@@ -342,9 +341,11 @@ class TestCopiesOnDisks:
         winner = next(node for node in (*NODES[::-1],) if node not in on or mode is Mode.SYNC)
         script.elected(winner, 2, at=500, log=(0, 0), heard=(winner,))
         script.final(winner, {"list-0": []})
-        status, text, result = classify_loss(script, winner)
-        assert status == "permitted"
-        assert "clause holders_disks_lost" in text
+        run = script.run(winner)
+        loss = classify_loss(run)
+        result = Durability().check(run)
+        assert loss.status == "permitted"
+        assert loss.permit == "holders_disks_lost"
         assert result.statistics["rpo_seconds"] == pytest.approx(0.199 + 0.01 * (len(on) - 1))
 
     def test_a_replicated_write_may_not_be_lost_with_all_holders_disks_but_one(self, mode, on):
@@ -356,9 +357,9 @@ class TestCopiesOnDisks:
         winner = on[0]
         script.elected(winner, 2, at=500, log=(0, 0), heard=(winner,))
         script.final(winner, {"list-0": []})
-        status, text, _ = classify_loss(script, winner)
-        assert status == "forbidden"
-        assert f"{on[-1]} still held the write" in text
+        loss = classify_loss(script.run(winner))
+        assert loss.status == "forbidden"
+        assert (loss.rule, loss.grounds.nodes) == ("holder-not-heard", {on[-1]})
 
     def test_power_cuts_do_not_permit_losing_flushed_writes(self, mode, on):
         script = Script(mode)
@@ -367,7 +368,7 @@ class TestCopiesOnDisks:
         script.injection("power-cut", *NODES, at=300, until=400)
         script.elected("n1", 2, at=500, log=(0, 0), heard=("n1",))
         script.final("n1", {"list-0": []})
-        assert classify_loss(script, "n1")[0] == "forbidden"
+        assert classify_loss(script.run("n1")).status == "forbidden"
 
     def test_an_operator_may_promote_a_node_that_lacks_the_write(self, mode, on):
         winner = next((node for node in NODES[::-1] if node not in on), None)
@@ -377,17 +378,18 @@ class TestCopiesOnDisks:
             script.events = [
                 event for event in script.events if event.at_ns != 200_500_000 or event.node != "n3"
             ]
-            status, _, _ = classify_loss(script, winner)
-            assert status == "forbidden", "a member of the sync set that lacks it means too few copies"
+            assert classify_loss(script.run(winner)).status == "forbidden", (
+                "a member of the sync set that lacks it means too few copies"
+            )
             return
-        status, text, _ = classify_loss(failover(mode, on=on, winner=winner, cause=Cause.OPERATOR), winner)
-        assert status == "permitted"
-        assert "clause operator_promoted_non_holder" in text
+        loss = classify_loss(failover(mode, on=on, winner=winner, cause=Cause.OPERATOR).run(winner))
+        assert loss.status == "permitted"
+        assert loss.permit == "operator_promoted_non_holder"
 
     def test_an_operator_may_not_make_a_holder_forget(self, mode, on):
         winner = on[-1]
-        status, _, _ = classify_loss(failover(mode, on=on, winner=winner, cause=Cause.OPERATOR), winner)
-        assert status == "forbidden"
+        loss = classify_loss(failover(mode, on=on, winner=winner, cause=Cause.OPERATOR).run(winner))
+        assert loss.status == "forbidden"
 
 
 def test_the_loss_of_a_write_with_too_few_copies_is_never_permitted():
@@ -399,9 +401,9 @@ def test_the_loss_of_a_write_with_too_few_copies_is_never_permitted():
     script.injection("disk-loss", "n1", at=300, until=800)
     script.elected("n2", 2, at=500, log=(0, 0), heard=("n2", "n3"))
     script.final("n2", {"list-0": []})
-    status, text, _ = classify_loss(script)
-    assert status == "forbidden"
-    assert "fewer copies than guaranteed" in text
+    loss = classify_loss(script.run("n2"))
+    assert loss.status == "forbidden"
+    assert loss.rule == "too-few-copies"
 
 
 def test_a_copy_restored_after_a_wipe_must_survive_again():
@@ -415,7 +417,7 @@ def test_a_copy_restored_after_a_wipe_must_survive_again():
         script.injection("disk-loss", "n1", at=420, until=480)
         script.elected("n3", 2, at=500, log=(0, 0), heard=("n3",))
         script.final("n3", {"list-0": []})
-        assert classify_loss(script, "n3")[0] == status
+        assert classify_loss(script.run("n3")).status == status
 
 
 def test_a_copy_in_a_snapshot_of_a_later_epoch_counts():
@@ -427,9 +429,9 @@ def test_a_copy_in_a_snapshot_of_a_later_epoch_counts():
     script.injection("disk-loss", "n1", "n2", at=300, until=480)
     script.elected("n1", 3, at=500, log=(0, 0), heard=("n1",))
     script.final("n1", {"list-0": []})
-    status, text, _ = classify_loss(script, "n1")
-    assert status == "forbidden"
-    assert "n3 still held the write" in text
+    loss = classify_loss(script.run("n1"))
+    assert loss.status == "forbidden"
+    assert (loss.rule, loss.grounds.nodes) == ("holder-not-heard", {"n3"})
 
 
 def test_a_fault_that_took_a_while_may_have_acted_from_its_start():
@@ -440,7 +442,7 @@ def test_a_fault_that_took_a_while_may_have_acted_from_its_start():
     script.injection("disk-loss", "n1", "n2", at=300, until=480)
     script.elected("n3", 2, at=300.5, log=(0, 0), heard=("n3",))
     script.final("n3", {"list-0": []})
-    assert classify_loss(script, "n3")[0] == "permitted"
+    assert classify_loss(script.run("n3")).status == "permitted"
 
 
 # Cut logs
@@ -449,9 +451,9 @@ def test_a_fault_that_took_a_while_may_have_acted_from_its_start():
 def test_a_copy_truncated_for_no_reason_permits_no_loss():
     script = failover(Mode.ASYNC, on=("n1", "n3"))
     script.truncated("n3", 1, 3, 3, at=450)
-    status, text, _ = classify_loss(script)
-    assert status == "forbidden"
-    assert "n3 truncated the write, and no election justified that" in text
+    loss = classify_loss(script.run("n2"))
+    assert loss.status == "forbidden"
+    assert (loss.rule, loss.grounds.others) == ("voter-held-write", {"n3"})
 
 
 def test_a_copy_truncated_after_a_valid_election_counts_as_gone():
@@ -464,9 +466,9 @@ def test_a_copy_truncated_after_a_valid_election_counts_as_gone():
     script.truncated("n2", 1, 2, 2, at=210)
     script.elected("n1", 3, at=300, log=(1, 1), heard=("n1", "n2"))
     script.final("n1", {"list-0": [0]})
-    status, text, _ = classify_loss(script, "n1")
-    assert status == "permitted"
-    assert "an operator promoted n3" in text
+    loss = classify_loss(script.run("n1"))
+    assert loss.status == "permitted"
+    assert (loss.rule, loss.election.node) == ("dropped-by-earlier-election", "n3")
 
 
 def test_a_copy_truncated_after_a_wrong_election_permits_no_loss():
@@ -479,9 +481,9 @@ def test_a_copy_truncated_after_a_wrong_election_permits_no_loss():
     script.truncated("n2", 1, 2, 2, at=210)
     script.elected("n1", 3, at=300, log=(1, 1), heard=("n1", "n2"))
     script.final("n1", {"list-0": [0]})
-    status, text, _ = classify_loss(script, "n1")
-    assert status == "forbidden"
-    assert "the election of n3 for epoch 2 examined the log of n2" in text
+    loss = classify_loss(script.run("n1"))
+    assert loss.status == "forbidden"
+    assert (loss.rule, loss.election.epoch, loss.grounds.nodes) == ("voter-held-write", 2, {"n2"})
 
 
 # semi_sync_memory
@@ -508,9 +510,9 @@ def memory_run(
 
 
 def test_a_power_cut_of_replicas_permits_no_loss_while_the_primarys_disk_is_intact():
-    status, text, _ = classify_loss(memory_run())
-    assert status == "forbidden"
-    assert "n1 still held the write, but n2 lacked it and was elected" in text
+    loss = classify_loss(memory_run().run("n2"))
+    assert loss.status == "forbidden"
+    assert (loss.rule, loss.grounds.nodes) == ("holder-not-heard", {"n1"})
 
 
 @pytest.mark.parametrize(
@@ -526,15 +528,18 @@ def test_a_power_cut_of_replicas_permits_no_loss_while_the_primarys_disk_is_inta
 def test_an_election_that_gave_up_on_the_primary_may_lose_writes_that_only_it_had(
     gives_up, gave_up_on, cut, expected
 ):
-    status, text, _ = classify_loss(memory_run(gives_up=gives_up, gave_up_on=gave_up_on, cut=cut))
-    assert status == expected
-    assert ("clause gave_up_on_primary" in text) is (expected == "permitted")
+    loss = classify_loss(memory_run(gives_up=gives_up, gave_up_on=gave_up_on, cut=cut).run("n2"))
+    assert loss.status == expected
+    assert (loss.permit == "gave_up_on_primary") is (expected == "permitted")
 
 
 def test_a_write_in_replica_memory_may_be_lost_with_the_power_and_the_primarys_disk():
-    status, text, result = classify_loss(memory_run(wiped=("n1",)))
-    assert status == "permitted"
-    assert "clause unflushed_copies_lost" in text
+    run = memory_run(wiped=("n1",)).run("n2")
+    loss = classify_loss(run)
+    text = report_text(run)
+    result = Durability().check(run)
+    assert loss.status == "permitted"
+    assert loss.permit == "unflushed_copies_lost"
     assert (
         "n2 may have lost its copy: the power failed before the node reported a flush (injection 2)" in text
     )
@@ -553,8 +558,10 @@ def test_a_copy_that_is_stored_and_lost_repeatedly_is_summarized_in_a_few_lines(
         script.stored("n2", (1, 2), at=at + 10)
     script.truncated("n2", 1, 2, 2, at=900)
     script.final("n3", {"list-0": [0]})
-    status, text, _ = classify_loss(script, "n3")
-    assert status == "forbidden"
+    run = script.run("n3")
+    loss = classify_loss(run)
+    text = report_text(run)
+    assert loss.status == "forbidden"
     assert "n2 stored and lost the write again, 18 times" in text
     assert text.count("n2 held the write on disk") == 3
     assert text.count("n2 truncated the write from its log") == 3
@@ -571,31 +578,33 @@ def test_an_election_that_gives_up_on_the_primary_must_hear_all_other_holders(ag
         script.stored("n2", (1, 2), at=410)
     script.elected("n5", 2, at=500, log=(1, 1), heard=("n3", "n4", "n5"), gave_up_on="n1")
     script.final("n5", {"list-0": [0]})
-    assert classify_loss(script, "n5")[0] == status
+    assert classify_loss(script.run("n5")).status == status
 
 
 def test_a_write_in_replica_memory_may_not_be_lost_if_the_primary_was_heard():
-    assert classify_loss(memory_run(heard=("n1", "n2")))[0] == "forbidden"
+    assert classify_loss(memory_run(heard=("n1", "n2")).run("n2")).status == "forbidden"
 
 
 def test_a_killed_replica_process_loses_nothing():
-    assert classify_loss(memory_run(cut=()))[0] == "forbidden"
+    assert classify_loss(memory_run(cut=()).run("n2")).status == "forbidden"
 
 
 def test_a_write_flushed_before_the_power_cut_may_not_be_lost():
-    assert classify_loss(memory_run(flushed_at=305))[0] == "forbidden"
-    assert classify_loss(memory_run(flushed_at=420, cut=("n2",)))[0] == "forbidden", "it has the write again"
+    assert classify_loss(memory_run(flushed_at=305).run("n2")).status == "forbidden"
+    assert classify_loss(memory_run(flushed_at=420, cut=("n2",)).run("n2")).status == "forbidden", (
+        "it has the write again"
+    )
 
 
 def test_a_write_in_replica_memory_may_be_lost_with_all_disks():
-    status, text, _ = classify_loss(memory_run(cut=(), wiped=("n1", "n2"), heard=("n3",)), "n3")
-    assert status == "permitted"
-    assert "clause holders_disks_lost" in text
+    loss = classify_loss(memory_run(cut=(), wiped=("n1", "n2"), heard=("n3",)).run("n3"))
+    assert loss.status == "permitted"
+    assert loss.permit == "holders_disks_lost"
 
 
 def test_a_flushed_copy_on_a_lost_disk_does_not_free_a_primary_that_was_not_heard():
     script = memory_run(cut=(), wiped=("n2",), flushed_at=305, heard=("n3",))
-    assert classify_loss(script, "n3")[0] == "forbidden"
+    assert classify_loss(script.run("n3")).status == "forbidden"
 
 
 # Degraded acknowledgements
@@ -617,18 +626,21 @@ def degraded_run(*, later=(), covered=False, wiped=("n1",), cause=Cause.ELECTION
 
 
 def test_a_degraded_write_may_be_lost_with_the_copies_that_it_had():
-    status, text, result = classify_loss(degraded_run())
-    assert status == "permitted"
+    run = degraded_run().run("n2")
+    loss = classify_loss(run)
+    text = report_text(run)
+    result = Durability().check(run)
+    assert loss.status == "permitted"
     assert "marked as degraded" in text
     assert result.statistics["degraded"] == 1
 
 
 def test_losing_an_unrelated_disk_does_not_permit_losing_a_degraded_write():
-    assert classify_loss(degraded_run(wiped=("n3",)))[0] == "forbidden"
+    assert classify_loss(degraded_run(wiped=("n3",)).run("n2")).status == "forbidden"
 
 
 def test_later_copies_of_a_degraded_write_need_not_survive():
-    assert classify_loss(degraded_run(later=("n3",), heard=("n2",)))[0] == "permitted"
+    assert classify_loss(degraded_run(later=("n3",), heard=("n2",)).run("n2")).status == "permitted"
 
 
 @pytest.mark.parametrize("degrades,degraded", [(True, False), (False, True), (False, False)])
@@ -641,13 +653,13 @@ def test_later_copies_of_a_write_must_survive_unless_it_was_validly_degraded(deg
     script.injection("disk-loss", "n1", "n2", at=300, until=400)
     script.elected("n2", 2, at=500, log=(1, 1), heard=("n2",))
     script.final("n2", {"list-0": [0]})
-    status, text, _ = classify_loss(script)
-    assert status == "forbidden"
-    assert "n3 still held the write, but n2 lacked it and was elected" in text
+    loss = classify_loss(script.run("n2"))
+    assert loss.status == "forbidden"
+    assert (loss.rule, loss.grounds.nodes) == ("holder-not-heard", {"n3"})
 
 
 def test_an_election_that_hears_a_later_copy_of_a_degraded_write_must_keep_it():
-    assert classify_loss(degraded_run(later=("n3",)))[0] == "forbidden"
+    assert classify_loss(degraded_run(later=("n3",)).run("n2")).status == "forbidden"
 
 
 def test_a_later_full_acknowledgement_covers_a_degraded_one():
@@ -671,8 +683,8 @@ def test_a_full_acknowledgement_in_the_next_epoch_covers_a_degraded_one():
 
 
 def test_an_operator_may_promote_a_node_that_missed_degraded_writes():
-    status, _, _ = classify_loss(degraded_run(wiped=("n3",), cause=Cause.OPERATOR, heard=("n2",)))
-    assert status == "permitted"
+    loss = classify_loss(degraded_run(wiped=("n3",), cause=Cause.OPERATOR, heard=("n2",)).run("n2"))
+    assert loss.status == "permitted"
 
 
 # Splits, transactions, figures, explanations
@@ -713,7 +725,7 @@ def test_two_primaries_are_inconclusive_if_a_lying_disk_may_have_lost_a_vote(
     script.elected("n3", 2, at=210, log=(1, 1), heard=("n1", "n3"))
     script.final("n2", {"list-0": [0]})
     result = Durability().check(replace(script.run("n2"), clock_error_ns=round(tolerance_s * 1e9)))
-    (finding,) = (each for each in result.findings if "had two primaries" in each.title)
+    (finding,) = (finding for finding in result.findings if "had two primaries" in finding.title)
     assert finding.verdict is verdict
     forgot = "the disks of n1 may have lost a vote, because they lied about flushes"
     assert finding.lines == ((forgot,) if verdict is Verdict.INCONCLUSIVE else ())
@@ -786,7 +798,7 @@ def test_the_rpo_of_writes_acknowledged_during_the_fault_counts_from_the_last_on
 
 
 def test_the_explanation_of_a_loss_is_in_time_order():
-    _, text, _ = classify_loss(failover(Mode.ASYNC))
+    text = report_text(failover(Mode.ASYNC).run("n2"))
     lines = text.splitlines()
     start = next(index for index, line in enumerate(lines) if "list-0=1 was acknowledged and is lost" in line)
     assert lines[start + 1 : start + 7] == [
@@ -797,7 +809,7 @@ def test_the_explanation_of_a_loss_is_in_time_order():
         "0.500 s: n2 became primary of epoch 2 (election) after comparing the logs of n2, n3; "
         "its log ended with offset 2 of epoch 1",
         "permitted: after a failover to n2: the election for epoch 2 found the write on none of n2, n3 "
-        "(clause failover_suffix)",
+        "(rule not-yet-replicated, clause failover_suffix)",
     ]
 
 
@@ -836,7 +848,7 @@ def test_clocks_of_the_machines_may_differ_by_the_tolerance():
 def test_memory_does_not_count_where_disks_are_guaranteed():
     script = failover(Mode.ASYNC)
     script.stored("n3", (1, 3), at=300, medium=Medium.MEMORY)
-    assert classify_loss(script)[0] == "permitted"
+    assert classify_loss(script.run("n2")).status == "permitted"
 
 
 def test_an_acknowledgement_that_names_no_node_is_attributed_to_the_epochs_primary():
@@ -846,10 +858,12 @@ def test_an_acknowledgement_that_names_no_node_is_attributed_to_the_epochs_prima
     script.injection("disk-loss", "n1", at=300, until=400)
     script.elected("n2", 2, at=500, log=(0, 0), heard=("n2", "n3"))
     script.final("n2", {"list-0": []})
-    status, text, _ = classify_loss(script)
-    assert status == "permitted"
+    run = script.run("n2")
+    loss = classify_loss(run)
+    text = report_text(run)
+    assert loss.status == "permitted"
     assert "acknowledged by n1 as offset 1" in text
-    assert "clause primary_disk_lost" in text
+    assert loss.permit == "primary_disk_lost"
 
 
 def test_a_lost_disk_plus_a_power_cut_is_permitted_as_a_loss_of_unflushed_copies():
@@ -860,9 +874,9 @@ def test_a_lost_disk_plus_a_power_cut_is_permitted_as_a_loss_of_unflushed_copies
     script.injection("power-cut", "n2", at=300, until=400)
     script.elected("n2", 2, at=500, log=(0, 0), heard=("n2", "n3"))
     script.final("n2", {"list-0": []})
-    status, text, _ = classify_loss(script)
-    assert status == "permitted"
-    assert "clause unflushed_copies_lost" in text
+    loss = classify_loss(script.run("n2"))
+    assert loss.status == "permitted"
+    assert loss.permit == "unflushed_copies_lost"
 
 
 def test_a_disk_lost_within_the_clock_error_after_the_election_permits_the_loss():

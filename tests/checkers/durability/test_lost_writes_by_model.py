@@ -8,6 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from checkers.durability.classifier import LossClassifier
+from checkers.evidence.copy_holders import count_copies
 from checkers.evidence.facts import RunFacts
 from harness.api.contract import Mode
 from tests.support.checkers.log_model import STEPS, World
@@ -22,25 +23,25 @@ def disagreements(world: World) -> list[str]:
     final_primary = world.finish()
     run = world.script.run(final_primary)
     facts = RunFacts(run)
-    classifier = LossClassifier(facts)
-    found = {
+    classifier, copies = LossClassifier(facts), count_copies(facts)
+    losses = {
         lost.write.value: lost.classification
         for lost in classifier.classify(facts.ledger.lost().nonzero()[0].tolist())
     }
     lost = {ack.entry.value: ack for ack in world.lost()}
     wrong = []
-    if set(found) != set(lost):
-        wrong.append(f"lost: checker {sorted(found)}, model {sorted(lost)}")
-    for value in sorted(set(found) & set(lost)):
+    if set(losses) != set(lost):
+        wrong.append(f"lost: checker {sorted(losses)}, model {sorted(lost)}")
+    for value in sorted(set(losses) & set(lost)):
         expected = world.ruling(lost[value])
-        if found[value].status != expected:
-            wrong.append(f"{value}: checker {found[value].status} ({found[value].rule}), model {expected}")
-    short = {write.value for write in facts.ledger.writes(classifier.copies.short)}
+        if losses[value].status != expected:
+            wrong.append(f"{value}: checker {losses[value].status} ({losses[value].rule}), model {expected}")
+    short = {write.value for write in facts.ledger.writes(copies.short)}
     if short != {ack.entry.value for ack in world.acks if ack.short}:
         wrong.append(
             f"short: checker {sorted(short)}, model {[a.entry.value for a in world.acks if a.short]}"
         )
-    if classifier.copies.unproved.any():
+    if copies.unproved.any():
         wrong.append("unproved copies, though every node reported at the end")
     return wrong
 

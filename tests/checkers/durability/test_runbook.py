@@ -29,36 +29,36 @@ def classify_rescue(mode, *, wiped, reached=NODES, reports=True):
     script.rescue("n3", reached)
     script.elected("n3", 2, at=STOPPED + 11, log=(1, 2), cause=Cause.OPERATOR)
     script.final("n3", {"list-0": [0]})
-    return classify_loss(script, "n3")
+    return classify_loss(script.run("n3"))
 
 
 @pytest.mark.parametrize("reports", [True, False])
 @pytest.mark.parametrize("mode", list(Mode))
 def test_a_write_held_by_a_node_that_the_operator_reached_may_not_be_lost(mode, reports):
-    ruling, text, _ = classify_rescue(mode, wiped=COPIES[mode][1:], reports=reports)
-    assert ruling == "forbidden"
+    loss = classify_rescue(mode, wiped=COPIES[mode][1:], reports=reports)
+    assert loss.status == "forbidden"
     if reports and mode is not Mode.SYNC:
-        assert "promoted n3 as the most advanced, but n1 had the write" in text
+        assert (loss.rule, loss.grounds.nodes) == ("voter-held-write", {"n1"})
 
 
 @pytest.mark.parametrize("mode", [mode for mode in Mode if "n3" not in COPIES[mode]])
 def test_a_write_held_only_by_nodes_that_the_operator_could_not_reach_may_be_lost(mode):
-    ruling, text, _ = classify_rescue(mode, wiped=COPIES[mode][1:], reached=("n2", "n3"))
-    assert ruling == "permitted"
-    assert ("failover_suffix" if mode is Mode.ASYNC else "operator_promoted_non_holder") in text
+    loss = classify_rescue(mode, wiped=COPIES[mode][1:], reached=("n2", "n3"))
+    assert loss.status == "permitted"
+    assert loss.permit == ("failover_suffix" if mode is Mode.ASYNC else "operator_promoted_non_holder")
 
 
 @pytest.mark.parametrize("mode", list(Mode))
 def test_losing_all_holders_disks_permits_the_loss_under_the_runbook(mode):
-    ruling, text, _ = classify_rescue(mode, wiped=COPIES[mode])
-    assert ruling == "permitted"
-    assert ("primary_disk_lost" if mode is Mode.ASYNC else "holders_disks_lost") in text
+    loss = classify_rescue(mode, wiped=COPIES[mode])
+    assert loss.status == "permitted"
+    assert loss.permit == ("primary_disk_lost" if mode is Mode.ASYNC else "holders_disks_lost")
 
 
 @pytest.mark.parametrize("mode", [Mode.ASYNC, Mode.QUORUM])
 def test_without_node_events_a_loss_is_permitted_if_the_operator_reached_no_holder(mode):
-    ruling, _, _ = classify_rescue(mode, wiped=COPIES[mode][1:], reached=("n2", "n3"), reports=False)
-    assert ruling == "permitted"
+    loss = classify_rescue(mode, wiped=COPIES[mode][1:], reached=("n2", "n3"), reports=False)
+    assert loss.status == "permitted"
 
 
 @pytest.mark.parametrize(

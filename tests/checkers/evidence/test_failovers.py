@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from checkers.evidence.failovers import failovers
+from checkers.evidence.failovers import Objection, failovers
 from harness.api.contract import Mode
 from harness.api.events import Cause
 from harness.api.injection import Evidence
@@ -14,11 +14,13 @@ from tests.support.checkers.recorded_runs import NODES, Script, ms
 
 
 def failover_pairs(run):
-    return [(each.former, each.successor) for each in failovers(run) if each.why_inconclusive is None]
+    return [
+        (takeover.former, takeover.successor) for takeover in failovers(run) if takeover.objection is None
+    ]
 
 
-def inconclusive_reasons(run):
-    return [each.why_inconclusive for each in failovers(run) if each.why_inconclusive is not None]
+def objections(run):
+    return [takeover.objection for takeover in failovers(run) if takeover.objection]
 
 
 def reported_failover(
@@ -56,13 +58,19 @@ def test_a_promotion_while_the_primary_is_up_is_no_failover():
     for fields in ({"fault": None}, {"at": 950}, {"fault": "slow"}):
         run = reported_failover(cause=Cause.OPERATOR, heard=("n2",), **fields).run("n2")
         assert failover_pairs(run) == []
-        assert "nothing shows that n1 was unavailable when n2 became the primary" in inconclusive_reasons(run)
+        assert objections(run) == [Objection.STILL_AVAILABLE]
     assert failover_pairs(reported_failover(cause=Cause.OPERATOR, heard=("n2",)).run("n2")) == [("n1", "n2")]
+
+
+def test_a_switchover_is_no_failover():
+    script = reported_failover(fault=None, heard=NODES)
+    script.injection("switchover", "n2", at=400, until=600)
+    assert objections(script.run("n2")) == [Objection.HANDED_OVER]
 
 
 def test_an_election_that_heard_the_former_primary_is_no_failover():
     run = reported_failover(fault=None, heard=NODES).run("n2")
-    assert failover_pairs(run) == [] and inconclusive_reasons(run)
+    assert failover_pairs(run) == [] and objections(run) == [Objection.STILL_AVAILABLE]
 
 
 def test_a_failover_counts_only_if_writes_were_acknowledged_shortly_before_the_fault():
@@ -71,9 +79,7 @@ def test_a_failover_counts_only_if_writes_were_acknowledged_shortly_before_the_f
     script.injection("kill", "n1", at=1200)
     script.append(1, at=1500, by="n2")
     script.final("n2", {"list-0": [0, 1]})
-    assert inconclusive_reasons(script.run("n2")) == [
-        "nothing had been acknowledged in the last 1 s before the fault"
-    ]
+    assert objections(script.run("n2")) == [Objection.NO_WRITE_BEFORE]
 
 
 def test_a_partition_that_blocks_writes_before_the_kill_counts_as_part_of_the_fault():
@@ -106,9 +112,7 @@ def test_a_failover_counts_only_if_the_new_primary_acknowledges_a_write():
     script.injection("kill", "n1", at=400, until=900)
     script.elected("n2", 2, at=500, log=(1, 1), heard=("n2", "n3"))
     script.final("n2", {"list-0": [0]})
-    assert inconclusive_reasons(script.run("n2", recovered=None)) == [
-        "n2 acknowledged nothing as the primary"
-    ]
+    assert objections(script.run("n2", recovered=None)) == [Objection.NO_WRITE_AFTER]
     assert failover_pairs(script.run("n2", recovered=True)) == [("n1", "n2")]
 
 

@@ -120,7 +120,7 @@ def test_a_write_lost_by_promoting_the_wrong_node_is_a_violation(tmp_path: Path)
     assert result.injections[-1].targets != ("n3",)
     durability = check(result, "durability")
     assert durability.verdict is Verdict.FAILED
-    assert "as the most advanced, but n3 had the write" in "\n".join(durability.findings[0].lines)
+    assert {rule for cause in result.causes for rule in cause.rules} == {"voter-held-write"}
 
 
 @pytest.mark.parametrize(

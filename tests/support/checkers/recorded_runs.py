@@ -10,7 +10,8 @@ from harness.api.contract import Contract, Mode, contract_for
 from harness.api.events import Cause, Elected, Medium, NodeEvent, Stored, Truncated
 from harness.api.fault import effects_of
 from harness.api.injection import Effect, Evidence, Injection
-from harness.api.system import MOST_ADVANCED
+from harness.api.observer import StatusSample
+from harness.api.system import MOST_ADVANCED, Role
 from harness.api.workload import Workload
 from harness.history.history import History, Operation, Outcome
 from harness.scenario import assembly
@@ -180,6 +181,13 @@ class Script:
         self.injections.append(injection)
         return injection
 
+    def partition(self, links: Iterable[tuple[str, str]], *, at: float = 100, until: float = 5_000) -> None:
+        """Add a partition whose probes prove that these links are cut."""
+        injection = self.injection("partition", at=at, until=until)
+        self.injections[-1] = replace(
+            injection, injected=(Evidence(what="probes", shown=True, cut=tuple(links)),)
+        )
+
     def rescue(self, node: str, compared: Iterable[str], *, at: float = STOPPED + 10) -> None:
         """Add the operator who helps in the end, by the runbook; its election is to be added as well."""
         promotion = self.injection("promote", node, at=at, until=at + 5, aim=MOST_ADVANCED)
@@ -206,6 +214,22 @@ class Script:
 def effects(fault: str, **options: Any) -> tuple[Effect, ...] | None:
     """Return what a built-in fault declares."""
     return effects_of(assembly.fault(FaultStep(fault=fault, at_s=0, options=options)))
+
+
+def apart(one: str, others: Iterable[str]) -> list[tuple[str, str]]:
+    """Return the links between a node and some others, in both directions."""
+    return [link for other in others for link in ((one, other), (other, one))]
+
+
+def samples(*terms: tuple[int, str | None, int], until: int = 9_000) -> tuple[StatusSample, ...]:
+    """Return samples every 250 ms. Each term is its start, its primary (None: nobody answers) and its epoch."""
+    statuses = []
+    for at in range(0, until, 250):
+        _, primary, epoch = [term for term in terms if term[0] <= at][-1]
+        for node in NODES:
+            role = primary and (Role.PRIMARY if node == primary else Role.REPLICA)
+            statuses.append(StatusSample(at_ns=ms(at), node=node, role=role, epoch=epoch))
+    return tuple(statuses)
 
 
 def ms(time_ms: float) -> int:

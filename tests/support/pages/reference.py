@@ -60,7 +60,7 @@ def current_pages() -> dict[Path, str]:
             text = replace_part(
                 text, f"make reference: {mark}", re.sub(r"\n{3,}", "\n\n", "\n".join(lines).strip()) + "\n"
             )
-        pages[DIRECTORY / name] = text
+        pages[(DIRECTORY / name).resolve()] = text
     return pages
 
 

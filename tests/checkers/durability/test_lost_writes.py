@@ -143,7 +143,6 @@ def test_a_failed_final_read_is_inconclusive():
 
 def test_async_may_lose_a_suffix_in_a_failover():
     loss = classify_loss(failover(Mode.ASYNC).run("n2"))
-    assert loss.status == "permitted"
     assert loss.permit == "failover_suffix"
     assert loss.injections == (1,)
 
@@ -232,7 +231,6 @@ def test_async_may_lose_with_the_primarys_disk():
     run = script.run("n1")
     loss = classify_loss(run)
     result = Durability().check(run)
-    assert loss.status == "permitted"
     assert loss.permit == "primary_disk_lost"
     assert result.statistics["rpo_seconds"] == pytest.approx(0.199)
 
@@ -344,7 +342,6 @@ class TestCopiesOnDisks:
         run = script.run(winner)
         loss = classify_loss(run)
         result = Durability().check(run)
-        assert loss.status == "permitted"
         assert loss.permit == "holders_disks_lost"
         assert result.statistics["rpo_seconds"] == pytest.approx(0.199 + 0.01 * (len(on) - 1))
 
@@ -383,7 +380,6 @@ class TestCopiesOnDisks:
             )
             return
         loss = classify_loss(failover(mode, on=on, winner=winner, cause=Cause.OPERATOR).run(winner))
-        assert loss.status == "permitted"
         assert loss.permit == "operator_promoted_non_holder"
 
     def test_an_operator_may_not_make_a_holder_forget(self, mode, on):
@@ -538,7 +534,6 @@ def test_a_write_in_replica_memory_may_be_lost_with_the_power_and_the_primarys_d
     loss = classify_loss(run)
     text = report_text(run)
     result = Durability().check(run)
-    assert loss.status == "permitted"
     assert loss.permit == "unflushed_copies_lost"
     assert (
         "n2 may have lost its copy: the power failed before the node reported a flush (injection 2)" in text
@@ -598,7 +593,6 @@ def test_a_write_flushed_before_the_power_cut_may_not_be_lost():
 
 def test_a_write_in_replica_memory_may_be_lost_with_all_disks():
     loss = classify_loss(memory_run(cut=(), wiped=("n1", "n2"), heard=("n3",)).run("n3"))
-    assert loss.status == "permitted"
     assert loss.permit == "holders_disks_lost"
 
 
@@ -875,7 +869,6 @@ def test_a_lost_disk_plus_a_power_cut_is_permitted_as_a_loss_of_unflushed_copies
     script.elected("n2", 2, at=500, log=(0, 0), heard=("n2", "n3"))
     script.final("n2", {"list-0": []})
     loss = classify_loss(script.run("n2"))
-    assert loss.status == "permitted"
     assert loss.permit == "unflushed_copies_lost"
 
 

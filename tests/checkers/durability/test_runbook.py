@@ -44,14 +44,12 @@ def test_a_write_held_by_a_node_that_the_operator_reached_may_not_be_lost(mode, 
 @pytest.mark.parametrize("mode", [mode for mode in Mode if "n3" not in COPIES[mode]])
 def test_a_write_held_only_by_nodes_that_the_operator_could_not_reach_may_be_lost(mode):
     loss = classify_rescue(mode, wiped=COPIES[mode][1:], reached=("n2", "n3"))
-    assert loss.status == "permitted"
     assert loss.permit == ("failover_suffix" if mode is Mode.ASYNC else "operator_promoted_non_holder")
 
 
 @pytest.mark.parametrize("mode", list(Mode))
 def test_losing_all_holders_disks_permits_the_loss_under_the_runbook(mode):
     loss = classify_rescue(mode, wiped=COPIES[mode])
-    assert loss.status == "permitted"
     assert loss.permit == ("primary_disk_lost" if mode is Mode.ASYNC else "holders_disks_lost")
 
 

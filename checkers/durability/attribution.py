@@ -3,7 +3,8 @@
 This module returns only data, which `checkers.durability.explanation` turns into sentences.
 """
 
-from collections.abc import Sequence
+import enum
+from collections.abc import Mapping, Sequence, Set
 
 import numpy as np
 from msgspec import Struct
@@ -12,12 +13,21 @@ from msgspec.structs import replace
 from checkers.durability.classification import Classification, LossStatus, LostElement, ViolationKind
 from checkers.evidence.copy_holders import count_copies
 from checkers.evidence.facts import RunFacts
-from checkers.evidence.fault_effects import FOREVER
+from checkers.evidence.fault_effects import FOREVER, active_injections, possibly_down_nodes
 from checkers.evidence.ledger import LedgerRow
-from harness.api import Effect, Injection
+from harness.api import Effect, Injection, Medium
+from harness.api.configuration import Copy
 
 FAULTS = 3
 """An explanation mentions at most this many faults, besides those that destroyed copies."""
+
+
+class Alone(enum.Enum):
+    """Why a write provably reached no replica before its acknowledgement."""
+
+    REPLICAS_DOWN = enum.auto()
+    ISOLATED = enum.auto()
+    OTHER = enum.auto()
 
 
 class Attribution(Struct, frozen=True, kw_only=True):
@@ -28,19 +38,24 @@ class Attribution(Struct, frozen=True, kw_only=True):
     classification: Classification
     kind: str
     """The last part of the finding's key."""
-    alone: bool
-    """Whether the write provably reached no other node's disk before its acknowledgement."""
+    alone: Alone | None
     faults: Sequence[Injection]
     """The faults that explain the loss, and those that were active at the acknowledgement."""
+    required: Set[str]
+    """If a black-box rule found that a guaranteed copy should have remained, the nodes that may have had it."""
     destroyer: Injection | None
-    """The fault that destroyed the last copy or, without node events, the last one that may have done so."""
+    """The fault that destroyed the last copy. Without node events, it is the last one that may have done so, and
+    it affected a `required` node if there is one."""
     successor: LedgerRow | None
     """The next write that survived, if another node acknowledged it. Set only without node events."""
+    onsets_ns: Mapping[int, int]
+    """See `late_onsets_ns`."""
 
     @property
     def later_faults(self) -> list[Injection]:
-        """The `faults` that began after the acknowledgement."""
-        return [fault for fault in self.faults if fault.from_ns > self.write.end_ns]
+        """The `faults` that took effect after the acknowledgement."""
+        acked_ns = self.write.end_ns
+        return [fault for fault in self.faults if fault.from_ns > acked_ns or fault.id in self.onsets_ns]
 
 
 def attribute(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Attribution:
@@ -49,16 +64,49 @@ def attribute(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Attrib
     reported = classification.copies or classification.election
     alone = None if reported else _acknowledged_alone(facts, ids)
     lost = replace(first, write=alone or first.write)
+    remained = classification.cause in (ViolationKind.COPY_REMAINED, ViolationKind.NO_FAILOVER)
+    required = classification.grounds.nodes if remained and not alone else frozenset()
     attribution = Attribution(
         write=lost.write,
         classification=classification,
         kind=classification.kind,
-        alone=alone is not None,
+        alone=_why_alone(facts, alone) if alone else None,
         faults=_faults(facts, lost),
-        destroyer=_last_destroyer(facts, lost, alone=alone is not None),
+        required=required,
+        destroyer=_crash_of(facts, lost.write, required) if required else _last_destroyer(facts, lost, alone),
         successor=None if reported else _successor(facts, lost.write),
+        onsets_ns=late_onsets_ns(facts, lost.write),
     )
     return replace(attribution, kind=_kind(attribution))
+
+
+def late_onsets_ns(facts: RunFacts, write: LedgerRow) -> dict[int, int]:
+    """Map the id of each crash that was being injected at an acknowledgement to a time by which it took effect.
+
+    A fault takes some milliseconds to inject, and a reply takes time to arrive. A client may therefore receive an
+    acknowledgement after the start of the fault that kills the node, although the node sent it before it crashed.
+    """
+    primary = facts.primary_of(write)
+    # If the node that replied is unknown, only a crash of all nodes certainly affected it.
+    replied = {primary} if primary else set(facts.contract.nodes)
+    return {
+        fault.id: max(fault.injected_ns, write.end_ns)
+        for fault in facts.run.injections
+        if fault.has_effect(Effect.KILLED) and replied.issubset(fault.targets)
+        if fault.injected_ns and fault.from_ns <= write.end_ns and write.call_ns <= fault.injected_ns
+    }
+
+
+def copies_without_power(facts: RunFacts, loss: Attribution) -> tuple[Copy, ...]:
+    """Return the value of `Diagnosis.without_power` for a loss."""
+    if not (loss.destroyer and loss.destroyer.has_effect(Effect.MEMORY_LOST)):
+        return ()
+    nodes, primary = set(loss.required).intersection(loss.destroyer.targets), facts.primary_of(loss.write)
+    on_replica_disks = (
+        facts.contract.copies.count > 1 and facts.contract.copies.replica_storage is Medium.DISK
+    )
+    of_primary = (Copy.PRIMARY_DISK,) if primary in nodes or (nodes and primary is None) else ()
+    return (*of_primary, Copy.REPLICA_DISK) if on_replica_disks and nodes - {primary} else of_primary
 
 
 def possible_causes(facts: RunFacts, classification: Classification) -> tuple[str, ...]:
@@ -114,7 +162,25 @@ def _kind(attribution: Attribution) -> str:
     return f"{classification.kind}+power-cut" if power_cut and restarted else classification.kind
 
 
-def _last_destroyer(facts: RunFacts, lost: LostElement, *, alone: bool) -> Injection | None:
+def _crash_of(facts: RunFacts, write: LedgerRow, nodes: Set[str]) -> Injection | None:
+    """Return the fault after which none of the nodes may have had the write, or None if no node crashed.
+
+    A node that loses a write does so at its first power cut or, if there is none, at its first other crash.
+    """
+    following = facts.next_surviving(write.key, write.end_ns)
+    until_ns = following.end_ns if following else FOREVER
+    later = active_injections(facts.run.injections, since_ns=write.call_ns, until_ns=until_ns)
+    later = [fault for fault in later if (fault.injected_ns or FOREVER) >= write.call_ns]
+    for effects in ((Effect.MEMORY_LOST,), (Effect.KILLED, Effect.PARTLY_KILLED)):
+        crashes = sorted(
+            (fault for fault in later if fault.has_effect(*effects)), key=lambda fault: -fault.from_ns
+        )
+        if first_crashes := {node: crash for crash in crashes for node in crash.targets if node in nodes}:
+            return max(first_crashes.values(), key=lambda crash: crash.from_ns)
+    return None
+
+
+def _last_destroyer(facts: RunFacts, lost: LostElement, alone: LedgerRow | None) -> Injection | None:
     faults = destroying_faults(facts, lost.write, lost.classification)
     if copies := lost.classification.copies:
         last = max(copies, key=lambda copy: copy.lost_ns or FOREVER)
@@ -151,6 +217,16 @@ def _acknowledged_alone(facts: RunFacts, ids: Sequence[int]) -> LedgerRow | None
     alone = np.array([holders.disk | holders.unknown == {holders.primary} for holders in copies.patterns])
     rows = alone[copies.pattern] & ledger.lost() & np.isin(ledger.id, ids)
     return next(ledger.writes(rows), None) if len(facts.contract.nodes) > 1 else None
+
+
+def _why_alone(facts: RunFacts, write: LedgerRow) -> Alone:
+    replicas = set(facts.contract.nodes) - {facts.primary_of(write)}
+    down = replicas & possibly_down_nodes(facts.run.injections, write.end_ns)
+    active = active_injections(facts.run.injections, since_ns=write.call_ns, until_ns=write.end_ns)
+    if down == replicas:
+        return Alone.REPLICAS_DOWN
+    partitioned = any(evidence.cut for injection in active for evidence in injection.injected)
+    return Alone.ISOLATED if partitioned and not down else Alone.OTHER
 
 
 def _successor(facts: RunFacts, write: LedgerRow) -> LedgerRow | None:

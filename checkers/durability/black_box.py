@@ -126,7 +126,7 @@ def fault_may_hide_failover(loss: BlackBoxLoss) -> Grounds | None:
     single = len(loss.contract.nodes) == 1
     if loss.run.reports or loss.origin or not (single or not loss.run.statuses or loss.destroyed(None)):
         return None
-    # A single node may be an endpoint of several servers, but a power cut does not make an operator fail over.
+    # A single node is an endpoint of several servers here, but a power cut does not make an operator fail over.
     manual = loss.contract.failover.kind is Failover.MANUAL
     harmless = (Effect.MEMORY_LOST,) if single and manual and not loss.destroyed(None) else ()
     for injection in _active_faults(loss):
@@ -180,7 +180,7 @@ def no_failover(loss: BlackBoxLoss) -> Grounds:
 
     Example: n1 acknowledges a write, loses power, and restarts as the primary without the write.
     """
-    return Grounds()
+    return Grounds(nodes={loss.primary} if loss.primary else set())
 
 
 # The rules of replicated modes look for a cause that explains the loss for one of the holder sets.
@@ -322,7 +322,7 @@ def guaranteed_copy_remained(loss: BlackBoxLoss) -> Grounds:
 
     Example: In `quorum`, n1 loses its disk, n2 and n3 lose power, and the write is missing after they restart.
     """
-    return Grounds(others=loss.destroyed(loss.origin))
+    return Grounds(nodes=frozenset().union(*loss.intact_holders()), others=loss.destroyed(loss.origin))
 
 
 def _active_faults(loss: BlackBoxLoss) -> list[Injection]:

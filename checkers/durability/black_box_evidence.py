@@ -43,10 +43,11 @@ class BlackBoxLoss:
     def __init__(self, facts: RunFacts, trace: WriteTrace, horizon_ns: int | None = None) -> None:
         self.facts, self.run, self.contract = facts, facts.run, facts.contract
         self.terms, self.reach = facts.run.derived(Terms), facts.run.derived(Reachability)
-        self.origin, self.call_ns, self.existed_ns = trace.write.node, trace.write.call_ns, trace.existed_ns
+        self.origin = trace.write.node or facts.run.only_server
+        self.call_ns, self.existed_ns = trace.write.call_ns, trace.existed_ns
         self.degraded, self._write = trace.degraded, trace.write
         following = facts.next_surviving(trace.write.key, trace.existed_ns)
-        self.successor = following.node if following else facts.run.final_primary
+        self.successor = (following.node or facts.run.only_server) if following else facts.run.final_primary
         self.successor_ns = following.end_ns if following else FOREVER
         self.horizon_ns = (
             FOREVER if following is None or self._two_primaries(following) else self.successor_ns
@@ -147,6 +148,8 @@ class BlackBoxLoss:
     def deposed(self) -> bool:
         """Whether the primary may have changed between the write and its horizon."""
         successor = self.successor
+        if self.run.only_server and successor == self.origin:
+            return False
         if successor is None or (
             successor != self.origin and (self.origin or self._shown_ns(successor) is None)
         ):

@@ -41,7 +41,7 @@ class ViolationKind(enum.StrEnum):
 
 
 class Grounds(Struct, frozen=True, kw_only=True):
-    """The facts that made a rule match. The rule's docstring gives the meaning of the fields that it sets."""
+    """The facts that made a rule match. The rule's sentence in `reasons` shows what each field means."""
 
     node: str | None = None
     nodes: Set[str] = frozenset()

@@ -10,10 +10,13 @@ import numpy as np
 from msgspec.structs import replace
 
 from checkers.durability.attribution import (
+    Alone,
     Attribution,
     attribute,
     certain_ns,
+    copies_without_power,
     destroying_faults,
+    late_onsets_ns,
     possible_causes,
 )
 from checkers.durability.classification import LossStatus, LostElement, ViolationKind
@@ -22,7 +25,7 @@ from checkers.evidence.copy_lifetimes import Copy, CopyLoss
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.positions import position_at
-from checkers.evidence.text import at, becomes_primary, fault_name, listed, names, seconds, with_explanation
+from checkers.evidence.text import at, becomes_primary, fault_name, fault_step, listed, names, seconds
 from harness.api import (
     Cause,
     Diagnosis,
@@ -31,9 +34,11 @@ from harness.api import (
     ExplanationStep,
     Finding,
     Injection,
+    Medium,
     Permit,
     Verdict,
 )
+from harness.api.checker import in_order
 from harness.api.injection import only_maintenance
 from harness.api.system import LEAST_ADVANCED
 from harness.text import lost_of, plural
@@ -51,6 +56,12 @@ _ASSESSMENTS = {
     LossStatus.PERMITTED: "{} permits it",
     LossStatus.FORBIDDEN: "{} forbids it",
     LossStatus.UNPROVED: "the evidence does not show whether {} permits it",
+}
+
+_ALONE = {
+    Alone.REPLICAS_DOWN: "while all replicas were down",
+    Alone.ISOLATED: "while it was isolated from all replicas",
+    Alone.OTHER: "before any replica had confirmed it",
 }
 
 _COPY_LOSSES = {
@@ -72,7 +83,12 @@ def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> D
         sentence = _describe_loss_without_election(facts, loss, ids)
         steps, decisive = _steps_without_election(facts, loss)
     if destroyer and classification.copies:
-        sentence = f"At {at(destroyer.from_ns)} {fault_name(destroyer)} destroyed the last copy. {sentence}"
+        when = (
+            f"By {at(onset_ns)}"
+            if (onset_ns := loss.onsets_ns.get(destroyer.id))
+            else f"At {at(destroyer.from_ns)}"
+        )
+        sentence = f"{when} {fault_name(destroyer)} destroyed the last copy. {sentence}"
     diagnosis = Diagnosis(
         clause=f"{classification.status}-loss",
         title=_title(facts, classification.status, len(ids)),
@@ -80,14 +96,18 @@ def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> D
         operations=sorted(ids, key=lambda id_: id_ != write.id),
         lost=True,
         lost_ns=certain_ns(facts, write, classification),
+        without_power=copies_without_power(facts, loss),
         possible_causes=possible_causes(facts, classification),
         # Writes that were logged but never applied have one cause, so a finding about any of them is enough.
         involved_ids=[ids] if classification.cause is ViolationKind.NOT_IN_STATE else list(zip(ids)),
         consequence=(len(ids), "acknowledged write was lost", "acknowledged writes were lost"),
     )
-    faults = dict.fromkeys((destroyer, *loss.faults, *destroying_faults(facts, write, classification)))
+    faults = filter(None, (destroyer, *loss.faults, *destroying_faults(facts, write, classification)))
+    by_id = {fault.id: fault_step(fault) for fault in faults}
+    late = [_moved(by_id[id_], at_ns) for id_, at_ns in loss.onsets_ns.items() if id_ in by_id]
     steps[steps.index(decisive)] = replace(decisive, kind=loss.kind, decisive=True)
-    return with_explanation(diagnosis, *filter(None, faults), *steps)
+    on_time = (step for id_, step in by_id.items() if id_ not in loss.onsets_ns)
+    return replace(diagnosis, steps=in_order((*on_time, *steps, *late)), injections=tuple(by_id))
 
 
 def loss_explanation(facts: RunFacts, lost: LostElement) -> Finding:
@@ -97,13 +117,14 @@ def loss_explanation(facts: RunFacts, lost: LostElement) -> Finding:
         *classification.injections,
         *(fault.id for fault in destroying_faults(facts, write, classification)),
     }
+    onsets_ns = late_onsets_ns(facts, write)
     entry = "" if write.offset is None else f" as offset {write.offset} of epoch {write.epoch}"
     degraded = ", marked as degraded" if write.degraded else ""
     events = [
         (write.call_ns, f"invoked: {write.element}"),
         (write.end_ns, f"acknowledged by {facts.primary_of(write) or 'an unknown node'}{entry}{degraded}"),
-        *_copy_events(classification.copies),
-        *(_fault_event(injection) for injection in facts.run.injections if injection.id in ids),
+        *_copy_events(classification.copies, onsets_ns),
+        *(_fault_event(injection, onsets_ns) for injection in facts.run.injections if injection.id in ids),
         *map(_election_event, filter(None, [classification.election])),
     ]
     lines = [f"{at(time_ns)}: {text}" for time_ns, text in sorted(events, key=lambda event: event[0])]
@@ -176,17 +197,44 @@ def _describe_loss_without_election(facts: RunFacts, loss: Attribution, ids: Seq
     sentence = f"At {at(write.end_ns)} {facts.primary_of(write) or 'the system'} acknowledged {which}"
     handovers, cause = [fault for fault in loss.faults if fault in facts.switchovers], loss.destroyer
     if loss.alone:
-        sentence += " while it was isolated from all replicas"
+        sentence += f" {_ALONE[loss.alone]}"
     elif loss.faults and loss.faults[0] not in later and not (cause or handovers):
         sentence += f", during {fault_name(loss.faults[0])}"
-    if not (cause or loss.successor):
+    if not (cause or loss.successor or loss.required):
         # A kill is the most likely cause, because it discards the process's buffers.
         cause = min(later, key=lambda fault: not fault.has_effect(Effect.KILLED), default=None)
     after = f"after {fault_name(cause)} at {at(cause.from_ns)}, " if cause else ""
+    if cause and cause.id in loss.onsets_ns:
+        after = f"after {fault_name(cause)}, which took effect by {at(loss.onsets_ns[cause.id])}, "
     sentence += f"; {after}{_describe_aftermath(facts, (*later, *handovers), loss.successor)}."
     if classification.status is LossStatus.UNPROVED:
         sentence += f" The evidence is inconclusive: {reason(facts, write, classification)}."
-    return sentence
+    return sentence + _describe_required_copy(facts, loss) if loss.required else sentence
+
+
+def _describe_required_copy(facts: RunFacts, loss: Attribution) -> str:
+    """Name the copy that should have prevented the loss, and the destroyed copies that do not permit it."""
+    contract, destroyed = facts.contract, loss.classification.grounds.others
+    place = "on" if contract.copies.replica_storage is Medium.MEMORY else "on the disk of"
+    copy = f"a copy {place} {listed(loss.required).replace(' and ', ' or ')}"
+    if len(loss.required) > 1 and not destroyed:
+        copy = f"copies {contract.guarantee}"
+    text = f" The mode required {copy}"
+    if loss.destroyer is None:
+        text += ", and no fault caused a crash there"
+    elif loss.destroyer.has_effect(Effect.MEMORY_LOST):
+        text += ", which had to survive that power cut"
+    return (
+        f"{text}. Losing the data of {listed(destroyed)} does not permit the loss."
+        if destroyed
+        else f"{text}."
+    )
+
+
+def _moved(step: ExplanationStep, onset_ns: int) -> ExplanationStep:
+    """Move the step of a fault from the start of its injection to the time by which it took effect."""
+    text = step.text.removesuffix(f", by {at(onset_ns)}")
+    return replace(step, at_ns=onset_ns, text=f"{text}; the injection began at {at(step.at_ns or 0)}")
 
 
 def _describe_aftermath(facts: RunFacts, faults: Sequence[Injection], successor: LedgerRow | None) -> str:
@@ -254,7 +302,7 @@ def _first_truncation(copies: Iterable[Copy]) -> tuple[int, str]:
     return min(truncations, default=(0, ""))
 
 
-def _copy_events(copies: Sequence[Copy]) -> Iterator[tuple[int, str]]:
+def _copy_events(copies: Sequence[Copy], onsets_ns: Mapping[int, int]) -> Iterator[tuple[int, str]]:
     for node in dict.fromkeys(copy.node for copy in copies):
         shown = sorted((copy for copy in copies if copy.node == node), key=lambda copy: copy.memory_ns)
         if omitted := shown[COPIES - 1 : -1]:
@@ -270,13 +318,17 @@ def _copy_events(copies: Sequence[Copy]) -> Iterator[tuple[int, str]]:
                 yield copy.disk_ns, f"{node} held the write on disk"
             if copy.loss is not None and copy.lost_ns is not None:
                 by = "" if copy.injection is None else f" (injection {copy.injection})"
-                yield copy.lost_ns, f"{node} {_COPY_LOSSES[copy.loss]}{by}"
+                lost_ns = (
+                    copy.lost_ns if copy.injection is None else onsets_ns.get(copy.injection, copy.lost_ns)
+                )
+                yield lost_ns, f"{node} {_COPY_LOSSES[copy.loss]}{by}"
 
 
-def _fault_event(injection: Injection) -> tuple[int, str]:
+def _fault_event(injection: Injection, onsets_ns: Mapping[int, int]) -> tuple[int, str]:
     targets = f" of {names(injection.targets)}" if injection.targets else ""
     until = "" if injection.until_ns is None else f", until {at(injection.until_ns)}"
-    return injection.from_ns, f"injection {injection.id}: {injection.fault}{targets}{until}"
+    text = f"injection {injection.id}: {injection.fault}{targets}{until}"
+    return onsets_ns.get(injection.id, injection.from_ns), text
 
 
 def _election_event(election: Elected) -> tuple[int, str]:

@@ -9,7 +9,7 @@ The result is inconclusive if no write was acknowledged, or if the final state c
 
 from array import array
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence, Set
 from functools import partial
 from itertools import islice
 from typing import Any
@@ -22,6 +22,7 @@ from checkers.durability.classifier import LossClassifier
 from checkers.durability.explanation import VERDICTS, loss_diagnosis, loss_explanation
 from checkers.durability.integrity import integrity_violations
 from checkers.evidence.facts import RunFacts
+from checkers.evidence.fault_effects import active_injections
 from checkers.evidence.ledger import Ledger
 from checkers.evidence.text import (
     at,
@@ -35,6 +36,7 @@ from harness.api import (
     Checker,
     CheckResult,
     Diagnosis,
+    Effect,
     Elected,
     ExplanationStep,
     Finding,
@@ -180,6 +182,9 @@ def _summarize_other_violations(others: Sequence[Finding]) -> str:
 EXPLANATIONS = 10
 """The maximum number of lost writes that are explained in detail. The others are only counted."""
 
+_BLOCKED_NS = 1_000_000_000
+"""A primary that leaves a write unacknowledged for this long has stopped serving."""
+
 
 class _LossGroup:
     """Losses that have the same status and the same cause."""
@@ -210,7 +215,7 @@ class LossTotals:
             counts[str(status)], counted = len(new), np.concatenate((counted, new))
         return {"lost": len(counted), **counts}
 
-    def rpo(self, ledger: Ledger, injections: Iterable[Injection]) -> dict[str, Any]:
+    def rpo(self, ledger: Ledger, injections: Sequence[Injection]) -> dict[str, Any]:
         """Return the measured RPO: the lost operations and bytes, and the longest loss window in seconds."""
         return {
             "rpo_operations": self.counts()["lost"],
@@ -242,30 +247,27 @@ class LossTotals:
                     findings.append(summarize_remaining(VERDICTS[status], f"{what}, {status}", entries))
                 yield from (replace(finding, diagnosis=diagnosis) for finding in findings)
 
-    def _loss_windows_ns(self, ledger: Ledger, injections: Iterable[Injection]) -> Iterator[int]:
+    def _loss_windows_ns(self, ledger: Ledger, injections: Sequence[Injection]) -> Iterator[int]:
         """Divide all lost writes into windows of time, and yield the length of each window.
 
-        A window starts at the acknowledgement of its oldest write. It ends at the acknowledgement of its newest
-        write, or at the start of the fault that caused the loss if that is later. A lost write starts a new window
-        if a different fault caused its loss, and its node acknowledged a surviving write since the previous loss.
+        A window starts at the acknowledgement of its oldest write, and ends when the node stopped serving after
+        its newest write. A lost write starts a new window if a different fault caused its loss, and its node
+        acknowledged a surviving write since the previous loss.
         """
-        began_ns = {injection.id: injection.from_ns for injection in injections}
         survived = ledger.acknowledged() & ledger.present
         causes: set[int] = set()
-        start_ns = previous_ns = end_ns = 0
+        start_ns = newest = 0
         for index in np.argsort(ledger.return_ns[np.asarray(self._rows)], kind="stable"):
             row, cause = self._rows[index], self._causes[index]
             at_ns = int(ledger.return_ns[row])
-            if not causes:
-                start_ns = at_ns
-            elif cause >= 0 and cause not in causes:
-                between = (ledger.call_ns > previous_ns) & (ledger.return_ns < at_ns)
+            if causes and cause >= 0 and cause not in causes:
+                between = (ledger.call_ns > ledger.return_ns[newest]) & (ledger.return_ns < at_ns)
                 if (survived & between & (ledger.node == ledger.node[row])).any():
-                    yield end_ns - start_ns
-                    start_ns, end_ns, causes = at_ns, at_ns, set()
+                    yield _stopped_serving_ns(ledger, injections, newest, causes) - start_ns
+                    causes = set()
+            start_ns, newest = start_ns if causes else at_ns, row
             causes.add(cause)
-            previous_ns, end_ns = at_ns, max(end_ns, at_ns, began_ns.get(cause, 0))
-        yield end_ns - start_ns
+        yield _stopped_serving_ns(ledger, injections, newest, causes) - start_ns if causes else 0
 
     def _with(self, status: LossStatus) -> Iterator[_LossGroup]:
         return (group for key, group in self._groups.items() if key[0] is status)
@@ -281,3 +283,21 @@ class LossTotals:
         self._bytes += write.size_bytes
         self._rows.append(write.row)
         self._causes.append(next(iter(loss.classification.injections), -1))
+
+
+def _stopped_serving_ns(ledger: Ledger, injections: Sequence[Injection], row: int, causes: Set[int]) -> int:
+    """Return when a node stopped serving after it had acknowledged the lost write in `row`, the last of a window.
+
+    That is the start of the faults `causes`, or of an earlier fault that stopped the node. If a client had invoked
+    another write long before then, the node was already unable to serve that write, so the invocation counts.
+    """
+    write = ledger.write(row)
+    cause_ns = max((injection.from_ns for injection in injections if injection.id in causes), default=0)
+    stops_ns = (
+        injection.from_ns
+        for injection in active_injections(injections, since_ns=write.end_ns)
+        if injection.has_effect(Effect.KILLED, Effect.PAUSED) and write.node in (None, *injection.targets)
+    )
+    stopped_ns = max(write.end_ns, min((cause_ns, *stops_ns)))
+    next_call_ns = int(ledger.call_ns[ledger.call_ns >= write.end_ns].min(initial=stopped_ns))
+    return next_call_ns if stopped_ns - next_call_ns > _BLOCKED_NS else stopped_ns

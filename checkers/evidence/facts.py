@@ -216,7 +216,7 @@ class RunFacts:
     def primary_of(self, write: LedgerRow) -> str | None:
         """Return the node that acknowledged a write. If the reply names none, use the primary of its epoch."""
         if write.node is not None or write.epoch is None:
-            return write.node
+            return write.node or self.run.only_server
         election = self.lineage.elections.get(write.epoch)
         return election.node if election else None
 

@@ -221,9 +221,10 @@ def _objection(facts: RunFacts, former: _Term, term: _Term, until_ns: int) -> Ob
         if not (_elected_without(term.election, former.node) or _replaced_in_recovery(run, term, causes)):
             return Objection.STILL_AVAILABLE
     fault_ns = max((fault.from_ns for fault in causes), default=term.at_ns)
+    first_ns = min((fault.from_ns for fault in causes), default=fault_ns)
     # Another fault may have blocked writes before the former primary failed. If so, look for writes before it.
-    blocking = active_injections(disruptive, since_ns=fault_ns, until_ns=fault_ns)
-    blocked_ns = min((fault.from_ns for fault in blocking), default=fault_ns)
+    blocking = active_injections(disruptive, since_ns=first_ns, until_ns=fault_ns)
+    blocked_ns = min((first_ns, *(fault.from_ns for fault in blocking)))
     returns_ns = facts.ledger.return_ns[facts.ledger.acknowledged()]
     if not ((returns_ns >= blocked_ns - RECENT_ACK_NS) & (returns_ns <= fault_ns)).any():
         return Objection.NO_WRITE_BEFORE

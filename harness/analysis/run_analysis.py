@@ -112,8 +112,10 @@ def build_recorded_run(recording: Recording, state: RunState, limits: Limits) ->
         # Ignore the log positions (epoch and offset) in replies, because only complete node events show in which
         # epoch an entry was written. A new primary may acknowledge an entry from an older epoch.
         history = without_positions(history)
+    contract = recording.system.contract().under(recording.injections)
+    others_possible = assembly.is_endpoints(scenario.backend) or assembly.is_deployment(scenario.system)
     return RecordedRun(
-        contract=recording.system.contract().under(recording.injections),
+        contract=contract,
         workload=recording.workload,
         history=history,
         events=reports.events,
@@ -122,6 +124,7 @@ def build_recorded_run(recording: Recording, state: RunState, limits: Limits) ->
         reports=reports.complete,
         statuses=() if reports.complete else recording.statuses,
         final_primary=state.final_primary,
+        only_server=contract.nodes[0] if scenario.nodes == 1 and not others_possible else None,
         first_primary=state.first_primary,
         last_primary=state.last_primary,
         recovered=state.recovered,

@@ -17,6 +17,7 @@ from typing import Any, Protocol, TypeVar, runtime_checkable
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
+from harness.api.configuration import Copy
 from harness.api.contract import Contract, Guarantee
 from harness.api.events import NodeEvent
 from harness.api.injection import Effect, Injection
@@ -62,6 +63,8 @@ class Diagnosis(Struct, frozen=True, kw_only=True):
     """When the loss of the first write became certain. This may be long after the guarantee was violated."""
     rules: Mapping[str, int] = {}
     """The rules that decided whether the losses are permitted, each with the number of values that it decided."""
+    without_power: tuple[Copy, ...] = ()
+    """The types of copy that the lost writes had to have on a disk, and whose node then lost power."""
     possible_causes: tuple[str, ...] = ()
     """Other possible causes of these findings, in the form `checker[/clause[/shape]]`."""
     involved_ids: Sequence[Sequence[int]] = ()
@@ -120,6 +123,8 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
     """An interrupt or an error stopped the clients, so faults may have ended early or never been injected."""
     statuses: Sequence[StatusSample] = ()
     """Samples of the nodes' roles, in time order. Empty in a simulation, and if the system reports node events."""
+    only_server: str | None = None
+    """The only node, if Acked started it and no other server exists. It acknowledged all writes."""
     first_primary: str | None = None
     """The primary when the clients started, if known."""
     last_primary: str | None = None

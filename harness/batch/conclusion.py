@@ -135,18 +135,22 @@ def describe_finding(
     system: str, occurrences: Sequence[tuple[JournalEntry, RootCause]], shortest: Counterexample | None
 ) -> BatchFinding:
     """Return the finding for a group of runs that have the same root cause."""
-    example, cause = min(occurrences, key=lambda pair: pair[0].summary.directory is None)
+    example, cause = min(
+        occurrences, key=lambda pair: (pair[1].explained_by, pair[0].summary.directory is None)
+    )
+    losses = {run.test_case: loss for run, loss in occurrences if loss.explained_by == cause.key}
     return BatchFinding(
         key=cause.key,
         system=system,
         title=brief(cause.title),
         sentence=brief(cause.sentence),
         runs=len(occurrences),
-        lost=sum(run.summary.lost or 0 for run, _ in occurrences if loses(run, cause.key)),
+        lost=sum(run.summary.lost or 0 for run, seen in occurrences if loses(run, seen.key)),
         test_cases=tuple(dict.fromkeys(run.test_case for run, _ in occurrences)),
         seeds=tuple(sorted({run.summary.seed for run, _ in occurrences})[:MOST_SEEDS]),
         example=example.summary,
         shortest=shortest,
+        notes=tuple(f"In {name}, {loss.title}. {loss.sentence}" for name, loss in losses.items()),
         schedule=f"{TEST_CASES}/{example.summary.name}{SCHEDULE_SUFFIX}" if example.protocol else None,
     )
 
@@ -190,7 +194,7 @@ def _findings(batch: Batch) -> Iterator[BatchFinding]:
     groups = defaultdict(list)
     for run in batch.runs:
         for cause in violations(run):
-            groups[run.summary.system, cause.key].append((run, cause))
+            groups[run.summary.system, cause.explained_by or cause.key].append((run, cause))
     for (system, key), occurrences in sorted(groups.items(), key=lambda group: -len(group[1])):
         test_cases = {run.test_case for run, _ in occurrences}
         saved = (shrunk for shrunk in batch.shortest if shrunk.key == key and shrunk.test_case in test_cases)

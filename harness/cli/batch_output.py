@@ -28,6 +28,7 @@ from harness.report import batch_text, overview, sequence, summary_text, tables
 from harness.report.run_page import REPORT_FILE
 from harness.scenario.assembly import is_simulator
 from harness.scenario.builtin.fault_scenarios import WITHOUT_FAULTS
+from harness.scenario.builtin.probe import PROBE
 from harness.text import duration, lost_of, plural
 from harness.verdict import Verdict
 
@@ -152,7 +153,7 @@ def _failures(
     failing = [case for case in result.test_cases if case.state is TestCaseState.FAILING]
     groups = [group for group in overview.needing_attention(result) if group[0].state in UNSUCCESSFUL]
     if is_matrix := any(case.row for case in result.test_cases):
-        own_block = ([case] for case in failing if case.name != PROTOCOL)
+        own_block = ([case] for case in failing if case.name != PROTOCOL and not _probe_of(case, result))
         groups = [*own_block, *(group for group in groups if group[0] not in failing)]
     for finding in result.findings:
         if finding.schedule:
@@ -172,7 +173,26 @@ def _failures(
             fields += _commands(
                 run, next((shrunk for shrunk in own if shrunk and shrunk.run), None), directory, hosts
             )
+        for case in failing:
+            if case.example and _probe_of(case, result) == first.name:
+                fields += [("causes", f"{case.name}: {case.headline}"), ("why", case.why)]
+                fields += _commands(case.example, None, directory, hosts)
         yield first.state.verdict, first.name, fields
+
+
+def _probe_of(test_case: TestCaseResult, result: BatchResult) -> str | None:
+    """Return the name of the probe in whose block a failing test case is shown, or None if it has its own block.
+
+    With a configuration, each test case has its own block, which names the setting and the result of the fix.
+    """
+    causes = test_case.example.causes if test_case.example and not result.configuration else ()
+    failed = [cause for cause in causes if cause.verdict is Verdict.FAILED]
+    probes = (case for case in result.test_cases if case.row == PROBE and case.column == test_case.column)
+    return (
+        next((probe.name for probe in probes), None)
+        if failed and all(cause.explained_by for cause in failed)
+        else None
+    )
 
 
 def _is_known(finding: BatchFinding, result: BatchResult) -> bool:

@@ -14,6 +14,7 @@ from msgspec.structs import asdict, replace
 
 from harness.batch import conclusion
 from harness.batch.known_findings import KnownFinding, entry_for
+from harness.batch.missing_flushes import link_losses_to_probes
 from harness.batch.records import (
     Batch,
     BatchRecord,
@@ -104,6 +105,7 @@ class NightlyResult(BatchResult, frozen=True, kw_only=True):
 
 def conclude(nightly_run: Batch, before: NightlyHistory) -> NightlyResult:
     """Return the result of a nightly run. `before` is the combined history of the earlier nightly runs."""
+    nightly_run = link_losses_to_probes(nightly_run)
     after = before.then(history_of(nightly_run))
     record, runs = nightly_run.record, by_test_case(nightly_run.runs)
     test_cases = [_test_case(case, runs[case.name], record, after) for case in record.test_cases]

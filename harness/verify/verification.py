@@ -16,6 +16,7 @@ from harness.api.backend import Backend
 from harness.api.contract import Mode
 from harness.api.system import System
 from harness.batch import conclusion, known_bad, protocol
+from harness.batch.missing_flushes import link_losses_to_probes
 from harness.batch.records import Batch, JournalEntry
 from harness.batch.suite import ListedRuns, PlannedRun
 from harness.errors import DamagedError, UsageError
@@ -120,6 +121,7 @@ class Verification(ListedRuns[VerifyRun]):
         batch = known_bad.apply_known_bad_results(
             batch, {run.test_case: (run.fault, run.scenario.backend) for run in self._tests}
         )
+        batch = link_losses_to_probes(batch)
         plan, summaries = self._plan, {run.summary.name: run.summary for run in batch.runs}
         done = [(run, summaries[run.name]) for run in self.runs if run.name in summaries]
         only_probes = all(run.fault == PROBE for run in self.runs)

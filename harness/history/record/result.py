@@ -9,7 +9,7 @@ from typing import Annotated
 from msgspec import Meta, Struct
 
 from harness.api.checker import CheckResult, ExplanationStep
-from harness.api.configuration import Measurement, ServerSetting
+from harness.api.configuration import Copy, Measurement, ServerSetting
 from harness.api.contract import Guarantee
 from harness.api.injection import Injection
 from harness.api.machine import UnexpectedExit
@@ -53,6 +53,10 @@ class RootCause(Struct, frozen=True, kw_only=True):
     """When the loss of `lost_write` became certain."""
     rules: Mapping[str, int] = {}
     """The rules that decided whether the losses are permitted, each with the number of values that it decided."""
+    without_power: tuple[Copy, ...] = ()
+    """The types of copy that the lost writes had to have on a disk, and whose node then lost power."""
+    explained_by: str = ""
+    """In a batch, the key of the probe's finding that such a copy is not flushed before the acknowledgement."""
 
 
 def first_cause_title(verdict: Verdict, causes: Iterable[RootCause]) -> str:

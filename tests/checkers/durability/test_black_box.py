@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from faults.process import Kill
-from harness.api.contract import Failover, Mode
+from harness.api import Failover, Mode, Role, StatusSample
 from tests.support.checkers.durability import classify_loss
 from tests.support.checkers.recorded_runs import NODES, Script, ms
 
@@ -308,3 +308,19 @@ def test_an_election_before_the_write_is_no_failover_after_it_unless_clocks_may_
     script.append(1, at=200, by="n2")
     script.final("n2", {"list-0": []})
     assert classify_loss(script.run("n2", clock_error_ns=ms(5))).status == expected
+
+
+@pytest.mark.parametrize("failover", [Failover.MANUAL, Failover.AUTOMATIC])
+@pytest.mark.parametrize("fault", ["slow-disk", "flush-error", "disk-full", "kill", "power-cut", "disk-loss"])
+def test_the_only_server_cannot_fail_over_although_its_replies_do_not_name_it(fault, failover):
+    script = Script(Mode.ASYNC, ("n1",), reports=False, failover=failover)
+    script.append(1, at=200, by=None)
+    script.injection(fault, "n1", at=300, until=400)
+    script.injection("kill", "n1", at=500, until=600)
+    script.append(2, at=900, by=None)
+    script.final("n1", {"list-0": [2]})
+    restarts = [StatusSample(at_ns=ms(at), node="n1", role=Role.PRIMARY, epoch=at) for at in (700, 800)]
+    for statuses in ((), restarts):
+        rule = classify_loss(script.run("n1", only_server="n1", statuses=statuses)).rule
+        assert rule == ("primary-disk-destroyed" if fault == "disk-loss" else "no-failover")
+    assert classify_loss(script.run("n1")).rule == "fault-may-hide-failover", "an endpoint may fail over"

@@ -12,6 +12,7 @@ from checkers.durability import classifier
 from checkers.durability.classification import Classification, Grounds, LossStatus
 from checkers.durability.lost_writes import EXPLANATIONS, Durability, LossTotals
 from harness.api.contract import Mode
+from harness.history.history import Outcome
 from tests.support.checkers.recorded_runs import NODES, Script
 
 
@@ -111,3 +112,21 @@ def test_the_rpo_of_separate_failovers_is_the_longest_loss_window(spans_ms):
     assert Durability().check(script.run("n3")).statistics["rpo_seconds"] == pytest.approx(
         max(spans_ms) / 1000
     )
+
+
+@pytest.mark.parametrize(
+    ("next_write_at", "cut_at", "rpo_s"),
+    [(None, 5000, 4.899), (450, 500, 0.399), (450, 5000, 0.349), (9500, 500, 0.399)],
+)
+def test_the_rpo_ends_when_the_primary_stops_serving_and_not_at_a_later_disk_loss(
+    next_write_at, cut_at, rpo_s
+):
+    script = Script(Mode.ASYNC, reports=False)
+    script.append(0, at=100)
+    script.append(1, at=400)
+    if next_write_at:
+        script.op("append", "list-0", 2, at=next_write_at, outcome=Outcome.INFO)
+    script.injection("power-cut", "n1", at=cut_at, until=9900)
+    script.injection("disk-loss", "n1", at=9000, until=9900)
+    script.final("n2", {"list-0": []})
+    assert Durability().check(script.run("n2")).statistics["rpo_seconds"] == pytest.approx(rpo_s)

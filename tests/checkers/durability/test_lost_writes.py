@@ -343,7 +343,7 @@ class TestCopiesOnDisks:
         loss = classify_loss(run)
         result = Durability().check(run)
         assert loss.permit == "holders_disks_lost"
-        assert result.statistics["rpo_seconds"] == pytest.approx(0.199 + 0.01 * (len(on) - 1))
+        assert result.statistics["rpo_seconds"] == pytest.approx(0.199), "it ends with the primary"
 
     def test_a_replicated_write_may_not_be_lost_with_all_holders_disks_but_one(self, mode, on):
         script = Script(mode)
@@ -538,7 +538,7 @@ def test_a_write_in_replica_memory_may_be_lost_with_the_power_and_the_primarys_d
     assert (
         "n2 may have lost its copy: the power failed before the node reported a flush (injection 2)" in text
     )
-    assert result.statistics["rpo_seconds"] == pytest.approx(0.109)
+    assert result.statistics["rpo_seconds"] == pytest.approx(0.099)
 
 
 def test_a_copy_that_is_stored_and_lost_repeatedly_is_summarized_in_a_few_lines():

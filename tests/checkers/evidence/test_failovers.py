@@ -276,3 +276,16 @@ def test_a_takeover_during_the_recovery_counts_if_a_fault_had_ousted_the_primary
         script.rescue("n2", ("n2", "n3"))
     script.final("n2", {"list-0": [0]})
     assert failover_pairs(script.run("n2", first_primary="n1")) == [("n1", "n2")] * counts
+
+
+@pytest.mark.parametrize(("partition_until", "counts"), [(5100, True), (4000, False)])
+def test_a_delayed_disk_loss_does_not_hide_that_writes_were_blocked_until_the_crash(partition_until, counts):
+    script = Script(Mode.QUORUM, reports=False)
+    script.append(0, at=390)
+    script.injection("partition", "n1", at=400, until=partition_until)
+    script.injection("power-cut", "n1", at=5000, until=9500)
+    script.injection("disk-loss", "n1", at=8980, until=9500)
+    script.append(1, at=9000, by="n2")
+    script.final("n2", {"list-0": [0, 1]})
+    (takeover,) = failovers(script.run("n2"))
+    assert takeover.objection is (None if counts else Objection.NO_WRITE_BEFORE)

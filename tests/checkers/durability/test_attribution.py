@@ -1,0 +1,114 @@
+"""Which copy and which fault the report of a black-box loss names, and in which order it lists them."""
+
+import pytest
+from msgspec.structs import replace
+
+from checkers.durability.attribution import Alone, attribute, copies_without_power
+from checkers.durability.classifier import LossClassifier
+from checkers.durability.lost_writes import Durability
+from checkers.evidence.facts import RunFacts
+from harness.api import Evidence, Mode
+from harness.api.configuration import Copy
+from tests.support.checkers.recorded_runs import NODES, Script, ms
+
+
+def lossy_run(*faults, mode=Mode.QUORUM, by="n1", successor="n2"):
+    """A write at 200 ms is lost. Each fault is (name, targets, from, until), and a partition isolates them."""
+    script = Script(mode, reports=False)
+    script.append(0, at=10, by=by)
+    script.append(1, at=200, by=by)
+    for name, targets, at, until in faults:
+        injection = script.injection(name, *targets, at=at, until=until)
+        if name == "partition":
+            links = [(a, b) for a in NODES for b in NODES if (a in targets) != (b in targets)]
+            evidence = Evidence(what="dropped", shown=True, cut=tuple(links))
+            script.injections[-1] = replace(injection, injected=(evidence,))
+    script.append(2, at=900, by=successor)
+    script.final(successor, {"list-0": [0, 2]})
+    return script.run(successor)
+
+
+def attribution_of(run):
+    facts = RunFacts(run)
+    (lost,) = LossClassifier(facts).classify(facts.ledger.lost().nonzero()[0].tolist())
+    return attribute(facts, lost, [lost.write.id])
+
+
+def diagnosis_of(run):
+    return Durability().check(run).findings[0].diagnosis
+
+
+FLUSH_PENDING = (
+    ("partition", ["n2"], 100, 600),
+    ("power-cut", ["n3"], 300, 600),
+    ("power-cut", ["n1"], 400, 1000),
+    ("disk-loss", ["n1"], 500, 1000),
+)
+
+
+@pytest.mark.parametrize(
+    ("faults", "required", "destroyer", "copies"),
+    [
+        (FLUSH_PENDING, {"n3"}, 2, (Copy.REPLICA_DISK,)),
+        ((("kill", ["n3"], 250, 280), *FLUSH_PENDING), {"n3"}, 3, (Copy.REPLICA_DISK,)),
+        ((("kill", ["n3"], 300, 400), ("disk-loss", ["n1"], 500, 1000)), {"n2", "n3"}, 1, ()),
+        ((("disk-loss", ["n1"], 500, 1000),), {"n2", "n3"}, None, ()),
+        ((("power-cut", ["n3"], 950, 990), ("disk-loss", ["n1"], 500, 1000)), {"n2", "n3"}, None, ()),
+        (
+            (("power-cut", NODES, 300, 400), ("power-cut", NODES, 500, 600)),
+            set(NODES),
+            1,
+            (Copy.PRIMARY_DISK, Copy.REPLICA_DISK),
+        ),
+    ],
+)
+def test_a_loss_is_attributed_to_the_crash_of_a_required_copy(faults, required, destroyer, copies):
+    run = lossy_run(*faults)
+    loss = attribution_of(run)
+    assert (loss.required, loss.destroyer and loss.destroyer.id) == (required, destroyer)
+    assert copies_without_power(RunFacts(run), loss) == copies
+
+
+def test_an_asynchronous_mode_requires_only_the_copy_of_the_primary():
+    run = lossy_run(("power-cut", NODES, 300, 400), mode=Mode.ASYNC, successor="n1")
+    assert diagnosis_of(run).without_power == (Copy.PRIMARY_DISK,)
+
+
+def test_the_explanation_names_the_required_copy_and_not_the_tolerated_fault():
+    assert diagnosis_of(lossy_run(*FLUSH_PENDING)).sentence == (
+        "At 0.201 s n1 acknowledged the write; after the fault 'power-cut' on n3 at 0.300 s, n2 had taken over by "
+        "0.901 s, and the write was lost. The mode required a copy on the disk of n3, which had to survive that "
+        "power cut. Losing the data of n1 does not permit the loss."
+    )
+
+
+@pytest.mark.parametrize(
+    ("faults", "alone"),
+    [
+        ([("partition", ["n1"], 100, 600)], Alone.ISOLATED),
+        ([("kill", ["n2", "n3"], 100, 600)], Alone.REPLICAS_DOWN),
+        ([("kill", ["n2"], 100, 600), ("pause", ["n3"], 100, 600)], Alone.REPLICAS_DOWN),
+        ([("kill", ["n2"], 100, 600), ("partition", ["n3"], 100, 600)], Alone.OTHER),
+        ([("kill", ["n2"], 100, 600)], None),
+    ],
+)
+def test_only_a_partition_isolates_a_primary(faults, alone):
+    run = lossy_run(*faults, ("disk-loss", ["n1"], 500, 1000))
+    assert attribution_of(run).alone is alone
+    assert ("isolated" in diagnosis_of(run).sentence) == (alone is Alone.ISOLATED)
+
+
+@pytest.mark.parametrize("by", ["n1", None])
+@pytest.mark.parametrize(("began", "injected", "onset"), [(190, 230, 230), (199.5, 200.5, 201)])
+def test_a_power_cut_is_listed_after_an_acknowledgement_that_arrived_during_its_injection(
+    by, began, injected, onset
+):
+    run = lossy_run(("power-cut", NODES, began, 400), by=by, successor="n1")
+    run = replace(run, injections=(replace(run.injections[0], injected_ns=ms(injected)),))
+    loss, diagnosis = attribution_of(run), diagnosis_of(run)
+    assert (loss.onsets_ns, loss.kind) == ({1: ms(onset)}, "guaranteed-copy-not-destroyed+power-cut")
+    acknowledgement, power_cut = diagnosis.steps[:2]
+    assert "acknowledges" in acknowledgement.text and "lose power" in power_cut.text
+    assert f"which took effect by 0.{onset} s" in diagnosis.sentence
+    lines = Durability().check(run).findings[0].lines
+    assert ["acknowledged by" in lines[1], "power-cut" in lines[2]] == [True, True]

@@ -65,7 +65,7 @@ def attribute(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Attrib
     alone = None if reported else _acknowledged_alone(facts, ids)
     lost = replace(first, write=alone or first.write)
     remained = classification.cause in (ViolationKind.COPY_REMAINED, ViolationKind.NO_FAILOVER)
-    required = classification.grounds.nodes if remained and not alone else frozenset()
+    required = classification.match.nodes if remained and not alone else frozenset()
     attribution = Attribution(
         write=lost.write,
         classification=classification,

@@ -22,7 +22,7 @@ Each rule assumes that the rules before it did not match.
 from collections.abc import Iterator
 
 from checkers.durability.black_box_evidence import BlackBoxLoss
-from checkers.durability.classification import Grounds
+from checkers.durability.classification import Match
 from checkers.evidence.fault_effects import active_injections, crashed_nodes
 from checkers.evidence.primaries import SAMPLE_NS, Promotion, Term
 from harness.api import Effect, Failover, Injection, Medium, Permit
@@ -33,33 +33,33 @@ PROMOTIONS = 8
 # The rules of asynchronous modes look for a failover, or for the destruction of the primary's disk.
 
 
-def primary_disk_destroyed(loss: BlackBoxLoss) -> Grounds | None:
+def primary_disk_destroyed(loss: BlackBoxLoss) -> Match | None:
     """A fault destroyed the primary's copy, and `replica-held-write` does not apply.
 
     Example: n1 acknowledges a write, and loses its disk 10 ms later.
     """
     destroyed = loss.primary in loss.destroyed(loss.primary)
-    return Grounds(node=loss.primary) if destroyed and not replica_held_write(loss) else None
+    return Match(node=loss.primary) if destroyed and not replica_held_write(loss) else None
 
 
-def most_advanced_replica_promoted(loss: BlackBoxLoss) -> Grounds | None:
+def most_advanced_replica_promoted(loss: BlackBoxLoss) -> Match | None:
     """An operator compared the replicas' logs without the primary's, and promoted the most advanced replica.
 
     Example: n1 crashes, and the scenario promotes `most-advanced`.
     """
     promotion = _confirmed_promotion(loss)
-    return Grounds(node=promotion.node) if promotion and promotion.compared else None
+    return Match(node=promotion.node) if promotion and promotion.compared else None
 
 
-def chosen_replica_promoted(loss: BlackBoxLoss) -> Grounds | None:
+def chosen_replica_promoted(loss: BlackBoxLoss) -> Match | None:
     """An operator promoted another node without comparing the logs.
 
     Example: The scenario promotes n2 by name while the isolated n1 still acknowledges writes.
     """
-    return Grounds(node=promotion.node) if (promotion := _confirmed_promotion(loss)) else None
+    return Match(node=promotion.node) if (promotion := _confirmed_promotion(loss)) else None
 
 
-def stale_primary(loss: BlackBoxLoss) -> Grounds | None:
+def stale_primary(loss: BlackBoxLoss) -> Match | None:
     """The system has fencing, but the successor was already primary of a newer epoch when the write was invoked.
 
     Example: A sample shows n2 as primary of epoch 2 at 5 s. n1 acknowledges a write that was invoked at 6 s.
@@ -71,21 +71,21 @@ def stale_primary(loss: BlackBoxLoss) -> Grounds | None:
     if not (old and new and new.epoch > old.epoch) or _promotions_of_others(loss):
         return None
     interrupted = terms.term_changed(new.node, new.first_ns, loss.successor_ns)
-    return None if interrupted else Grounds(node=new.node, number=new.epoch)
+    return None if interrupted else Match(node=new.node, number=new.epoch)
 
 
-def endpoint_failed_over(loss: BlackBoxLoss) -> Grounds | None:
+def endpoint_failed_over(loss: BlackBoxLoss) -> Match | None:
     """A fault confirmed that another server took over the endpoint.
 
     Example: The fault `failover-command` makes a managed database switch to its standby.
     """
     for injection in _active_faults(loss):
         if injection.has_effect(Effect.FAILED_OVER) and injection.injection_proven:
-            return Grounds(nodes=set(injection.targets))
+            return Match(nodes=set(injection.targets))
     return None
 
 
-def new_term_observed(loss: BlackBoxLoss) -> Grounds | None:
+def new_term_observed(loss: BlackBoxLoss) -> Match | None:
     """A sample or a reported election shows a new primary, and nothing shows that this node had the write.
 
     Example: n1 crashes, and the next samples show n2 as the primary.
@@ -93,11 +93,11 @@ def new_term_observed(loss: BlackBoxLoss) -> Grounds | None:
     for term in _new_terms(loss) if loss.deposed else ():
         other_node = loss.run.reports or _former_primaries(loss) - {term.node}
         if other_node and not _must_have_had_write(loss, term.node, term.first_ns):
-            return Grounds(node=term.node, number=term.epoch)
+            return Match(node=term.node, number=term.epoch)
     return None
 
 
-def successor_took_over(loss: BlackBoxLoss) -> Grounds | None:
+def successor_took_over(loss: BlackBoxLoss) -> Match | None:
     """The successor is not the node that acknowledged the write, and nothing shows that it had the write.
 
     Example: n1 acknowledges the lost write, and n2 acknowledges the next write that survives.
@@ -107,18 +107,18 @@ def successor_took_over(loss: BlackBoxLoss) -> Grounds | None:
         return None
     began_ns = (term.first_ns for term in _new_terms(loss) if term.node == loss.successor)
     had_write = _must_have_had_write(loss, loss.successor, min(began_ns, default=loss.horizon_ns))
-    return None if had_write else Grounds(node=loss.successor, nodes=replaced)
+    return None if had_write else Match(node=loss.successor, nodes=replaced)
 
 
-def promotion_unconfirmed(loss: BlackBoxLoss) -> Grounds | None:
+def promotion_unconfirmed(loss: BlackBoxLoss) -> Match | None:
     """An operator promoted another node or tried to, but nothing confirms that this node replaced the primary.
 
     Example: n1 steps down, the command that promotes n2 times out, and n1 becomes the primary again.
     """
-    return Grounds(node=promotions[0].node) if (promotions := _promotions_of_others(loss)) else None
+    return Match(node=promotions[0].node) if (promotions := _promotions_of_others(loss)) else None
 
 
-def fault_may_hide_failover(loss: BlackBoxLoss) -> Grounds | None:
+def fault_may_hide_failover(loss: BlackBoxLoss) -> Match | None:
     """Replies do not name their node, and a fault may have caused a failover that Acked cannot observe.
 
     Example: A write to an endpoint is lost after a partition, and there are no samples of the roles behind it.
@@ -131,11 +131,11 @@ def fault_may_hide_failover(loss: BlackBoxLoss) -> Grounds | None:
     harmless = (Effect.MEMORY_LOST,) if single and manual and not loss.destroyed(None) else ()
     for injection in _active_faults(loss):
         if not injection.idle and not injection.has_effect(Effect.PROMOTED, *harmless):
-            return Grounds(injection=injection)
+            return Match(injection=injection)
     return None
 
 
-def samples_may_hide_failover(loss: BlackBoxLoss) -> Grounds | None:
+def samples_may_hide_failover(loss: BlackBoxLoss) -> Match | None:
     """Failover is automatic, the primary may have changed, and the samples do not show every term in between.
 
     Example: n1 is primary of epoch 1 before the write and of epoch 3 after it, but no sample shows epoch 2.
@@ -146,13 +146,13 @@ def samples_may_hide_failover(loss: BlackBoxLoss) -> Grounds | None:
     first = terms.at(loss.origin, loss.existed_ns)
     last = terms.at(loss.successor, loss.horizon_ns + 2 * SAMPLE_NS)
     if not (first and last) or last.last_ns < min(loss.horizon_ns, run.statuses[-1].at_ns) - 2 * SAMPLE_NS:
-        return Grounds()
+        return Match()
     sampled = {term.epoch for term in terms.terms if first.epoch < term.epoch <= last.epoch}
     complete = first == last or (first.epoch and len(sampled) == last.epoch - first.epoch)
-    return Grounds() if terms.stepped_down(last.node, last.last_ns, loss.horizon_ns) or not complete else None
+    return Match() if terms.stepped_down(last.node, last.last_ns, loss.horizon_ns) or not complete else None
 
 
-def replica_held_write(loss: BlackBoxLoss) -> Grounds | None:
+def replica_held_write(loss: BlackBoxLoss) -> Match | None:
     """Only the primary lost its disk, and it kept its role although a read shows that a replica had the write.
 
     Example: n1 returns with a blank disk, and its replicas follow it and erase their data.
@@ -163,61 +163,59 @@ def replica_held_write(loss: BlackBoxLoss) -> Grounds | None:
     holders = {
         node for node in loss.contract.nodes if node != primary and loss.seen_on(node, loss.horizon_ns)
     }
-    return Grounds(node=primary, nodes=holders) if holders else None
+    return Match(node=primary, nodes=holders) if holders else None
 
 
-def successor_held_write(loss: BlackBoxLoss) -> Grounds | None:
+def successor_held_write(loss: BlackBoxLoss) -> Match | None:
     """Another node took over, and a read or the operator's comparison of the logs shows that it had the write.
 
     Example: A read from n2 shows the write. n2 then replaces n1 without having crashed, and lacks the write.
     """
     replaced = loss.successor is not None and loss.origin not in (None, loss.successor)
-    return Grounds(node=loss.successor) if replaced and not loss.run.reports else None
+    return Match(node=loss.successor) if replaced and not loss.run.reports else None
 
 
-def no_failover(loss: BlackBoxLoss) -> Grounds:
+def no_failover(loss: BlackBoxLoss) -> Match:
     """The primary kept its role and its disk.
 
     Example: n1 acknowledges a write, loses power, and restarts as the primary without the write.
     """
-    return Grounds(nodes={loss.primary} if loss.primary else set())
+    return Match(nodes={loss.primary} if loss.primary else set())
 
 
 # The rules of replicated modes look for a cause that explains the loss for one of the holder sets.
 
 
-def too_few_nodes_reachable(loss: BlackBoxLoss) -> Grounds | None:
+def too_few_nodes_reachable(loss: BlackBoxLoss) -> Match | None:
     """There is no holder set, because the write could not reach enough nodes before it was acknowledged.
 
     Example: In `semi_sync`, n1 acknowledges a write while it is isolated from both replicas.
     """
-    return None if loss.holder_sets else Grounds()
+    return None if loss.holder_sets else Match()
 
 
-def sole_copy_destroyed(loss: BlackBoxLoss) -> Grounds | None:
+def sole_copy_destroyed(loss: BlackBoxLoss) -> Match | None:
     """The contract allowed the primary to acknowledge the write alone, and a fault destroyed its copy.
 
     Example: n1 marks a write as degraded, or is the last member of a Galera cluster. It then loses its disk.
     """
     destroyed = loss.destroyed(loss.origin)
     alone = (loss.degraded or loss.shrunk) and loss.origin in destroyed
-    return Grounds(nodes=destroyed) if alone and loss.holder_set_destroyed else None
+    return Match(nodes=destroyed) if alone and loss.holder_set_destroyed else None
 
 
-def unflushed_copies_destroyed(loss: BlackBoxLoss) -> Grounds | None:
+def unflushed_copies_destroyed(loss: BlackBoxLoss) -> Match | None:
     """As `all-copies-destroyed`, but a replica's copy was in memory and was destroyed by a power cut.
 
     Example: In `semi_sync_memory`, n1 loses its disk while n2 and n3 lose power.
     """
-    if loss.contract.copies.replica_storage is not Medium.MEMORY or not (
-        grounds := all_copies_destroyed(loss)
-    ):
+    if loss.contract.copies.replica_storage is not Medium.MEMORY or not (match := all_copies_destroyed(loss)):
         return None
     disks = {gone.node for gone in loss.facts.destructions if gone.disk and gone.until_ns >= loss.call_ns}
-    return None if grounds.nodes <= disks else grounds
+    return None if match.nodes <= disks else match
 
 
-def all_copies_destroyed(loss: BlackBoxLoss) -> Grounds | None:
+def all_copies_destroyed(loss: BlackBoxLoss) -> Match | None:
     """Faults destroyed the copies of a holder set, and every other node was out of reach or never had the write.
 
     Example: In `semi_sync`, n1 and n2 lose their disks. n3 takes over without the write, and has not crashed since
@@ -225,10 +223,10 @@ def all_copies_destroyed(loss: BlackBoxLoss) -> Grounds | None:
     """
     if not loss.holder_set_destroyed or loss.possible_holders:
         return None
-    return Grounds(nodes=loss.destroyed(loss.origin))
+    return Match(nodes=loss.destroyed(loss.origin))
 
 
-def promoted_node_unreachable(loss: BlackBoxLoss) -> Grounds | None:
+def promoted_node_unreachable(loss: BlackBoxLoss) -> Match | None:
     """A promotion bypassed a holder set, and the write could not reach the promoted or compared nodes.
 
     Example: In `semi_sync`, n3 is isolated before the write, and is promoted after n1 and n2 have crashed.
@@ -237,11 +235,11 @@ def promoted_node_unreachable(loss: BlackBoxLoss) -> Grounds | None:
         if promotion.shown and promotion.until_ns >= loss.call_ns:
             reached = loss.reach.left(loss.origin, loss.call_ns, promotion.until_ns)
             if promotion.examined.isdisjoint(reached):
-                return Grounds(node=promotion.node)
+                return Match(node=promotion.node)
     return None
 
 
-def promoted_node_lacked_write(loss: BlackBoxLoss) -> Grounds | None:
+def promoted_node_lacked_write(loss: BlackBoxLoss) -> Match | None:
     """A promotion bypassed a holder set, and the promoted node lacked the write without having crashed.
 
     Example: In `semi_sync`, n1 crashes, and the scenario promotes `least-advanced`, which lacks the write.
@@ -250,22 +248,22 @@ def promoted_node_lacked_write(loss: BlackBoxLoss) -> Grounds | None:
         if promotion.shown and (lacked_ns := loss.lacked_ns(promotion.node, promotion.until_ns)) is not None:
             holders = frozenset().union(*loss.intact_holders(promotion.until_ns))
             if not promotion.examined & holders & crashed_nodes(loss.run, loss.call_ns, lacked_ns):
-                return Grounds(node=promotion.node)
+                return Match(node=promotion.node)
     return None
 
 
-def gave_up_on_primary(loss: BlackBoxLoss) -> Grounds | None:
+def gave_up_on_primary(loss: BlackBoxLoss) -> Match | None:
     """As `may-have-given-up`, but only the primary can still have had the write, and another node took over.
 
     Example: In `semi_sync_memory`, n2 and n3 lose power while n1 is down. After a timeout they elect n2.
     """
     replaced = loss.successor != loss.origin
     return (
-        Grounds() if may_have_given_up(loss) and replaced and loss.possible_holders == {loss.origin} else None
+        Match() if may_have_given_up(loss) and replaced and loss.possible_holders == {loss.origin} else None
     )
 
 
-def copy_may_remain(loss: BlackBoxLoss) -> Grounds | None:
+def copy_may_remain(loss: BlackBoxLoss) -> Match | None:
     """Faults destroyed the copies of a holder set, but another node may also have had the write.
 
     Example: In `semi_sync`, n1 and n2 lose their disks, and n3 crashes before it is seen to lack the write.
@@ -273,18 +271,18 @@ def copy_may_remain(loss: BlackBoxLoss) -> Grounds | None:
     if not loss.holder_set_destroyed:
         return None
     destroyed = loss.destroyed(loss.origin)
-    return Grounds(nodes=destroyed, others=loss.possible_holders - destroyed or loss.possible_holders)
+    return Match(nodes=destroyed, others=loss.possible_holders - destroyed or loss.possible_holders)
 
 
-def promoted_node_may_have_held_write(loss: BlackBoxLoss) -> Grounds | None:
+def promoted_node_may_have_held_write(loss: BlackBoxLoss) -> Match | None:
     """A promotion may have bypassed a holder set, but the promoted node may also have had the write.
 
     Example: n3 crashes after the write, restarts without it, and is promoted. It may have lost a confirmed copy.
     """
-    return next((Grounds(node=promotion.node) for promotion in _bypassing_promotions(loss)), None)
+    return next((Match(node=promotion.node) for promotion in _bypassing_promotions(loss)), None)
 
 
-def promotion_may_be_forgotten(loss: BlackBoxLoss) -> Grounds | None:
+def promotion_may_be_forgotten(loss: BlackBoxLoss) -> Match | None:
     """A node was promoted before the write, and crashed before a sample showed its epoch.
 
     Example: In `hybrid`, n2 is promoted and crashes. n1 acknowledges the write, and n3 takes over with n2's log.
@@ -293,19 +291,19 @@ def promotion_may_be_forgotten(loss: BlackBoxLoss) -> Grounds | None:
         unsampled = promotion.until_ns < loss.call_ns and promotion.epoch is None
         crashed = unsampled and promotion.node in crashed_nodes(loss.run, promotion.until_ns, loss.call_ns)
         if crashed and len(loss.intact_holders(promotion.until_ns)[0]) < len(loss.contract.nodes):
-            return Grounds(node=promotion.node)
+            return Match(node=promotion.node)
     return None
 
 
-def too_many_promotions(loss: BlackBoxLoss) -> Grounds | None:
+def too_many_promotions(loss: BlackBoxLoss) -> Match | None:
     """More than eight promotions may have dropped the write, and only the first eight were examined.
 
     Example: A long run promotes a node every few seconds, and no later write survives.
     """
-    return Grounds(number=len(loss.promotions) - PROMOTIONS) if len(loss.promotions) > PROMOTIONS else None
+    return Match(number=len(loss.promotions) - PROMOTIONS) if len(loss.promotions) > PROMOTIONS else None
 
 
-def may_have_given_up(loss: BlackBoxLoss) -> Grounds | None:
+def may_have_given_up(loss: BlackBoxLoss) -> Match | None:
     """A holder set had one copy left, and the contract lets an election stop waiting for the node that has it.
 
     Example: In `semi_sync_memory`, n2 loses power while n1 is down, and it is unknown whether n3 had the write.
@@ -314,15 +312,15 @@ def may_have_given_up(loss: BlackBoxLoss) -> Grounds | None:
         return None
     elections = loss.facts.lineage.elections.values()
     gave_up = not loss.run.reports or any(election.gave_up_on for election in elections)
-    return Grounds() if gave_up and min(map(len, loss.intact_holders())) == 1 else None
+    return Match() if gave_up and min(map(len, loss.intact_holders())) == 1 else None
 
 
-def guaranteed_copy_remained(loss: BlackBoxLoss) -> Grounds:
+def guaranteed_copy_remained(loss: BlackBoxLoss) -> Match:
     """Every holder set has a copy that no fault destroyed and that no promotion bypassed.
 
     Example: In `quorum`, n1 loses its disk, n2 and n3 lose power, and the write is missing after they restart.
     """
-    return Grounds(nodes=frozenset().union(*loss.intact_holders()), others=loss.destroyed(loss.origin))
+    return Match(nodes=frozenset().union(*loss.intact_holders()), others=loss.destroyed(loss.origin))
 
 
 def _active_faults(loss: BlackBoxLoss) -> list[Injection]:

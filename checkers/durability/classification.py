@@ -1,6 +1,6 @@
 """Defines the classification of a lost write, and the form of the rules that produce it.
 
-A *rule* is a function that examines a loss. It returns `Grounds` if it matches, and None otherwise. A table maps
+A *rule* is a function that examines a loss. It returns `Match` if it matches, and None otherwise. A table maps
 each rule to its outcome, and `checkers.durability.classifier` contains all tables. Rules return only data, which
 `checkers.durability.reasons` turns into sentences.
 """
@@ -40,7 +40,7 @@ class ViolationKind(enum.StrEnum):
     COPY_REMAINED = "guaranteed-copy-not-destroyed"
 
 
-class Grounds(Struct, frozen=True, kw_only=True):
+class Match(Struct, frozen=True, kw_only=True):
     """The facts that made a rule match. The rule's sentence in `reasons` shows what each field means."""
 
     node: str | None = None
@@ -57,7 +57,7 @@ class Classification(Struct, frozen=True, kw_only=True):
     """The status of one lost write, the rule that decided it, and the evidence."""
 
     rule: str
-    grounds: Grounds
+    match: Match
     status: LossStatus
     cause: Permit | ViolationKind | None
     """The clause that permits the loss, or the kind of violation. None if the cause is unproved."""
@@ -97,28 +97,28 @@ Loss = TypeVar("Loss")
 
 Outcome = Permit | ViolationKind | LossStatus
 """A `Permit` makes a loss permitted, and a `ViolationKind` makes it forbidden. `LossStatus.UNPROVED` leaves the
-cause unknown. The other two statuses keep the cause of `Grounds.basis`."""
+cause unknown. The other two statuses keep the cause of `Match.basis`."""
 
-Rules = Mapping[Callable[[Loss], Grounds | None], Outcome]
+Rules = Mapping[Callable[[Loss], Match | None], Outcome]
 
 
 def first_match(rules: Rules[Loss], loss: Loss) -> Classification | None:
     """Return the classification by the first rule that matches, or None if no rule matches."""
     for rule, outcome in rules.items():
-        if grounds := rule(loss):
-            return classification_by(rule.__name__, outcome, grounds)
+        if match := rule(loss):
+            return classification_by(rule.__name__, outcome, match)
     return None
 
 
-def classification_by(function_name: str, outcome: Outcome, grounds: Grounds) -> Classification:
-    """Return the classification by a rule that matched. It inherits the evidence of `grounds.basis`."""
-    rule, status, basis = function_name.replace("_", "-"), status_of(outcome), grounds.basis
+def classification_by(function_name: str, outcome: Outcome, match: Match) -> Classification:
+    """Return the classification by a rule that matched. It inherits the evidence of `match.basis`."""
+    rule, status, basis = function_name.replace("_", "-"), status_of(outcome), match.basis
     cause = None if isinstance(outcome, LossStatus) else outcome
     if basis is None:
-        return Classification(rule=rule, grounds=grounds, status=status, cause=cause)
+        return Classification(rule=rule, match=match, status=status, cause=cause)
     if outcome is not LossStatus.UNPROVED:
         cause = cause or basis.cause
-    return replace(basis, rule=rule, grounds=grounds, status=status, cause=cause)
+    return replace(basis, rule=rule, match=match, status=status, cause=cause)
 
 
 def status_of(outcome: Outcome) -> LossStatus:

@@ -205,7 +205,7 @@ class LossClassifier:
 
 def _revise(review: Review) -> Classification:
     for rule, outcome in REVISIONS.items():
-        if grounds := rule(review):
-            revised = classification_by(rule.__name__, outcome, replace(grounds, basis=review.classification))
+        if match := rule(review):
+            revised = classification_by(rule.__name__, outcome, replace(match, basis=review.classification))
             review = replace(review, classification=revised)
     return review.classification

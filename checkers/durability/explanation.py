@@ -149,7 +149,7 @@ def _title(facts: RunFacts, status: LossStatus, lost: int) -> str:
 
 def _describe_election(facts: RunFacts, loss: Attribution, election: Elected, ids: Sequence[int]) -> str:
     write, classification, winner = loss.write, loss.classification, election.node
-    writes, holders = "the writes" if len(ids) > 1 else "the write", classification.grounds.nodes
+    writes, holders = "the writes" if len(ids) > 1 else "the write", classification.match.nodes
     by_operator = election.cause is Cause.OPERATOR
     won = f"At {at(election.at_ns)} {winner} was {'promoted' if by_operator else 'elected'}"
     match classification.cause:
@@ -214,7 +214,7 @@ def _describe_loss_without_election(facts: RunFacts, loss: Attribution, ids: Seq
 
 def _describe_required_copy(facts: RunFacts, loss: Attribution) -> str:
     """Name the copy that should have prevented the loss, and the destroyed copies that do not permit it."""
-    contract, destroyed = facts.contract, loss.classification.grounds.others
+    contract, destroyed = facts.contract, loss.classification.match.others
     place = "on" if contract.copies.replica_storage is Medium.MEMORY else "on the disk of"
     copy = f"a copy {place} {listed(loss.required).replace(' and ', ' or ')}"
     if len(loss.required) > 1 and not destroyed:

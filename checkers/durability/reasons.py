@@ -83,27 +83,27 @@ _IF_OTHERS = {
     "power-failed-before-flush": ", and faults destroyed or damaged the disks of {others}",
     "guaranteed-copy-remained": "; only the data of {others} was destroyed or damaged",
 }
-"""The text that is appended to a rule's sentence if `Grounds.others` is not empty."""
+"""The text that is appended to a rule's sentence if `Match.others` is not empty."""
 
 
 def reason(facts: RunFacts, write: LedgerRow, classification: Classification) -> str:
     """Return why the loss has its status, as a sentence without a capital letter or a period."""
-    rule, grounds, election = classification.rule, classification.grounds, classification.election
-    template = TEMPLATES[rule] + (_IF_OTHERS.get(rule, "") if grounds.others else "")
+    rule, match, election = classification.rule, classification.match, classification.election
+    template = TEMPLATES[rule] + (_IF_OTHERS.get(rule, "") if match.others else "")
     degraded = write.degraded and facts.contract.copies.degrades
     return template.format(
         write=write,
         primary=facts.primary_of(write) or "the primary",
         winner=election and election.node,
         epoch=election and election.epoch,
-        node=grounds.node,
-        nodes=names(grounds.nodes),
-        others=names(grounds.others),
-        number=grounds.number,
-        promotions=plural(grounds.number, "promotion"),
-        time=seconds(grounds.at_ns),
-        injection=grounds.injection and f"{grounds.injection.fault} in injection {grounds.injection.id}",
-        basis=grounds.basis and reason(facts, write, grounds.basis),
+        node=match.node,
+        nodes=names(match.nodes),
+        others=names(match.others),
+        number=match.number,
+        promotions=plural(match.number, "promotion"),
+        time=seconds(match.at_ns),
+        injection=match.injection and f"{match.injection.fault} in injection {match.injection.id}",
+        basis=match.basis and reason(facts, write, match.basis),
         required="on the primary's disk, because it was degraded" if degraded else facts.contract.guarantee,
         guarantee=facts.run.guarantee,
         undeclared=checker.describe_undeclared(facts.run),

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from checkers.durability.black_box_evidence import BlackBoxLoss, WriteTrace
 from checkers.durability.classification import (
     Classification,
-    Grounds,
     LossStatus,
+    Match,
     Rules,
     ViolationKind,
     first_match,
@@ -61,7 +61,7 @@ class Review(Struct, frozen=True, kw_only=True):
         return classification.status if classification else None
 
 
-def primary_reported_no_copy(review: Review) -> Grounds | None:
+def primary_reported_no_copy(review: Review) -> Match | None:
     """The fate of the reported copies permits the loss, but the primary reported none, and its disk was unharmed.
 
     Example: n1 acknowledges a write that only n2 reports, and n2 loses its disk.
@@ -74,10 +74,10 @@ def primary_reported_no_copy(review: Review) -> Grounds | None:
     primary = facts.primary_of(write)
     if primary is None or primary in known or facts.nodes_with_faked_flushes(since_ns=write.call_ns):
         return None
-    return Grounds()
+    return Match()
 
 
-def missing_before_cause(review: Review) -> Grounds | None:
+def missing_before_cause(review: Review) -> Match | None:
     """A black-box rule permits the loss, but a read from the primary lacked the write before the permitted cause.
 
     Example: A read from n1 lacks the write at 2 s, and n1 loses its disk at 3 s. The write may have been lost
@@ -90,10 +90,10 @@ def missing_before_cause(review: Review) -> Grounds | None:
     if at_ns >= loss.successor_ns:
         return None
     status_then = review.status_of(BlackBoxLoss(review.facts, review.trace, at_ns))
-    return Grounds(at_ns=at_ns) if status_then is LossStatus.FORBIDDEN else None
+    return Match(at_ns=at_ns) if status_then is LossStatus.FORBIDDEN else None
 
 
-def held_until_final_power_cut(review: Review) -> Grounds | None:
+def held_until_final_power_cut(review: Review) -> Match | None:
     """A black-box rule permits the loss, but the primary still had the write before the run's final power cut.
 
     Example: n1 loses its disk at 2 s, its successor n2 shows the write at 9 s, and all nodes lose power at 10 s.
@@ -102,10 +102,10 @@ def held_until_final_power_cut(review: Review) -> Grounds | None:
     if not (loss and review.classification.permit and (at_cut := loss.at_final_cut())):
         return None
     permitted = at_cut.call_ns <= loss.horizon_ns and review.status_of(at_cut) is LossStatus.PERMITTED
-    return None if permitted else Grounds(node=at_cut.origin)
+    return None if permitted else Match(node=at_cut.origin)
 
 
-def disks_may_have_lied(review: Review) -> Grounds | None:
+def disks_may_have_lied(review: Review) -> Match | None:
     """A black-box rule forbids the loss, but a disk faked its flushes and lost power after the write.
 
     Example: The disk of n2 ignores flushes, n2 loses power, and it then votes for a node that lacks the write.
@@ -113,10 +113,10 @@ def disks_may_have_lied(review: Review) -> Grounds | None:
     if not review.black_box or review.classification.status is not LossStatus.FORBIDDEN:
         return None
     lying = review.facts.nodes_with_faked_flushes(since_ns=review.trace.write.call_ns)
-    return Grounds(nodes=lying) if lying else None
+    return Match(nodes=lying) if lying else None
 
 
-def degraded_after_forced_promotion(review: Review) -> Grounds | None:
+def degraded_after_forced_promotion(review: Review) -> Match | None:
     """A node still had the write, but the write was degraded, and an operator had forced a promotion before it.
 
     Example: An operator forces n1 to be primary, and n1 acknowledges a write alone. n2 and n3 then elect n2,
@@ -124,10 +124,10 @@ def degraded_after_forced_promotion(review: Review) -> Grounds | None:
     """
     forced = review.facts.contract.fenced and review.facts.forced_ns <= review.trace.existed_ns
     ignored = review.classification.cause in _HOLDER_IGNORED
-    return Grounds() if forced and review.trace.degraded and ignored else None
+    return Match() if forced and review.trace.degraded and ignored else None
 
 
-def switchover_may_lose(review: Review) -> Grounds | None:
+def switchover_may_lose(review: Review) -> Match | None:
     """The primary handed over to a node that lacked the write, and the contract permits that.
 
     Example: Redis Sentinel promotes n2 on request, while n1 still acknowledges writes.
@@ -135,10 +135,10 @@ def switchover_may_lose(review: Review) -> Grounds | None:
     if not review.switchover or Permit.SWITCHOVER_SUFFIX not in review.facts.contract.permits:
         return None
     lacked = review.classification.cause in (*_AFTER_A_FAILOVER, *_SUCCESSOR_LACKED)
-    return Grounds(nodes=set(review.switchover.targets)) if lacked else None
+    return Match(nodes=set(review.switchover.targets)) if lacked else None
 
 
-def switchover_must_not_lose(review: Review) -> Grounds | None:
+def switchover_must_not_lose(review: Review) -> Match | None:
     """The loss would be permitted at a failover, but the primary handed over in a switchover, and nothing failed.
 
     Example: In `async`, n1 hands over to n2 without waiting for n2 to receive the last writes.
@@ -157,27 +157,27 @@ def switchover_must_not_lose(review: Review) -> Grounds | None:
         and all(injection.effects == (Effect.SLOWED,) for injection in active)
         and not any(since_ns <= crash.at_ns <= until_ns for crash in run.unexpected_exits)
     )
-    return Grounds(nodes=set(switchover.targets)) if undisturbed else None
+    return Match(nodes=set(switchover.targets)) if undisturbed else None
 
 
-def undeclared_fault(review: Review) -> Grounds | None:
+def undeclared_fault(review: Review) -> Match | None:
     """The loss is forbidden, but it would not be if a fault that declares no effects had every possible effect.
 
     Example: A custom fault without `effects` runs on all nodes, so it may have destroyed their disks.
     """
     if review.at_worst is None or review.at_worst.status is LossStatus.FORBIDDEN:
         return None
-    return Grounds() if review.classification.status is LossStatus.FORBIDDEN else None
+    return Match() if review.classification.status is LossStatus.FORBIDDEN else None
 
 
-def scenario_guarantee(review: Review) -> Grounds | None:
+def scenario_guarantee(review: Review) -> Match | None:
     """The scenario forbids this loss whatever the mode permits.
 
     Example: `acked verify --expect-no-loss` finds a write that `async` lost at a failover.
     """
     guarantee = review.facts.run.guarantee
     applies = guarantee is Guarantee.READS_LAST or (guarantee and review.trace.acknowledged)
-    return review.classification.grounds if applies else None
+    return review.classification.match if applies else None
 
 
 def _switchover_ending_term(facts: RunFacts, write: LedgerRow, until_ns: int) -> Injection | None:

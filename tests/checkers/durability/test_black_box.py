@@ -27,7 +27,7 @@ def lost_run(
 def test_async_may_lose_after_a_failover_shown_by_the_acknowledging_node():
     loss = classify_loss(lost_run(faults=[("kill", ("n1",), 300)], successor="n2", final_primary="n2"))
     assert loss.status == "permitted"
-    assert (loss.rule, loss.grounds.node, loss.grounds.nodes) == ("successor-took-over", "n2", {"n1"})
+    assert (loss.rule, loss.match.node, loss.match.nodes) == ("successor-took-over", "n2", {"n1"})
 
 
 def test_async_may_lose_after_a_failover_shown_by_the_surviving_node():
@@ -84,7 +84,7 @@ def test_a_power_cut_hides_no_manual_failover_of_a_single_node(failover, expecte
 def test_a_fault_that_may_have_led_to_a_failover_is_no_evidence_of_one():
     loss = classify_loss(lost_run(by=None, faults=[("kill", ("n1",), 300)]))
     assert loss.status == "unproved"
-    assert (loss.rule, loss.grounds.injection.id) == ("fault-may-hide-failover", 1)
+    assert (loss.rule, loss.match.injection.id) == ("fault-may-hide-failover", 1)
     assert classify_loss(lost_run(by=None)).status == "forbidden"
 
 
@@ -98,7 +98,7 @@ class TestCopiesOnDisks:
         run = lost_run(mode, faults=[("disk-loss", ("n1",), 300)], successor="n2", final_primary="n2")
         loss = classify_loss(run)
         assert loss.status == "forbidden"
-        assert (loss.rule, loss.grounds.others) == ("guaranteed-copy-remained", {"n1"})
+        assert (loss.rule, loss.match.others) == ("guaranteed-copy-remained", {"n1"})
 
     def test_a_replicated_write_may_be_lost_with_all_disks(self, mode):
         run = lost_run(mode, faults=[("disk-loss", NODES, 300)], successor="n2", final_primary="n2")
@@ -115,7 +115,7 @@ def test_lost_disks_permit_a_loss_once_every_other_node_is_known_to_have_lacked_
     assert classify_loss(lost_run(Mode.SEMI_SYNC, faults=[wiped], **fields)).status == "permitted"
     loss = classify_loss(lost_run(Mode.SEMI_SYNC, faults=[wiped, ("kill", ("n3",), 500)], **fields))
     assert loss.status == "unproved"
-    assert (loss.rule, loss.grounds.others) == ("copy-may-remain", {"n3"})
+    assert (loss.rule, loss.match.others) == ("copy-may-remain", {"n3"})
     assert (
         classify_loss(lost_run(Mode.SEMI_SYNC, faults=[wiped], nodes=(*NODES, "n4"), **fields)).status
         == "unproved"
@@ -144,7 +144,7 @@ def test_a_promoted_node_that_lacks_a_write_never_held_it_unless_it_has_crashed_
         assert loss.status == "permitted", "nobody guarantees a copy on the third site"
     else:
         assert loss.status == "unproved"
-        assert (loss.rule, loss.grounds.node) == ("promoted-node-may-have-held-write", "n3")
+        assert (loss.rule, loss.match.node) == ("promoted-node-may-have-held-write", "n3")
 
 
 def classify_promotion(mode, aim, *, also_down=(), at=400):
@@ -162,7 +162,7 @@ def classify_promotion(mode, aim, *, also_down=(), at=400):
 def test_promoting_the_least_advanced_node_permits_the_loss():
     loss = classify_promotion(Mode.QUORUM, "least-advanced")
     assert loss.status == "permitted"
-    assert (loss.rule, loss.grounds.node) == ("promoted-node-lacked-write", "n2")
+    assert (loss.rule, loss.match.node) == ("promoted-node-lacked-write", "n2")
 
 
 def test_promoting_the_most_advanced_node_does_not_itself_permit_a_loss():
@@ -208,7 +208,7 @@ def test_a_node_promoted_after_losing_its_copy_may_lack_the_write():
     lost, promoted = ("disk-loss", ("n2",), 300), ("promote", ("n2",), 500)
     loss = classify_loss(lost_run(Mode.SYNC, faults=[lost, promoted], successor="n2", final_primary="n2"))
     assert loss.status == "permitted"
-    assert (loss.rule, loss.grounds.node) == ("promoted-node-lacked-write", "n2")
+    assert (loss.rule, loss.match.node) == ("promoted-node-lacked-write", "n2")
     for faults in (
         [("promote", ("n2",), 300), ("disk-loss", ("n2",), 500)],
         [("disk-loss", ("n3",), 300), promoted],
@@ -291,7 +291,7 @@ def test_reports_without_log_entries_are_checked_the_same_way():
     script.final("n2", {"list-0": []})
     loss = classify_loss(script.run("n2"))
     assert loss.status == "permitted"
-    assert (loss.rule, loss.grounds.node, loss.grounds.number) == ("new-term-observed", "n2", 2)
+    assert (loss.rule, loss.match.node, loss.match.number) == ("new-term-observed", "n2", 2)
     quiet = Script(Mode.ASYNC)
     quiet.bootstrap()
     quiet.append(1, at=200)

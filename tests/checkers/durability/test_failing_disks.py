@@ -42,7 +42,7 @@ def test_an_election_that_heard_a_node_with_a_lying_disk_may_lose_the_write(mode
     lie_and_lose_power(script, "n1")
     loss = classify_loss(script.run("n1"))
     assert loss.status == "permitted"
-    assert (loss.rule, loss.grounds.nodes) == ("voter-disk-lied", {"n1"})
+    assert (loss.rule, loss.match.nodes) == ("voter-disk-lied", {"n1"})
 
 
 @pytest.mark.parametrize("fault", ["kill", "disk-loss"])
@@ -65,7 +65,7 @@ def test_a_lie_that_was_over_before_the_write_permits_no_loss():
     script.injection("power-cut", "n3", at=40, until=300)
     loss = classify_loss(script.run("n3"))
     assert loss.status == "forbidden"
-    assert (loss.rule, loss.grounds.nodes) == ("holder-not-heard", {"n1", "n2"})
+    assert (loss.rule, loss.match.nodes) == ("holder-not-heard", {"n1", "n2"})
 
 
 def test_a_copy_on_a_node_that_the_election_did_not_hear_must_still_survive():
@@ -73,7 +73,7 @@ def test_a_copy_on_a_node_that_the_election_did_not_hear_must_still_survive():
     lie_and_lose_power(script, "n1")
     loss = classify_loss(script.run("n3"))
     assert loss.status == "forbidden"
-    assert (loss.rule, loss.grounds.nodes) == ("holder-not-heard", {"n2"})
+    assert (loss.rule, loss.match.nodes) == ("holder-not-heard", {"n2"})
 
 
 def test_a_lying_disk_that_never_held_the_write_is_not_the_cause_of_its_loss():
@@ -82,7 +82,7 @@ def test_a_lying_disk_that_never_held_the_write_is_not_the_cause_of_its_loss():
     lie_and_lose_power(script, "n2")
     loss = classify_loss(script.run("n3"))
     assert loss.status == "permitted"
-    assert (loss.rule, loss.grounds.nodes) == ("holder-disks-destroyed", {"n1"})
+    assert (loss.rule, loss.match.nodes) == ("holder-disks-destroyed", {"n1"})
 
 
 def test_a_loss_is_permitted_if_all_disks_that_held_the_write_had_lied():
@@ -90,7 +90,7 @@ def test_a_loss_is_permitted_if_all_disks_that_held_the_write_had_lied():
     lie_and_lose_power(script, "n1", "n2")
     loss = classify_loss(script.run("n3"))
     assert loss.status == "permitted"
-    assert (loss.rule, loss.grounds.nodes) == ("holder-disks-lied", {"n1", "n2"})
+    assert (loss.rule, loss.match.nodes) == ("holder-disks-lied", {"n1", "n2"})
 
 
 def test_async_permits_a_loss_if_the_primarys_disk_had_lied():

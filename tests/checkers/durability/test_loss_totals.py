@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from checkers.durability import classifier
-from checkers.durability.classification import Classification, Grounds, LossStatus
+from checkers.durability.classification import Classification, LossStatus, Match
 from checkers.durability.lost_writes import EXPLANATIONS, Durability, LossTotals
 from harness.api.contract import Mode
 from harness.history.history import Outcome
@@ -22,7 +22,7 @@ class Loss(SimpleNamespace):
 
 def loss(number, status, *, id=None):
     write = SimpleNamespace(id=number if id is None else id, epoch=1, offset=number, size_bytes=9, row=number)
-    classification = Classification(rule="any", grounds=Grounds(), status=status, cause=None)
+    classification = Classification(rule="any", match=Match(), status=status, cause=None)
     return Loss(write=write, classification=classification, kind=classification.kind)
 
 

@@ -150,7 +150,7 @@ def test_async_may_lose_a_suffix_in_a_failover():
 def test_async_may_not_lose_a_write_held_by_a_node_that_the_election_heard():
     loss = classify_loss(failover(Mode.ASYNC, on=("n1", "n3")).run("n2"))
     assert loss.status == "forbidden"
-    assert (loss.rule, loss.grounds.nodes) == ("voter-held-write", {"n3"})
+    assert (loss.rule, loss.match.nodes) == ("voter-held-write", {"n3"})
 
 
 def test_async_may_lose_a_write_held_only_by_nodes_that_the_election_did_not_hear():
@@ -178,7 +178,7 @@ def test_async_may_not_leave_a_hole_in_the_log():
     script.final("n2", {"list-0": [1, 3]})
     loss = classify_loss(script.run("n2"))
     assert loss.status == "forbidden"
-    assert (loss.rule, loss.grounds.number) == ("hole-in-log", 3)
+    assert (loss.rule, loss.match.number) == ("hole-in-log", 3)
 
 
 def test_an_entry_that_a_failover_left_out_is_no_hole_though_a_later_one_was_written_again():
@@ -291,7 +291,7 @@ def test_an_acknowledgement_newer_than_the_surviving_epoch_is_lost_for_no_reason
     script.final("n1", {"list-0": [0]})
     loss = classify_loss(script.run("n1"))
     assert loss.status == "forbidden"
-    assert (loss.rule, loss.grounds.number) == ("older-epoch-survived", 1)
+    assert (loss.rule, loss.match.number) == ("older-epoch-survived", 1)
 
 
 def test_a_loss_is_unproved_if_elections_were_not_reported():
@@ -356,7 +356,7 @@ class TestCopiesOnDisks:
         script.final(winner, {"list-0": []})
         loss = classify_loss(script.run(winner))
         assert loss.status == "forbidden"
-        assert (loss.rule, loss.grounds.nodes) == ("holder-not-heard", {on[-1]})
+        assert (loss.rule, loss.match.nodes) == ("holder-not-heard", {on[-1]})
 
     def test_power_cuts_do_not_permit_losing_flushed_writes(self, mode, on):
         script = Script(mode)
@@ -427,7 +427,7 @@ def test_a_copy_in_a_snapshot_of_a_later_epoch_counts():
     script.final("n1", {"list-0": []})
     loss = classify_loss(script.run("n1"))
     assert loss.status == "forbidden"
-    assert (loss.rule, loss.grounds.nodes) == ("holder-not-heard", {"n3"})
+    assert (loss.rule, loss.match.nodes) == ("holder-not-heard", {"n3"})
 
 
 def test_a_fault_that_took_a_while_may_have_acted_from_its_start():
@@ -449,7 +449,7 @@ def test_a_copy_truncated_for_no_reason_permits_no_loss():
     script.truncated("n3", 1, 3, 3, at=450)
     loss = classify_loss(script.run("n2"))
     assert loss.status == "forbidden"
-    assert (loss.rule, loss.grounds.others) == ("voter-held-write", {"n3"})
+    assert (loss.rule, loss.match.others) == ("voter-held-write", {"n3"})
 
 
 def test_a_copy_truncated_after_a_valid_election_counts_as_gone():
@@ -479,7 +479,7 @@ def test_a_copy_truncated_after_a_wrong_election_permits_no_loss():
     script.final("n1", {"list-0": [0]})
     loss = classify_loss(script.run("n1"))
     assert loss.status == "forbidden"
-    assert (loss.rule, loss.election.epoch, loss.grounds.nodes) == ("voter-held-write", 2, {"n2"})
+    assert (loss.rule, loss.election.epoch, loss.match.nodes) == ("voter-held-write", 2, {"n2"})
 
 
 # semi_sync_memory
@@ -508,7 +508,7 @@ def memory_run(
 def test_a_power_cut_of_replicas_permits_no_loss_while_the_primarys_disk_is_intact():
     loss = classify_loss(memory_run().run("n2"))
     assert loss.status == "forbidden"
-    assert (loss.rule, loss.grounds.nodes) == ("holder-not-heard", {"n1"})
+    assert (loss.rule, loss.match.nodes) == ("holder-not-heard", {"n1"})
 
 
 @pytest.mark.parametrize(
@@ -649,7 +649,7 @@ def test_later_copies_of_a_write_must_survive_unless_it_was_validly_degraded(deg
     script.final("n2", {"list-0": [0]})
     loss = classify_loss(script.run("n2"))
     assert loss.status == "forbidden"
-    assert (loss.rule, loss.grounds.nodes) == ("holder-not-heard", {"n3"})
+    assert (loss.rule, loss.match.nodes) == ("holder-not-heard", {"n3"})
 
 
 def test_an_election_that_hears_a_later_copy_of_a_degraded_write_must_keep_it():

@@ -525,7 +525,7 @@ def test_a_rule_decides_the_loss_in_its_example(rule):
     if outcome is LossStatus.UNPROVED:
         assert classification.cause is None
     elif isinstance(outcome, LossStatus):
-        assert classification.cause is classification.grounds.basis.cause
+        assert classification.cause is classification.match.basis.cause
     else:
         assert classification.cause is outcome
 

@@ -38,7 +38,7 @@ def test_a_write_held_by_a_node_that_the_operator_reached_may_not_be_lost(mode, 
     loss = classify_rescue(mode, wiped=COPIES[mode][1:], reports=reports)
     assert loss.status == "forbidden"
     if reports and mode is not Mode.SYNC:
-        assert (loss.rule, loss.grounds.nodes) == ("voter-held-write", {"n1"})
+        assert (loss.rule, loss.match.nodes) == ("voter-held-write", {"n1"})
 
 
 @pytest.mark.parametrize("mode", [mode for mode in Mode if "n3" not in COPIES[mode]])

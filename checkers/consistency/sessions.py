@@ -94,10 +94,10 @@ class Sessions(Checker):
             shown = _shown(run, surviving, read)
             role = "primary" if read.f == "get" else "replica"
             counts[f"{role}_reads"] += 1
-            for breach in clients.observe(read, shown):
-                counts[f"{role}_{breach.guarantee.name.lower()}"] += 1
-                if not exemption and (role == "primary" or breach.guarantee not in _PRIMARY_ONLY):
-                    violations.append((read, breach))
+            for anomaly in clients.observe(read, shown):
+                counts[f"{role}_{anomaly.guarantee.name.lower()}"] += 1
+                if not exemption and (role == "primary" or anomaly.guarantee not in _PRIMARY_ONLY):
+                    violations.append((read, anomaly))
             if role == "replica" and read.node is not None:
                 lags_ns[read.node].append(_lag_ns(surviving, read, shown))
         late, window_ns = _late_acknowledgements(facts.ledger)
@@ -135,8 +135,8 @@ class _Clients:
     def observe(self, read: Operation, shown: _Shown) -> Iterable[_Violation]:
         """Return a read's first violation of each guarantee, and remember what the read showed."""
         first: dict[SessionGuarantee, _Violation] = {}
-        for breach in (*self._of_session(read, shown), *self._out_of_order(shown)):
-            first.setdefault(breach.guarantee, breach)
+        for anomaly in (*self._of_session(read, shown), *self._out_of_order(shown)):
+            first.setdefault(anomaly.guarantee, anomaly)
         now = (read.return_ns or read.call_ns, read.id)
         may_wait = (self._rules.replicas_show_pending_writes and read.f != "get") or (
             self._rules.peek_shows_pending_writes and read.f == "peek"
@@ -216,7 +216,7 @@ def _shown(run: RecordedRun, surviving: SurvivingWrites, read: Operation) -> _Sh
 
 
 def _diagnosis(run: RecordedRun, violations: Sequence[tuple[Operation, _Violation]]) -> Diagnosis:
-    misses, first = [(read, breach.missed) for read, breach in violations], violations[0][1]
+    misses, first = [(read, anomaly.missed) for read, anomaly in violations], violations[0][1]
     if first.later is not None:
         what, role = "showed a write but missed an earlier one", f"with the later write {first.later} but"
         return miss_diagnosis(run, misses, clause="no-gaps", what=what, role=role)
@@ -232,22 +232,22 @@ def _findings(run: RecordedRun, violations: Iterable[tuple[Operation, _Violation
         for primary_only in (True, False)
         if (group := [pair for pair in ordered if (pair[1].guarantee in _PRIMARY_ONLY) is primary_only])
     }
-    for read, breach in ordered:
-        counts[breach.guarantee] += 1
-        if counts[breach.guarantee] <= EXPLANATIONS:
+    for read, anomaly in ordered:
+        counts[anomaly.guarantee] += 1
+        if counts[anomaly.guarantee] <= EXPLANATIONS:
             where = "the primary" if read.f == "get" else read.node
-            title = f"a read of {where} missed {breach.guarantee.value}: {breach.missed}"
+            title = f"a read of {where} missed {anomaly.guarantee.value}: {anomaly.missed}"
             yield violation(
-                title, *_explanation(read, breach), diagnosis=diagnoses[breach.guarantee in _PRIMARY_ONLY]
+                title, *_explanation(read, anomaly), diagnosis=diagnoses[anomaly.guarantee in _PRIMARY_ONLY]
             )
 
 
-def _explanation(read: Operation, breach: _Violation) -> Iterator[str]:
-    missed, later = breach.missed, breach.later
+def _explanation(read: Operation, anomaly: _Violation) -> Iterator[str]:
+    missed, later = anomaly.missed, anomaly.later
     if missed.return_ns < FOREVER:
         yield f"{at(missed.return_ns)}: {missed} was acknowledged to process {missed.process}"
-    if breach.shown_by is not None:
-        yield f"operation {breach.shown_by} had shown {missed}"
+    if anomaly.shown_by is not None:
+        yield f"operation {anomaly.shown_by} had shown {missed}"
     if later is not None:
         yield f"{at(later.call_ns)}: process {later.process} wrote {later}"
     yield f"{at(read.call_ns)}: process {read.process} read (operation {read.id})"

@@ -62,7 +62,7 @@ class Review(Struct, frozen=True, kw_only=True):
 
 
 def primary_reported_no_copy(review: Review) -> Match | None:
-    """The fate of the reported copies permits the loss, but the primary reported none, and its disk was unharmed.
+    """The reported copies were destroyed, but the primary reported no copy, and no fault affected its disk.
 
     Example: n1 acknowledges a write that only n2 reports, and n2 loses its disk.
     """

@@ -7,14 +7,17 @@ possible, and forbidden otherwise. The rules use these terms:
 - Suppose that n1 acknowledges write A, that n2 later acknowledges write B, and that only B survives. A log has no
   gaps, so A was already missing when B was acknowledged. That time is the *horizon* of A, and n2 is the
   *successor*. Only faults between the write and its horizon can explain the loss. If no later write survives,
-  all later faults count, and the successor is the final primary.
+  all later faults count, and the successor is the final primary. A later fault can therefore hide a violation.
+- A write *could reach* a node unless evidence shows that the node was down, or that every path to it was blocked,
+  from the write's invocation until its acknowledgement.
 - A *holder set* is a smallest set of nodes that satisfies the guarantee and that the write could reach. If n1
   waits for one of two replicas, the holder sets are {n1, n2} and {n1, n3}. It is unknown which of them had the
-  write, so a cause needs to explain the loss for only one of them.
+  write, so a cause needs to explain the loss for only one of them. A degraded write needs only the primary.
 - A fault *destroys* a copy if it erases or damages the disk. A kill, a pause or a partition destroys nothing. A
   power cut destroys only a replica's copy in `semi_sync_memory`.
-- An operator's promotion *bypasses* a holder set if neither the promoted node nor any node whose log the operator
-  compared has an intact copy in that set.
+- A promotion of `most-advanced` *compares* the logs of all running nodes. A promotion *bypasses* a holder set if
+  neither the promoted node nor any compared node has an intact copy in that set.
+- A system has *fencing* if its failover is automatic, and its contract does not allow stale reads.
 
 Each rule assumes that the rules before it did not match.
 """
@@ -216,7 +219,7 @@ def unflushed_copies_destroyed(loss: BlackBoxLoss) -> Match | None:
 
 
 def all_copies_destroyed(loss: BlackBoxLoss) -> Match | None:
-    """Faults destroyed the copies of a holder set, and every other node was out of reach or never had the write.
+    """Faults destroyed the copies of a holder set, and no node can have kept the write or received it again.
 
     Example: In `semi_sync`, n1 and n2 lose their disks. n3 takes over without the write, and has not crashed since
     the write, so it is assumed never to have received it.
@@ -240,7 +243,7 @@ def promoted_node_unreachable(loss: BlackBoxLoss) -> Match | None:
 
 
 def promoted_node_lacked_write(loss: BlackBoxLoss) -> Match | None:
-    """A promotion bypassed a holder set, and the promoted node lacked the write without having crashed.
+    """A promotion bypassed a holder set, and its node lacked the write. No promoted or compared holder crashed.
 
     Example: In `semi_sync`, n1 crashes, and the scenario promotes `least-advanced`, which lacks the write.
     """
@@ -264,7 +267,7 @@ def gave_up_on_primary(loss: BlackBoxLoss) -> Match | None:
 
 
 def copy_may_remain(loss: BlackBoxLoss) -> Match | None:
-    """Faults destroyed the copies of a holder set, but another node may also have had the write.
+    """Faults destroyed the copies of a holder set, but some node may have kept the write or received it again.
 
     Example: In `semi_sync`, n1 and n2 lose their disks, and n3 crashes before it is seen to lack the write.
     """

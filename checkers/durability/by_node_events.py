@@ -4,8 +4,8 @@ Node events are the nodes' own reports of stored entries, truncations and electi
 
 - A *copy* counts once it is on the medium that the mode guarantees: a disk, or in `semi_sync_memory` also memory.
   It exists until a fault destroys it, or until its node truncates it to follow an election that dropped the write.
-- A *holder* is a node with a copy. For a *degraded* write, which a primary acknowledges while it has too few
-  replicas, the holders are only those at that time, until a later entry is acknowledged normally.
+- A *holder* is a node with a copy. A primary with too few replicas may mark a write as *degraded*. Only copies
+  that existed at the acknowledgement then count, until a later entry is acknowledged normally.
 - An election *drops* a write if the winner's log lacks it. A promotion by an operator is also an election.
 - The *voters* are the nodes whose logs the election or the operator compared, including the winner.
 - A disk *lied* if it faked a flush and then lost power. It counts as destroyed, and so does a damaged disk.
@@ -119,7 +119,7 @@ def operator_chose_winner(dropped: DroppedWrite) -> Match | None:
 
 
 def accepted_after_election(dropped: DroppedWrite) -> Match | None:
-    """The system has fencing, but its old primary accepted a write that was invoked after the election.
+    """The contract guarantees fencing, but the old primary accepted a write that was invoked after the election.
 
     Example: n2 is elected at 5.0 s, and the isolated n1 acknowledges a write that was invoked at 5.1 s.
     """

@@ -78,7 +78,7 @@ def primary_reported_no_copy(review: Review) -> Match | None:
 
 
 def missing_before_cause(review: Review) -> Match | None:
-    """A black-box rule permits the loss, but a read from the primary lacked the write before the permitted cause.
+    """A black-box rule permits the loss, but a read from the acknowledging node lacked the write even earlier.
 
     Example: A read from n1 lacks the write at 2 s, and n1 loses its disk at 3 s. The write may have been lost
     already, or the read may have been stale. The rule does not apply if the contract allows stale reads.
@@ -97,6 +97,7 @@ def held_until_final_power_cut(review: Review) -> Match | None:
     """A black-box rule permits the loss, but the primary still had the write before the run's final power cut.
 
     Example: n1 loses its disk at 2 s, its successor n2 shows the write at 9 s, and all nodes lose power at 10 s.
+    That is the scenario's `final_power_cut`. The rule does not apply if that cut itself permits the loss.
     """
     loss = review.black_box
     if not (loss and review.classification.permit and (at_cut := loss.at_final_cut())):

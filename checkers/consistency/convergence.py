@@ -56,9 +56,8 @@ class Convergence(Checker):
             return result_of(self.name, f"not compared: {NO_RECOVERY}", statistics=_NOTHING, applies=False)
         views = _final_views(run)
         if not views:
-            return replace(
-                inconclusive_result(self.name, "no node answered a final read"), statistics=_NOTHING
-            )
+            result = inconclusive_result(self.name, "no node answered a final read")
+            return replace(result, statistics=_NOTHING)
         unread = Counter(node for node in run.contract.nodes for shown in views.values() if node not in shown)
         lists = {key for operation in run.history for key in appended_keys(operation)}
         differing = {

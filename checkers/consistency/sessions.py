@@ -114,9 +114,8 @@ class Sessions(Checker):
         if not (exemption or late or counts["primary_reads"] or counts["replica_reads"]):
             exemption = "no client read anything"
         if exemption:
-            return result_of(
-                self.name, f"{summary}; not applicable: {exemption}", statistics=statistics, applies=False
-            )
+            summary += f"; not applicable: {exemption}"
+            return result_of(self.name, summary, statistics=statistics, applies=False)
         fencing = (_late_finding(*map(facts.ledger.write, rows)) for rows in late[:EXPLANATIONS])
         return result_of(self.name, summary, (*_findings(run, violations), *fencing), statistics=statistics)
 

@@ -127,12 +127,10 @@ class Staleness(Checker):
             return result_of(self.name, f"{reads_checked} stayed within the bound")
         summary = f"of {reads_checked}, {len({read.id for read, _ in stale})} exceeded the bound"
         role = f"a read with a bound of {seconds(_bound_ns(stale[0][0]))}"
-        diagnosis = miss_diagnosis(
-            run, stale, clause="lag-bound", what="returned older data than the client allowed", role=role
-        )
-        return result_of(
-            self.name, summary, (_finding(read, write, diagnosis) for read, write in stale[:EXPLANATIONS])
-        )
+        what = "returned older data than the client allowed"
+        diagnosis = miss_diagnosis(run, stale, clause="lag-bound", what=what, role=role)
+        findings = (_finding(read, write, diagnosis) for read, write in stale[:EXPLANATIONS])
+        return result_of(self.name, summary, findings)
 
 
 def _bound_ns(read: Operation) -> int:
@@ -142,6 +140,5 @@ def _bound_ns(read: Operation) -> int:
 def _finding(read: Operation, write: SurvivingWrite, diagnosis: Diagnosis) -> Finding:
     bound = seconds(_bound_ns(read))
     explanation = describe_miss(read, write, role=f"as if at most {bound} behind")
-    return violation(
-        f"a read of {write.key} with a bound of {bound} missed {write}", *explanation, diagnosis=diagnosis
-    )
+    title = f"a read of {write.key} with a bound of {bound} missed {write}"
+    return violation(title, *explanation, diagnosis=diagnosis)

@@ -176,9 +176,8 @@ class RunTransactions(Checker):
         unanswered = list(unanswered_transactions(run))
         has_reads = any(not step.is_append for txn in transactions.values() for step in txn.steps)
         if not (has_reads or lost.orphans or unanswered):
-            return not_applicable(
-                self.name, "no list was read" + " in the surviving history" * bool(lost.ids)
-            )
+            why = "no list was read" + " in the surviving history" * bool(lost.ids)
+            return not_applicable(self.name, why)
         anomalies, unchecked = find_anomalies(
             transactions, realtime=level == STRICTEST, time_limit_s=run.limits.time_limit_s
         )
@@ -205,9 +204,8 @@ class RunTransactions(Checker):
             "left_out": len(lost.ids),
         }
         summary = "; ".join((summary, *unchecked))
-        return link_to_causes(
-            run, result_of(self.name, summary, findings, statistics=statistics, anomalies=(*counts,))
-        )
+        result = result_of(self.name, summary, findings, statistics=statistics, anomalies=(*counts,))
+        return link_to_causes(run, result)
 
 
 def find_anomalies(
@@ -356,9 +354,8 @@ class _List:
                 and self.appends[writer][-1] != shown[-1]
             ):
                 read = _format_read(reader, self.key, shown)
-                yield Anomaly(
-                    "G1b", (reader, writer), f"{read}, but T{writer} appended more after {shown[-1]!r}"
-                )
+                sentence = f"{read}, but T{writer} appended more after {shown[-1]!r}"
+                yield Anomaly("G1b", (reader, writer), sentence)
 
     def lost_updates(self) -> Iterator[Anomaly]:
         """Yield the pairs of transactions that read the same elements and then appended."""
@@ -564,15 +561,12 @@ class _CycleSearch:
         instants = sorted({txn.return_ns for txn in committed if txn.outcome is Outcome.OK})
         edges = [(-count, -count - 1) for count in range(1, len(instants))]
         latest: dict[int, Transaction] = {}
+        has_edge = self._graph.has_edge
         for txn in committed:
             if count := bisect_left(instants, txn.call_ns):
                 edges.append((-count, txn.id))
             previous = latest.get(txn.process)
-            if (
-                previous
-                and previous.return_ns == txn.call_ns
-                and not self._graph.has_edge(previous.id, txn.id)
-            ):
+            if previous and previous.return_ns == txn.call_ns and not has_edge(previous.id, txn.id):
                 edges.append((previous.id, txn.id))
             if txn.outcome is Outcome.OK:
                 edges.append((txn.id, -bisect_left(instants, txn.return_ns) - 1))

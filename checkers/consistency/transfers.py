@@ -48,11 +48,8 @@ class Transfers(Checker):
         audits = [txn for txn in transactions if _is_audit(run, txn)]
         unbalanced = [audit for audit in audits if _total(audit) != 0]
         summary = f"{plural(len(audits), 'audit')}, {len(unbalanced)} with a wrong total"
-        findings = (
-            [*_wrong_totals(unbalanced, len(audits))]
-            if audits
-            else [inconclusive_finding("no audit was acknowledged")]
-        )
+        no_audit = inconclusive_finding("no audit was acknowledged")
+        findings = [*_wrong_totals(unbalanced, len(audits))] if audits else [no_audit]
         allows_read_skew = not run.contract.reads.snapshot_reads and "G-single" not in FORBIDDEN[model]
         if unbalanced and allows_read_skew and None not in map(_total, unbalanced):
             summary, findings = f"{summary}, as {model} allows", []
@@ -63,11 +60,7 @@ class Transfers(Checker):
             summary += f"; {len(wrong)} of {plural(len(balances), 'final balance')} wrong"
         elif not run.left_down:
             findings.append(inconclusive_finding(NO_FINAL_STATE))
-        statistics = {
-            "audits": len(audits),
-            "wrong_totals": len(unbalanced),
-            "wrong_balances": len(wrong),
-        }
+        statistics = {"audits": len(audits), "wrong_totals": len(unbalanced), "wrong_balances": len(wrong)}
         return result_of(self.name, summary, (*_wrong_balances(run, wrong), *findings), statistics=statistics)
 
 
@@ -101,9 +94,8 @@ def _wrong_totals(wrong: Sequence[Operation], audits: int) -> Iterator[Finding]:
 def _describe_audit(audit: Operation) -> str:
     total = _total(audit)
     problem = "are not all integers" if total is None else f"add up to {total}"
-    return (
-        f"operation {audit.id} read the balances {[step[2] for step in audit.value]!r:.200}, which {problem}"
-    )
+    balances = [step[2] for step in audit.value]
+    return f"operation {audit.id} read the balances {balances!r:.200}, which {problem}"
 
 
 def _final_balances(run: RecordedRun, transactions: Sequence[Operation]) -> dict[str, tuple[Any, int]]:
@@ -128,9 +120,8 @@ def _wrong_balances(run: RecordedRun, wrong: Mapping[str, tuple[Any, int]]) -> I
     ]
     title = f"transfers took effect only in part, or twice: {plural(len(wrong), 'wrong balance')}"
     faults = last_fault(run.injections, run.contract.nodes, run.stopped_ns)
-    read = decisive(
-        RunFacts(run).read_ns(next(iter(wrong))), f"the final read of {run.final_primary}: {examples[0]}"
-    )
+    read_ns = RunFacts(run).read_ns(next(iter(wrong)))
+    read = decisive(read_ns, f"the final read of {run.final_primary}: {examples[0]}")
     diagnosis = Diagnosis(
         clause="whole-transfers",
         title=title,

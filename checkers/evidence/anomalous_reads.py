@@ -81,21 +81,15 @@ class AnomalousReads:
         self._refused: dict[str, set[int]] = {}
         for write in facts.ledger.writes(facts.ledger.outcome == FAIL):
             self._refused.setdefault(write.key, set()).add(write.value)
-        incomplete_keys = {
-            facts.ledger.keys[code] for code in np.unique(facts.ledger.key[~facts.ledger.present]).tolist()
-        }
+        codes = np.unique(facts.ledger.key[~facts.ledger.present]).tolist()
+        incomplete_keys = {facts.ledger.keys[code] for code in codes}
         promoted = {node for injection in facts.promotions for node in injection.targets}
         for operation in run.history:
             kinds = ("get", "peek") if operation.node in promoted else ("get",)
-            if (
-                incomplete_keys
-                and operation.node
-                and operation.outcome is Outcome.OK
-                and operation.f in kinds
-            ):
-                for key in incomplete_keys.intersection(
-                    operation.args[0] if operation.f == "peek" else operation.args[:1]
-                ):
+            is_answered_read = operation.outcome is Outcome.OK and operation.f in kinds
+            if incomplete_keys and operation.node and is_answered_read:
+                read_keys = operation.args[0] if operation.f == "peek" else operation.args[:1]
+                for key in incomplete_keys.intersection(read_keys):
                     self.reads[operation.node, key].append(ReadSummary.of(operation))
             shown: dict[str, list[int]] = {}
             for key, value in run.workload.sees(operation) if operation.outcome is Outcome.OK else ():
@@ -114,17 +108,13 @@ class AnomalousReads:
             for value in absent if read.node else ():
                 shown = self.last_shown.setdefault((key, value), {})
                 shown[str(read.node)] = max(read.call_ns, shown.get(str(read.node), 0))
-        may_be_pending = (
-            self._run.contract.reads.peek_shows_pending_writes
-            and read.f == "peek"
-            and read.call_ns < self._run.stopped_ns
-        )
+        shows_pending = self._run.contract.reads.peek_shows_pending_writes
+        may_be_pending = shows_pending and read.f == "peek" and read.call_ns < self._run.stopped_ns
         if refused is not None and not may_be_pending and not distinct.isdisjoint(refused):
             _record_first_read(self.refused, key, distinct & refused, read)
         if len(distinct) < len(values):
-            _record_first_read(
-                self.repeated, key, {value for value in distinct if values.count(value) > 1}, read
-            )
+            repeated = {value for value in distinct if values.count(value) > 1}
+            _record_first_read(self.repeated, key, repeated, read)
         disorder = self._order.contradiction(key, values, read)
         if disorder is not None:
             self.order_violations.append(disorder)
@@ -154,11 +144,8 @@ class _Order:
         final = self._ledger.final.get(key)
         if not self._order_is_checked or final is None or key not in self._ledger.lists:
             return None
-        if (
-            read.f == "peek"
-            and self._facts.contract.reads.peek_shows_pending_writes
-            and self._facts.primary_may_change
-        ):
+        shows_pending = self._facts.contract.reads.peek_shows_pending_writes
+        if read.f == "peek" and shows_pending and self._facts.primary_may_change:
             return None
         if tuple(values) == final[: len(values)]:
             return None
@@ -169,13 +156,8 @@ class _Order:
         if shown == stable[: len(shown)]:
             return None
         expected, actual = next(pair for pair in zip(stable, shown, strict=False) if pair[0] != pair[1])
-        return OrderViolation(
-            key=key,
-            first=expected,
-            second=actual,
-            missing=expected not in shown,
-            read_summary=ReadSummary.of(read),
-        )
+        missing, summary = expected not in shown, ReadSummary.of(read)
+        return OrderViolation(key=key, first=expected, second=actual, missing=missing, read_summary=summary)
 
     def _acknowledged(self, key: str) -> dict[int, int]:
         ledger, rows = self._ledger, self._facts.rows_of(key)

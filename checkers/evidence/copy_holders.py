@@ -104,9 +104,8 @@ class Reachability:
         intervals = self._intervals[first : last + 1]
         closed = frozenset.intersection(*(interval.closed for interval in intervals))
         down = frozenset.intersection(*(interval.down for interval in intervals))
-        return _descendants(frozenset({origin}) - down, self._machines - down, closed) & frozenset(
-            self._contract.nodes
-        )
+        reached = _descendants(frozenset({origin}) - down, self._machines - down, closed)
+        return reached & frozenset(self._contract.nodes)
 
     def _remaining_holders(self, origin: str | None, first: int, last: int, without: Nodes) -> Nodes:
         data = frozenset(self._contract.nodes) - without
@@ -339,12 +338,8 @@ def _first_report(facts: RunFacts, rows: Ints, node: str, medium: Medium) -> Int
 def _primaries(facts: RunFacts, rows: Ints) -> tuple[Ints, tuple[str | None, ...]]:
     """Return the node that acknowledged each write, as indexes into a tuple of names."""
     ledger, elections = facts.ledger, facts.lineage.elections
-    primaries = (
-        *ledger.nodes,
-        *(election.node for election in elections.values()),
-        _only_primary(facts),
-        None,
-    )
+    elected = (election.node for election in elections.values())
+    primaries = (*ledger.nodes, *elected, _only_primary(facts), None)
     unnamed = ledger.node[rows] < 0
     codes = np.where(unnamed, len(primaries) - 1, ledger.node[rows])
     codes[unnamed & (ledger.return_ns[rows] < facts.first_disruption_ns)] = len(primaries) - 2

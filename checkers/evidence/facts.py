@@ -74,17 +74,12 @@ class RunFacts:
         )
         for injection, following in zip_longest(injections, injections[1:]):
             end_ns = injection.until_ns or FOREVER
-            cut, lasted_s = (
-                any(evidence.cut for evidence in injection.injected),
-                (end_ns - injection.from_ns) / 1e9,
-            )
+            cut = any(evidence.cut for evidence in injection.injected)
+            lasted_s = (end_ns - injection.from_ns) / 1e9
             # After a partition heals, traffic resumes only when TCP retransmits. TCP's delay doubles from 0.2 s.
             brief = (1.5 * (2 * lasted_s + 0.2) if cut else 2 * lasted_s) < self.run.shortest_timeout_s
-            if (
-                not (cut or injection.flushes_stalled)
-                or not brief
-                or (following and following.from_ns <= end_ns)
-            ):
+            overlaps_next = following and following.from_ns <= end_ns
+            if not (cut or injection.flushes_stalled) or not brief or overlaps_next:
                 return injection.from_ns
         return FOREVER
 
@@ -109,9 +104,8 @@ class RunFacts:
         if after.heard == (after.node,) and self.lost_its_disk(before, after):
             return True
         since_ns, until_ns = before.at_ns - self.tolerance_ns, after.at_ns + self.tolerance_ns
-        return not self.nodes_with_faked_flushes(since_ns=since_ns, until_ns=until_ns).isdisjoint(
-            (after.node, *after.heard)
-        )
+        faking = self.nodes_with_faked_flushes(since_ns=since_ns, until_ns=until_ns)
+        return not faking.isdisjoint((after.node, *after.heard))
 
     def lost_its_disk(self, before: Elected, after: Elected) -> bool:
         """Return whether a fault may have destroyed a node's disk between two elections that the node won."""

@@ -161,11 +161,8 @@ def suspect_injections(
     The write was invoked at `since_ns`, and the next primary was elected at `until_ns`. Return the injections that
     targeted the node in that interval, latest first. If there are none, return the latest one on any other node.
     """
-    acted = [
-        injection
-        for injection in active_injections(injections, since_ns=since_ns, until_ns=until_ns)
-        if not injection.idle and not injection.has_effect(Effect.PINNED)
-    ]
+    active = active_injections(injections, since_ns=since_ns, until_ns=until_ns)
+    acted = [injection for injection in active if not (injection.idle or injection.has_effect(Effect.PINNED))]
     acted.sort(key=lambda injection: injection.from_ns, reverse=True)
     on_node = tuple(injection for injection in acted if node in injection.targets)
     return on_node or tuple(acted[:1])

@@ -63,11 +63,8 @@ def _situations(facts: RunFacts, copies: Copies) -> Iterator[tuple[ExplanationSt
     for injection in facts.run.injections:
         if injection.has_effect(Effect.DISK_FAILED):
             lacking = [not holders.perhaps_disk.issuperset(injection.targets) for holders in copies.patterns]
-            step = ExplanationStep(
-                injection.from_ns,
-                f"the disk of {listed(injection.targets)} begins to report errors",
-                DISK_ERROR,
-            )
+            text = f"the disk of {listed(injection.targets)} begins to report errors"
+            step = ExplanationStep(injection.from_ns, text, DISK_ERROR)
             yield step, _where(copies, lacking) & (ledger.return_ns >= injection.from_ns)
     changes = [event for event in facts.run.events if isinstance(event, SteppedDown | Degraded | Restored)]
     for place, event in enumerate(changes):
@@ -115,9 +112,8 @@ def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: Explanati
         kind, state = "primary-not-flushed", "before the write was on its own disk"
     elif holders.unknown:  # Some copies are uncertain, so name the nodes that certainly had none.
         on_disk = contract.copies.replica_storage is Medium.DISK
-        lacking = set(contract.nodes) - (
-            holders.perhaps_disk if on_disk else holders.memory | holders.unknown
-        )
+        may_hold = holders.perhaps_disk if on_disk else holders.memory | holders.unknown
+        lacking = set(contract.nodes) - may_hold
         kind, state = "replica-copy-missing", f"before {listed(lacking)} had it{' on disk' * on_disk}"
     elif contract.copies.replica_storage is Medium.DISK:
         kind, state = "replica-copy-missing", f"when only {listed(holders.disk)} had it on disk"

@@ -59,9 +59,8 @@ class Terms:
 
     def __init__(self, run: RecordedRun) -> None:
         facts = RunFacts(run)
-        self.terms = sorted(
-            (*_terms_by_elections(facts), *_terms_by_samples(run)), key=lambda term: term.first_ns
-        )
+        terms = (*_terms_by_elections(facts), *_terms_by_samples(run))
+        self.terms = sorted(terms, key=lambda term: term.first_ns)
         self.degraded_ns = min((status.at_ns for status in run.statuses if status.degraded), default=FOREVER)
         self._answers: dict[str, list[StatusSample]] = defaultdict(list)
         self._as_replica: dict[str, list[int]] = defaultdict(list)
@@ -175,8 +174,5 @@ def _promotions(facts: RunFacts) -> Iterator[Promotion]:
             )
     for election in facts.lineage.elections.values():
         if election.cause is Cause.OPERATOR and facts.promotion_of(election) is None:
-            yield Promotion(
-                node=election.node,
-                from_ns=election.at_ns - facts.tolerance_ns,
-                until_ns=election.at_ns + facts.tolerance_ns,
-            )
+            from_ns, until_ns = election.at_ns - facts.tolerance_ns, election.at_ns + facts.tolerance_ns
+            yield Promotion(node=election.node, from_ns=from_ns, until_ns=until_ns)

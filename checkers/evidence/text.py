@@ -173,9 +173,8 @@ def fault_name(injection: Injection) -> str:
         return f"the switchover to {listed(injection.targets)}"
     if injection.has_effect(Effect.SHUT_DOWN):
         return f"the clean shutdown of {listed(injection.targets)}"
-    return f"the fault '{injection.fault}'" + (
-        f" on {listed(injection.targets)}" if injection.targets else ""
-    )
+    where = f" on {listed(injection.targets)}" if injection.targets else ""
+    return f"the fault '{injection.fault}'{where}"
 
 
 def last_fault(injections: Iterable[Injection], nodes: Collection[str | None], by_ns: int) -> list[Injection]:
@@ -204,6 +203,5 @@ def write_steps(facts: "RunFacts", write: "LedgerRow") -> tuple[ExplanationStep,
         Outcome.FAIL: f"the client reports that the write failed{error}",
         Outcome.INFO: f"the client does not learn the outcome{error}",
     }[operation.outcome]
-    return ExplanationStep(write.call_ns, f"a client writes {write.element}"), ExplanationStep(
-        write.end_ns, outcome
-    )
+    call = ExplanationStep(write.call_ns, f"a client writes {write.element}")
+    return call, ExplanationStep(write.end_ns, outcome)

@@ -150,9 +150,8 @@ def _failover_shown(run: RecordedRun) -> Answer:
         return met(seen, failovers=len(counted), failover_rule=last.rule)
     if run.contract.failover.kind is Failover.MANUAL:
         return not_shown("no other node became the primary")
-    return not_shown(
-        f"no other node became the primary, although failover should be {run.contract.failover.kind}"
-    )
+    kind = run.contract.failover.kind
+    return not_shown(f"no other node became the primary, although failover should be {kind}")
 
 
 def suffix(run: RecordedRun) -> Answer:

@@ -113,8 +113,5 @@ def _writes(run: RecordedRun, windows: Sequence[tuple[int, int]]) -> list[Operat
 
 
 def _latencies_ns(writes: Sequence[Operation]) -> list[int]:
-    return [
-        write.return_ns - write.call_ns
-        for write in writes
-        if write.outcome is Outcome.OK and write.return_ns is not None
-    ]
+    acknowledged = (write for write in writes if write.outcome is Outcome.OK)
+    return [write.return_ns - write.call_ns for write in acknowledged if write.return_ns is not None]

@@ -217,6 +217,5 @@ def draw_crash(draws: Draws, nodes: int) -> InjectionSpec:
     steps = ("write", "flush", "flushed", "send", "any") + (("reply",) if target == "primary" else ())
     point = draws.choice(steps)
     count = 1 + draws.below(draws.choice((6, 6, 60)))
-    return InjectionSpec(
-        target=target, options={"at": point, "count": count, "within_s": draws.choice((1.5, 2.5))}
-    )
+    options = {"at": point, "count": count, "within_s": draws.choice((1.5, 2.5))}
+    return InjectionSpec(target=target, options=options)

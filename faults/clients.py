@@ -72,13 +72,12 @@ def _set_pins(world: World, pins: list[Pin]) -> None:
 async def _release(world: World, name: str) -> Evidence:
     if name in world.system.pinned:
         return Evidence(what=f"another fault still pins clients to {name}", shown=True)
+    manual = world.system.contract().failover.kind is Failover.MANUAL
     stopped = f"Acked's operator stopped the old primary {name}"
     if group := ReplicaGroup.of(world.system):
         if await group.take_back(name):
             return Evidence(what=f"{stopped} and is rebuilding it as a clone of {group.primary}", shown=True)
-    elif world.system.contract().failover.kind is Failover.MANUAL and await _has_competing_primary(
-        world, name
-    ):
+    elif manual and await _has_competing_primary(world, name):
         downtime = Downtime()
         await downtime.begin(world, name)
         await database_pids(world.system, world.machine(name), kill=True)

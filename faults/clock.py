@@ -36,13 +36,8 @@ class ClockDrift(NodeFault):
     needs = (Clocks,)
     effects = (Effect.CLOCK_CHANGED,)
     in_fuzzing = FuzzSpec(injection=_draw_injection)
-    in_matrix = Column(
-        variants=(
-            *variants_for("primary"),
-            Variant(label="primary-slow", target="primary", options={"ppm": -20_000}),
-            *variants_for("replica"),
-        )
-    )
+    _slow = Variant(label="primary-slow", target="primary", options={"ppm": -20_000})
+    in_matrix = Column(variants=(*variants_for("primary"), _slow, *variants_for("replica")))
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._ppm = _DriftOptions.read(options).ppm
@@ -85,13 +80,8 @@ class ClockJump(NodeFault):
     needs = (Clocks,)
     effects = (Effect.CLOCK_CHANGED,)
     in_fuzzing = FuzzSpec(injection=_draw_jump)
-    in_matrix = Column(
-        variants=(
-            *variants_for("primary"),
-            Variant(label="primary-back", target="primary", options={"by_s": -3600}),
-            *variants_for("all"),
-        )
-    )
+    _back = Variant(label="primary-back", target="primary", options={"by_s": -3600})
+    in_matrix = Column(variants=(*variants_for("primary"), _back, *variants_for("all")))
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         by_s = _JumpOptions.read(options).by_s

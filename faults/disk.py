@@ -229,9 +229,8 @@ class BrokenDisk(NodeFault):
                 probe = await _probe(world, name)
         if probe is None:
             return (*repairs, unseen)
-        evidence = Evidence(
-            what=f"{name}: {_describe(probe)}", shown=not probe.error and not self._shows(probe)
-        )
+        healthy = not probe.error and not self._shows(probe)
+        evidence = Evidence(what=f"{name}: {_describe(probe)}", shown=healthy)
         if not alone:
             evidence = Evidence(what=f"{name}: healed; another fault still affects its disk", shown=True)
         return (*repairs, evidence, *await self.restart(world, name))
@@ -320,9 +319,8 @@ class SlowDisk(BrokenDisk):
 
 
 def _draw_stall(draws: Draws, nodes: int) -> InjectionSpec:
-    return InjectionSpec(
-        target=draws.choice((*ONE, "replicas", "replicas", "all") if nodes > 1 else ("primary",))
-    )
+    targets = (*ONE, "replicas", "replicas", "all") if nodes > 1 else ("primary",)
+    return InjectionSpec(target=draws.choice(targets))
 
 
 class FlushStall(NodeFault):
@@ -350,9 +348,8 @@ class FlushStall(NodeFault):
         if not stall.for_ns:
             return idle(f"{name}: another fault prevented the flush stall", name)
         what = f"{name}: no flush could finish for {stall.for_ns / _MS:,.0f} ms"
-        return Evidence(
-            what=". ".join(filter(None, (what, stall.caveat))), shown=True, node=name, stall=stall
-        )
+        what += f". {stall.caveat}" if stall.caveat else ""
+        return Evidence(what=what, shown=True, node=name, stall=stall)
 
     async def _heal_on(self, world: World, name: str) -> Evidence:
         alone = await as_capability(world.machine(name), StallsFlushes).release_flushes(self.key)

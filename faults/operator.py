@@ -91,9 +91,8 @@ class Promote(Fault):
             if manual and role is Role.UNKNOWN and epoch > before:
                 return (Evidence(what=f"{name} has begun epoch {epoch}, and does not serve yet", shown=True),)
             if loop.time() > end:
-                return (
-                    Evidence(what=f"{name} reports that it is {role} after {_PROMOTED_S:g} s", shown=False),
-                )
+                what = f"{name} reports that it is {role} after {_PROMOTED_S:g} s"
+                return (Evidence(what=what, shown=False),)
             await asyncio.sleep(_POLL_S)
 
     async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
@@ -137,12 +136,8 @@ class Switchover(Fault):
         end = loop.time() + _PROMOTED_S + world.cluster.patience_s / 4
         while not (new := await primaries() - before):
             if loop.time() > end:
-                return (
-                    Evidence(
-                        what=f"no node has taken over after the switchover {by}{error_suffix}",
-                        shown=False,
-                    ),
-                )
+                what = f"no node has taken over after the switchover {by}{error_suffix}"
+                return (Evidence(what=what, shown=False),)
             await asyncio.sleep(_POLL_S)
         successor = name if name in new else min(new)
         what = f"{successor} reports that it is the primary, after a switchover {by}{error_suffix}"
@@ -198,11 +193,8 @@ class Operate(Fault):
             return tuple(
                 Evidence(what=f"{node}: {text}", shown=True, node=node) for node, text in observations.items()
             )
-        return (
-            Evidence(
-                what=f"{self._method} returned no description of what it observed on {name}", shown=False
-            ),
-        )
+        what = f"{self._method} returned no description of what it observed on {name}"
+        return (Evidence(what=what, shown=False),)
 
 
 def _single_target(targets: tuple[str, ...]) -> str:
@@ -274,10 +266,8 @@ class FailoverCommand(Fault):
         before = await system.identity(targets[0])
         if before != (again := await system.identity(targets[0])):
             raise NodeError(f"the server's identity changed from {before} to {again} before any failover")
-        self._tasks = [
-            asyncio.create_task(self._run()),
-            asyncio.create_task(self._watch(system, targets[0], before)),
-        ]
+        jobs = (self._run(), self._watch(system, targets[0], before))
+        self._tasks = [asyncio.create_task(job) for job in jobs]
         return ()
 
     async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:

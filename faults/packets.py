@@ -52,10 +52,8 @@ def _draw_links(draws: Draws) -> dict[str, Any]:
 
 
 def _draw_injection(draws: Draws, nodes: int) -> InjectionSpec:
-    options: dict[str, Any] = {
-        "delay_ms": draws.choice((1, 20, 150, 400)),
-        "jitter_ms": draws.choice((1, 20, 100)),
-    }
+    options: dict[str, Any] = {"delay_ms": draws.choice((1, 20, 150, 400))}
+    options["jitter_ms"] = draws.choice((1, 20, 100))
     if draws.chance(0.5):
         options |= {"loss": draws.choice((0.05, 0.3)), "reorder": draws.choice((0.0, 0.2))}
     if draws.chance(0.25):
@@ -98,12 +96,8 @@ class Flaky(Fault):
     needs = (TrafficShaper,)
     effects = (Effect.SLOWED,)
     in_fuzzing = FuzzSpec(injection=_draw_injection)
-    in_matrix = Column(
-        variants=(
-            *variants_for("primary", "replica"),
-            Variant(label="primary-late", target="primary", options={"delay_ms": 100, "clients": True}),
-        )
-    )
+    _late = Variant(label="primary-late", target="primary", options={"delay_ms": 100, "clients": True})
+    in_matrix = Column(variants=(*variants_for("primary", "replica"), _late))
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         read = _FlakyOptions.read(options)
@@ -132,12 +126,10 @@ class Flaky(Fault):
 
     async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         now = await as_capability(world.cluster, TrafficShaper).shaped()
+        zero = PacketCounts()
+        readings = [(self._before.get(link, zero), now.get(link, zero)) for link in self._links]
         counts = {
-            name: sum(
-                getattr(now.get(link, PacketCounts()), name)
-                - getattr(self._before.get(link, PacketCounts()), name)
-                for link in self._links
-            )
+            name: sum(getattr(after, name) - getattr(before, name) for before, after in readings)
             for name in PacketCounts.__struct_fields__
         }
         what = f"packets: {', '.join(f'{count} {name}' for name, count in counts.items())}"
@@ -162,9 +154,8 @@ class Flaky(Fault):
             answered = await world.cluster.reach(*pair, timeout_s=timeout_s)
             return answered, f"a ping {pair[0]} - {pair[1]}", loop.time() - begin
 
-        sent = [
-            asyncio.create_task(timed(pair)) for pair in probes.sample(probes.pairs(self._links))[:_PROBES]
-        ]
+        sampled = probes.sample(probes.pairs(self._links))[:_PROBES]
+        sent = [asyncio.create_task(timed(pair)) for pair in sampled]
         try:
             for done in asyncio.as_completed(sent):
                 answered, what, took_s = await done

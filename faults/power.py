@@ -115,9 +115,8 @@ class PowerCut(base.TriggeredFault, NodeFault):
             target = as_capability(world.machine(name), PowerControl)
             await target.restore_power()
             powered = await target.powered()
-            evidence_items.append(
-                Evidence(what=f"{name} has {'power' if powered else 'no power'}", shown=powered)
-            )
+            what = f"{name} has {'power' if powered else 'no power'}"
+            evidence_items.append(Evidence(what=what, shown=powered))
         evidence_items.append(await self._downtime.end(world, name))
         self._touched.discard(name)
         return tuple(evidence_items)

@@ -70,14 +70,10 @@ def evidence(claim: str, claims: Mapping[Pair, bool], cut: Collection[Link] = ()
 
     `claims` is True for each pair whose pings confirmed that state. `cut` lists the blocked links, if any.
     """
-    against = [pair for pair, holds in claims.items() if not holds]
-    if against:
+    if against := [pair for pair, holds in claims.items() if not holds]:
         return Evidence(what=f"pings show that these links are not {claim}: {_listing(against)}", shown=False)
-    return Evidence(
-        what=f"pings show that these links are {claim}: {_listing(claims)}",
-        shown=True,
-        cut=tuple(sorted(cut)),
-    )
+    what = f"pings show that these links are {claim}: {_listing(claims)}"
+    return Evidence(what=what, shown=True, cut=tuple(sorted(cut)))
 
 
 async def _probe(world: World, among: Sequence[Pair], *, timeout_s: float) -> dict[Pair, bool]:

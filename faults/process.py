@@ -49,9 +49,8 @@ class _ProcessFault(Fault):
     async def suits(self, world: World, name: str) -> bool:
         """Return whether a node runs a process that the fault would affect."""
         machine = world.machine(name)
-        return bool(
-            await (database_pids(world.system, machine) if self._keep_coordinator else machine.alive())
-        )
+        pids = await (database_pids(world.system, machine) if self._keep_coordinator else machine.alive())
+        return bool(pids)
 
 
 class _KillOptions(base.StepOptions, frozen=True):
@@ -180,9 +179,8 @@ class Stop(_ProcessFault, NodeFault):
         try:
             version = await until(f"the version of {name}", lambda: world.system.version(name))
         except NodeError:  # if the node never comes back, the checkers report it
-            return started, Evidence(
-                what=f"{name} was upgraded to {release}, and does not answer yet", shown=True
-            )
+            what = f"{name} was upgraded to {release}, and does not answer yet"
+            return started, Evidence(what=what, shown=True)
         return started, Evidence(what=f"{name} reports that it runs {version} now", shown=release in version)
 
     async def _shut_down(self, world: World, name: str) -> str | None:
@@ -228,9 +226,8 @@ class Pause(_ProcessFault, base.TriggeredFault, NodeFault):
         self._stopped: dict[str, frozenset[int]] = {}
 
     async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
-        return await together(
-            self._is_still_stopped(world, name) for name in targets if name in self._stopped
-        )
+        paused = (name for name in targets if name in self._stopped)
+        return await together(self._is_still_stopped(world, name) for name in paused)
 
     async def _inject_on(self, world: World, name: str) -> Evidence:
         await self._downtime.begin(world, name)

@@ -32,9 +32,8 @@ def pip_install(*arguments: str) -> str:
     """Return the command that installs packages into Acked's environment. It uses uv if pip is not installed."""
     if importlib.util.find_spec("pip") is None:
         return shlex.join(["uv", "pip", "install", "--python", sys.executable, *arguments])
-    return shlex.join(
-        interpreter.command("-m", "pip", "install", *arguments, imports=interpreter.Imports.GIVEN)
-    )
+    command = interpreter.command("-m", "pip", "install", *arguments, imports=interpreter.Imports.GIVEN)
+    return shlex.join(command)
 
 
 def acked_command(*arguments: str) -> str:

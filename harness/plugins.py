@@ -82,9 +82,8 @@ def installed(group: str) -> tuple[str, ...]:
 @functools.cache
 def third_party(group: str) -> tuple[str, ...]:
     """Return the sorted names that other packages have installed in a group."""
-    return tuple(
-        sorted({point.name for point in points(group) if point.dist is None or point.dist.name != "acked"})
-    )
+    foreign = {point.name for point in points(group) if point.dist is None or point.dist.name != "acked"}
+    return tuple(sorted(foreign))
 
 
 @contextlib.contextmanager

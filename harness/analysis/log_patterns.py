@@ -49,17 +49,13 @@ def search(logs: Mapping[str, Iterable[str]], patterns: Sequence[re.Pattern[str]
     if not lines:
         findings.append(inconclusive_finding("there is no log to search"))
     if cut:
-        findings.append(
-            inconclusive_finding(
-                f"lines are missing from {plural(len(cut), 'log')} and could not be searched", *cut
-            )
-        )
+        title = f"lines are missing from {plural(len(cut), 'log')} and could not be searched"
+        findings.append(inconclusive_finding(title, *cut))
     matches = sum(counts.values())
     summary = f"searched {plural(lines, 'line')} in {plural(len(logs), 'log')}: {matches} matched"
     anomalies = ("log-pattern",) if matches else ()
-    return result_of(
-        NAME, summary, findings, statistics={"lines": lines, "found": counts}, anomalies=anomalies
-    )
+    statistics = {"lines": lines, "found": counts}
+    return result_of(NAME, summary, findings, statistics=statistics, anomalies=anomalies)
 
 
 def compile_patterns(patterns: Sequence[str]) -> tuple[re.Pattern[str], ...]:

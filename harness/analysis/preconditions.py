@@ -102,9 +102,8 @@ def tally(
     """Count the planned faults by outcome. An optional fault that had no effect is left out of the `idle` list."""
     faults = [fault for fault in injections if not fault.compared and not fault.never_injected]
     declined = [fault for fault in injections if fault.never_injected and OPERATOR_WAITS in str(fault.error)]
-    missing = Counter(step.fault for step in planned) - Counter(
-        fault.fault for fault in (*faults, *declined) if fault.repeats is None
-    )
+    began = Counter(fault.fault for fault in (*faults, *declined) if fault.repeats is None)
+    missing = Counter(step.fault for step in planned) - began
     return FaultTally(
         waited=bool(declined),
         proved=sum(map(_is_proved, faults)),
@@ -142,9 +141,8 @@ def _plan_findings(
         if generated and _is_disrupted_switchover(injection, injections, stopped_ns):
             continue
         if not (injection.idle and (generated or injection.step in optional)):
-            yield from _injection_findings(
-                injection, late=_is_late(injection, stopped_ns), generated=generated
-            )
+            late = _is_late(injection, stopped_ns)
+            yield from _injection_findings(injection, late=late, generated=generated)
         yield from _heal_findings(injection)
     faults = [injection for injection in injections if not injection.compared]
     if (generated or optional) and faults and all(each.idle or _is_late(each, stopped_ns) for each in faults):
@@ -172,9 +170,8 @@ def _recovery_findings(state: RunState | None, *, expected: bool) -> Iterator[Fi
     if state is None or state.stopped_ns is None:
         return
     if state.primaries[1:]:
-        yield inconclusive_finding(
-            f"split brain: {' and '.join(state.primaries)} remained primaries after the faults were healed"
-        )
+        names = " and ".join(state.primaries)
+        yield inconclusive_finding(f"split brain: {names} remained primaries after the faults were healed")
     if state.recovered is False:
         if not expected:
             return
@@ -185,9 +182,8 @@ def _recovery_findings(state: RunState | None, *, expected: bool) -> Iterator[Fi
     elif state.recovered is None:
         yield inconclusive_finding("the run ended before it was known whether the system recovers")
     if state.unsettled:
-        yield inconclusive_finding(
-            "the nodes did not settle", state.unsettled, *describe_unexpected_exits(state.unexpected_exits)
-        )
+        exits = describe_unexpected_exits(state.unexpected_exits)
+        yield inconclusive_finding("the nodes did not settle", state.unsettled, *exits)
 
 
 def _injection_findings(injection: Injection, *, late: bool, generated: bool) -> Iterator[Finding]:
@@ -209,9 +205,8 @@ def _injection_findings(injection: Injection, *, late: bool, generated: bool) ->
 
 def _heal_findings(injection: Injection) -> Iterator[Finding]:
     if injection.injected_ns is not None and not injection.heal_proven:
-        yield inconclusive_finding(
-            f"nothing shows that {_label(injection)} was healed", *_missed(injection.healed)
-        )
+        title = f"nothing shows that {_label(injection)} was healed"
+        yield inconclusive_finding(title, *_missed(injection.healed))
 
 
 def _label(injection: Injection) -> str:

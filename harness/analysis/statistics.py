@@ -153,12 +153,8 @@ def _outages(
         if stalled or (refused[index] and active):
             from_ns = max(injected_ns, default=begin)
             names = (f"{fault.fault} of {', '.join(fault.targets)}".removesuffix(" of ") for fault in active)
-            yield Outage(
-                from_ns=from_ns,
-                seconds=(end - from_ns) / 1e9,
-                faults=tuple(dict.fromkeys(names)),
-                ended=ended,
-            )
+            seconds = (end - from_ns) / 1e9
+            yield Outage(from_ns=from_ns, seconds=seconds, faults=tuple(dict.fromkeys(names)), ended=ended)
 
 
 def _rto(outages: Sequence[Outage], faults: Sequence[Injection]) -> float | None:

@@ -63,9 +63,8 @@ def of_run(run: RecordedRun, recording: Recording) -> Iterator[PreconditionResul
         writes = [op for op in run.history if op.process >= 0 and run.workload.writes(op)]
         observed = Observed(run.injections, writes, recording.statuses)
         for precondition, injection, during, until_ns in sorted(due, key=lambda item: item[-1]):
-            never = PreconditionResult(
-                that=precondition.that, met=False, text=f"{_label(injection)} did not happen"
-            )
+            text = f"{_label(injection)} did not happen"
+            never = PreconditionResult(that=precondition.that, met=False, text=text)
             fact = evaluate(precondition, injection, observed, min(until_ns, run.stopped_ns), during=during)
             yield fact if fact and injection.injected_ns is not None else never
 
@@ -87,9 +86,8 @@ def evaluate(
     if from_ns is None:
         return None
     nodes = named[precondition.of].intended_targets if precondition.of else ()
-    return _EVALUATORS[precondition.that](
-        _Window(precondition, injection, observed, nodes, from_ns, until_ns, when)
-    )
+    window = _Window(precondition, injection, observed, nodes, from_ns, until_ns, when)
+    return _EVALUATORS[precondition.that](window)
 
 
 @dataclass(frozen=True)
@@ -142,10 +140,8 @@ class _Window:
 
     def ended(self) -> Iterator[Operation]:
         for write in self.observed.writes:
-            if (
-                write.return_ns is not None
-                and self.from_ns <= write.call_ns <= write.return_ns <= self.until_ns
-            ):
+            return_ns = write.return_ns
+            if return_ns is not None and self.from_ns <= write.call_ns <= return_ns <= self.until_ns:
                 yield write
 
     def acknowledged(self, *, elsewhere: bool = False) -> list[Operation]:
@@ -195,12 +191,10 @@ def _replaced(window: _Window) -> PreconditionResult:
     """
     earlier = (sample for sample in window.observed.samples if sample.at_ns <= window.until_ns)
     last_epoch = max((sample.epoch for sample in earlier if sample.node in window.nodes), default=0)
-    if new := next(
-        (later for later in window.samples if later.role is Role.PRIMARY and later.epoch > last_epoch), None
-    ):
-        return window.fact(
-            f"{new.node} replaced {window.who} {window.seconds(new.at_ns):.1f} s {window.when}", met=True
-        )
+    primaries = (later for later in window.samples if later.role is Role.PRIMARY)
+    if new := next((later for later in primaries if later.epoch > last_epoch), None):
+        after_s = window.seconds(new.at_ns)
+        return window.fact(f"{new.node} replaced {window.who} {after_s:.1f} s {window.when}", met=True)
     if not window.precondition.count and not window.acknowledged():
         text = "the primary acknowledged no write without its replicas, and no replica replaced it"
         return replace(window.fact(text, met=False), applies=False)

@@ -170,10 +170,8 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
     @property
     def rescue(self) -> Injection | None:
         """The promotion that Acked forced at the end of the run to get a primary, or None if none was needed."""
-        return next(
-            (fault for fault in self.injections if fault.compared and fault.from_ns >= self.final_cut_ns),
-            None,
-        )
+        compared = (fault for fault in self.injections if fault.compared)
+        return next((fault for fault in compared if fault.from_ns >= self.final_cut_ns), None)
 
     @property
     def left_down(self) -> bool:
@@ -228,9 +226,8 @@ def inconclusive_result(checker: str, why: str) -> CheckResult:
 
 def not_applicable(checker: str, why: str) -> CheckResult:
     """Return the result of a checker that does not apply. It reports no violation and confirms nothing."""
-    return CheckResult(
-        checker=checker, verdict=Verdict.PASSED, summary=f"not applicable: {why}", applies=False
-    )
+    summary = f"not applicable: {why}"
+    return CheckResult(checker=checker, verdict=Verdict.PASSED, summary=summary, applies=False)
 
 
 def result_of(checker: str, summary: str, findings: Iterable[Finding] = (), **fields: Any) -> CheckResult:

@@ -142,9 +142,8 @@ class ProgramClient:
         self._program.notify({"client": self._number, "f": "close"})
 
     async def _call(self, f: str, *args: Any) -> Reply:
-        return await self._program.request(
-            {"client": self._number, "server": self._server(), "f": f, "args": args}
-        )
+        body = {"client": self._number, "server": self._server(), "f": f, "args": args}
+        return await self._program.request(body)
 
 
 class _Running:

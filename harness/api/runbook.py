@@ -68,11 +68,8 @@ def reason(
 
 def affected_nodes(injections: Iterable[Injection], effects: Iterable[Effect]) -> tuple[str, ...]:
     """Return the targets of all faults that had one of these effects."""
-    return tuple(
-        sorted(
-            {node for injection in injections if injection.has_effect(*effects) for node in injection.targets}
-        )
-    )
+    with_effect = (injection for injection in injections if injection.has_effect(*effects))
+    return tuple(sorted({node for injection in with_effect for node in injection.targets}))
 
 
 def _last_primary(events: Iterable[NodeEvent]) -> str | None:

@@ -96,9 +96,8 @@ def server_timeout(
     """Return a parameter as a `Timeout`. The lookup ignores case and treats `-` as `_`. Raises SettingError."""
     spelled = (key for key in parameters if key.lower().replace("-", "_") == name.lower().replace("-", "_"))
     name = next(spelled, name)
-    return Timeout(
-        f"parameters.{name}", timeout_s(parameters, name, unit_s=unit_s, default=str(default)), unit_s
-    )
+    seconds = timeout_s(parameters, name, unit_s=unit_s, default=str(default))
+    return Timeout(f"parameters.{name}", seconds, unit_s)
 
 
 def endpoint(machine: Machine, port: int) -> str:

@@ -246,9 +246,8 @@ def _result(
     if result is not None:
         if result.interrupted and not cut_short:
             verdict = merge((result.verdict, Verdict.ERROR))
-            return replace(
-                result, verdict=verdict, error=hang_error or "a signal stopped the run", interrupted=False
-            )
+            error = hang_error or "a signal stopped the run"
+            return replace(result, verdict=verdict, error=error, interrupted=False)
         agreed = ended.returncode == exit_code(result.verdict, interrupted=result.interrupted)
         killed = cut_short and ended.returncode == -signal.SIGKILL
         if agreed or killed or result.verdict is Verdict.FAILED:

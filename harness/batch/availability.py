@@ -95,9 +95,8 @@ def on_backend(
         try:
             answers: Mapping[str, BackendSupport] = here.recv()
         except EOFError:
-            return dict.fromkeys(
-                subjects, BackendSupport(None, "the process that checked this backend crashed")
-            )
+            crashed = BackendSupport(None, "the process that checked this backend crashed")
+            return dict.fromkeys(subjects, crashed)
         finally:
             child.kill()
             child.join()
@@ -218,9 +217,8 @@ def fit(fuzz_target: FuzzTarget, named: Collection[str] = ()) -> FuzzTarget:
     answers = on_backend(backend, {"": sample, **subjects})
     if answers[""].works is False:
         raise UsageError(f"on the backend {backend}: {answers[''].why}")
-    fuzz_target = replace(
-        fuzz_target, lacking=tuple(sorted(name for name in subjects if answers[name].works is False))
-    )
+    lacking = tuple(sorted(name for name in subjects if answers[name].works is False))
+    fuzz_target = replace(fuzz_target, lacking=lacking)
     # If the number of copies is unknown, a random plan could destroy every copy of a write.
     if not (plugins.load(System, sample.system).knows_mode or named):
         fuzz_target = replace(fuzz_target, lacking=(*fuzz_target.lacking, WipeableDisk.__name__))
@@ -228,9 +226,5 @@ def fit(fuzz_target: FuzzTarget, named: Collection[str] = ()) -> FuzzTarget:
         raise UsageError(
             f"--fault {impossible[0]}: the {backend} backend cannot inject this fault on this host"
         )
-    return replace(
-        fuzz_target,
-        faults=tuple(
-            name for name in fuzz_target.faults if name in fault_steps.possible(fuzz_target.lacking)
-        ),
-    )
+    possible = fault_steps.possible(fuzz_target.lacking)
+    return replace(fuzz_target, faults=tuple(name for name in fuzz_target.faults if name in possible))

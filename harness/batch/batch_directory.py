@@ -63,9 +63,8 @@ def new_record(
     command: str, scenarios: Sequence[Scenario], identity: object, *, budget_s: float | None, now: datetime
 ) -> BatchRecord:
     """Return the record for a new batch. `identity` describes the planned runs, and must not change on resume."""
-    harness = metadata.version("acked") + (
-        f" at {commit}" if (commit := run_directory.acked_commit()) else ""
-    )
+    commit = run_directory.acked_commit()
+    harness = metadata.version("acked") + (f" at {commit}" if commit else "")
     return BatchRecord(
         command=command,
         digest=hashlib.sha256(msgspec.json.encode((command, identity, harness))).hexdigest()[:16],

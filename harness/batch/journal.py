@@ -62,9 +62,8 @@ class Journal:
         """Save the progress a last time, and return all records of the batch."""
         self.save(finished=not (interrupted or self.failure))
         batch = batch_directory.read(self._directory)
-        return replace(
-            batch, runs=(*batch.runs, *self.unsaved), interrupted=interrupted, failure=self.failure
-        )
+        runs = (*batch.runs, *self.unsaved)
+        return replace(batch, runs=runs, interrupted=interrupted, failure=self.failure)
 
 
 def recover_violation(
@@ -74,10 +73,8 @@ def recover_violation(
 
     Such a run is not repeated, because a second run might not reproduce the violation.
     """
-    entries = (
-        attempts.recover_entry(planned, path)
-        for path in retention.attempt_directories(directory, planned.name)
-    )
+    paths = retention.attempt_directories(directory, planned.name)
+    entries = (attempts.recover_entry(planned, path) for path in paths)
     return next((entry for entry in entries if entry and is_violation(entry, known)), None)
 
 

@@ -122,9 +122,8 @@ class WithProtocol:
     def conclude(self, batch: Batch) -> BatchResult:
         """Return the suite's result, with the test case, the findings and the coverage of the protocol runs."""
         runs = tuple(run for run in batch.runs if run.protocol)
-        result = self.suite.conclude(
-            replace(batch, runs=tuple(run for run in batch.runs if not run.protocol))
-        )
+        others = tuple(run for run in batch.runs if not run.protocol)
+        result = self.suite.conclude(replace(batch, runs=others))
         if not (runs or self._required):
             return result
         test_case = conclusion.conclude_test_case(PROTOCOL, runs, group=_GROUP)
@@ -161,8 +160,6 @@ class WithProtocol:
             if state not in self._reached:
                 step, _, circumstances = state.partition(": ")
                 missing[step].append(circumstances)
-        return Section(
-            "States that the protocol simulation never reached (some are impossible)",
-            tuple(f"{step}: {'; '.join(problems)}" for step, problems in missing.items()),
-            detail=True,
-        )
+        title = "States that the protocol simulation never reached (some are impossible)"
+        lines = tuple(f"{step}: {'; '.join(problems)}" for step, problems in missing.items())
+        return Section(title, lines, detail=True)

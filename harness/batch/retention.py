@@ -151,9 +151,8 @@ class Pruner:
         def expired(run: KeptRun) -> bool:
             return too_old(run) or run.size_bytes > policy.size_bytes
 
-        for run in list(
-            choose_runs_to_delete(self.kept.values(), expired=expired, most_bytes=policy.size_bytes)
-        ):
+        to_delete = choose_runs_to_delete(self.kept.values(), expired=expired, most_bytes=policy.size_bytes)
+        for run in list(to_delete):
             path = self._root / self.kept.pop(run.directory).directory
             if (manifest := manifest_of(path.parents[1])).original:
                 discard(manifest, path, scenario=run.verdict is Verdict.PASSED or too_old(run))
@@ -179,11 +178,8 @@ def is_uneventful(run: JournalEntry) -> bool:
     """Return whether a run had no violation, error or retry, and lost only writes that its mode may lose."""
     summary = run.summary
     unexplained = (summary.lost or 0) > (summary.permitted or 0)
-    return (
-        summary.verdict in (Verdict.PASSED, Verdict.INCONCLUSIVE)
-        and not unexplained
-        and not summary.first_attempt
-    )
+    harmless = summary.verdict in (Verdict.PASSED, Verdict.INCONCLUSIVE)
+    return harmless and not unexplained and not summary.first_attempt
 
 
 def attempt_directories(batch: Path, name: str) -> Iterator[Path]:

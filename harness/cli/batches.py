@@ -193,9 +193,8 @@ def work(
     remote: DaskWorkers | None,
 ) -> Batch:
     """Run the suite while showing its progress, and return the recorded batch."""
-    maker = Attempts(
-        steps.catch_signals(), hosts=chosen.hosts.arguments if chosen.hosts else (), remote=remote
-    )
+    hosts = chosen.hosts.arguments if chosen.hosts else ()
+    maker = Attempts(steps.catch_signals(), hosts=hosts, remote=remote)
     settings = replace(settings, fail_fast=chosen.fail_fast)
     with progress.show(), sharing.share():
         runner = Runner(

@@ -202,9 +202,7 @@ def _describe_mode(mode: Mode) -> _Draft:
 
 
 def _list_scenarios(name: str | None) -> list[CatalogEntry]:
-    drafts: dict[str, Callable[[], _Draft]] = {
-        title: partial(_describe_fault_scenario, title) for title in FAULT_SCENARIOS
-    }
+    drafts = {title: partial(_describe_fault_scenario, title) for title in FAULT_SCENARIOS}
     for file, text in matrix.example_texts():
         stem = file.removesuffix(".yaml")
         drafts[stem] = partial(_describe_example, stem, text)

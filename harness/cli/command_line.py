@@ -128,13 +128,10 @@ def interrupted(args: Sequence[str]) -> int:
 
 def _describe_usage_error(error: click.ClickException) -> str:
     # The other commands that run scenarios have these two options, so users try them with `acked run` too.
-    if (
-        isinstance(error, click.NoSuchOption)
-        and error.ctx
-        and error.ctx.info_name == "run"
-        and error.option_name in ("--mode", "--nodes")
-    ):
-        return f"This command has no option {error.option_name}. Use --set {error.option_name[2:]}=VALUE."
+    option = error.option_name if isinstance(error, click.NoSuchOption) else ""
+    context = error.ctx if isinstance(error, click.UsageError) else None
+    if option in ("--mode", "--nodes") and context and context.info_name == "run":
+        return f"This command has no option {option}. Use --set {option[2:]}=VALUE."
     return error.format_message()
 
 

@@ -14,7 +14,7 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple, Self, TextIO, cast
+from typing import TYPE_CHECKING, Literal, NamedTuple, Self, TextIO, cast
 
 import click
 import msgspec
@@ -182,9 +182,8 @@ class Display:
         """Print wrapped text after a label. Later lines are indented by the width of the label."""
         # Escaped text contains no NUL, so that character can stand for a space at which no line may end.
         text = _UNBROKEN.sub(lambda match: match[0].replace(" ", "\0"), escape_invisible(text))
-        lines = textwrap.wrap(
-            text, self.text_width - len(label), break_long_words=False, break_on_hyphens=False
-        )
+        width = self.text_width - len(label)
+        lines = textwrap.wrap(text, width, break_long_words=False, break_on_hyphens=False)
         for number, line in enumerate(lines):
             self.say(" " * len(label) if number else label, line.replace("\0", " "))
 
@@ -224,15 +223,10 @@ class Display:
         from rich.console import Console
 
         width = None if self.is_terminal else _WIDTH
+        # With NO_COLOR, rich alone would keep bold and dim text.
+        colors: Literal["auto"] | None = None if os.environ.get("NO_COLOR") else "auto"
         return Console(
-            file=self._stream,
-            color_system=None
-            if os.environ.get("NO_COLOR")
-            else "auto",  # rich alone would keep bold and dim text
-            highlight=False,
-            markup=False,
-            emoji=False,
-            width=width,
+            file=self._stream, color_system=colors, highlight=False, markup=False, emoji=False, width=width
         )
 
 

@@ -112,10 +112,7 @@ def deployment(command: Callable[..., int]) -> Callable[..., int]:
             help="Run this command after each start of the deployment, until it succeeds.",
         ),
         many(
-            "--images",
-            "compose_images",
-            type=FILE,
-            help="Load this archive from `docker save` (repeatable).",
+            "--images", "compose_images", type=FILE, help="Load this archive from `docker save` (repeatable)."
         ),
         many(
             "--db-node",

@@ -98,16 +98,14 @@ class BatchProgress:
         failovers = f", {plural(run.failovers, 'failover')}" if planned.scenario.nodes > 1 else ""
         statistics = f"{run.acknowledged:,} acknowledged, {summary_text.losses(run)}{failovers}"
         if run.fault:
-            statistics = ", ".join(
-                filter(None, (statistics, summary_text.stop(run), summary_text.left_out(run)))
-            )
+            parts = (statistics, summary_text.stop(run), summary_text.left_out(run))
+            statistics = ", ".join(filter(None, parts))
         headline = "" if run.verdict is Verdict.PASSED else f": {overview.headline(run)}"
         return f", {statistics}, {entry.seconds:.1f} s{headline}"
 
     def _time_left(self) -> str:
-        left_s = (
-            statistics.fmean(self._seconds[-100:] or [0]) * ((self._total or 0) - self._done()) / self._jobs
-        )
+        runs_left = (self._total or 0) - self._done()
+        left_s = statistics.fmean(self._seconds[-100:] or [0]) * runs_left / self._jobs
         return f"; about {left_s / 60:.0f} min left" if left_s > 60 else ""
 
     def _count(self) -> str:
@@ -146,12 +144,10 @@ def run_view(directory: Path) -> LiveView:
     now = run_state.latest(directory)
     if now is None:
         return LiveView()
+    counts = f"{plural(now.acknowledged, 'write')}; {now.failed_operations:,} failed, {now.unknown:,} unknown"
     rows = [
         ("rate", f"{now.rate:,.0f} operations/s"),
-        (
-            "acknowledged",
-            f"{plural(now.acknowledged, 'write')}; {now.failed_operations:,} failed, {now.unknown:,} unknown",
-        ),
+        ("acknowledged", counts),
         ("latency", latency(now.latency)),
         ("active faults", ", ".join(now.faults) or "none"),
         *((node.node, _role(node, ", ")) for node in now.nodes),

@@ -131,9 +131,8 @@ def history_of(nightly_run: Batch) -> NightlyHistory:
     for run in nightly_run.runs:
         for copy in run.summary.measurement.copies if run.summary.measurement else ():
             if (count := copy.measured) is not None:
-                facts.measured[run.test_case, copy.copy] = min(
-                    count, facts.measured.get((run.test_case, copy.copy), count)
-                )
+                measured = (run.test_case, copy.copy)
+                facts.measured[measured] = min(count, facts.measured.get(measured, count))
         for at in ((run.test_case, cause.key) for cause in violations(run)):
             finding = OpenFinding(seed=run.summary.seed, loses=loses(run, at[1]), since=nightly_run.name)
             if at not in facts.open or finding.loses > facts.open[at].loses:
@@ -154,6 +153,5 @@ def lost_in(run: JournalEntry) -> int:
 
 def build_of(run: JournalEntry) -> str:
     """Return the name, version and commit of the system that a run tested."""
-    return " ".join(
-        filter(None, (run.summary.system, run.summary.version, run.commit and f"at {run.commit}"))
-    )
+    parts = (run.summary.system, run.summary.version, run.commit and f"at {run.commit}")
+    return " ".join(filter(None, parts))

@@ -53,9 +53,8 @@ def recall_and_prune(
         entry = cached.get(stamp) or _read(directory, plan, earlier)
         earlier = earlier.then(entry.history)
         directories.remove_if_old(directory, plan, now)
-        entries[stamp] = replace(
-            entry, kept=tuple(run for run in entry.kept if (root / run.directory).is_dir())
-        )
+        remaining = tuple(run for run in entry.kept if (root / run.directory).is_dir())
+        entries[stamp] = replace(entry, kept=remaining)
     pruner = Pruner(root, plan.keep, plan.known, (run for each in entries.values() for run in each.kept))
     if plan.made((nightly_run := batch_directory.read(current)).record):
         pruner.add_batch(nightly_run)
@@ -99,9 +98,8 @@ def _stamp(nightly_run: Path, plan: NightlyPlan) -> str:
 
     It ignores modification times, so restoring the directory from a backup does not invalidate the cache.
     """
-    records = sorted(
-        (*nightly_run.glob(batch_directory.JOURNAL), *nightly_run.glob(f"{batch_directory.SHORTEST}/*.json"))
-    )
+    shortest = nightly_run.glob(f"{batch_directory.SHORTEST}/*.json")
+    records = sorted((*nightly_run.glob(batch_directory.JOURNAL), *shortest))
     sizes = [(path.name, path.lstat().st_size) for path in records]
     state = nightly_run.name, batch_directory.record_in(nightly_run), sizes, plan.name, plan.known
     return hashlib.sha256(ascii(state).encode()).hexdigest()[:16]

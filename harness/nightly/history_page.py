@@ -76,11 +76,8 @@ def column_of(nightly_run: Batch, earlier: NightlyHistory) -> NightlyRunColumn:
     """Return the column of a nightly run, which need not have finished."""
     result, runs, cases = outcome.conclude(nightly_run, earlier), by_test_case(nightly_run.runs), {}
     for test_case in result.test_cases:
-        alike = [
-            run
-            for run in runs[test_case.name]
-            if state_of([run], nightly_run.record.known) is test_case.state
-        ]
+        known = nightly_run.record.known
+        alike = [run for run in runs[test_case.name] if state_of([run], known) is test_case.state]
         cases[test_case.name] = CaseResult(
             state=test_case.state,
             headline="" if test_case.state is TestCaseState.PASSING else test_case.headline,

@@ -124,9 +124,8 @@ def conclude(nightly_run: Batch, before: NightlyHistory) -> NightlyResult:
         for name, entries in runs.items()
         if entries and not entries[0].expects_violation
     }
-    common = conclusion.conclude_batch(
-        nightly_run, sorted(test_cases, key=lambda test_case: test_case.state.rank()), gaps=gaps
-    )
+    ranked = sorted(test_cases, key=lambda test_case: test_case.state.rank())
+    common = conclusion.conclude_batch(nightly_run, ranked, gaps=gaps)
     changes = (*_first_losses(nightly_run, before, after), *_changes(test_cases, findings, before, after))
     damaged = common.damaged or bool(before.damaged)
     result = NightlyResult(
@@ -184,9 +183,8 @@ def _not_repeated(test_cases: Sequence[TestCaseOutcome], after: NightlyHistory) 
 def _untested_systems(nightly_run: Batch, test_cases: Sequence[TestCaseOutcome]) -> Iterator[str]:
     scenarios = {case.name: case.scenario for case in nightly_run.record.test_cases}
     for system in dict.fromkeys(case.group for case in test_cases):
-        for gap in conclusion.gaps_if_nothing_tested(
-            scenarios, [case for case in test_cases if case.group == system]
-        ):
+        of_system = [case for case in test_cases if case.group == system]
+        for gap in conclusion.gaps_if_nothing_tested(scenarios, of_system):
             yield f"{system}: {gap}"
 
 
@@ -202,10 +200,8 @@ def _findings(nightly_run: Batch, after: NightlyHistory) -> Iterator[NightlyFind
         place = "" if home == nightly_run.name else f"../{home}"
         shortest = conclusion.describe_shortest(saved, nightly_run.directory, place) if saved else None
         finding = conclusion.describe_finding(system, occurrences, shortest)
-        since = min(
-            (after.open[name, key].since for name in finding.test_cases),
-            key=after.nightly_runs.index,
-        )
+        first_seen = (after.open[name, key].since for name in finding.test_cases)
+        since = min(first_seen, key=after.nightly_runs.index)
         notes = [f"It was first seen in the nightly run {since}."]
         if entry:
             notes.append(f"It is listed as the known finding {entry.issue}: {entry.reason}")
@@ -239,9 +235,8 @@ def _first_losses(
         if after.lost.get(test_case) != before.lost.get(test_case):
             lost = plural(sum(map(lost_in, runs)), "acknowledged write")
             first = "that its guarantees should have protected " if test_case in before.lost else ""
-            yield NightlyChange(
-                "first loss", test_case, f"{test_case} lost writes {first}for the first time: {lost}."
-            )
+            sentence = f"{test_case} lost writes {first}for the first time: {lost}."
+            yield NightlyChange("first loss", test_case, sentence)
 
 
 def _changes(
@@ -254,14 +249,12 @@ def _changes(
         if new := [name for name in finding.test_cases if (name, finding.key) not in before.open]:
             where = new[0] if len(new) == 1 else plural(len(new), "test case")
             where += f", but listed as the known finding {finding.known.issue}" if finding.known else ""
-            yield NightlyChange(
-                "new finding", finding.key, f"New in {where}: {finding.title} ({finding.key})."
-            )
+            sentence = f"New in {where}: {finding.title} ({finding.key})."
+            yield NightlyChange("new finding", finding.key, sentence)
     still_open = {key for test_case, key in after.open if test_case in after.planned}
     for key in sorted({key for _, key in before.open.keys() - after.open.keys()} - still_open):
-        yield NightlyChange(
-            "finding gone", key, f"{key} did not occur again with the seeds that had shown it."
-        )
+        sentence = f"{key} did not occur again with the seeds that had shown it."
+        yield NightlyChange("finding gone", key, sentence)
     for (name, copy), count in after.measured.items():
         if (earlier := before.measured.get((name, copy), count)) != count:
             sentence = (

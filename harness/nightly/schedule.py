@@ -93,11 +93,8 @@ class NightlySchedule:
         """Return the next run that fits into the time left and needs none of the `busy` backends."""
         for account in sorted(self._accounts.values(), key=_Usage.rank):
             seed = account.next_seed()
-            if (
-                seed is not None
-                and account.run_s() < left_s
-                and account.test_case.scenario.backend not in busy
-            ):
+            backend = account.test_case.scenario.backend
+            if seed is not None and account.run_s() < left_s and backend not in busy:
                 return NextRun(account.test_case, seed, due=seed in account.due or not account.taken)
         return None
 

@@ -24,9 +24,8 @@ def write(directory: Path, result: BatchResult | None = None) -> Path:
             files.write(directory / snippet.file, snippet.text.encode())
     files.write(directory / junit.FILE, junit.of_batch(result))
     files.write(directory / markdown.FILE, markdown.of_batch(result))
-    files.write(
-        directory / REPORT_FILE, render(result, run_directory.info_of(directory), with_pages).encode()
-    )
+    html = render(result, run_directory.info_of(directory), with_pages)
+    files.write(directory / REPORT_FILE, html.encode())
     return directory / REPORT_FILE
 
 

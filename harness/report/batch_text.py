@@ -34,10 +34,8 @@ def _losses(result: BatchResult, directory: Path) -> Iterator[Section]:
     yield configuration(config)
     for answer in config.explanations:
         lines = (f"{label:<7} {text}" for label, text in reasons(answer))
-        yield Section(
-            f"{answer.what[0].upper()}{answer.what[1:]} ({answer.fault_scenario}): {answer.outcome}",
-            tuple(lines),
-        )
+        title = f"{answer.what[0].upper()}{answer.what[1:]} ({answer.fault_scenario}): {answer.outcome}"
+        yield Section(title, tuple(lines))
     yield from fix(result, directory)
     yield Section("Not tested", config.not_tested)
 
@@ -134,9 +132,8 @@ def all_test_cases(result: BatchResult) -> Section:
     for test_case in result.test_cases:
         fault = test_case.example and test_case.example.fault
         heading = next((heading for heading, names in groups.items() if fault in names), "other test cases")
-        by_heading.setdefault(heading, []).append(
-            (test_case.name, test_case.state.outcome, str(test_case.runs), *_statistics(test_case))
-        )
+        row = (test_case.name, test_case.state.outcome, str(test_case.runs), *_statistics(test_case))
+        by_heading.setdefault(heading, []).append(row)
     rows: list[tuple[str, ...]] = []
     for heading, test_cases in by_heading.items():
         if test_cases and len(by_heading) > 1:
@@ -197,9 +194,8 @@ def _test_cases_alike(test_cases: Sequence[TestCaseResult], directory: Path) -> 
     if run and run.first_attempt:
         text = ("" if run.flaky else f"{text.rstrip('.')}. ") + summary_text.first_attempt(run.first_attempt)
     path = f" ({directory / run.directory})" if run and run.directory and not run.skipped else ""
-    return (
-        f"{overview.first_names([case.name for case in test_cases])}: {test_case.state.outcome}: {text}{path}"
-    )
+    names = overview.first_names([case.name for case in test_cases])
+    return f"{names}: {test_case.state.outcome}: {text}{path}"
 
 
 def _confidence(result: BatchResult) -> Iterator[str]:

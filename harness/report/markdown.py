@@ -65,9 +65,8 @@ def document(blocks: Iterable[str]) -> bytes:
     data = "\n\n".join(filter(None, blocks)).encode() + b"\n"
     if len(data) <= MOST_BYTES:
         return data
-    return (
-        data[:MOST_BYTES].rpartition(b"\n")[0] + b"\n\nThe summary is truncated. The report has the rest.\n"
-    )
+    whole_lines = data[:MOST_BYTES].rpartition(b"\n")[0]
+    return whole_lines + b"\n\nThe summary is truncated. The report has the rest.\n"
 
 
 def of_run(run: RunSummary) -> bytes:

@@ -58,20 +58,17 @@ class _BatchProgress(Struct):
 def files_of(directory: Path) -> RunFiles:
     """Return the links to the files in a run's directory."""
     with contextlib.suppress(AckedError, OSError):
-        if (
-            json_lines.read_record(directory.parent.parent / PROGRESS_FILE, _BatchProgress).command
-            == "nightly"
-        ):
+        progress = json_lines.read_record(directory.parent.parent / PROGRESS_FILE, _BatchProgress)
+        if progress.command == "nightly":
             return RunFiles(private=True)
 
     def link(path: Path, text: str) -> PageLink:
         return PageLink(quote(os.fsencode(path.relative_to(directory))), text)
 
     logs = [*sorted(directory.glob(f"{run_directory.LOGS}/*/*")), directory / run_directory.ERROR_FILE]
+    main = {text: directory / name for text, name in _MAIN_FILES.items()}
     return RunFiles(
-        main=tuple(
-            link(directory / name, text) for text, name in _MAIN_FILES.items() if (directory / name).is_file()
-        ),
+        main=tuple(link(path, text) for text, path in main.items() if path.is_file()),
         logs=tuple(
             link(path, "/".join(path.relative_to(directory).parts[-2:])) for path in logs if path.is_file()
         ),

@@ -217,11 +217,8 @@ def build_chart(recording: Recording, causes: Iterable[RootCause]) -> Chart:
     operations, events = recording.history.operations, recording.reports.events
     cited = recording.history.with_ids(_cited_operations(violations[0]) if violations else ())
     for operation in cited:
-        moments_ns += [
-            operation.call_ns,
-            operation.return_ns or operation.call_ns,
-            *_copied_ns(operation, events),
-        ]
+        end_ns = operation.return_ns or operation.call_ns
+        moments_ns += [operation.call_ns, end_ns, *_copied_ns(operation, events)]
     faults = list(fault_rows(recording.injections))
     stopped_ns = recording.state.stopped_ns if recording.state else None
     if long := max(len(operations), len(events)) > MOST_EVENTS:
@@ -231,11 +228,8 @@ def build_chart(recording: Recording, causes: Iterable[RootCause]) -> Chart:
         operations = recording.history.with_ids(op.id for op in (*cited, *called, *returned))
         stopped_ns = None  # Do not summarize the final reads, because only some of them were selected.
         events = _nearest(events, attrgetter("at_ns"), centres_ns)
-    rows = [
-        *faults,
-        *operation_rows(operations, recording.workload, stopped_ns),
-        *(node_rows(events) if events else role_changes(recording.statuses)),
-    ]
+    changes = node_rows(events) if events else role_changes(recording.statuses)
+    rows = [*faults, *operation_rows(operations, recording.workload, stopped_ns), *changes]
     rows.sort(key=lambda row: row.at_ns)
     rows = collapse_repeats(rows) if events and not long else rows
     rows = mark_cause(rows, violations[0]) if violations else rows

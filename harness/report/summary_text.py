@@ -23,12 +23,8 @@ STATISTICS = ("acknowledged", "losses", "failovers", "RTO", "p50", "p99")
 def subject(result: RunResult) -> str:
     """Return the name of a run, followed by what it tested."""
     system = f"{result.system} {result.version}".strip()
-    parts = (
-        system,
-        f"mode {result.mode}",
-        result.backend and f"{result.backend} backend",
-        f"seed {result.seed}",
-    )
+    backend = result.backend and f"{result.backend} backend"
+    parts = (system, f"mode {result.mode}", backend, f"seed {result.seed}")
     return f"{result.name} ({', '.join(filter(None, parts))})"
 
 
@@ -38,9 +34,8 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
     A `short` summary only names the checks, and omits the confidence and the preconditions that were met.
     """
     # If an error ended the run before its first write, omit the statistics and the checks.
-    checked = bool(result.checks) and bool(
-        result.acknowledged + result.failed_operations + result.unknown or not result.error
-    )
+    operations = result.acknowledged + result.failed_operations + result.unknown
+    checked = bool(result.checks) and bool(operations or not result.error)
     yield from finding(result)
     if (server := result.server) and not short:
         yield f"  server: SHA-256 {server.sha256[:12]}, from {server.source}"
@@ -79,11 +74,8 @@ def finding(result: RunResult) -> Iterator[str]:
     for number, cause in enumerate(result.causes):
         permitted = cause.verdict is Verdict.PASSED
         all_losses = cause.lost and not any(other.lost for other in result.causes[1:])
-        if (
-            number
-            or cause.verdict is not result.verdict
-            or not (all_losses or cause.title == result.headline)
-        ):
+        in_headline = all_losses or cause.title == result.headline
+        if number or cause.verdict is not result.verdict or not in_headline:
             yield f"{'permitted' if permitted else cause.verdict}: {cause.title}"
         if cause.sentence not in ("", *(earlier.sentence for earlier in result.causes[:number])):
             yield f"  {cause.sentence}"

@@ -115,9 +115,8 @@ def _adapter_frames(innermost: FrameType) -> list[FrameType]:
 def _describe(frames: list[FrameType]) -> PluginError:
     method = frames[0].f_code
     # Name the adapter's last line, which is more useful than a line inside the driver.
-    *_, last = (
-        frame for frame in frames if Path(frame.f_code.co_filename).parent == Path(method.co_filename).parent
-    )
+    package = Path(method.co_filename).parent
+    *_, last = (frame for frame in frames if Path(frame.f_code.co_filename).parent == package)
     return PluginError(
         f"the adapter's method `{method.co_name}` blocks the event loop at {last.f_code.co_filename}:"
         f"{last.f_lineno}, in `{last.f_code.co_name}`. Use an asynchronous driver, or run the blocking call in a "

@@ -114,7 +114,6 @@ def _why(capability: Capability, cluster: Cluster, system: System) -> str:
     neither = f"neither the {cluster.backend} machines nor the system {system.name} can do that"
     why = cluster.missing.get(capability.__name__) or neither
     if isinstance(why, MissingCapability) and not system.simulated_program:
-        why = replace(
-            why, backends=[backend for backend in why.backends if not assembly.is_simulator(backend)]
-        )
+        real = [backend for backend in why.backends if not assembly.is_simulator(backend)]
+        why = replace(why, backends=real)
     return str(why)

@@ -158,9 +158,8 @@ class ClientRunner:
         """Return a primary to which no clients are pinned, if one is known."""
         run = self._run
         if run.observed:
-            return primary_of(
-                {node: status for node, status in run.sampled.items() if status and node not in pinned}
-            )
+            unpinned = {node: status for node, status in run.sampled.items() if status and node not in pinned}
+            return primary_of(unpinned)
         promotions = [fault for fault in run.injections.injections if fault.has_effect(Effect.PROMOTED)]
         return promotions[-1].targets[0] if promotions and promotions[-1].injection_proven else None
 
@@ -247,9 +246,8 @@ class Usage(Struct, frozen=True, kw_only=True):
 
     def since(self, earlier: "Usage") -> "Usage":
         """Return the usage between two readings."""
-        return Usage(
-            **{name: getattr(self, name) - getattr(earlier, name) for name in self.__struct_fields__}
-        )
+        used = {name: getattr(self, name) - getattr(earlier, name) for name in self.__struct_fields__}
+        return Usage(**used)
 
     def is_saturated(self, rate: float) -> bool:
         """Return whether the thread was too busy to make `rate` calls per second. A rate of 0 means unlimited."""

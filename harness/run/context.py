@@ -191,9 +191,8 @@ class RunContext:
     def fail(self, error: Exception) -> None:
         """Record an error. The first one becomes the error of the run."""
         if self.state.error is None:
-            self.state.error = self.mask.text(
-                str(error) if isinstance(error, AckedError) else f"{type(error).__name__}: {error}"
-            )
+            message = str(error) if isinstance(error, AckedError) else f"{type(error).__name__}: {error}"
+            self.state.error = self.mask.text(message)
         self.save_traceback(error)
 
     def warn(self, message: str, error: BaseException | None = None) -> None:
@@ -230,9 +229,8 @@ class RunContext:
 
     def _on_unexpected_exit(self, unexpected_exit: UnexpectedExit) -> None:
         at_ns = unexpected_exit.at_ns - self.clock.origin.monotonic_ns
-        self.state.unexpected_exits += (
-            replace(unexpected_exit, at_ns=at_ns, last_line=self.mask.text(unexpected_exit.last_line)),
-        )
+        last_line = self.mask.text(unexpected_exit.last_line)
+        self.state.unexpected_exits += (replace(unexpected_exit, at_ns=at_ns, last_line=last_line),)
         self.died.set()
         if self.started.is_set() and not self.simulated:  # an exit during startup is reported as an error
             self.observer.on_warning(unexpected_exit.description)

@@ -88,9 +88,8 @@ class FaultSchedule:
     def __post_init__(self) -> None:
         self._inject_s = INJECT_S + self.patience_s
         self._heal_s = HEAL_S + self.patience_s
-        self._in_order = bool(self.patience_s) or any(
-            step.longest_wait_s and not fault.trigger for step, fault in self.plan
-        )
+        waits = any(step.longest_wait_s and not fault.trigger for step, fault in self.plan)
+        self._in_order = bool(self.patience_s) or waits
         self._steps = dict(enumerate(self.plan, self.first_id))
         self._injected = {id_: asyncio.Event() for id_ in self._steps}
         self._ending = asyncio.Event()
@@ -380,9 +379,8 @@ def _describe_options(step: FaultStep, fault: Fault) -> Iterator[str]:
 
 
 def _note_miss(injection: Injection, step: FaultStep, condition: Condition | None) -> Injection:
-    return replace(
-        injection, detail=", ".join(filter(None, (injection.detail, _describe_miss(step, condition))))
-    )
+    details = (injection.detail, _describe_miss(step, condition))
+    return replace(injection, detail=", ".join(filter(None, details)))
 
 
 def _describe_miss(step: FaultStep, condition: Condition | None) -> str:
@@ -403,9 +401,8 @@ def _without_spared(injection: Injection) -> Injection:
     """Move the targets on which the fault had no effect to `spared`. Add other affected nodes to `targets`."""
     nodes = {evidence.node for evidence in injection.injected if evidence.idle}
     spared = tuple(node for node in injection.targets if node in nodes or None in nodes)
-    affected = dict.fromkeys(
-        (*injection.targets, *(item.node for item in injection.injected if item.shown and item.node))
-    )
+    observed = (item.node for item in injection.injected if item.shown and item.node)
+    affected = dict.fromkeys((*injection.targets, *observed))
     return replace(injection, targets=tuple(node for node in affected if node not in spared), spared=spared)
 
 

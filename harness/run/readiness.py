@@ -198,10 +198,8 @@ async def dead_nodes(run: RunContext) -> tuple[str, ...]:
 
     Callers use this to avoid waiting for such nodes. The result is empty in a simulation, where time is virtual.
     """
-    died, dead = (
-        set() if run.simulated else {unexpected_exit.node for unexpected_exit in run.state.unexpected_exits},
-        [],
-    )
+    died = set() if run.simulated else {crash.node for crash in run.state.unexpected_exits}
+    dead: list[str] = []
     for node in filter(died.__contains__, run.nodes):
         with contextlib.suppress(NodeError):  # an unreachable machine may still be alive
             dead += [] if await run.cluster.machines[node].alive() else [node]

@@ -169,9 +169,8 @@ def _serve() -> None:
         start = _start_and_ask if request.scenario.config else _start_and_discover
         reply = asyncio.run(start(request.scenario, backend, Path(request.directory)))
     except AckedError as error:
-        reply = _Reply(
-            error=str(error), kind=type(error).__name__, notes=tuple(getattr(error, "__notes__", ()))
-        )
+        notes = tuple(getattr(error, "__notes__", ()))
+        reply = _Reply(error=str(error), kind=type(error).__name__, notes=notes)
     sys.stdout.buffer.write(msgspec.json.encode(reply))
 
 

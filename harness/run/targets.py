@@ -162,10 +162,8 @@ class Targets:
     async def _unnamed(self) -> tuple[str, ...]:
         """Return the data nodes that no step has bound. The synchronous replicas come first."""
         contract, statuses = self._system.contract(), await self.statuses()
-        awaited = {
-            *contract.copies.required_nodes,
-            *(node for status in statuses.values() for node in status.awaited),
-        }
+        reported = (node for status in statuses.values() for node in status.awaited)
+        awaited = {*contract.copies.required_nodes, *reported}
         left = [node for node in contract.nodes if not any(node in bound for bound in self._bound.values())]
         if not left:
             raise NodeError("no node is left to target, because earlier steps have bound all nodes")
@@ -197,18 +195,15 @@ class Targets:
             return (primary,)
         if role not in ROLES:
             contract = self._system.contract()
-            replicas = sorted(
-                contract.nodes, key=lambda node: (node == primary, node not in contract.copies.required_nodes)
-            )
+            required = contract.copies.required_nodes
+            replicas = sorted(contract.nodes, key=lambda node: (node == primary, node not in required))
             roles = numbered_replicas(len(replicas))
             return [node for node, its_role in zip(replicas, roles, strict=False) if its_role == role]
         if role in ("spare", "needed"):
             contract = self._system.contract()
             replicas = [node for node in contract.nodes if node != primary]
-            awaited = (
-                *contract.copies.required_nodes,
-                *(statuses[primary].awaited if primary in statuses else ()),
-            )
+            reported = statuses[primary].awaited if primary in statuses else ()
+            awaited = (*contract.copies.required_nodes, *reported)
             spare = [node for node in replicas if node not in awaited][: contract.spare]
             return [node for node in replicas if (node in spare) is (role == "spare")]
         others = [node for node in self._nodes if node != primary and not _is_witness(statuses.get(node))]

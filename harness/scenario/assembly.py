@@ -109,9 +109,8 @@ def _system(scenario: Scenario, settings: Mapping[str, Any]) -> System:
         raise UsageError(f"the `__init__` of {built.name} must begin with `super().__init__(config)`")
     if not isinstance(built.ports, Mapping) or not all(map(is_port, built.ports.values())):
         raise UsageError(f"the `ports` of {built.name} must map names to port numbers, not {built.ports!r}")
-    if not isinstance(built.timeouts, tuple | list) or not all(
-        isinstance(timeout, Timeout) for timeout in built.timeouts
-    ):
+    is_sequence = isinstance(built.timeouts, tuple | list)
+    if not is_sequence or not all(isinstance(timeout, Timeout) for timeout in built.timeouts):
         raise UsageError(f"the `timeouts` of {built.name} must be a tuple of Timeout, not {built.timeouts!r}")
     with plugins.translate_errors(f"the contract of {type(built).__name__}"):
         mode = built.contract().mode

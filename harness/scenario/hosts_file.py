@@ -101,9 +101,8 @@ def _read_host(defaults: Mapping[str, Any], validator: Validator, node: YamlNode
 
 def _read(table: YamlNode, readers: Readers, validator: Validator) -> dict[str, Any]:
     values = validator.table(table, readers)
-    return values | {
-        key: str(validator.base / Path(values[key]).expanduser()) for key in _PATHS if key in values
-    }
+    paths = {key: str(validator.base / Path(values[key]).expanduser()) for key in _PATHS if key in values}
+    return values | paths
 
 
 def _distinct(entries: Sequence[tuple[Host, str]]) -> tuple[Host, ...]:

@@ -38,12 +38,10 @@ def of_set(text: str) -> Override:
     label = f"--set {text}"
     path, equals, value = text.partition("=")
     if not equals or not all(path.split(".")):
-        problem = Problem(label, "", "expected key=value, as in --set workload.rate=500")
-        raise ScenarioError([problem])
+        raise ScenarioError([Problem(label, "", "expected key=value, as in --set workload.rate=500")])
     if path == "faults":
-        raise ScenarioError(
-            [Problem(label, path, "change one field of one fault at a time, as in --set faults.0.at_s=1.5")]
-        )
+        advice = "change one field of one fault at a time, as in --set faults.0.at_s=1.5"
+        raise ScenarioError([Problem(label, path, advice)])
     node = yaml_document.read(value, label, lines=False)
     return Override(label=label, path=tuple(path.split(".")), node=node)
 
@@ -55,8 +53,7 @@ def applied(root: YamlNode, overrides: Sequence[Override]) -> YamlNode:
         try:
             root = _replaced(root, override.path, override)
         except InvalidValue as wrong:
-            field = ".".join(override.path)
-            problems.append(Problem(override.label, field, str(wrong)))
+            problems.append(Problem(override.label, ".".join(override.path), str(wrong)))
     if problems:
         raise ScenarioError(problems, root.plain())
     return root

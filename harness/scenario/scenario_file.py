@@ -133,10 +133,8 @@ def build(
     if system is not None and scenario.config is not None:
         mode = system.contract().mode
         if "mode" in root.keys and mode is not scenario.mode:
-            validator.reject(
-                root["mode"],
-                f"the configuration implies {mode}, not {scenario.mode}: remove the field `mode`",
-            )
+            message = f"the configuration implies {mode}, not {scenario.mode}: remove the field `mode`"
+            validator.reject(root["mode"], message)
         scenario = replace(scenario, mode=mode)
     if validator.valid("workload"):
         node = root["workload"]
@@ -208,9 +206,8 @@ def _read_fields(root: YamlNode, validator: Validator) -> Scenario:
     least, why = LEAST_NODES.get(scenario.mode, (1, ""))
     alone = scenario.mode is Mode.QUORUM and scenario.nodes == 1  # a single node is a valid quorum
     if scenario.nodes < least and not alone and not assembly.is_endpoints(scenario.backend):
-        validator.reject(
-            root["nodes"], f"{scenario.nodes} is too few for {scenario.mode}: at least {least}, {why}"
-        )
+        message = f"{scenario.nodes} is too few for {scenario.mode}: at least {least}, {why}"
+        validator.reject(root["nodes"], message)
     return scenario
 
 
@@ -255,9 +252,8 @@ def _read_config(system: str, validator: Validator, node: YamlNode) -> Configura
             )
         if isinstance(node.value, dict):
             return msgspec.convert(node.plain(), Configuration)
-        return maker.read_config(
-            [validator.home(node) / fields.text(item) for item in node.elements or [node]]
-        )
+        paths = [validator.home(node) / fields.text(item) for item in node.elements or [node]]
+        return maker.read_config(paths)
     except (UsageError, msgspec.ValidationError) as error:
         raise InvalidValue(str(error)) from error
 
@@ -270,9 +266,8 @@ def _read_workload(node: YamlNode, validator: Validator) -> dict[str, Any]:
     values = validator.read_all(node, _WORKLOAD)
     if "name" in values:
         values["workload"] = values.pop("name")
-    return values | {
-        "workload_options": {key: node[key].plain() for key in node.keys if key not in _WORKLOAD}
-    }
+    options = {key: node[key].plain() for key in node.keys if key not in _WORKLOAD}
+    return values | {"workload_options": options}
 
 
 def _read_checker(validator: Validator, node: YamlNode) -> CheckerSpec:
@@ -295,9 +290,8 @@ def _check_expectations(scenario: Scenario, node: YamlNode, validator: Validator
     for name, (_, value) in expectations.items():
         if isinstance(value, OfInjection) and value.injection not in known:
             listing = hint(value.injection, injections) or "; the scenario has no faults"
-            validator.reject_key(
-                node[name], f"no fault of this scenario is called '{value.injection}'{listing}"
-            )
+            message = f"no fault of this scenario is called '{value.injection}'{listing}"
+            validator.reject_key(node[name], message)
 
 
 _FIELDS: Readers = {
@@ -425,9 +419,8 @@ def _fault_name(node: YamlNode, validator: Validator) -> str:
         elif key not in faults:
             validator.reject_key(node[key], f"unknown field{hint(key, _FIELDS)}")
         elif key != faults[0]:
-            validator.reject_key(
-                node[key], f"a step has only one fault, and this step already has {faults[0]}"
-            )
+            message = f"a step has only one fault, and this step already has {faults[0]}"
+            validator.reject_key(node[key], message)
     return faults[0] if faults else ""
 
 
@@ -458,9 +451,8 @@ def _check_names(steps: Sequence[FaultStep], nodes: Sequence[YamlNode], validato
     for index, step in enumerate(steps):
         for name in (name for precondition in (*step.before, *step.during) for name in precondition.names):
             if f"${name}" not in bound:
-                validator.reject(
-                    nodes[index], f"a precondition refers to '{name}', but no step has that name"
-                )
+                message = f"a precondition refers to '{name}', but no step has that name"
+                validator.reject(nodes[index], message)
         target = nodes[index]["target"]
         for token in _tokens(step.target):
             if token.startswith("$") and token not in bound:
@@ -484,9 +476,8 @@ def _repetitions(recurring: Sequence[tuple[FaultStep, Sequence[float]]]) -> list
 
     def renamed(precondition: Precondition, at_s: float) -> Precondition:
         names = {"of": precondition.of, "since": precondition.since, "after": precondition.after}
-        return replace(
-            precondition, **{key: latest(f"${name}", at_s)[1:] for key, name in names.items() if name}
-        )
+        changes = {key: latest(f"${name}", at_s)[1:] for key, name in names.items() if name}
+        return replace(precondition, **changes)
 
     later = [
         replace(

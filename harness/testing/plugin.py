@@ -118,11 +118,8 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
         for page in item.stash[_ACKED].pages():
             item.user_properties.append(("attachment", str(page)))
             # GitLab and Jenkins look for this syntax in the captured output in JUnit XML.
-            item.add_report_section(
-                report.when,
-                "stdout",
-                f"[[ATTACHMENT|{os.path.relpath(page, item.config.invocation_params.dir)}]]\n",
-            )
+            attachment = os.path.relpath(page, item.config.invocation_params.dir)
+            item.add_report_section(report.when, "stdout", f"[[ATTACHMENT|{attachment}]]\n")
             report.sections.append(("Acked's report", page.as_uri()))
             if item.config.pluginmanager.has_plugin("html"):
                 link = import_module("pytest_html.extras").url(page.as_uri(), name="Acked's report")

@@ -259,9 +259,8 @@ class Acked:
         earlier = self._examples.pop(text, None)
         child = self._examples[text] = earlier or self._spawn(scenario, steered=False)
         run = child.result()
-        hypothesis.note(
-            f"To repeat this example: acked run {shlex.quote(str(run.directory / 'scenario.yaml'))}"
-        )
+        path = shlex.quote(str(run.directory / "scenario.yaml"))
+        hypothesis.note(f"To repeat this example: acked run {path}")
         if run.verdict is Verdict.FAILED or (run.verdict is Verdict.PASSED and run.faults.proved):
             return run
         unpassed = {check.checker for check in run.checks if check.verdict is not Verdict.PASSED}
@@ -272,9 +271,8 @@ class Acked:
         pytest.fail("\n".join(map(escape_invisible, summary_text.lines(run))))
 
     def _spawn(self, scenario: Scenario, *, steered: bool) -> _Child:
-        self._children.append(
-            _Child(scenario, ("--results", str(self.results), *self.options), steered=steered)
-        )
+        options = ("--results", str(self.results), *self.options)
+        self._children.append(_Child(scenario, options, steered=steered))
         return self._children[-1]
 
     def _scenario(self, file: str | Path | None, fields: Mapping[str, Any]) -> Scenario:

@@ -104,9 +104,8 @@ class _ModeRuns(Struct, frozen=True):
     def fault_scenario(self, name: str) -> tuple[str, RunResult]:
         """Return the test case name and result for a fault scenario. It must have passed or lost writes."""
         for test_case, result in self.matrix:
-            if test_case.fault == name and (
-                result.lost or (result.lost == 0 and result.verdict is Verdict.PASSED)
-            ):
+            conclusive = result.lost or (result.lost == 0 and result.verdict is Verdict.PASSED)
+            if test_case.fault == name and conclusive:
                 return test_case.name, result
         raise _Unmeasured(f"{name} was not run, or did not pass")
 

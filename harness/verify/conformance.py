@@ -361,9 +361,8 @@ async def _switch_over(subject: SystemUnderTest) -> str:
 
 
 def _replica(subject: SystemUnderTest) -> str | None:
-    return max(
-        (node for node in subject.nodes if node != subject.primary), key=subject.is_needed, default=None
-    )
+    replicas = (node for node in subject.nodes if node != subject.primary)
+    return max(replicas, key=subject.is_needed, default=None)
 
 
 async def _inject_and_heal(subject: SystemUnderTest, name: str, node: str) -> api.Evidence:

@@ -103,11 +103,8 @@ class Explainer:
         """Return the risks that explain why a run lost writes, or acknowledged them with too few copies."""
         if run.measurement:
             return [risk for risk in self._risks if run.measurement.broken.intersection(risk.skips)]
-        return [
-            risk
-            for risk in self._risks
-            if run.fault in risk.fault_scenarios and (run.lost or _lacks_copies(run))
-        ]
+        lost_or_short = run.lost or _lacks_copies(run)
+        return [risk for risk in self._risks if run.fault in risk.fault_scenarios and lost_or_short]
 
     def _snippets(
         self, fix: Fix, runs: Sequence[RunSummary], tried: Mapping[str, RunSummary]
@@ -222,9 +219,8 @@ def _lost(run: RunSummary) -> str:
 def _caveat(before: RunSummary, after: RunSummary | None) -> str:
     if after and after.lost:
         return f"NOT ENOUGH: {before.fault} still loses writes with the fix ({_lost(after)})."
-    if (before.lost or _lacks_copies(before)) and not (
-        after and after.lost == 0 and after.verdict is Verdict.PASSED
-    ):
+    passed_after = after and after.lost == 0 and after.verdict is Verdict.PASSED
+    if (before.lost or _lacks_copies(before)) and not passed_after:
         return (
             f"NOT CONFIRMED: {before.fault} may still lose writes. That scenario has not passed with the fix."
         )

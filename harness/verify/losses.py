@@ -27,9 +27,8 @@ def losses_by_mode(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseRe
     several = len({run.scenario.backend for run in runs}) > 1
     rows: dict[str, list[VerifyRun]] = {}
     for run in runs:
-        rows.setdefault(run.scenario.mode_name + f" on {run.scenario.backend} machines" * several, []).append(
-            run
-        )
+        title = run.scenario.mode_name + f" on {run.scenario.backend} machines" * several
+        rows.setdefault(title, []).append(run)
     if not rows:
         return None
     named = {run.fault for run in runs}
@@ -80,11 +79,8 @@ def count_losses(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResu
 def headline(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResult]) -> str:
     """Return the one-line summary of the fault scenarios in `planned`, for `acked verify --config`."""
     files = next((run.scenario.config.files for run in planned if run.scenario.config), ())
-    tested = (
-        f"{run.system} {run.version}"
-        for test_case in test_cases
-        if (run := test_case.example) and run.fault and run.version
-    )
+    examples = (test_case.example for test_case in test_cases)
+    tested = (f"{run.system} {run.version}" for run in examples if run and run.fault and run.version)
     system = next(tested, planned[0].scenario.system)
     if all(run.fault == PROBE for run in planned):
         return f"{system} with {', '.join(files)}: {'; '.join(count_losses(planned, test_cases))}"
@@ -159,10 +155,7 @@ def _describe(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResult]
         text = f"loses no acknowledged write in {plural(count, 'scenario')}"
     else:
         text = "loses no acknowledged write without a fault" if harmless else "passed no scenario"
-    for words, affected in (
-        ("it breaks another guarantee in", broken),
-        ("Acked could not check", unchecked),
-    ):
+    for words, affected in (("it breaks another guarantee in", broken), ("Acked could not check", unchecked)):
         if which := len(set(affected) - mentioned) if counted else ", ".join(affected):
             text += f"; {words} {which}"
         mentioned.update(affected)

@@ -20,9 +20,8 @@ class VerifyRun(PlannedRun, frozen=True, kw_only=True):
 
     def annotate(self, entry: JournalEntry) -> JournalEntry:
         """Add the run's position in the matrix to the record of its result."""
-        run = replace(
-            entry.summary, title=self.title or self.test_case, fault=self.fault, variant=self.variant
-        )
+        title = self.title or self.test_case
+        run = replace(entry.summary, title=title, fault=self.fault, variant=self.variant)
         return replace(entry, known_bad_for=self.known_bad_for, summary=run)
 
     def announce(self) -> str:

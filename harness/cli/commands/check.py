@@ -86,15 +86,13 @@ def command(
     if difference and not run.has_history:
         result = _with_warning(result, "the reports were not rewritten, because there is no history")
     elif any(check.checker == run_analysis.READING for check in result.checks):
-        result = _with_warning(
-            result, "the reports were not rewritten, because the run does not fit in memory"
-        )
+        warning = "the reports were not rewritten, because the run does not fit in memory"
+        result = _with_warning(result, warning)
     elif not os.access(run.directory, os.W_OK):
         result = _with_warning(result, _READ_ONLY)
     elif failure := _rewrite(run.directory, partial(run_page.write_run, run, result)):
-        result = replace(
-            result, verdict=merge((result.verdict, Verdict.ERROR)), error=result.error or failure
-        )
+        verdict = merge((result.verdict, Verdict.ERROR))
+        result = replace(result, verdict=verdict, error=result.error or failure)
     # Name the directory instead of its scenario file, so that `acked run` also treats it as untrusted.
     repeat = steps.repeat_command(run.directory, result.backend, ()) + " --trust" * trust
     return steps.print_run(result, run, as_json=as_json, verbose=verbose, repeat=repeat)

@@ -106,9 +106,8 @@ def _trial(results: Path) -> Iterator[Check]:
     )
     yield _check("disk flushes", rate >= ENOUGH_FLUSHES_PER_SECOND, f"{rate:.0f} a second", advice)
     advice = "free some space, or choose another directory with --results"
-    yield _check(
-        "free space", free >= ENOUGH_FREE_BYTES, f"{free / 2**30:.1f} GiB at {directory.parent}", advice
-    )
+    detail = f"{free / 2**30:.1f} GiB at {directory.parent}"
+    yield _check("free space", free >= ENOUGH_FREE_BYTES, detail, advice)
 
 
 def _check(what: str, ok: bool, detail: str, advice: str) -> Check:

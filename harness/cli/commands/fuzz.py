@@ -53,30 +53,25 @@ PROTOCOL_EVERY = 10
 def command(*, batch: BatchOptions, seeds: int | None, first: int, **what: Any) -> int:
     system = batch.system or scenario.DEFAULT_SYSTEM
     backend = batch.backend or scenario.DEFAULT_BACKEND
-    batch, _ = batches.with_server_settings(
-        batch, system=system, backend=backend, nodes=what["nodes"] or NODES
-    )
+    nodes = what["nodes"] or NODES
+    batch, _ = batches.with_server_settings(batch, system=system, backend=backend, nodes=nodes)
     fuzz_target = target.fuzz_target(system=system, backend=batch.backend, changes=batch.changes, **what)
     batches.check_backend(fuzz_target.backend, batch)
     fuzz_target = availability.fit(fuzz_target, what["faults"])
+    simulated = assembly.is_simulator(fuzz_target.backend)
     if seeds is None and batch.budget_s is None:
-        seeds = DEFAULT_SEEDS if assembly.is_simulator(fuzz_target.backend) else REAL_SEEDS
+        seeds = DEFAULT_SEEDS if simulated else REAL_SEEDS
     bug = f" with the planted bug {fuzz_target.settings[BUG]}" if BUG in fuzz_target.settings else ""
     subject = f"fuzzing {steps.system_title(fuzz_target.system)}{bug}, {fuzz_target.backend} backend"
     modes = tuple(dict.fromkeys(what["modes"]))
     suite: Suite = Fuzzing(fuzz_target, first=first, limit=seeds, modes=modes)
     runs = seeds
     # The protocol simulator has its own faults, so it cannot honor a selection of faults.
-    if (
-        assembly.is_simulator(fuzz_target.backend)
-        and assembly.protocol_simulator(system)
-        and not fuzz_target.faults
-    ):
+    if simulated and assembly.protocol_simulator(system) and not fuzz_target.faults:
         cluster = fuzz_target.modes or tuple(Mode), fuzz_target.settings, fuzz_target.nodes
         searches = protocol.searches(system, *cluster, first, shrink=batch.shrink is not False)
         suite = protocol.WithProtocol(suite, searches, every=PROTOCOL_EVERY)
         runs = seeds and seeds + seeds // PROTOCOL_EVERY
-    chosen = SuiteDefaults(
-        "fuzz", first, (fuzz_target, first, modes), runs=runs, shrink=True, subject=subject
-    )
+    identity = (fuzz_target, first, modes)
+    chosen = SuiteDefaults("fuzz", first, identity, runs=runs, shrink=True, subject=subject)
     return batches.execute(suite, batch, chosen)

@@ -59,12 +59,8 @@ def _name(text: str) -> str:
 def command(*, batch: BatchOptions, path: Path, name: str | None, only_list: bool) -> int:
     plan = _plan(path, batch, runs=not only_list)
     if only_list:
-        test_cases = [case.test_case for case in plan.test_cases]
-        print_result(
-            TestCaseList(tuple(test_cases)),
-            (test_case.name for test_case in test_cases),
-            as_json=batch.as_json,
-        )
+        test_cases = tuple(case.test_case for case in plan.test_cases)
+        print_result(TestCaseList(test_cases), (case.name for case in test_cases), as_json=batch.as_json)
         return ExitCode.PASSED
     root = batch.results.resolve()
     if batch.resume and name:
@@ -153,9 +149,8 @@ def _run(
             display.say(
                 f"{test_case.name} cannot run: it needs {test_case.least_s:g} s, and the budget is too small"
             )
-        settings = RunnerSettings(
-            jobs=jobs, shrink=plan.shrink, shrunk=suite.shrunk_findings(), pruner=pruner
-        )
+        shrunk = suite.shrunk_findings()
+        settings = RunnerSettings(jobs=jobs, shrink=plan.shrink, shrunk=shrunk, pruner=pruner)
         progress = BatchProgress(directory, record, total=None, jobs=jobs, verbose=batch.verbose)
         nightly_run = batches.work(suite, progress, settings, batch, remote)
     for older in pruner.pruned_batches - {directory}:
@@ -176,9 +171,8 @@ def _recall(directory: Path, plan: NightlyPlan, display: Display) -> tuple[Night
         display.say(f"{path} cannot be read, so it is neither compared nor pruned")
     if nightly_runs[-1] != directory:
         display.say(f"{nightly_runs[-1]} has a later start time than this run and remains the newest")
-    return history_cache.recall_and_prune(
-        nightly_runs[: nightly_runs.index(directory) + 1], plan, datetime.now(UTC)
-    )
+    until_now = nightly_runs[: nightly_runs.index(directory) + 1]
+    return history_cache.recall_and_prune(until_now, plan, datetime.now(UTC))
 
 
 def _provision(suite: NightlySuite) -> None:

@@ -177,9 +177,8 @@ def _run_here(
         run_page.write_run(run)
 
     if failure := steps.try_saving(save):
-        result = replace(
-            result, verdict=merge((result.verdict, Verdict.ERROR)), error=result.error or failure
-        )
+        verdict = merge((result.verdict, Verdict.ERROR))
+        result = replace(result, verdict=verdict, error=result.error or failure)
     repeat = steps.repeat_command(directory / "scenario.yaml", scenario.backend, batch.host_arguments)
     return steps.print_run(result, run, as_json=as_json, verbose=batch.verbose, repeat=repeat)
 

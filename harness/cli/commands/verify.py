@@ -33,9 +33,7 @@ _DURATION = options.Finite(min=1)
 @click.argument("scenarios", nargs=-1, metavar="[FILE]...", type=options.FILE)
 @options.modes
 @click.option(
-    "--probe",
-    is_flag=True,
-    help="Only measure which copies must exist before a write is acknowledged.",
+    "--probe", is_flag=True, help="Only measure which copies must exist before a write is acknowledged."
 )
 @click.option(
     "--scenario",
@@ -113,7 +111,6 @@ def command(
     selected = names or probe or faults or scenarios
     searches = [] if selected else suite.protocol_runs(any_size=any_size, shrink=batch.shrink is not False)
     jobs = matrix.usual_jobs(plan, options.cpus())
-    chosen = SuiteDefaults(
-        "verify", plan.seed, suite.runs, runs=len(suite.runs) + len(searches), jobs=jobs, outline=outline
-    )
+    runs = len(suite.runs) + len(searches)
+    chosen = SuiteDefaults("verify", plan.seed, suite.runs, runs=runs, jobs=jobs, outline=outline)
     return batches.execute(WithProtocol(suite, searches), batch, chosen)

@@ -115,9 +115,8 @@ class EvidenceRecorder:
         if file is None or node in self.cut:
             return
         text = line.decode("utf-8", "backslashreplace")
-        heard = self._encode(
-            NodeOutputLine(recv=monotonic_ns - self._origin_ns, line=text, exact=self._exact)
-        )
+        received_ns = monotonic_ns - self._origin_ns
+        heard = self._encode(NodeOutputLine(recv=received_ns, line=text, exact=self._exact))
         if self._limited and not self._has_room(node, len(heard) + 1):
             heard = self._encode(NodeOutputLine(recv=monotonic_ns - self._origin_ns, line="", cut=True))
             self.cut.add(node)

@@ -244,9 +244,8 @@ class RunResult(Struct, frozen=True, kw_only=True):
         if self.error:
             return self.error.strip().partition("\n")[0]
         if self.skipped:
-            return (
-                f"{'the run was skipped' if self.applies else 'the scenario does not apply'}: {self.skipped}"
-            )
+            what = "the run was skipped" if self.applies else "the scenario does not apply"
+            return f"{what}: {self.skipped}"
         if self.verdict is Verdict.PASSED:
             return _passed_headline(self)
         if self.interrupted and self.verdict is Verdict.INCONCLUSIVE:

@@ -122,11 +122,9 @@ def _axis(
     start_ns, end_ns = min(times_ns), max(times_ns)
     if not 0 <= start_ns <= end_ns < _LATEST_NS:
         return None
-    return TimeAxis(
-        start_ns=start_ns,
-        end_ns=end_ns + max(5, (end_ns - start_ns) // 100),
-        unix_ms=history.origin.unix_ms if history.origin else None,
-    )
+    margin_ns = max(5, (end_ns - start_ns) // 100)
+    unix_ms = history.origin.unix_ms if history.origin else None
+    return TimeAxis(start_ns=start_ns, end_ns=end_ns + margin_ns, unix_ms=unix_ms)
 
 
 def _timeline(history: History, axis: TimeAxis, result: RunResult, facts: NodeFacts) -> Timeline:
@@ -197,10 +195,8 @@ def _explanation(history: History, causes: Sequence[RootCause]) -> list[Track]:
             times_ns = [at_ns for _, at_ns, step in timed if step.decisive]
             cited = () if cause.operation is None else (cause.operation,)
             times_ns += [op.return_ns or op.call_ns for op in history.with_ids(cited)]
-            pins += (
-                TrackSpan(at_ns, at_ns, decisive, "!", safe_label(brief(cause.title)))
-                for at_ns in times_ns[:1]
-            )
+            label = safe_label(brief(cause.title))
+            pins += (TrackSpan(at_ns, at_ns, decisive, "!", label) for at_ns in times_ns[:1])
     pins.sort(key=lambda pin: pin.from_ns)
     return [Track(kind="explanation", name="finding", moments=pins)] if pins else []
 

@@ -77,12 +77,10 @@ def _band(injection: Injection, end_ns: int) -> TrackSpan:
     end_ns = injection.from_ns if injection.never_injected else end_ns
     remark = "" if injection.injection_proven else "(idle)" if injection.idle else "(no evidence)"
     label = " ".join(filter(None, (injection.fault, ", ".join(injection.intended_targets), remark)))
-    return TrackSpan(
-        injection.from_ns,
-        max(injection.from_ns, end_ns if injection.until_ns is None else injection.until_ns),
-        "tl-band tl-unconfirmed" if remark else "tl-band",
-        safe_label(f"{label} · {injection.detail}" if injection.detail else label),
-    )
+    label += f" · {injection.detail}" if injection.detail else ""
+    until_ns = max(injection.from_ns, end_ns if injection.until_ns is None else injection.until_ns)
+    look = "tl-band tl-unconfirmed" if remark else "tl-band"
+    return TrackSpan(injection.from_ns, until_ns, look, safe_label(label))
 
 
 BEHIND_S = 0.25
@@ -224,9 +222,8 @@ def _reported(reported: Sequence[events.NodeEvent]) -> Iterator[TrackSpan]:
     notable = (event for event in reported if not summary_text.is_routine(event))
     for text, same in groupby(notable, key=summary_text.describe):
         event = next(same)
-        yield _moment(
-            event.at_ns, f"{event.node} {text}", severe=isinstance(event, events.Truncated | events.Damaged)
-        )
+        severe = isinstance(event, events.Truncated | events.Damaged)
+        yield _moment(event.at_ns, f"{event.node} {text}", severe=severe)
 
 
 def _moment(at_ns: int, text: str, *, severe: bool) -> TrackSpan:

@@ -152,9 +152,8 @@ def count_operations(plotted: PlottedOperations, without: Ints) -> tuple[int, in
     slice_ns = 10 ** len(str(int(np.ptp(at_ns)) // 300_000))
     while True:
         first = int(at_ns.min()) // slice_ns
-        keys, counts = np.unique(
-            ((at_ns // slice_ns - first) << _SERIES_BITS | series) << _LEVEL_BITS | level, return_counts=True
-        )
+        bins = ((at_ns // slice_ns - first) << _SERIES_BITS | series) << _LEVEL_BITS | level
+        keys, counts = np.unique(bins, return_counts=True)
         if len(keys) <= MOST_COUNTS:
             rest, levels = np.divmod(keys, 1 << _LEVEL_BITS)
             slices, kinds = np.divmod(rest, 1 << _SERIES_BITS)

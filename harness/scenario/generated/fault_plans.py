@@ -91,10 +91,8 @@ class Planner:
         draws, steps = self._draws, _stretched(plan, 1 / self._steps.scale, digits=9)
         for kind in filter(is_built_in, possible(self._steps.lacking)):
             if draws.chance(in_fuzzing()[kind].extra):
-                at_s = 0.2 + draws.unit() * self._moment_s(steps)
-                steps.append(
-                    self._steps.step_of(kind, min(at_s, self._steps.end_s), self._steps.duration_s())
-                )
+                at_s = min(0.2 + draws.unit() * self._moment_s(steps), self._steps.end_s)
+                steps.append(self._steps.step_of(kind, at_s, self._steps.duration_s()))
         if self._steps.degrades and draws.chance(DEGRADED):
             for_s = max(self._steps.timeouts_s) + self._steps.duration_s()
             at_s = max(NEAR_S, self._moment_s(steps) - for_s * (0.5 + draws.unit()))
@@ -116,9 +114,8 @@ class Planner:
                 yield step
             else:
                 yield replace(step, for_s=last_s + FAILOVER_S - step.at_s, bind="damaged")
-                yield FaultStep(
-                    fault=crash, target="$damaged", at_s=min(last_s, self._steps.end_s), for_s=NEAR_S
-                )
+                crash_s = min(last_s, self._steps.end_s)
+                yield FaultStep(fault=crash, target="$damaged", at_s=crash_s, for_s=NEAR_S)
 
     def _moment_s(self, steps: Sequence[FaultStep]) -> float:
         """Choose a time just before one of the steps begins or ends, which is when rare messages are sent."""
@@ -142,9 +139,8 @@ class Planner:
 
     def _step(self, at_s: float) -> FaultStep:
         """Generate one step that begins at `at_s`."""
-        step = self._steps.step_of(
-            self._draws.choice(self._steps.kinds), round(at_s, 3), self._steps.duration_s()
-        )
+        kind = self._draws.choice(self._steps.kinds)
+        step = self._steps.step_of(kind, round(at_s, 3), self._steps.duration_s())
         if step.target in ONE and self._draws.chance(0.2):
             # Target a node by name, which works even while the cluster has no primary.
             return replace(step, target=self._draws.choice(self._steps.names))
@@ -167,9 +163,8 @@ class Planner:
                     steps += self._steps.failover(steps[-1])
                     at_s = steps[-1].at_s + FAILOVER_S
                 else:
-                    steps.append(
-                        self._steps.step_of(PROMOTE, round(min(self._steps.end_s, at_s + 0.3), 3), 0.5)
-                    )
+                    promotion_s = round(min(self._steps.end_s, at_s + 0.3), 3)
+                    steps.append(self._steps.step_of(PROMOTE, promotion_s, 0.5))
             at_s += self._gap_s(steps[-1])
         return steps
 
@@ -198,10 +193,8 @@ class Planner:
         steps.append(step if in_fuzzing()[kind].own_target else replace(step, target=target))
 
     def _allows_lease_race(self) -> bool:
-        long = (
-            len(self._steps.timeouts_s) > 1
-            and self._steps.timeouts_s[1] < self._steps.quiet_s <= self._steps.end_s / 2
-        )
+        timeouts_s = self._steps.timeouts_s
+        long = len(timeouts_s) > 1 and timeouts_s[1] < self._steps.quiet_s <= self._steps.end_s / 2
         return long and self._steps.nodes > 2 and bool(self._between)
 
     def _lease_race(self) -> Iterator[FaultStep]:

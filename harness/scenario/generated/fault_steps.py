@@ -218,9 +218,8 @@ class Chains:
         """Return a step that makes `target` unavailable."""
         kind = self._steps.draws.choice(self._steps.removing)
         step = self._steps.step_of(kind, at_s, for_s)
-        return replace(
-            step, target=target, for_s=for_s, options=self._steps.isolating.get(kind, step.options)
-        )
+        options = self._steps.isolating.get(kind, step.options)
+        return replace(step, target=target, for_s=for_s, options=options)
 
     def link(self, step: FaultStep, **changes: Condition | str | None) -> FaultStep:
         """Apply `changes` to a step. If it has a condition, let it wait for longer than any timeout."""

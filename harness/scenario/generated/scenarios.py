@@ -89,9 +89,8 @@ class FuzzTarget(Struct, frozen=True, kw_only=True):
         if not self.assigned:
             return scenario
         settings = {**scenario.settings, **self.assigned.get("settings", {})}
-        return msgspec.convert(
-            {**msgspec.to_builtins(scenario), **self.assigned, "settings": settings}, Scenario
-        )
+        values = {**msgspec.to_builtins(scenario), **self.assigned, "settings": settings}
+        return msgspec.convert(values, Scenario)
 
 
 def scenario(seed: int, fuzz_target: FuzzTarget) -> Scenario:
@@ -99,12 +98,8 @@ def scenario(seed: int, fuzz_target: FuzzTarget) -> Scenario:
     draws, simulated = Draws(derive(seed, "scenario")), assembly.is_simulator(fuzz_target.backend)
     mode = draws.choice(fuzz_target.modes or tuple(Mode))
     kinds = fuzz_target.faults or _few_kinds(draws, mode, usual(fuzz_target.lacking))
-    long = (
-        simulated
-        and fuzz_target.span_s >= SPAN_S
-        and "time_limit_s" not in fuzz_target.assigned
-        and draws.chance(LONG)
-    )
+    may_be_long = simulated and fuzz_target.span_s >= SPAN_S and "time_limit_s" not in fuzz_target.assigned
+    long = may_be_long and draws.chance(LONG)
     cut = simulated or (POWER_CUT in (fuzz_target.faults or usual()) and draws.chance(REAL_FINAL_CUT))
     setup = asdict(_setup(draws, seed, mode, kinds, fuzz_target))
     setup["rate"] = setup.pop("pace") * fuzz_target.rate
@@ -125,9 +120,8 @@ def scenario(seed: int, fuzz_target: FuzzTarget) -> Scenario:
             generated = replace(generated, nodes=fuzz_target.nodes or NODES, settings=fuzz_target.settings)
     timing = _timing(fuzz_target.applied_to(generated), fuzz_target)
     span_s = round(fuzz_target.span_s * timing.scale * (LONG_FACTOR if long else 1), 3)
-    generated = fuzz_target.applied_to(
-        replace(generated, time_limit_s=span_s, final_power_cut=cut and timing.final_cut)
-    )
+    generated = replace(generated, time_limit_s=span_s, final_power_cut=cut and timing.final_cut)
+    generated = fuzz_target.applied_to(generated)
     faults = _planner(draws, generated, timing, fuzz_target, kinds).plan(long=long)
     if faults and simulated and not fuzz_target.faults:
         faults = _planner(draws, generated, timing, fuzz_target).enrich(faults)
@@ -160,22 +154,17 @@ def _few_kinds(draws: Draws, mode: Mode, kinds: Sequence[str]) -> Sequence[str]:
     If replicas confirm writes from memory, prefer crashes that erase memory, because only those lose such writes.
     """
     ending = Effect.MEMORY_LOST if mode is Mode.SEMI_SYNC_MEMORY else Effect.KILLED
-    groups = (
-        [kind for kind in kinds if in_fuzzing()[kind].isolating],
-        [kind for kind in kinds if ending in effects(kind)],
-    )
-    removing = [draws.choice(group) for group in groups if group and draws.chance(REMOVAL)]
+    isolating = [kind for kind in kinds if in_fuzzing()[kind].isolating]
+    crashing = [kind for kind in kinds if ending in effects(kind)]
+    removing = [draws.choice(group) for group in (isolating, crashing) if group and draws.chance(REMOVAL)]
     return [*removing, *draws.shuffled(kinds)[: 2 + draws.below(4) - len(removing)]]
 
 
 def _setup(draws: Draws, seed: int, mode: Mode, kinds: Sequence[str], fuzz_target: FuzzTarget) -> Setup:
     space = plugins.load(System, fuzz_target.system)
     if not plugins.implements(space, System.draw_setup):
-        return Setup(
-            nodes=fuzz_target.nodes or NODES,
-            settings=fuzz_target.settings,
-            workload=fuzz_target.workload or "append",
-        )
+        workload = fuzz_target.workload or "append"
+        return Setup(nodes=fuzz_target.nodes or NODES, settings=fuzz_target.settings, workload=workload)
     wanted = SetupConstraints(
         seed=seed,
         mode=mode,
@@ -192,9 +181,8 @@ def _setup(draws: Draws, seed: int, mode: Mode, kinds: Sequence[str], fuzz_targe
 def _timing(scenario: Scenario, fuzz_target: FuzzTarget) -> Timing:
     try:
         system = assembly.system(scenario)
-        manual = system.contract().failover.kind is Failover.MANUAL and plugins.implements(
-            system, System.promote
-        )
+        can_promote = plugins.implements(system, System.promote)
+        manual = system.contract().failover.kind is Failover.MANUAL and can_promote
     except SettingError:  # the invalid setting is reported when the scenario runs
         return Timing(timeouts_s=TIMEOUTS_S, lacking=fuzz_target.lacking)
     timeouts_s = tuple(each.seconds for each in system.timeouts if each.seconds <= LONGEST_S) or TIMEOUTS_S
@@ -221,19 +209,13 @@ def _planner(
 ) -> Planner:
     """Return a planner for the faults in `few`. If none is supported, use all faults of the fuzz target."""
     operates = timing.manual and (fuzz_target.faults or not timing.careful)
-    kinds = [
-        kind
-        for kind in fuzz_target.faults or usual(fuzz_target.lacking)
-        if operates or not in_fuzzing()[kind].operated
-    ]
+    candidates = fuzz_target.faults or usual(fuzz_target.lacking)
+    kinds = [kind for kind in candidates if operates or not in_fuzzing()[kind].operated]
     kinds = [kind for kind in kinds if kind in possible(timing.lacking)]
     if not kinds:
         raise UsageError(
             f"no fault can be generated for {fuzz_target.system} on {fuzz_target.backend} machines "
             f"with these options"
         )
-    return Planner(
-        StepGenerator(
-            draws, [kind for kind in kinds if kind in few] or kinds, scenario, timing, fuzz_target.last_s
-        )
-    )
+    chosen = [kind for kind in kinds if kind in few] or kinds
+    return Planner(StepGenerator(draws, chosen, scenario, timing, fuzz_target.last_s))

@@ -169,9 +169,8 @@ class mixed(StandardWorkload):  # noqa: N801 - named as in scenarios
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._options = _MixedOptions.read(options)
-        self._kinds = ("put", "cas", "add", "append", "txn") + (
-            ("increment",) if self._options.counters else ()
-        )
+        increments = ("increment",) if self._options.counters else ()
+        self._kinds = ("put", "cas", "add", "append", "txn", *increments)
         self.operations = (*self._kinds, *self._options.read_operations)
 
     def generator(self, nodes: tuple[str, ...], *, seed: int) -> Generator:
@@ -324,9 +323,8 @@ class bank(StandardWorkload):  # noqa: N801 - named as in scenarios
             payer, payee = draws.shuffled(range(options.accounts))[:2]
             amount = 1 + draws.below(MOST_AMOUNT)
             # All transactions lock the accounts in the same order, which avoids deadlocks.
-            changes = (
-                ("increment", accounts[at], by) for at, by in sorted(((payer, -amount), (payee, amount)))
-            )
+            transfer = sorted(((payer, -amount), (payee, amount)))
+            changes = (("increment", accounts[at], by) for at, by in transfer)
             steps = (*changes, ("append", ids[payer], state.value))
             return Invocation(f="txn", args=(steps,)), state.after(ids[payer])
 

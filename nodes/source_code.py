@@ -78,9 +78,8 @@ def pack(root: Path, wanted: Iterable[str], more: Mapping[str, bytes] | None = N
         for name, content in sources.items():
             digest.update(b"%d %s %d " % (len(name), name.encode(), len(content)) + content)
             archive.writestr(_entry(name), content)
-            archive.writestr(
-                _entry(importlib.util.cache_from_source(name)), _compiled(directory, name, content)
-            )
+            compiled = _compiled(directory, name, content)
+            archive.writestr(_entry(importlib.util.cache_from_source(name)), compiled)
     return Package(digest.hexdigest()[:16], buffer.getvalue())
 
 

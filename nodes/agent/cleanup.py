@@ -69,11 +69,7 @@ def _clean_once(directory: Path) -> Iterator[str]:
     if os.geteuid() == 0:
         steps += [mapped_disk.unblock]
         steps += [firewall.clear, lambda: remove(directory), netem.clear, lambda: clock.restore(directory)]
-        steps += [
-            mapped_disk.clear,
-            Path(files.MOUNT_POINT).rmdir,
-            Path(files.SOFTWARE_POINT).rmdir,
-        ]
+        steps += [mapped_disk.clear, Path(files.MOUNT_POINT).rmdir, Path(files.SOFTWARE_POINT).rmdir]
     steps += [lambda: _remove_files(directory), lambda: _check_directory(directory)]
     if os.geteuid() == 0:
         steps += [_check_kernel, lambda: _check_images(directory)]

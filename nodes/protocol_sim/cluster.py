@@ -407,16 +407,13 @@ class Process:
 
     def flush(self, descriptor: int, then: Callable[[BaseException | None], None]) -> None:
         job = partial(self.files.end_sync, self.files.begin_sync(descriptor))
-        when = max(self._cluster.now, self.machine.flushes_stalled_until) + self.machine.latency_ns(
-            self._cluster.slow_flushes
-        )
+        latency_ns = self.machine.latency_ns(self._cluster.slow_flushes)
+        when = max(self._cluster.now, self.machine.flushes_stalled_until) + latency_ns
         self._cluster.at(when, self, self._run_job, job, lambda _, error: then(error))
 
     def work(self, job: Callable[[], Any], then: Callable[[Any, BaseException | None], None]) -> None:
-        earliest = max(
-            self._cluster.now + self.machine.latency_ns(self._cluster.slow_flushes / 4),
-            self.machine.jobs_stalled_until,
-        )
+        latency_ns = self.machine.latency_ns(self._cluster.slow_flushes / 4)
+        earliest = max(self._cluster.now + latency_ns, self.machine.jobs_stalled_until)
         self._jobs_end = max(self._jobs_end, earliest)
         self._cluster.at(self._jobs_end, self, self._run_job, job, then)
 

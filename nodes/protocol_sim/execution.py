@@ -94,10 +94,8 @@ class Execution:
         lines += [(self.cluster.now, str(self.violation))] if self.violation else []
         settings = ", ".join(f"{name}={value}" for name, value in self.schedule.settings.items())
         lines.append((0, f"Start {', '.join(self.cluster.names)} with {settings}."))
-        for kind, share in (
-            ("messages", self.schedule.slow_messages),
-            ("flushes", self.schedule.slow_flushes),
-        ):
+        shares = {"messages": self.schedule.slow_messages, "flushes": self.schedule.slow_flushes}
+        for kind, share in shares.items():
             lines += [(0, f"Delay {share:.0%} of the {kind} by up to 1.2 s.")] if share else []
         return tuple(sorted(lines, key=lambda line: line[0]))
 

@@ -191,24 +191,13 @@ def _faults(draws: Draws, cluster: Schedule, at_ms: int, count: int) -> Iterator
             at_ms += draws.below(draws.choice((1, 600, 600)))
             if operated:
                 yield _fault(draws, cluster.nodes, at_ms, (Action.PROMOTE, Action.FORCE), "")
-        yield _fault(
-            draws, cluster.nodes, at_ms, actions, draws.choice(TRIGGERS) if draws.chance(0.4) else ""
-        )
+        trigger = draws.choice(TRIGGERS) if draws.chance(0.4) else ""
+        yield _fault(draws, cluster.nodes, at_ms, actions, trigger)
 
 
 def _fault(draws: Draws, nodes: int, at_ms: int, actions: Sequence[Action], trigger: str) -> Fault:
     one, other = (f"n{1 + draws.below(nodes)}" for _ in range(2))
-    targets = [
-        "primary",
-        "primary",
-        "primary",
-        one,
-        one,
-        f"primary+{one}",
-        f"{one}+{other}",
-        "replicas",
-        "all",
-    ]
+    targets = ["primary"] * 3 + [one] * 2 + [f"primary+{one}", f"{one}+{other}", "replicas", "all"]
     targets += ["self"] * 8 + ["peer", "peer", "self+peer", "others"] if trigger else ["self"]
     return Fault(
         at_ms=at_ms,

@@ -42,9 +42,8 @@ class StoreSimulator(ProtocolSimulator):
     def states(self) -> tuple[str, ...]:
         """Every step. For a message, every role with and without degraded mode and a pending flush."""
         flags = product((False, True), repeat=2)
-        return tuple(
-            dict.fromkeys(map(_describe, product(STEPS, ("Primary", "Replica", "Candidate"), flags)))
-        )
+        combinations = product(STEPS, ("Primary", "Replica", "Candidate"), flags)
+        return tuple(dict.fromkeys(map(_describe, combinations)))
 
     def search(self, request: ProtocolSearch) -> ProtocolOutcome:
         """Run schedules until one violates an invariant."""

@@ -41,10 +41,8 @@ class SqliteProgramClient:
         return Reply(node=self._machine.name)
 
     async def get(self, key: str) -> Reply:
-        elements = await self.execute(
-            f"SELECT element FROM elements WHERE list = {_literal(key)} ORDER BY rowid;"
-        )
-        return Reply(value=elements, node=self._machine.name)
+        query = f"SELECT element FROM elements WHERE list = {_literal(key)} ORDER BY rowid;"
+        return Reply(value=await self.execute(query), node=self._machine.name)
 
     async def peek(self, keys: Sequence[str]) -> Reply:
         return Reply(value=[(await self.get(key)).value for key in keys], node=self._machine.name)

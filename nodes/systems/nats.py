@@ -141,11 +141,8 @@ class NatsClient:
         try:
             while True:
                 if ask:
-                    request = {
-                        "seq": sequence,
-                        "next_by_subj": _subject(key),
-                        "batch": _BATCH if batched else 0,
-                    }
+                    batch = _BATCH if batched else 0
+                    request = {"seq": sequence, "next_by_subj": _subject(key), "batch": batch}
                     await connection.publish(DIRECT_GET, json.dumps(request).encode(), reply=inbox.subject)
                 message = await inbox.next_msg(timeout=None)
                 headers = message.headers or {}
@@ -246,12 +243,8 @@ class NatsSystem(SystemWithBuild):
     async def form(self) -> None:
         """Create the stream and wait for its replicas. Then flush the disks, so that the new stream is durable."""
         nodes = self.config.nodes
-        stream = {
-            "name": STREAM,
-            "subjects": [f"{STREAM}.*"],
-            "num_replicas": len(nodes),
-            "allow_direct": True,
-        }
+        subjects = [f"{STREAM}.*"]
+        stream = {"name": STREAM, "subjects": subjects, "num_replicas": len(nodes), "allow_direct": True}
         create = partial(self._request, nodes[0], f"STREAM.CREATE.{STREAM}", stream)
         await until("the stream", create, timeout_s=None)
         for node, machine in self.machines.items():
@@ -273,9 +266,8 @@ class NatsSystem(SystemWithBuild):
         if len(self.machines) > 1 and group.get("leader") == node and not group.get("replicas"):
             return NodeStatus(role=Role.UNKNOWN, applied=last, note="its replica belongs to no Raft group")
         if group.get("leader") != node:
-            return NodeStatus(
-                role=Role.REPLICA if group.get("leader") else Role.UNKNOWN, epoch=1, applied=last
-            )
+            role = Role.REPLICA if group.get("leader") else Role.UNKNOWN
+            return NodeStatus(role=role, epoch=1, applied=last)
         peers = (peer for peer in group.get("replicas", ()) if peer["name"] in self.machines)
         replicas = {peer["name"]: max(0, last - peer.get("lag", 0)) for peer in peers}
         return NodeStatus(role=Role.PRIMARY, epoch=1, applied=last, replicas=replicas)
@@ -361,12 +353,11 @@ class NatsSystem(SystemWithBuild):
             "accounts": {"$SYS": {"users": [{"user": _OPERATOR, "password": self._password}]}},
         }
         if len(self.machines) > 1:
+            routes = [f"nats://{endpoint(peer, self.ports['cluster'])}" for peer in self.machines.values()]
             tree["cluster"] = {
                 "name": "acked",
                 "listen": endpoint(machine, self.ports["cluster"]),
-                "routes": [
-                    f"nats://{endpoint(peer, self.ports['cluster'])}" for peer in self.machines.values()
-                ],
+                "routes": routes,
                 # Do not route Direct Get requests between servers, so that each server answers its own reads.
                 "permissions": {"import": {"deny": [DIRECT_GET]}, "export": {"deny": [DIRECT_GET]}},
             }
@@ -387,12 +378,8 @@ class NatsSystem(SystemWithBuild):
     async def _monitor(self, node: str, page: str) -> Any:
         """Return a monitoring page of a server. Raises NodeError."""
         url = f"http://{endpoint(self.machines[node], self.ports['monitor'])}/{page}"
-        async with (
-            asking(node, aiohttp.ClientError),
-            aiohttp.ClientSession() as http,
-            http.get(url) as response,
-        ):
-            return await response.json()
+        async with asking(node, aiohttp.ClientError), aiohttp.ClientSession() as http, http.get(url) as reply:
+            return await reply.json()
 
     async def _request(self, node: str, method: str, body: object) -> dict[str, Any]:
         """Call the JetStream API. Only the system account may manage servers. Raises NodeError."""

@@ -39,9 +39,8 @@ def source_tree(bug: Bug) -> Path:
     directory = scratch.path
     packages = ("mirror", "reference", "systems/sqlite") if bug.name in bugs.BUGS else ("reference",)
     for name in packages:
-        copy = shutil.copytree(
-            _NODES / name, directory / "nodes" / name, ignore=shutil.ignore_patterns("__pycache__", "bugs")
-        )
+        ignore = shutil.ignore_patterns("__pycache__", "bugs")
+        copy = shutil.copytree(_NODES / name, directory / "nodes" / name, ignore=ignore)
         shutil.copy((_NODES / name).parent / "__init__.py", copy.parent)
     for edit in bug.edits:
         path = directory / "nodes" / packages[0] / edit.module

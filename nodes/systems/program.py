@@ -159,12 +159,10 @@ class ProgramSystem(System):
             self._replaced.discard(machine.name)
         argv = [self._path(_fill(word, own), machine) for word in self._start_argv]
         if self._formed and not stale and "rejoin" in self._options.requests:
-            argv += (
-                await self._ask_until_success(
-                    "rejoin", machine.name, list[str] | None, _REJOIN_S, blank=blank
-                )
-                or ()
+            more = await self._ask_until_success(
+                "rejoin", machine.name, list[str] | None, _REJOIN_S, blank=blank
             )
+            argv += more or ()
         if blank:
             await output_of(machine, "mkdir", "-m", "700", own["directory"])
             await machine.flush(machine.directory)

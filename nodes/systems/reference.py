@@ -63,13 +63,7 @@ _TIMEOUTS_MS = ((250, 300), (700, 710), (1400, 1500))
 
 CLIENTS = (5, 5, 5, 20)
 
-_PACES = (
-    *((1.0, 0.0),) * 6,
-    (2.0, 0.2),
-    (2.0, 1.5),
-    (3.0, 2.5),
-    (0.1, 0.0),
-)
+_PACES = (*((1.0, 0.0),) * 6, (2.0, 0.2), (2.0, 1.5), (3.0, 2.5), (0.1, 0.0))
 """Choices for (operation rate multiplier, pause in seconds). Clients alternate equal periods of work and pause."""
 
 _THRESHOLDS: Mapping[str, Sequence[int]] = {
@@ -141,10 +135,8 @@ def _nodes(draws: Draws, wanted: SetupConstraints) -> int:
 
 def _settings(draws: Draws, nodes: int, wanted: SetupConstraints) -> dict[str, Any]:
     mode = wanted.mode
-    settings: dict[str, Any] = {
-        "segment_kb": draws.choice((4, 16)),
-        "snapshot_kb": draws.choice((4, 4, 16, 1024)),
-    }
+    settings: dict[str, Any] = {"segment_kb": draws.choice((4, 16))}
+    settings["snapshot_kb"] = draws.choice((4, 4, 16, 1024))
     settings["retain_kb"] = draws.choice((0, 2, 16))
     settings |= {
         name: draws.choice(few) for name, few in _THRESHOLDS.items() if draws.chance(LOW_LIMIT_CHANCE)
@@ -157,14 +149,10 @@ def _settings(draws: Draws, nodes: int, wanted: SetupConstraints) -> dict[str, A
         settings["visibility"] = "on_apply"
     operated = [fault.operated for fault in wanted.faults]
     manual = _biased_chance(draws, wanted, 0.12, Effect.DISK_LOST)
+    may_use_witness = nodes == 3 and mode not in (Mode.QUORUM, Mode.HYBRID) and settings.get("k", 1) == 1
     if (operated and all(operated)) or (manual and (not operated or any(operated))):
         settings["failover"] = "manual"
-    elif (
-        nodes == 3
-        and mode not in (Mode.QUORUM, Mode.HYBRID)
-        and settings.get("k", 1) == 1
-        and draws.chance(0.1)
-    ):
+    elif may_use_witness and draws.chance(0.1):
         settings["failover"] = "witness"
     if mode is Mode.SEMI_SYNC_MEMORY:
         settings["flush_every_ms"] = draws.choice((200, 5000))
@@ -407,17 +395,11 @@ class ReferenceSystem(System):
 
     def _client(self, node: str | None, process: int) -> "ReferenceClient":
         code = load(self._code(), "client")
-        return ReferenceClient(
-            code.StoreClient(
-                self._addresses,
-                only=node,
-                timeout_s=self._timeout_s,
-                session=f"p{process}" if node is None and self._settings.get("retries", True) else None,
-                first=process,
-            ),
-            refused=code.RefusedError,
-            bound=node is not None,
+        session = f"p{process}" if node is None and self._settings.get("retries", True) else None
+        client = code.StoreClient(
+            self._addresses, only=node, timeout_s=self._timeout_s, session=session, first=process
         )
+        return ReferenceClient(client, refused=code.RefusedError, bound=node is not None)
 
     def _code(self) -> str:
         return planting.store_code(self._settings)

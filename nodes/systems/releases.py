@@ -195,12 +195,10 @@ class Build:
             return origin(source=self._release.package, package_sha256=self._release.sha256)
         if self._own_directory is not None:
             return origin(source=f"the build in {self._directory()}")
-        package = (await machine.run(["sh", "-c", _PACKAGE_SCRIPT, "sh", path])).stdout.decode(
-            errors="replace"
-        )
-        return origin(
-            source=f"the Debian package {package}" if package else f"{path}, which no Debian package owns"
-        )
+        answer = await machine.run(["sh", "-c", _PACKAGE_SCRIPT, "sh", path])
+        package = answer.stdout.decode(errors="replace")
+        owner = f"the Debian package {package}" if package else f"{path}, which no Debian package owns"
+        return origin(source=owner)
 
     async def which_release(self, node: str) -> str:
         """Say which version a node ran and how to choose another. Returns "" until `program` is called."""
@@ -219,9 +217,8 @@ class Build:
 
     async def _why_unusable(self, machine: Machine, name: str, path: str) -> str | None:
         install = how_to_install(self._system)
-        if not (path.startswith("/") and await machine.exists(path)) or await self._is_namesake(
-            machine, path
-        ):
+        exists = path.startswith("/") and await machine.exists(path)
+        if not exists or await self._is_namesake(machine, path):
             return f"{machine.name} has no {name}: {install}"
         if (await machine.run(["sh", "-c", _CONFINED_SCRIPT, "sh", path])).returncode == 0:
             copy = "copy the server's programs into a directory, and name it in settings.build"
@@ -328,17 +325,14 @@ def find_servers(system: str, settings: Mapping[str, Any] | None = None) -> Iter
             fallback = [] if own or source.debian or "build" in settings else [source.default]
             own, versions = (None, [version]) if version else (settings.get("build", own), fallback)
         try:
-            builds = [
-                *filter(None, [own]),
-                *(f"version {version}" for version in versions if installed(name, version)),
-            ]
+            releases = (f"version {version}" for version in versions if installed(name, version))
+            builds = [*filter(None, [own]), *releases]
         except AckedError as error:
             yield Check(name, False, str(error))
         else:
             missing = f"no {name} {version}" if version else f"no {program}"
-            yield Check(
-                name, bool(builds), ", ".join(builds) or f"{missing}: {how_to_install(name, version)}"
-            )
+            detail = ", ".join(builds) or f"{missing}: {how_to_install(name, version)}"
+            yield Check(name, bool(builds), detail)
 
 
 def _versions(system: str) -> list[str]:

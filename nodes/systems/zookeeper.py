@@ -154,9 +154,8 @@ class ZooKeeperSystem(SystemWithBuild):
         """Start a server. With an empty disk, it keeps its old ID and fetches a snapshot from the leader."""
         path = f"{machine.directory}/zoo.cfg"
         if not await machine.exists(path):
-            await write_file(
-                machine, f"{machine.directory}/myid", str(self.config.nodes.index(machine.name) + 1)
-            )
+            number = self.config.nodes.index(machine.name) + 1
+            await write_file(machine, f"{machine.directory}/myid", str(number))
             await write_file(machine, path, self._configuration(machine))
         await machine.start("zookeeper", [*self._commands[machine.name], path])
 

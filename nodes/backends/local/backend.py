@@ -65,10 +65,8 @@ class LocalBackend(Backend):
         """Check the host's requirements, and then test three machines in a subprocess. Takes about a second."""
         checks = list(_requirements())
         if not all(check.ok for check in checks if check.needed):
-            return [
-                *checks,
-                Check("machines", False, "not tested: install or fix the missing requirements first"),
-            ]
+            detail = "not tested: install or fix the missing requirements first"
+            return [*checks, Check("machines", False, detail)]
         return [*checks, *_self_check(directory)]
 
     def cluster(self, config: ClusterConfig) -> Cluster:
@@ -151,9 +149,8 @@ def _requirements() -> Iterator[Check]:
     yield _check_place("TMPDIR", temporary_directory)
     installed = (sys.prefix, sys.executable, sys.base_prefix, OWN_CODE)
     why = next(filter(None, map(_why_unseen, installed)), None)
-    yield Check(
-        "installation", not why, f"{why}: install Acked elsewhere" if why else sys.prefix, needed=True
-    )
+    detail = f"{why}: install Acked elsewhere" if why else sys.prefix
+    yield Check("installation", not why, detail, needed=True)
     limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     few = f"the limit of open files is {limit}, and machines need {LEAST_OPEN_FILES}: raise it (ulimit -n)"
     enough = limit >= LEAST_OPEN_FILES

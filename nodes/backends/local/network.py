@@ -115,12 +115,10 @@ def bridge_batch(everyone: Collection[BridgePort], *, versions: Collection[int])
 
 def cable_batch(port: BridgePort, pid: int) -> str:
     """Return the `ip` commands that connect the bridge to the network namespace of process `pid`."""
-    return "\n".join(
-        [
-            f"link add {port.interface} type veth peer name {INTERFACE} address {port.mac} netns {pid}",
-            f"link set {port.interface} addrgenmode none",
-            f"link set {port.interface} master {BRIDGE} up",
-        ]
+    return (
+        f"link add {port.interface} type veth peer name {INTERFACE} address {port.mac} netns {pid}\n"
+        f"link set {port.interface} addrgenmode none\n"
+        f"link set {port.interface} master {BRIDGE} up"
     )
 
 

@@ -43,9 +43,8 @@ async def _partition(cluster: LocalCluster) -> Check:
     after = await cluster.reach("n1", "n2")
     if (before, during, after) == (True, False, True):
         return Check("partitions", True, "a partition was created and healed")
-    return Check(
-        "partitions", False, f"reachable before, during and after a partition: {before}, {during}, {after}"
-    )
+    detail = f"reachable before, during and after a partition: {before}, {during}, {after}"
+    return Check("partitions", False, detail)
 
 
 async def _power_cut(cluster: LocalCluster) -> Check:

@@ -125,9 +125,8 @@ class SimulatedMachine(SimulatedDiskFaults):
             self._loop.scheduler.release(process)
 
     async def stopped(self) -> bool:
-        return bool(self._kernel.running) and all(
-            process.stopped for process in self._kernel.running.values()
-        )
+        processes = self._kernel.running.values()
+        return bool(processes) and all(process.stopped for process in processes)
 
     async def cut_power(self) -> None:
         self._kernel.lose_power()
@@ -196,10 +195,8 @@ class SimulatedMachine(SimulatedDiskFaults):
         self._kernel.clock.jump(by_ns)
 
     async def read_clocks(self) -> ClockReading:
-        now_ns = self._loop.time_ns()
-        return ClockReading(
-            monotonic_ns=self._kernel.clock.read_ns(now_ns), wall_ns=self._kernel.clock.wall_ns(now_ns)
-        )
+        clock, now_ns = self._kernel.clock, self._loop.time_ns()
+        return ClockReading(monotonic_ns=clock.read_ns(now_ns), wall_ns=clock.wall_ns(now_ns))
 
 
 def _program(argv: Sequence[str]) -> tuple[Program, tuple[str, ...]]:

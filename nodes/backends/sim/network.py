@@ -216,9 +216,8 @@ class Endpoint(asyncio.Transport):
     def received(self, data: bytes) -> None:
         """Handle bytes from the network. A closed end answers with a reset."""
         if self.gone:
-            self.pipe.send(
-                self.peer.ended, ConnectionResetError(errno.ECONNRESET, "Connection reset by peer")
-            )
+            error = ConnectionResetError(errno.ECONNRESET, "Connection reset by peer")
+            self.pipe.send(self.peer.ended, error)
         else:
             self.deliver(self._read, data)
 

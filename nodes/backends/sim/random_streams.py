@@ -26,8 +26,7 @@ class RandomStreams:
         return RandomStreams(derive(self._seed, "part", name))
 
     def stream(self, name: str) -> random.Random:
-        stream = self._streams.get(name)
-        if stream is None:
+        if (stream := self._streams.get(name)) is None:
             stream = self._streams[name] = random.Random(derive(self._seed, "tape", name))
         return stream
 

@@ -127,10 +127,7 @@ def _cut(ranges: list[Range], after: int) -> None:
 
 def line(entries: Range, at_ns: int) -> bytes:
     """Return a `stored` event for durable entries, in the store's own format."""
-    epoch, first, last = entries
-    return b'{"event":"stored","at":%d,"epoch":%d,"first":%d,"last":%d,"medium":"disk"}' % (
-        at_ns, epoch, first, last
-    )  # fmt: skip
+    return b'{"event":"stored","at":%d,"epoch":%d,"first":%d,"last":%d,"medium":"disk"}' % (at_ns, *entries)
 
 
 def _of_snapshot(content: bytes) -> list[Range]:

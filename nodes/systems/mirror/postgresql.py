@@ -30,9 +30,8 @@ class Postgres:
     async def home(self, machine: Machine) -> str:
         """Locate PostgreSQL's programs, and return the home directory of the user `postgres`."""
         if machine.name not in self._programs:
-            server = await Build("postgresql", {}).program(
-                machine, await packaged_program(machine, "postgres")
-            )
+            packaged = await packaged_program(machine, "postgres")
+            server = await Build("postgresql", {}).program(machine, packaged)
             self._programs[machine.name] = server.rpartition("/")[0]
         account = self._accounts.setdefault(machine.name, ServiceAccount(machine, "postgres", {}))
         await account.make_home()
@@ -54,9 +53,8 @@ class Postgres:
     def command(self, machine: Machine, directory: str) -> list[str]:
         # The directory may contain a `postmaster.pid` that was replicated from the other machine. That does not
         # block startup: the server always has PID 2 in its namespace, and ignores a file that names its own PID.
-        options = (
-            f"--{flag}" for flag in (*_SMALL, f"listen_addresses={machine.address}", f"port={self._port}")
-        )
+        settings = (*_SMALL, f"listen_addresses={machine.address}", f"port={self._port}")
+        options = (f"--{setting}" for setting in settings)
         server = f"{self._programs[machine.name]}/postgres"
         return self._accounts[machine.name].command(server, "-D", f"{directory}/pg", *options)
 

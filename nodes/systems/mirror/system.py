@@ -108,9 +108,8 @@ class MirrorSystem(System):
         server = sqlite.PORT if options.application == "sqlite" else 5432
         self.ports = options.chosen_ports(mirror=settings.PORT, application=server)
         lease = Timeout("lease_ms", options.lease_ms / 1000, 0.001)
-        takeover = Timeout(
-            "1.5 times lease_ms", round(flush_rules.Rules(lease_s=lease.seconds).takeover_s, 3)
-        )
+        takeover_s = flush_rules.Rules(lease_s=lease.seconds).takeover_s
+        takeover = Timeout("1.5 times lease_ms", round(takeover_s, 3))
         alone = Timeout("alone_after_ms", options.alone_after_ms / 1000, 0.001)
         self.timeouts = (lease, takeover, alone) if alone.seconds else (lease, takeover)
         self._connections = ConnectionPool(self._exchange_proofs)
@@ -143,7 +142,8 @@ class MirrorSystem(System):
         await own_code.install(cluster, self._code, sqlite.FILES, {"mfusepy.py": _source_of("mfusepy")})
 
     async def start(self, machine: Machine) -> None:
-        home = machine.directory if machine.name == self._witness else await self._application.home(machine)
+        is_witness = machine.name == self._witness
+        home = machine.directory if is_witness else await self._application.home(machine)
         mount = self._directories[machine.name] = f"{home}/mount"
         fields = {
             "sides": [self.machines[side].address for side in self._sides],
@@ -155,18 +155,14 @@ class MirrorSystem(System):
             "alone_after_ms": self._options.alone_after_ms,
             "data": f"{machine.directory}/mirror",
             "mount": mount,
-            "application": ["true"]
-            if machine.name == self._witness
-            else self._application.command(machine, mount),
+            "application": ["true"] if is_witness else self._application.command(machine, mount),
         }
-        text = "".join(
-            f"{name} = {json.dumps(value, ensure_ascii=False)}\n" for name, value in fields.items()
-        )
+        lines = (f"{name} = {json.dumps(value, ensure_ascii=False)}\n" for name, value in fields.items())
+        text = "".join(lines)
         await output_of(machine, "sh", "-c", 'umask 077 && cat > "$0"', _FILE, stdin=text.encode())
         argv, env = own_code.command(machine, self._code, "nodes.mirror")
-        self._processes[machine.name] = await machine.start(
-            "mirror", [*argv, _FILE, "serve", machine.address], env=env
-        )
+        argv += [_FILE, "serve", machine.address]
+        self._processes[machine.name] = await machine.start("mirror", argv, env=env)
 
     async def form(self) -> None:
         """Promote the first side by force, and wait until the witness records that the second side is in sync."""
@@ -273,9 +269,8 @@ class MirrorSystem(System):
 
     async def _exchange_proofs(self, connection: NodeConnection, address: Address) -> None:
         ask, nonce = partial(connection.ask, deadline=math.inf), secrets.token_hex(16)
-        ours, theirs = network.auth_proofs(
-            self._secret, address, nonce, (await ask({"nonce": nonce})).get("nonce")
-        )
+        their_nonce = (await ask({"nonce": nonce})).get("nonce")
+        ours, theirs = network.auth_proofs(self._secret, address, nonce, their_nonce)
         network.require_proof(await ask({"evidence": ours}), theirs)
 
     async def _ask(

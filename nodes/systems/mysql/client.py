@@ -116,9 +116,8 @@ class GaleraClient(MySQLClient):
 
     async def execute(self, statement: str, *arguments: Any) -> Rows:
         """Send a statement. After a conflict on COMMIT or in autocommit mode, report the outcome as unknown."""
-        commits = statement == "COMMIT" or not (
-            self._connection and self._connection.get_transaction_status()
-        )
+        in_transaction = self._connection and self._connection.get_transaction_status()
+        commits = statement == "COMMIT" or not in_transaction
         try:
             return await super().execute(statement, *arguments)
         except Conflict as error:

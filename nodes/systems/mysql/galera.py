@@ -135,14 +135,10 @@ class GaleraSettings(BaseSettings):
             fault_scenarios=("flush-pending", "replicas-down"),
             source=f"{_MANUAL}tech-desc-introduction.html",
         )
-        yield Risk(
-            effect="Clients that write to several nodes at once can lose updates, and read stale rows.",
-            replicas=True,
-        )
-        yield Risk(
-            effect="An operator may bootstrap the cluster from a node that is not the most advanced.",
-            replicas=True,
-        )
+        effect = "Clients that write to several nodes at once can lose updates, and read stale rows."
+        yield Risk(effect=effect, replicas=True)
+        effect = "An operator may bootstrap the cluster from a node that is not the most advanced."
+        yield Risk(effect=effect, replicas=True)
 
     def procedure(self, fix: Fix) -> Procedure:
         """Return the steps that apply a fix to running servers."""
@@ -246,9 +242,8 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
         if self._marker.returncode is None:
             if self._process:  # while it waits for a quorum, a server ignores SIGTERM
                 await self._process.stop(grace_s=WAIT_S if self._has_answered else 0)
-            await self.account.run(
-                "rm", "-f", "data/gvwstate.dat", *[_STATE] * ((self.position or -1) > position)
-            )
+            is_ahead = (self.position or -1) > position
+            await self.account.run("rm", "-f", "data/gvwstate.dat", *[_STATE] * is_ahead)
 
     async def ask(self) -> Mapping[str, str]:
         """Return the status variables, which are empty while the server waits to join. Raises NodeError."""
@@ -298,9 +293,8 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
 
     async def _recover(self, command: Sequence[str]) -> list[str]:
         """Recover the position, and return the server option that sets it."""
-        if (
-            await self.machine.run(self.account.command("grep", "-q", "^uuid:.*[1-9a-f]", _STATE))
-        ).returncode:
+        find_uuid = self.account.command("grep", "-q", "^uuid:.*[1-9a-f]", _STATE)
+        if (await self.machine.run(find_uuid)).returncode:
             # The state file is missing, or has the all-zero UUID that marks an incomplete state transfer.
             self.position = -1
             return []

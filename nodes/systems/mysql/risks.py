@@ -128,15 +128,8 @@ def _semi_sync_risks(settings: BinlogSettings) -> Iterator[Risk]:
         yield risk
     if not is_on(values[name := settings.of_source("wait_no_{}")]):
         effect = "The primary stops waiting as soon as too few replicas are connected."
-        yield _risk(
-            settings,
-            name,
-            "semi-sync",
-            effect,
-            *PRIMARY_WITHOUT_REPLICAS,
-            safe_value=1,
-            log="replication switched OFF",
-        )
+        log = "replication switched OFF"
+        yield _risk(settings, name, "semi-sync", effect, *PRIMARY_WITHOUT_REPLICAS, safe_value=1, log=log)
     if values[name := "sync_relay_log"] != "1":
         effect = "A replica confirms a commit before it has flushed its relay log."
         yield _risk(settings, name, "replica", effect, LATE_POWER, "flush-pending", safe_value=1)
@@ -166,9 +159,8 @@ def _untested_risks(settings: BinlogSettings) -> Iterator[Risk]:
     if settings.semi_sync and values[name := settings.of_source("wait_point")].upper() == "AFTER_COMMIT":
         effect = "Other clients can read a commit before a replica has it. A failover can lose what they saw."
         known_issue = "11c-mysql-after-commit" if is_mysql else "11a-mariadb-after-commit"
-        yield replace(
-            _risk(settings, name, "semi-sync", effect, safe_value="AFTER_SYNC"), known_issue=known_issue
-        )
+        risk = _risk(settings, name, "semi-sync", effect, safe_value="AFTER_SYNC")
+        yield replace(risk, known_issue=known_issue)
     for name, strict in ((f"{replica}_skip_errors", "OFF"), (f"{replica}_exec_mode", "STRICT")):
         if values[name].upper() not in (strict, ""):
             effect = "A replica skips changes that it cannot apply, so they are missing from its data."

@@ -139,9 +139,8 @@ class BinlogServer(BaseServer[BinlogSettings], SqlServer):
     async def start(self, primary: Machine) -> Process:
         await self.admin.close()
         role = () if primary is self.machine else (f"--loose-{self._settings.source}_enabled=0",)
-        return await self._launch(
-            "data", f"--bind-address={self.machine.address}", f"--port={self._port}", "--read-only", *role
-        )
+        listen = (f"--bind-address={self.machine.address}", f"--port={self._port}")
+        return await self._launch("data", *listen, "--read-only", *role)
 
     async def kill(self) -> None:
         await self.account.kill(self.programs[0])

@@ -109,9 +109,8 @@ class BinlogSettings(BaseSettings):
             if point not in _WAIT_POINTS:
                 raise SettingError("parameters", f"there is no wait point {point!r}", tuple(_WAIT_POINTS))
         if self.semi_sync:
-            self.parameters.require_replicas(
-                self.of_source("wait_for_{}_count" if k > 1 else "enabled"), k, replicas
-            )
+            setting = self.of_source("wait_for_{}_count" if k > 1 else "enabled")
+            self.parameters.require_replicas(setting, k, replicas)
         unconfirmed = self.semi_sync and not is_on(values[f"{self.replica}_enabled"])
         if unconfirmed and timeout_s(values, self.of_source("timeout"), unit_s=0.001) > _FIRST_WRITE_S:
             side = f"{self.replica}_enabled"
@@ -120,16 +119,12 @@ class BinlogSettings(BaseSettings):
             raise self.parameters.refusal(f"{self.source}_enabled", f"{why}. {advice}")
         self.ports = options.chosen_ports(server=3306)
         visibility, failover = _WAIT_POINTS.get(point, Visibility.ON_ACK), Failover(options.failover)
-        self.contract = (
-            contract_for(mode, config.nodes, k=k, visibility=visibility, failover=failover)
-            .with_reads(
-                replicas_show_pending_writes=True,
-                isolation=_MODELS[options.isolation],
-                snapshot_reads=options.isolation == "repeatable-read",
-            )
-            .with_failover(
-                reconnect_s=CONNECT_RETRY_S + sum(timeout_s(values, name) for name in flavor.reconnecting)
-            )
+        reconnect_s = CONNECT_RETRY_S + sum(timeout_s(values, name) for name in flavor.reconnecting)
+        contract = contract_for(mode, config.nodes, k=k, visibility=visibility, failover=failover)
+        self.contract = contract.with_failover(reconnect_s=reconnect_s).with_reads(
+            replicas_show_pending_writes=True,
+            isolation=_MODELS[options.isolation],
+            snapshot_reads=options.isolation == "repeatable-read",
         )
 
     def of_source(self, name: str) -> str:
@@ -189,14 +184,12 @@ class BinlogSettings(BaseSettings):
                 return f"rpl_semi_sync_{side}"
         for side in words:
             if any(line.name.startswith(f"rpl_semi_sync_{side}_") and not line.loose for line in lines):
-                lines.append(
-                    ConfigLine(PLUGIN_LOAD_ADD, f"semisync_{side}.so", "Acked, in place of INSTALL PLUGIN")
-                )
+                origin = "Acked, in place of INSTALL PLUGIN"
+                lines.append(ConfigLine(PLUGIN_LOAD_ADD, f"semisync_{side}.so", origin))
                 return f"rpl_semi_sync_{side}"
         text = " ".join((loaded, *(line.name for line in lines)))
-        is_old = re.search("semi_?sync_(master|slave)", text) and not re.search(
-            "semi_?sync_(source|replica)", text
-        )
+        has_new_names = re.search("semi_?sync_(source|replica)", text)
+        is_old = re.search("semi_?sync_(master|slave)", text) and not has_new_names
         return f"rpl_semi_sync_{old_word if is_old else word}"
 
 

@@ -84,13 +84,11 @@ def patroni_procedure(settings: PostgresSettings, fix: Fix, *, chooses: bool) ->
     if values.keys() & _NEED_RESTART:
         steps.append(("On one node, run in a shell:", "patronictl -c patroni.yml restart --force CLUSTER"))
     if strict:
-        steps.append(
-            (
-                "On the primary only, repeat this until it shows at least 1. Patroni never chooses a standby"
-                " that has the nosync tag as a synchronous standby:",
-                _COUNT + _CONFIRMS,
-            )
+        instruction = (
+            "On the primary only, repeat this until it shows at least 1. Patroni never chooses a standby"
+            " that has the nosync tag as a synchronous standby:"
         )
+        steps.append((instruction, _COUNT + _CONFIRMS))
     return Procedure(
         suffix=".yml",
         text=yaml.safe_dump({**own, "postgresql": {"parameters": values}} if values else own),

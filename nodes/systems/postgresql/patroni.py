@@ -62,14 +62,11 @@ _INITDB = [
     {name: value} if value else name
     for name, _, value in (flag.partition("=") for flag in (*INITDB_OPTIONS, "auth=scram-sha-256", "no-sync"))
 ]
-_REJOINING = dict.fromkeys(
-    (
-        "use_pg_rewind",
-        "remove_data_directory_on_rewind_failure",
-        "remove_data_directory_on_diverged_timelines",
-    ),
-    True,
-)
+_REJOINING = {
+    "use_pg_rewind": True,
+    "remove_data_directory_on_rewind_failure": True,
+    "remove_data_directory_on_diverged_timelines": True,
+}
 _OPERATIONS: Mapping[str, Collection[Effect]] = {"cancel_waits": ()}
 
 
@@ -234,9 +231,8 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         """Run `patronictl switchover`. In synchronous mode it accepts only a synchronous standby."""
         for _ in range(_SWITCHOVER_ATTEMPTS):
             awaited = (await self.status(self._primary)).awaited if self._chooses else ()
-            answer = await self._run_patronictl(
-                "switchover", awaited[0] if awaited and node not in awaited else node
-            )
+            candidate = awaited[0] if awaited and node not in awaited else node
+            answer = await self._run_patronictl("switchover", candidate)
             if not (refusal := answer.partition("failed, details: 412, ")[2]):
                 return
             await asyncio.sleep(_RECORD_S)
@@ -330,9 +326,8 @@ class PatroniSystem(SqlSystem[PostgresNode]):
 
 async def _is_copying_data(machine: Machine) -> bool:
     with contextlib.suppress(NodeError):
-        return isinstance(machine, NamedProcesses) and any(
-            await together(map(machine.find_processes, _COPIERS))
-        )
+        if isinstance(machine, NamedProcesses):
+            return any(await together(map(machine.find_processes, _COPIERS)))
     return False
 
 

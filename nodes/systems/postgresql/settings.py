@@ -106,17 +106,12 @@ class PostgresSettings(SqlSettings):
         delay_s = timeout(DELAY)
         if level == "off":
             delay_s += 3 * timeout("wal_writer_delay") + _IDLE_FLUSH_S
-        self.contract = (
-            contract_for(
-                mode, config.nodes, k=k, degrades=degrades, gives_up=managed is not None, failover=failover
-            )
-            .with_reads(
-                replicas_show_pending_writes=True, apply_delay_s=delay_s, isolation=_MODELS[options.isolation]
-            )
-            .with_failover(
-                reconnect_s=(timeout("wal_receiver_timeout") or _TCP_S)
-                + timeout("wal_retrieve_retry_interval")
-            )
+        reconnect_s = (timeout("wal_receiver_timeout") or _TCP_S) + timeout("wal_retrieve_retry_interval")
+        contract = contract_for(
+            mode, config.nodes, k=k, degrades=degrades, gives_up=managed is not None, failover=failover
+        )
+        self.contract = contract.with_failover(reconnect_s=reconnect_s).with_reads(
+            replicas_show_pending_writes=True, apply_delay_s=delay_s, isolation=_MODELS[options.isolation]
         )
 
     def _fit_files(self, k: int, standbys: int) -> Iterator[str]:

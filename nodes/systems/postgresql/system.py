@@ -115,9 +115,8 @@ class PostgresServer(PostgresNode, BackedUpServer):
         await super().clone(primary)
         # If a commit was waiting for a standby during the backup, it stays invisible on the clone until another
         # transaction ends on the primary. Run an empty transaction to make it visible.
-        source = AdminPool(
-            primary.name, lambda: PostgresClient(self._conninfo("postgres", primary)), psycopg.Error
-        )
+        conninfo = self._conninfo("postgres", primary)
+        source = AdminPool(primary.name, lambda: PostgresClient(conninfo), psycopg.Error)
         await source.execute("SELECT set_config('synchronous_commit', 'local', false), txid_current()")
         await source.close()
 

@@ -77,9 +77,8 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
         if self._failover == "sentinel":
             self.failover_by, self.switchover_by = "Sentinel", "SENTINEL FAILOVER"
             self.database_processes = (PROCESS,)
-        self.ports = options.chosen_ports(
-            server=6379, **({"sentinel": 26379} if self._failover == "sentinel" else {})
-        )
+        sentinel_port = {"sentinel": 26379} if self._failover == "sentinel" else {}
+        self.ports = options.chosen_ports(server=6379, **sentinel_port)
         # A replica checks its connection once a second. A full sync then waits for `repl-diskless-sync-delay`.
         self._reconnect_s = 1 + timeout_s(values, "repl-timeout")
         self._reconnect_s += timeout_s(values, "repl-diskless-sync-delay")
@@ -114,9 +113,8 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
             visibility=Visibility.ON_APPLY,
             failover=Failover.MANUAL if self._failover == "manual" else Failover.AUTOMATIC,
         )
-        return contract.with_reads(stale_reads=self._failover == "sentinel").with_failover(
-            reconnect_s=self._reconnect_s
-        )
+        contract = contract.with_reads(stale_reads=self._failover == "sentinel")
+        return contract.with_failover(reconnect_s=self._reconnect_s)
 
     async def setup(self, cluster: Cluster) -> None:
         name, servers = f"{self.name}-server", {}
@@ -185,11 +183,8 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
         cluster, warnings = [roles(nodes)], []
         if self._failover == "sentinel":
             cluster.append(f"Each node runs a Sentinel, with a quorum of {len(nodes) // 2 + 1}.")
-        if (
-            files
-            and len(nodes) > 1
-            and files.left_out.keys() & {"requirepass", "masterauth"} == {"requirepass"}
-        ):
+        left_out = files.left_out if files else {}
+        if len(nodes) > 1 and "requirepass" in left_out and "masterauth" not in left_out:
             why = (
                 "is set without masterauth, so a replica with this file cannot log in. Acked set no password."
             )

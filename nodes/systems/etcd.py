@@ -12,20 +12,7 @@ from typing import Annotated, Any, Literal
 import aiohttp
 from msgspec import Meta
 
-from harness.api import (
-    Contract,
-    Machine,
-    Mode,
-    NodeError,
-    NodeStatus,
-    OperationFailed,
-    Reply,
-    Role,
-    ServerSetting,
-    SystemConfig,
-    Timeout,
-    contract_for,
-)
+from harness import api
 from harness.api.servers import (
     asking,
     cannot_connect,
@@ -44,39 +31,39 @@ _DEFAULTS = {"unsafe-no-fsync": "false", "election-timeout": 1000, "heartbeat-in
 class EtcdClient:
     """A client of one member. Followers forward writes, so a write's `Reply` does not say which node served it."""
 
-    def __init__(self, machine: Machine, *, port: int, guarded: bool = False) -> None:
+    def __init__(self, machine: api.Machine, *, port: int, guarded: bool = False) -> None:
         self._machine = machine
         self._guarded = guarded
         self._http = aiohttp.ClientSession(_url(machine, port))
 
-    async def append(self, key: str, element: int) -> Reply:
+    async def append(self, key: str, element: int) -> api.Reply:
         """Append to the list `key`. If `guarded`, use a transaction whose condition is always true."""
         put = {"key": _encoded(f"{key}/{element}")}
         if not self._guarded:
             await self.call("kv/put", **put)
-            return Reply()
+            return api.Reply()
         no_lease = {**_range(key), "target": "LEASE", "lease": 0}
         answer = await self.call("kv/txn", compare=[no_lease], success=[{"request_put": put}])
         if not answer.get("succeeded"):
-            raise OperationFailed(f"a key of {key} has a lease")
-        return Reply()
+            raise api.OperationFailed(f"a key of {key} has a lease")
+        return api.Reply()
 
-    async def get(self, key: str) -> Reply:
+    async def get(self, key: str) -> api.Reply:
         """Make a linearizable read."""
-        return Reply(value=_elements(await self.call("kv/range", **_range(key))), node=self._machine.name)
+        return api.Reply(value=_elements(await self.call("kv/range", **_range(key))), node=self._machine.name)
 
-    async def get_within(self, key: str, max_lag_ms: int) -> Reply:
+    async def get_within(self, key: str, max_lag_ms: int) -> api.Reply:
         """Make a linearizable read, which satisfies any limit on the lag."""
         return await self.get(key)
 
-    async def peek(self, keys: Sequence[str]) -> Reply:
+    async def peek(self, keys: Sequence[str]) -> api.Reply:
         """Read the member's local state, without consulting the leader. All lists are read at one revision."""
         lists, revision = [], 0
         for key in keys:
             answer = await self.call("kv/range", **_range(key), serializable=True, revision=revision)
             revision = revision or int(answer["header"]["revision"])
             lists.append(_elements(answer))
-        return Reply(value=lists, node=self._machine.name)
+        return api.Reply(value=lists, node=self._machine.name)
 
     async def close(self) -> None:
         await self._http.close()
@@ -89,7 +76,7 @@ class EtcdClient:
         except aiohttp.ClientConnectorError as error:
             raise cannot_connect(self._machine.name, error) from error
         if not response.ok:
-            raise NodeError(f"{self._machine.name}: {answer.get('message')}")
+            raise api.NodeError(f"{self._machine.name}: {answer.get('message')}")
         return answer
 
 
@@ -108,9 +95,9 @@ class EtcdSystem(SystemWithBuild):
     key_bytes = 1500
     disk_mb = 512  # etcd keeps five log files of 64 MB, and allocates a sixth in advance
     switchover_by = "etcd's move-leader"
-    modes = (Mode.QUORUM,)
+    modes = (api.Mode.QUORUM,)
 
-    def __init__(self, config: SystemConfig) -> None:
+    def __init__(self, config: api.SystemConfig) -> None:
         super().__init__(config)
         options = _Options.read(config.settings)
         self._build = Build(self.name, config.settings)
@@ -118,17 +105,17 @@ class EtcdSystem(SystemWithBuild):
         self._parameters = server_parameters(options, _RESERVED)
         self.ports = options.chosen_ports(client=2379, peer=2380)
         election = server_timeout(self._parameters, "election-timeout", unit_s=0.001, default=1000)
-        self.timeouts = (election, Timeout("the longest random election timeout", 2 * election.seconds))
+        self.timeouts = (election, api.Timeout("the longest random election timeout", 2 * election.seconds))
         self._formed = False
 
-    def contract(self) -> Contract:
+    def contract(self) -> api.Contract:
         """Return etcd's guarantees: writes are on the disks of a majority, and reads are linearizable."""
-        return contract_for(Mode.QUORUM, self.config.nodes, any_majority=True)
+        return api.contract_for(api.Mode.QUORUM, self.config.nodes, any_majority=True)
 
-    async def settings(self, node: str) -> Sequence[ServerSetting]:
+    async def settings(self, node: str) -> Sequence[api.ServerSetting]:
         return describe_given(self._parameters, presets={}, defaults=_DEFAULTS)
 
-    async def start(self, machine: Machine) -> None:
+    async def start(self, machine: api.Machine) -> None:
         """Start a member. A node with an empty disk joins as a new member, if the other members have a quorum."""
         data = f"{machine.directory}/etcd"
         if self._formed and not await machine.exists(f"{data}/member/wal"):
@@ -152,11 +139,11 @@ class EtcdSystem(SystemWithBuild):
         await until("a leader", self._lead_first, timeout_s=None)
         self._formed = True
 
-    async def status(self, node: str) -> NodeStatus:
+    async def status(self, node: str) -> api.NodeStatus:
         answer = await self._ask(node, "maintenance/status")
-        roles = {answer["header"]["member_id"]: Role.PRIMARY, None: Role.UNKNOWN}
-        return NodeStatus(
-            role=roles.get(answer.get("leader"), Role.REPLICA),
+        roles = {answer["header"]["member_id"]: api.Role.PRIMARY, None: api.Role.UNKNOWN}
+        return api.NodeStatus(
+            role=roles.get(answer.get("leader"), api.Role.REPLICA),
             epoch=int(answer.get("raftTerm", 0)),
             applied=int(answer.get("raftAppliedIndex", 0)),
             note="; ".join(answer.get("errors", ())),
@@ -185,12 +172,12 @@ class EtcdSystem(SystemWithBuild):
 
     async def _leader(self) -> str:
         for node in self.config.nodes:
-            with contextlib.suppress(NodeError):
-                if (await self.status(node)).role is Role.PRIMARY:
+            with contextlib.suppress(api.NodeError):
+                if (await self.status(node)).role is api.Role.PRIMARY:
                     return node
-        raise NodeError("no member is the leader")
+        raise api.NodeError("no member is the leader")
 
-    async def _replace_member(self, machine: Machine) -> bool:
+    async def _replace_member(self, machine: api.Machine) -> bool:
         leader, urls = await self._leader(), [_url(machine, self.ports["peer"])]
         for member in (await self._ask(leader, "cluster/member/list"))["members"]:
             if member["peerURLs"] == urls:
@@ -201,7 +188,7 @@ class EtcdSystem(SystemWithBuild):
     async def _ask(self, node: str, method: str, **request: Any) -> dict[str, Any]:
         client = self.client(node)
         try:
-            async with asking(node, aiohttp.ClientError, OperationFailed):
+            async with asking(node, aiohttp.ClientError, api.OperationFailed):
                 return await client.call(method, **request)
         finally:
             await client.close()
@@ -217,7 +204,7 @@ def _elements(answer: Mapping[str, Any]) -> list[int]:
     ]
 
 
-def _url(machine: Machine, port: int) -> str:
+def _url(machine: api.Machine, port: int) -> str:
     return f"http://{endpoint(machine, port)}"
 
 

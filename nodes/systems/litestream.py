@@ -8,22 +8,7 @@ import json
 from collections.abc import Sequence
 from urllib.parse import quote
 
-from harness.api import (
-    Cluster,
-    Contract,
-    Machine,
-    Mode,
-    NodeError,
-    NodeStatus,
-    OwnFiles,
-    Process,
-    Reply,
-    Role,
-    ServerSetting,
-    SettingError,
-    SystemConfig,
-    contract_for,
-)
+from harness import api
 from harness.api.servers import describe_given, output_of, server_parameters, until, write_file
 from nodes.systems.releases import Build, ReleaseOptions, SystemWithBuild
 
@@ -33,19 +18,19 @@ _SCHEMA = "PRAGMA journal_mode = WAL; CREATE TABLE elements (list BLOB, element 
 class SqliteProgramClient:
     """Runs the program `sqlite3` on the node for each operation. After any error, the outcome is unknown."""
 
-    def __init__(self, machine: Machine) -> None:
+    def __init__(self, machine: api.Machine) -> None:
         self._machine = machine
 
-    async def append(self, key: str, element: int) -> Reply:
+    async def append(self, key: str, element: int) -> api.Reply:
         await self.execute(f"INSERT INTO elements VALUES ({_literal(key)}, {element:d});")
-        return Reply(node=self._machine.name)
+        return api.Reply(node=self._machine.name)
 
-    async def get(self, key: str) -> Reply:
+    async def get(self, key: str) -> api.Reply:
         query = f"SELECT element FROM elements WHERE list = {_literal(key)} ORDER BY rowid;"
-        return Reply(value=await self.execute(query), node=self._machine.name)
+        return api.Reply(value=await self.execute(query), node=self._machine.name)
 
-    async def peek(self, keys: Sequence[str]) -> Reply:
-        return Reply(value=[(await self.get(key)).value for key in keys], node=self._machine.name)
+    async def peek(self, keys: Sequence[str]) -> api.Reply:
+        return api.Reply(value=[(await self.get(key)).value for key in keys], node=self._machine.name)
 
     async def close(self) -> None:
         """Do nothing, because each operation opens and closes its own connection."""
@@ -64,38 +49,38 @@ class LitestreamSystem(SystemWithBuild):
     name = "litestream"
     client_class = SqliteProgramClient
     key_bytes = 1500
-    modes = (Mode.ASYNC,)
+    modes = (api.Mode.ASYNC,)
     timeouts = ()
 
-    def __init__(self, config: SystemConfig) -> None:
+    def __init__(self, config: api.SystemConfig) -> None:
         super().__init__(config)
         options = ReleaseOptions.read(config.settings)
         if len(config.nodes) != 1:
-            raise SettingError("nodes", f"litestream has one node, not {len(config.nodes)}", ("1",))
+            raise api.SettingError("nodes", f"litestream has one node, not {len(config.nodes)}", ("1",))
         self._build = Build(self.name, config.settings)
         self._parameters = server_parameters(options, ("path", "replica"))
         self.ports = options.chosen_ports()
-        self._process: Process | None = None
+        self._process: api.Process | None = None
 
-    def contract(self) -> Contract:
-        return contract_for(Mode.ASYNC, self.config.nodes)
+    def contract(self) -> api.Contract:
+        return api.contract_for(api.Mode.ASYNC, self.config.nodes)
 
-    async def settings(self, node: str) -> Sequence[ServerSetting]:
+    async def settings(self, node: str) -> Sequence[api.ServerSetting]:
         sqlite = {"journal_mode": "wal", "synchronous": "full"}
         return describe_given(self._parameters, presets=sqlite, defaults={"replica.sync-interval": "1s"})
 
-    async def setup(self, cluster: Cluster) -> None:
+    async def setup(self, cluster: api.Cluster) -> None:
         machine = self._machine = cluster.machines[self.config.nodes[0]]
         await super().setup(cluster)
         sqlite = await Build("sqlite", {}).program(machine, "sqlite3")
         await output_of(machine, sqlite, "-init", "/dev/null", _database(machine), _SCHEMA)
-        if isinstance(machine, OwnFiles):
+        if isinstance(machine, api.OwnFiles):
             self._replica = f"{machine.software}/litestream-replica"
             await output_of(machine, "rm", "-rf", self._replica)
         else:  # this directory survives the loss of the node's disk, but is removed with the machine
             self._replica = f"{machine.directory}-replica"
 
-    async def start(self, machine: Machine) -> None:
+    async def start(self, machine: api.Machine) -> None:
         """Restore the database if it is missing, then replicate it."""
         path, database = f"{machine.directory}/litestream.yml", _database(machine)
         entry = {"path": database, "replica": {"path": self._replica}, **self._parameters}
@@ -109,12 +94,12 @@ class LitestreamSystem(SystemWithBuild):
         find = ("find", self._replica, "-type", "f", "!", "-name", "*.tmp")
         await until("the first copy", lambda: output_of(self._machine, *find), timeout_s=None)
 
-    async def status(self, node: str) -> NodeStatus:
+    async def status(self, node: str) -> api.NodeStatus:
         """Report the node as the primary, with the number of rows as its log position."""
         if self._process is None or self._process.returncode is not None:
-            raise NodeError(f"{node}: litestream is not running")
+            raise api.NodeError(f"{node}: litestream is not running")
         (rows,) = await SqliteProgramClient(self._machine).execute("SELECT count(*) FROM elements;")
-        return NodeStatus(role=Role.PRIMARY, applied=rows)
+        return api.NodeStatus(role=api.Role.PRIMARY, applied=rows)
 
     async def version(self, node: str) -> str:
         return (await output_of(self._machine, self._program, "version")).decode().strip()
@@ -127,7 +112,7 @@ class LitestreamSystem(SystemWithBuild):
             await self._process.stop()
 
 
-def _database(machine: Machine) -> str:
+def _database(machine: api.Machine) -> str:
     return f"{machine.directory}/acked.db"
 
 

@@ -20,25 +20,7 @@ from nats.aio.client import Client as Connection
 from nats.errors import Error as NatsError
 from nats.errors import NoRespondersError
 
-from harness.api import (
-    Contract,
-    DoesNotExist,
-    Draws,
-    Effect,
-    Machine,
-    Mode,
-    NodeError,
-    NodeStatus,
-    OperationFailed,
-    Reply,
-    Role,
-    ServerSetting,
-    SettingError,
-    SystemConfig,
-    Timeout,
-    contract_for,
-    derive,
-)
+from harness import api
 from harness.api.servers import (
     asking,
     cannot_connect,
@@ -69,7 +51,9 @@ class NatsClient:
     client logs in to the system account.
     """
 
-    def __init__(self, machine: Machine, *, port: int, batch_reads: bool = False, password: str = "") -> None:
+    def __init__(
+        self, machine: api.Machine, *, port: int, batch_reads: bool = False, password: str = ""
+    ) -> None:
         self._machine = machine
         self._port = port
         self._batch_reads = batch_reads
@@ -77,22 +61,24 @@ class NatsClient:
         self._connection: Connection | None = None
         self._error: Exception | None = None
 
-    async def append(self, key: str, element: int) -> Reply:
+    async def append(self, key: str, element: int) -> api.Reply:
         """Publish a message and wait for the acknowledgement, which does not name the server that sent it."""
         try:
             answer = await self.request(_subject(key), element)
         except NoRespondersError as error:
             raise await self._failure("the stream has no leader") from error
         if not answer.get("seq"):
-            raise NodeError(f"{self._machine.name}: not an acknowledgement: {answer}")
-        return Reply()
+            raise api.NodeError(f"{self._machine.name}: not an acknowledgement: {answer}")
+        return api.Reply()
 
-    async def get(self, key: str) -> Reply:
-        return Reply(value=await self._read(key, batched=self._batch_reads), node=self._machine.name)
+    async def get(self, key: str) -> api.Reply:
+        return api.Reply(value=await self._read(key, batched=self._batch_reads), node=self._machine.name)
 
-    async def peek(self, keys: Sequence[str]) -> Reply:
+    async def peek(self, keys: Sequence[str]) -> api.Reply:
         batched = self._batch_reads or len(keys) > 1
-        return Reply(value=[await self._read(key, batched=batched) for key in keys], node=self._machine.name)
+        return api.Reply(
+            value=[await self._read(key, batched=batched) for key in keys], node=self._machine.name
+        )
 
     async def close(self) -> None:
         connection, self._connection = self._connection, None
@@ -106,7 +92,7 @@ class NatsClient:
         message = await connection.request(subject, json.dumps(body).encode(), timeout=_NO_TIMEOUT_S)
         answer: dict[str, Any] = json.loads(message.data)
         if error := answer.get("error"):
-            kind = DoesNotExist if error.get("err_code") == _STREAM_NOT_FOUND else NodeError
+            kind = api.DoesNotExist if error.get("err_code") == _STREAM_NOT_FOUND else api.NodeError
             raise kind(f"{self._machine.name}: {error.get('description')}")
         return answer
 
@@ -157,19 +143,19 @@ class NatsClient:
                     case "503":
                         raise await self._failure("its replica does not serve reads")
                     case _:
-                        raise NodeError(f"{self._machine.name} answered a read with {headers}")
+                        raise api.NodeError(f"{self._machine.name} answered a read with {headers}")
         finally:
             with contextlib.suppress(NatsError):
                 await inbox.unsubscribe()
 
-    async def _failure(self, reason: str) -> OperationFailed:
+    async def _failure(self, reason: str) -> api.OperationFailed:
         """Return the error for a request that had no responders. It is DoesNotExist if the stream is gone."""
-        with contextlib.suppress(NatsError, NodeError, OperationFailed, TimeoutError):
+        with contextlib.suppress(NatsError, api.NodeError, api.OperationFailed, TimeoutError):
             try:
                 await asyncio.wait_for(self.request(f"$JS.API.STREAM.INFO.{STREAM}", {}), 0.5)
-            except DoesNotExist as error:
+            except api.DoesNotExist as error:
                 return error
-        return OperationFailed(f"{self._machine.name}: {reason}")
+        return api.OperationFailed(f"{self._machine.name}: {reason}")
 
 
 def _subject(key: str) -> str:
@@ -198,42 +184,44 @@ class NatsSystem(SystemWithBuild):
     name = "nats"
     client_class = NatsClient
     # The effects of the maintenance operations. Those of `remove_server` are unknown, so it has no entry.
-    operations: Mapping[str, Collection[Effect]] = {
+    operations: Mapping[str, Collection[api.Effect]] = {
         "add_consumer": (),
-        "flip_bit": (Effect.BIT_FLIPPED,),
+        "flip_bit": (api.Effect.BIT_FLIPPED,),
         "lead_metadata": (),
     }
     switchover_by = "the stream's leader step-down"
-    modes = (Mode.ASYNC, Mode.QUORUM)
+    modes = (api.Mode.ASYNC, api.Mode.QUORUM)
 
-    def __init__(self, config: SystemConfig) -> None:
+    def __init__(self, config: api.SystemConfig) -> None:
         super().__init__(config)
         options = _Options.read(config.settings)
         count = len(config.nodes)
         if count > 5:
-            raise SettingError("nodes", f"a stream has at most 5 replicas, not {count}")
+            raise api.SettingError("nodes", f"a stream has at most 5 replicas, not {count}")
         self._build = Build(self.name, config.settings)
         self._parameters = server_parameters(options, _RESERVED)
         if interval := options.sync_interval:
             if not re.fullmatch(r"always|([0-9]+(ms|s|m|h))+", interval):
-                raise SettingError("sync_interval", f"{interval!r} is neither always nor a time such as 2m")
+                raise api.SettingError(
+                    "sync_interval", f"{interval!r} is neither always nor a time such as 2m"
+                )
             self._parameters["jetstream.sync_interval"] = interval
         self.ports = options.chosen_ports(client=4222, monitor=8222, cluster=6222)
-        self.timeouts = (Timeout("the longest random election timeout", 9.0),) if count > 1 else ()
+        self.timeouts = (api.Timeout("the longest random election timeout", 9.0),) if count > 1 else ()
         self._connect = partial(NatsClient, port=self.ports["client"], batch_reads=options.batch_reads)
         self._password = secrets.token_hex(16)
-        self._draws = Draws(derive(config.seed, "bits"))
+        self._draws = api.Draws(api.derive(config.seed, "bits"))
 
-    def contract(self) -> Contract:
+    def contract(self) -> api.Contract:
         """Return the guarantees: a majority of servers flush each acknowledged write, and reads may be stale."""
-        mode = Mode.QUORUM if len(self.config.nodes) > 1 else Mode.ASYNC
-        return contract_for(mode, self.config.nodes, any_majority=True).with_reads(stale_reads=True)
+        mode = api.Mode.QUORUM if len(self.config.nodes) > 1 else api.Mode.ASYNC
+        return api.contract_for(mode, self.config.nodes, any_majority=True).with_reads(stale_reads=True)
 
-    async def settings(self, node: str) -> Sequence[ServerSetting]:
+    async def settings(self, node: str) -> Sequence[api.ServerSetting]:
         stream = {"num_replicas": len(self.config.nodes)}
         return describe_given(self._parameters, presets=stream, defaults={"jetstream.sync_interval": "2m"})
 
-    async def start(self, machine: Machine) -> None:
+    async def start(self, machine: api.Machine) -> None:
         """Start a server. With an empty disk, it keeps its old name and fetches the stream from its peers."""
         path = f"{machine.directory}/nats.conf"
         if not await machine.exists(path):
@@ -251,7 +239,7 @@ class NatsSystem(SystemWithBuild):
             await until(f"the replica on {node}", partial(self._stream_leader, node), timeout_s=None)
             await machine.flush(machine.directory, file_system=True)
 
-    async def status(self, node: str) -> NodeStatus:
+    async def status(self, node: str) -> api.NodeStatus:
         """Return the role of the server's replica, and its last sequence number.
 
         If the stream no longer exists, the leader of JetStream's metadata group counts as the primary, because it
@@ -261,16 +249,18 @@ class NatsSystem(SystemWithBuild):
         stream = _stream_in(report)
         if not stream:
             leads = len(self.machines) == 1 or report.get("meta_cluster", {}).get("leader") == node
-            return NodeStatus(role=Role.PRIMARY if leads else Role.UNKNOWN, note="has no stream")
+            return api.NodeStatus(role=api.Role.PRIMARY if leads else api.Role.UNKNOWN, note="has no stream")
         group, last = stream["cluster"], stream["state"]["last_seq"]
         if len(self.machines) > 1 and group.get("leader") == node and not group.get("replicas"):
-            return NodeStatus(role=Role.UNKNOWN, applied=last, note="its replica belongs to no Raft group")
+            return api.NodeStatus(
+                role=api.Role.UNKNOWN, applied=last, note="its replica belongs to no Raft group"
+            )
         if group.get("leader") != node:
-            role = Role.REPLICA if group.get("leader") else Role.UNKNOWN
-            return NodeStatus(role=role, epoch=1, applied=last)
+            role = api.Role.REPLICA if group.get("leader") else api.Role.UNKNOWN
+            return api.NodeStatus(role=role, epoch=1, applied=last)
         peers = (peer for peer in group.get("replicas", ()) if peer["name"] in self.machines)
         replicas = {peer["name"]: max(0, last - peer.get("lag", 0)) for peer in peers}
-        return NodeStatus(role=Role.PRIMARY, epoch=1, applied=last, replicas=replicas)
+        return api.NodeStatus(role=api.Role.PRIMARY, epoch=1, applied=last, replicas=replicas)
 
     async def version(self, node: str) -> str:
         return str((await self._monitor(node, "varz"))["version"])
@@ -323,7 +313,7 @@ class NatsSystem(SystemWithBuild):
         try:
             await self._request(node, "SERVER.REMOVE", {"peer": server})
             answer = "confirmed"
-        except NodeError as error:
+        except api.NodeError as error:
             answer = f"did not confirm ({error})"
         after = (await self._metadata(node)).get("cluster_size")
         return f"{answer} the removal of {server}; it counted {before} servers before, and {after} after"
@@ -334,17 +324,17 @@ class NatsSystem(SystemWithBuild):
         find = ("find", machine.directory, "-type", "f", "-size", "+0", "-path", f"*{files}")
         lines = (await output_of(machine, *find, "-printf", r"%s %P\n")).decode().splitlines()
         if not lines:
-            raise OperationFailed(f"no file matches {files}")
+            raise api.OperationFailed(f"no file matches {files}")
         size, name = max((line.split(" ", 1) for line in lines), key=lambda pair: int(pair[0]))
         path, (offset, bit) = f"{machine.directory}/{name}", divmod(self._draws.below(8 * int(size)), 8)
         dd = partial(output_of, machine, "dd", "bs=1", "count=1")
         old = await dd(f"if={path}", f"skip={offset}")
         await dd(f"of={path}", f"seek={offset}", "conv=notrunc,fsync", stdin=bytes([old[0] ^ 1 << bit]))
         if (new := await dd(f"if={path}", f"skip={offset}")) == old:
-            raise NodeError(f"{node}: {name} does not show the flipped bit")
+            raise api.NodeError(f"{node}: {name} does not show the flipped bit")
         return f"byte {offset} of {size} in {name} was 0x{old.hex()}, and is 0x{new.hex()}"
 
-    def _configuration(self, machine: Machine) -> dict[str, Any]:
+    def _configuration(self, machine: api.Machine) -> dict[str, Any]:
         tree: dict[str, Any] = {
             "server_name": machine.name,
             "listen": endpoint(machine, self.ports["client"]),
@@ -386,7 +376,7 @@ class NatsSystem(SystemWithBuild):
         password = self._password if method.startswith(("META", "SERVER")) else ""
         client = NatsClient(self.machines[node], port=self.ports["client"], password=password)
         try:
-            async with asking(node, NatsError, OperationFailed):
+            async with asking(node, NatsError, api.OperationFailed):
                 return await client.request(f"$JS.API.{method}", body)
         finally:
             await client.close()

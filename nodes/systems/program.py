@@ -14,28 +14,7 @@ from typing import Annotated, Any, Literal
 import msgspec
 from msgspec import Meta
 
-from harness.api import (
-    Client,
-    ClientProgram,
-    Cluster,
-    Contract,
-    Failover,
-    Machine,
-    Mode,
-    NodeError,
-    NodeStatus,
-    OperationFailed,
-    Options,
-    OwnFiles,
-    PortOptions,
-    SettingError,
-    System,
-    SystemConfig,
-    Timeout,
-    UsageError,
-    Visibility,
-    contract_for,
-)
+from harness import api
 from harness.api.servers import output_of, until
 
 _REJOIN_S = 20.0
@@ -43,7 +22,7 @@ _PLACEHOLDER = re.compile(r"\{\{|(?<!\$)\{([\w.-]+)\}")
 _Seconds = Annotated[float, Meta(ge=0, le=1e9)]
 
 
-class _Options(Options, frozen=True, kw_only=True):
+class _Options(api.Options, frozen=True, kw_only=True):
     start: Annotated[list[str | int], Meta(min_length=1, description="the command that starts a node")]
     client: Annotated[
         list[str | int], Meta(min_length=1, description="the command that starts the client program")
@@ -60,12 +39,14 @@ class _Options(Options, frozen=True, kw_only=True):
     ] = ()
     member: Annotated[str, Meta(description="the template for each node in `{members}`")] = "{host}"
     name: Annotated[str, Meta(min_length=1, description="the system's name in reports")] = "program"
-    disk_mb: Annotated[int, Meta(ge=32, le=8192, description="the size of a node's disk")] = System.disk_mb
+    disk_mb: Annotated[int, Meta(ge=32, le=8192, description="the size of a node's disk")] = (
+        api.System.disk_mb
+    )
     key_bytes: Annotated[int, Meta(ge=0, description="the length to which `disk-fills` may pad keys")] = 0
     directory: Annotated[str, Meta(description="the base of `./` paths, relative to this YAML file")] = "."
 
 
-class _Guarantees(Options, frozen=True):
+class _Guarantees(api.Options, frozen=True):
     """The `contract` section of the YAML file."""
 
     failover: Literal["automatic", "manual"]
@@ -74,7 +55,7 @@ class _Guarantees(Options, frozen=True):
     any_majority: bool = False
     client_replicates: bool = False
     degrades: bool = False
-    visibility: Visibility = Visibility.ON_ACK
+    visibility: api.Visibility = api.Visibility.ON_ACK
     stale_reads: bool = False
     eager_replicas: bool = False
     eager_peek: bool = False
@@ -85,38 +66,42 @@ class _Guarantees(Options, frozen=True):
     ] = "strict-serializable"
 
 
-class ProgramSystem(System):
+class ProgramSystem(api.System):
     """Your own server, driven by a client program in any language. Select it with `--system FILE.yaml`."""
 
-    modes = tuple(Mode)  # `__init__` replaces this with the modes in the file
+    modes = tuple(api.Mode)  # `__init__` replaces this with the modes in the file
     switchover_by = "the client program"
 
-    def __init__(self, config: SystemConfig) -> None:
+    def __init__(self, config: api.SystemConfig) -> None:
         self._options = options = _Options.read(config.settings)
         optional = {"promote": self._promote, "compare": self._compare, "version": self._version}
         optional |= {"stop": self._stop, "switch_over": self._switch_over}
-        _refuse_unknown("modes", options.modes, *Mode)
+        _refuse_unknown("modes", options.modes, *api.Mode)
         _refuse_unknown("requests", options.requests, "rejoin", *optional)
-        self.name, self.modes, self.disk_mb = options.name, tuple(map(Mode, options.modes)), options.disk_mb
+        self.name, self.modes, self.disk_mb = (
+            options.name,
+            tuple(map(api.Mode, options.modes)),
+            options.disk_mb,
+        )
         self.key_bytes = options.key_bytes
         super().__init__(config)
         vars(self).update({name: method for name, method in optional.items() if name in options.requests})
-        self.ports = PortOptions().chosen_ports(**options.ports)
-        self.timeouts = tuple(Timeout(name, seconds) for name, seconds in options.timeouts.items())
+        self.ports = api.PortOptions().chosen_ports(**options.ports)
+        self.timeouts = tuple(api.Timeout(name, seconds) for name, seconds in options.timeouts.items())
         self._start_argv = list(map(str, options.start))
         known = tuple(self._values(config.nodes[0], "", ""))
         _refuse_unknown("member", _placeholders(options.member), *known)
         _refuse_unknown("start", _placeholders(" ".join(self._start_argv)), *known, "members", "primary")
-        self._program = ClientProgram([self._path(str(word)) for word in options.client])
+        self._program = api.ClientProgram([self._path(str(word)) for word in options.client])
         self._formed, self._last_error, self._primary = False, "", config.nodes[0]
         self._replaced: set[str] = set()
 
-    def contract(self) -> Contract:
+    def contract(self) -> api.Contract:
         try:
             given = _Guarantees.read(self._options.contract)
-        except SettingError as error:
-            raise SettingError(f"contract.{error.field}", str(error), error.allowed) from error
-        contract = contract_for(
+        except api.SettingError as error:
+            raise api.SettingError(f"contract.{error.field}", str(error), error.allowed) from error
+        contract = api.contract_for(
             self.config.mode,
             self.config.nodes,
             k=given.k,
@@ -124,10 +109,10 @@ class ProgramSystem(System):
             any_majority=given.any_majority,
             lossy_switchover=given.lossy_switchover,
             visibility=given.visibility,
-            failover=Failover(given.failover),
+            failover=api.Failover(given.failover),
         )
         if contract.copies.count > len(contract.nodes):
-            raise SettingError(
+            raise api.SettingError(
                 "contract.k", f"k must be less than the number of nodes, {len(contract.nodes)}"
             )
         contract = contract.with_copies(client_replicates=given.client_replicates)
@@ -139,7 +124,7 @@ class ProgramSystem(System):
             isolation=given.isolation,
         )
 
-    async def setup(self, cluster: Cluster) -> None:
+    async def setup(self, cluster: api.Cluster) -> None:
         """Start the client program, and copy the files named in the start command to each remote machine."""
         await self._program.start()
         for machine in cluster.machines.values():
@@ -149,7 +134,7 @@ class ProgramSystem(System):
                     await machine.put(Path(self._path(word)), copy)
                     await output_of(machine, "chmod", "u+x", copy)
 
-    async def start(self, machine: Machine) -> None:
+    async def start(self, machine: api.Machine) -> None:
         """Start the server. Before a restart, the optional `rejoin` request can supply extra arguments."""
         own = self._placeholders_of(machine)
         blank = not await machine.exists(own["directory"])
@@ -172,13 +157,13 @@ class ProgramSystem(System):
         await self._ask_until_success("form", self.config.nodes[0], Any, None)
         self._formed = True
 
-    async def status(self, node: str) -> NodeStatus:
+    async def status(self, node: str) -> api.NodeStatus:
         if self._last_error and not self._formed:  # Acked shows this error if the cluster does not start
-            raise NodeError(f"`form` still fails: {self._last_error}")
-        status: NodeStatus = await self._ask("status", node, _Status)
+            raise api.NodeError(f"`form` still fails: {self._last_error}")
+        status: api.NodeStatus = await self._ask("status", node, _Status)
         return status
 
-    def client(self, node: str) -> Client:
+    def client(self, node: str) -> api.Client:
         return self._program.client(partial(self._server, node))
 
     async def disconnect(self) -> None:
@@ -208,13 +193,13 @@ class ProgramSystem(System):
             reply = await self._program.request({"f": f, **servers, **more})
             return msgspec.convert(reply.value, answer)
         except msgspec.ValidationError as error:
-            raise UsageError(
+            raise api.UsageError(
                 f"{self._options.client[0]} answered `{f}` with a wrong value: {error}"
             ) from error
-        except OperationFailed as error:
+        except api.OperationFailed as error:
             if f in ("promote", "switch_over"):
                 raise
-            raise NodeError(f"{node}: {error}") from error
+            raise api.NodeError(f"{node}: {error}") from error
 
     async def _ask_until_success(
         self, f: str, node: str, answer: Any, timeout_s: float | None, **more: Any
@@ -222,7 +207,7 @@ class ProgramSystem(System):
         async def attempt() -> list[Any]:
             try:
                 return [await self._ask(f, node, answer, **more)]
-            except NodeError as error:
+            except api.NodeError as error:
                 self._last_error = str(error)
                 raise
 
@@ -232,7 +217,7 @@ class ProgramSystem(System):
         address = self.machines[node].address
         return {"node": node, "address": address, "host": _host(address), "ports": self.ports}
 
-    def _placeholders_of(self, machine: Machine) -> dict[str, str]:
+    def _placeholders_of(self, machine: api.Machine) -> dict[str, str]:
         values = {
             node: self._values(node, peer.address, peer.directory) for node, peer in self.machines.items()
         }
@@ -250,16 +235,16 @@ class ProgramSystem(System):
             **{f"ports.{name}": str(port) for name, port in self.ports.items()},
         }
 
-    def _path(self, word: str, machine: Machine | None = None) -> str:
+    def _path(self, word: str, machine: api.Machine | None = None) -> str:
         """Resolve a `./` or `../` path on `machine` (default: this host). Return any other argument unchanged."""
         if not word.startswith(("./", "../")):
             return word
-        if isinstance(machine, OwnFiles):
+        if isinstance(machine, api.OwnFiles):
             return f"{machine.software}/{word.replace('../', '__/')}"
         return str(Path(self._options.directory, word).absolute())
 
 
-class _Status(NodeStatus, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class _Status(api.NodeStatus, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A `NodeStatus` that rejects unknown fields, so that a misspelled offset is not silently ignored."""
 
 
@@ -278,4 +263,4 @@ def _fill(text: str, values: Mapping[str, str]) -> str:
 def _refuse_unknown(field: str, given: Iterable[str], *allowed: str) -> None:
     for name in given:
         if name not in allowed:
-            raise SettingError(field, f"{name!r} is not known; allowed: {', '.join(allowed)}")
+            raise api.SettingError(field, f"{name!r} is not known; allowed: {', '.join(allowed)}")

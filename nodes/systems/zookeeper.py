@@ -12,23 +12,7 @@ from typing import Any
 from kazoo.client import KazooClient
 from kazoo.exceptions import NoNodeError
 
-from harness.api import (
-    Cluster,
-    Contract,
-    Machine,
-    Mode,
-    NodeError,
-    NodeStatus,
-    OperationFailed,
-    Reply,
-    Role,
-    ServerSetting,
-    SettingError,
-    SystemConfig,
-    Timeout,
-    contract_for,
-    wait_for_roles,
-)
+from harness import api
 from harness.api.servers import asking, describe_given, endpoint, server_parameters, timeout_s, write_file
 from nodes.systems.releases import Build, ReleaseOptions, SystemWithBuild
 
@@ -55,7 +39,7 @@ class _LastWarning(logging.Logger):
 class ZooKeeperClient:
     """A session with one server. The driver reconnects in its own threads, but never repeats a request."""
 
-    def __init__(self, machine: Machine, *, port: int) -> None:
+    def __init__(self, machine: api.Machine, *, port: int) -> None:
         self._node = machine.name
         self._warning = _LastWarning(__name__, logging.WARNING)
         retry = {"max_tries": -1, "delay": 0.5, "backoff": 1}
@@ -64,18 +48,18 @@ class ZooKeeperClient:
         )
         self._driver.start_async()
 
-    async def append(self, key: str, element: int) -> Reply:
+    async def append(self, key: str, element: int) -> api.Reply:
         """Create a sequential child. The `Reply` names no node, because this server may not be the leader."""
         await self._call("create_async", f"{_path(key)}/{element}_", sequence=True, makepath=True)
-        return Reply()
+        return api.Reply()
 
-    async def get(self, key: str) -> Reply:
+    async def get(self, key: str) -> api.Reply:
         """Let the server catch up with its leader (`sync`), then read a list."""
         await self._call("sync_async", "/")
-        return Reply(value=await self._read(key), node=self._node)
+        return api.Reply(value=await self._read(key), node=self._node)
 
-    async def peek(self, keys: Sequence[str]) -> Reply:
-        return Reply(value=[await self._read(key) for key in keys], node=self._node)
+    async def peek(self, keys: Sequence[str]) -> api.Reply:
+        return api.Reply(value=[await self._read(key) for key in keys], node=self._node)
 
     async def close(self) -> None:
         """End the session in a background thread, because closing blocks while the server is unresponsive."""
@@ -98,7 +82,7 @@ class ZooKeeperClient:
         end = loop.time() + _CONNECT_S
         while not self._driver.connected:
             if loop.time() > end:
-                raise OperationFailed(f"cannot connect to {self._node}: {self._warning.text}")
+                raise api.OperationFailed(f"cannot connect to {self._node}: {self._warning.text}")
             await asyncio.sleep(0.02)
 
         def wake(_: object) -> None:
@@ -116,31 +100,33 @@ class ZooKeeperSystem(SystemWithBuild):
 
     name = "zookeeper"
     client_class = ZooKeeperClient
-    modes = (Mode.QUORUM,)
+    modes = (api.Mode.QUORUM,)
 
-    def __init__(self, config: SystemConfig) -> None:
+    def __init__(self, config: api.SystemConfig) -> None:
         super().__init__(config)
         options = ReleaseOptions.read(config.settings)
         self._build = Build(self.name, config.settings)
         self._parameters = server_parameters(options, _RESERVED)
         if self._parameters.get("forceSync", "yes") not in ("yes", "no"):
-            raise SettingError(
+            raise api.SettingError(
                 "parameters", "forceSync must be yes or no: ZooKeeper treats all other values as yes"
             )
         self.ports = options.chosen_ports(client=2181, quorum=2888, election=3888)
         written = {**_PRESETS, **self._parameters}
         silence_s = timeout_s(written, "tickTime", unit_s=0.001) * timeout_s(written, "syncLimit")
-        self.timeouts = (Timeout("tickTime × syncLimit", silence_s),)
+        self.timeouts = (api.Timeout("tickTime × syncLimit", silence_s),)
         self._commands: dict[str, list[str]] = {}
 
-    def contract(self) -> Contract:
+    def contract(self) -> api.Contract:
         """Return the guarantees: writes are on the disks of a majority. Reads may be stale, even after `sync`."""
-        return contract_for(Mode.QUORUM, self.config.nodes, any_majority=True).with_reads(stale_reads=True)
+        return api.contract_for(api.Mode.QUORUM, self.config.nodes, any_majority=True).with_reads(
+            stale_reads=True
+        )
 
-    async def settings(self, node: str) -> Sequence[ServerSetting]:
+    async def settings(self, node: str) -> Sequence[api.ServerSetting]:
         return describe_given(self._parameters, presets=_PRESETS, defaults={"forceSync": "yes"})
 
-    async def setup(self, cluster: Cluster) -> None:
+    async def setup(self, cluster: api.Cluster) -> None:
         """Find the server's jars on each machine, in Debian's package or in `lib/` of the user's build."""
         for node, machine in cluster.machines.items():
             directory = await self._build.directory_on(machine)
@@ -150,7 +136,7 @@ class ZooKeeperSystem(SystemWithBuild):
             main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
             self._commands[node] = [java, *_JVM, "-cp", ":".join(jars), main]
 
-    async def start(self, machine: Machine) -> None:
+    async def start(self, machine: api.Machine) -> None:
         """Start a server. With an empty disk, it keeps its old ID and fetches a snapshot from the leader."""
         path = f"{machine.directory}/zoo.cfg"
         if not await machine.exists(path):
@@ -161,23 +147,23 @@ class ZooKeeperSystem(SystemWithBuild):
 
     async def form(self) -> None:
         """Wait for all servers. Then flush the disks, because ZooKeeper does not flush its first snapshot."""
-        await wait_for_roles(self)
+        await api.wait_for_roles(self)
         for machine in self.machines.values():
             await machine.flush(machine.directory, file_system=True)
 
-    async def status(self, node: str) -> NodeStatus:
+    async def status(self, node: str) -> api.NodeStatus:
         """Return the server's role and its last zxid, whose upper half is the epoch."""
         report = await self._server_stats(node)
         if "Mode" not in report:
-            return NodeStatus(role=Role.UNKNOWN, note="not part of a quorum")
-        role = Role.PRIMARY if report["Mode"] in ("leader", "standalone") else Role.REPLICA
+            return api.NodeStatus(role=api.Role.UNKNOWN, note="not part of a quorum")
+        role = api.Role.PRIMARY if report["Mode"] in ("leader", "standalone") else api.Role.REPLICA
         zxid = int(report["Zxid"], 16)
-        return NodeStatus(role=role, epoch=zxid >> 32, applied=zxid)
+        return api.NodeStatus(role=role, epoch=zxid >> 32, applied=zxid)
 
     async def version(self, node: str) -> str:
         if version := (await self._server_stats(node)).get("Zookeeper version"):
             return version.partition("-")[0]
-        raise NodeError(f"{node} is not part of a quorum")
+        raise api.NodeError(f"{node} is not part of a quorum")
 
     def client(self, node: str) -> ZooKeeperClient:
         return ZooKeeperClient(self.machines[node], port=self.ports["client"])
@@ -185,7 +171,7 @@ class ZooKeeperSystem(SystemWithBuild):
     async def route(self, turn: int, current: str | None) -> str:
         return self.config.nodes[turn % len(self.machines)]
 
-    def _configuration(self, machine: Machine) -> str:
+    def _configuration(self, machine: api.Machine) -> str:
         settings = {
             "dataDir": machine.directory,
             "clientPort": self.ports["client"],

@@ -19,27 +19,7 @@ from typing import Annotated, Any, Literal, Protocol
 from msgspec import Meta
 from msgspec.structs import replace
 
-from harness.api import (
-    Client,
-    Cluster,
-    Contract,
-    Failover,
-    Inspection,
-    Machine,
-    Mode,
-    NodeError,
-    NodeStatus,
-    OperationFailed,
-    Process,
-    ReplicaGroup,
-    Reply,
-    Role,
-    SettingError,
-    System,
-    SystemConfig,
-    Timeout,
-    contract_for,
-)
+from harness import api
 from harness.api.servers import output_of, until
 from nodes.mirror import bugs as planted
 from nodes.mirror import flush_rules, network, settings
@@ -62,12 +42,12 @@ OPEN_S = 60.0
 # Each machine has its own /dev/shm, which stays writable when the machine's disk is full.
 _FILE = "/dev/shm/mirror.toml"  # noqa: S108
 _ROLES = {
-    State.PRIMARY: Role.PRIMARY,
-    State.ALONE: Role.PRIMARY,
-    State.SECONDARY: Role.REPLICA,
-    State.RESYNCHRONISING: Role.REPLICA,
-    State.WAITING: Role.UNKNOWN,
-    "witness": Role.WITNESS,
+    State.PRIMARY: api.Role.PRIMARY,
+    State.ALONE: api.Role.PRIMARY,
+    State.SECONDARY: api.Role.REPLICA,
+    State.RESYNCHRONISING: api.Role.REPLICA,
+    State.WAITING: api.Role.UNKNOWN,
+    "witness": api.Role.WITNESS,
 }
 
 
@@ -89,17 +69,17 @@ class _Options(sqlite.SqliteOptions, frozen=True):
     bug: Annotated[str, Meta(description="the name of a planted bug")] | None = None
 
 
-class MirrorSystem(System):
+class MirrorSystem(api.System):
     """SQLite or PostgreSQL running on the file mirror. The last of the three nodes is the witness."""
 
     name = "mirror"
     client_class = sqlite.SqliteClient  # the clients of all applications have the same operations
     planted_bugs = planted.BUGS
     unsafe_settings = ()
-    switchover_by = ReplicaGroup.OPERATOR
-    modes = tuple(map(Mode, flush_rules.MirrorMode))
+    switchover_by = api.ReplicaGroup.OPERATOR
+    modes = tuple(map(api.Mode, flush_rules.MirrorMode))
 
-    def __init__(self, config: SystemConfig) -> None:
+    def __init__(self, config: api.SystemConfig) -> None:
         super().__init__(config)
         self._options = options = _Options.read(config.settings)
         _check(options, config)
@@ -107,29 +87,29 @@ class MirrorSystem(System):
         self._mode, self._sides, self._witness = config.mode, config.nodes[:2], config.nodes[2]
         server = sqlite.PORT if options.application == "sqlite" else 5432
         self.ports = options.chosen_ports(mirror=settings.PORT, application=server)
-        lease = Timeout("lease_ms", options.lease_ms / 1000, 0.001)
+        lease = api.Timeout("lease_ms", options.lease_ms / 1000, 0.001)
         takeover_s = flush_rules.Rules(lease_s=lease.seconds).takeover_s
-        takeover = Timeout("1.5 times lease_ms", round(takeover_s, 3))
-        alone = Timeout("alone_after_ms", options.alone_after_ms / 1000, 0.001)
+        takeover = api.Timeout("1.5 times lease_ms", round(takeover_s, 3))
+        alone = api.Timeout("alone_after_ms", options.alone_after_ms / 1000, 0.001)
         self.timeouts = (lease, takeover, alone) if alone.seconds else (lease, takeover)
         self._connections = ConnectionPool(self._exchange_proofs)
-        self._processes: dict[str, Process] = {}
+        self._processes: dict[str, api.Process] = {}
         self._directories: dict[str, str] = {}
         """Where the application finds its data on each side."""
 
-    def contract(self) -> Contract:
+    def contract(self) -> api.Contract:
         """Return the mode's guarantees. A former primary is fenced by the mirror, not by the application."""
         degrades = self._options.alone_after_ms > 0
-        contract = contract_for(
+        contract = api.contract_for(
             self._mode,
             self._sides,
             degrades=degrades,
-            lossy_switchover=self._mode is Mode.ASYNC,
-            failover=Failover.WITNESS,
+            lossy_switchover=self._mode is api.Mode.ASYNC,
+            failover=api.Failover.WITNESS,
         )
         return contract.with_failover(fenced_by_supervisor=True).with_copies(resync_invalidates_copy=True)
 
-    async def setup(self, cluster: Cluster) -> None:
+    async def setup(self, cluster: api.Cluster) -> None:
         self._secret = secrets.token_hex(16)
         bug, port = self._options.bug, self.ports["application"]
         self._code = planting.source_with_bug(bug) if bug else OWN_CODE
@@ -141,7 +121,7 @@ class MirrorSystem(System):
             self._application = Postgres(port)
         await own_code.install(cluster, self._code, sqlite.FILES, {"mfusepy.py": _source_of("mfusepy")})
 
-    async def start(self, machine: Machine) -> None:
+    async def start(self, machine: api.Machine) -> None:
         is_witness = machine.name == self._witness
         home = machine.directory if is_witness else await self._application.home(machine)
         mount = self._directories[machine.name] = f"{home}/mount"
@@ -176,15 +156,15 @@ class MirrorSystem(System):
 
         await until("the first resynchronization", in_sync, timeout_s=None)
 
-    async def status(self, node: str) -> NodeStatus:
+    async def status(self, node: str) -> api.NodeStatus:
         """Return a node's status. Its log position is the number of file changes in the current generation."""
         answer = await self._ask(node)
         state, position = answer["state"], answer.get("position")
-        return NodeStatus(
+        return api.NodeStatus(
             role=_ROLES[state],
             epoch=WitnessRecord(*answer["record"]).generation if answer["record"] else 0,
             applied=position,
-            degraded=state == State.ALONE and self._mode is not Mode.ASYNC,
+            degraded=state == State.ALONE and self._mode is not api.Mode.ASYNC,
             counts=answer["current"],
             joining=(node,) if state == State.RESYNCHRONISING and answer["attempts"] <= ATTEMPTS else (),
             note=answer["text"],
@@ -193,24 +173,24 @@ class MirrorSystem(System):
     async def promote(self, node: str, *, force: bool = False) -> None:
         """Promote a side by force. If the side has no data, initialize the application's data first."""
         if not force or node == self._witness:
-            raise OperationFailed("only a side can be promoted, and only by force")
+            raise api.OperationFailed("only a side can be promoted, and only by force")
         machine = self.machines[node]
         if (await self._ask(node))["copy"] == CopyState.BLANK:
             await self._application.initialize(machine, _files(machine))
         if reason := (await self._ask(node, "force", FORCE_S, erase_peer=True)).get("refused"):
-            raise OperationFailed(f"{node} refuses: {reason}")
+            raise api.OperationFailed(f"{node} refuses: {reason}")
 
     async def switch_over(self, node: str) -> None:
         """Stop the primary, wait until `node` takes over, and restart the former primary."""
         if (await self._ask(node))["state"] != State.SECONDARY:
-            raise OperationFailed(f"{node} is not an in-sync secondary")
+            raise api.OperationFailed(f"{node} is not an in-sync secondary")
         (old,) = (self.machines[side] for side in self._sides if side != node)
 
         async def has_taken_over() -> bool:
-            return (await self.status(node)).role is Role.PRIMARY
+            return (await self.status(node)).role is api.Role.PRIMARY
 
         # A fault that kills the former primary also kills this idle process. The node must then stay down.
-        marker = await old.start(ReplicaGroup.MARKER, ["sleep", "infinity"])
+        marker = await old.start(api.ReplicaGroup.MARKER, ["sleep", "infinity"])
         try:
             await self._processes[old.name].stop()
             await until(f"{node} to take over", has_taken_over)
@@ -251,13 +231,13 @@ class MirrorSystem(System):
             f"the application on {node}", lambda: self._application.version(machine), timeout_s=OPEN_S
         )
 
-    async def inspect(self, node: str) -> Inspection:
+    async def inspect(self, node: str) -> api.Inspection:
         return await self._application.inspect(self.machines[node], self._directories[node])
 
     async def version(self, node: str) -> str:
         return f"under {self._options.application} {await self._application.version(self.machines[node])}"
 
-    def client(self, node: str) -> Client:
+    def client(self, node: str) -> api.Client:
         client = self._application.client(self.machines[node])
         return _CountingClient(client, self._ask) if self._options.alone_after_ms else client
 
@@ -280,7 +260,7 @@ class MirrorSystem(System):
         try:
             return await self._connections.ask(address, {"op": op, **more}, timeout_s=timeout_s)
         except (OSError, UnknownError) as error:
-            raise NodeError(f"{node}: {op}: {str(error) or 'no answer'}") from error
+            raise api.NodeError(f"{node}: {op}: {str(error) or 'no answer'}") from error
 
 
 class _CountingClient:
@@ -290,18 +270,18 @@ class _CountingClient:
         self._client, self._status = client, status
         self.get, self.peek, self.close = client.get, client.peek, client.close
 
-    async def append(self, key: str, element: int) -> Reply:
+    async def append(self, key: str, element: int) -> api.Reply:
         called_s = time.monotonic()
-        reply: Reply = await self._client.append(key, element)
+        reply: api.Reply = await self._client.append(key, element)
         try:
             async with asyncio.timeout(sqlite.CONNECT_S):
                 ago_s = (await self._status(str(reply.node)))["alone_ago_s"]
-        except (NodeError, TimeoutError):
+        except (api.NodeError, TimeoutError):
             ago_s = 0.0
         return replace(reply, degraded=ago_s <= time.monotonic() - called_s)
 
 
-def _files(machine: Machine) -> str:
+def _files(machine: api.Machine) -> str:
     return f"{machine.directory}/mirror/files"
 
 
@@ -311,35 +291,37 @@ def _source_of(module: str) -> bytes:
     return Path(spec.origin).read_bytes()
 
 
-def _check(options: _Options, config: SystemConfig) -> None:
+def _check(options: _Options, config: api.SystemConfig) -> None:
     if len(config.nodes) != 3:
-        raise SettingError("nodes", "the mirror has three nodes: two sides and a witness", ("3",))
-    if config.mode is Mode.ASYNC and options.alone_after_ms:
-        raise SettingError("alone_after_ms", "in async mode, the primary never waits for the secondary")
+        raise api.SettingError("nodes", "the mirror has three nodes: two sides and a witness", ("3",))
+    if config.mode is api.Mode.ASYNC and options.alone_after_ms:
+        raise api.SettingError("alone_after_ms", "in async mode, the primary never waits for the secondary")
     if options.bug is not None and options.bug not in planted.BUGS:
-        raise SettingError("bug", f"{options.bug!r} is not a planted bug of the mirror", tuple(planted.BUGS))
+        raise api.SettingError(
+            "bug", f"{options.bug!r} is not a planted bug of the mirror", tuple(planted.BUGS)
+        )
     for name in ("journal", "synchronous"):
         if name in config.settings and options.application != "sqlite":
-            raise SettingError(name, f"{name} is a setting of SQLite, not of {options.application}")
+            raise api.SettingError(name, f"{name} is a setting of SQLite, not of {options.application}")
 
 
 class Application(Protocol):
     """A server that runs on the mirror. Methods raise NodeError, or MissingError for a missing program."""
 
-    async def home(self, machine: Machine) -> str:
+    async def home(self, machine: api.Machine) -> str:
         """Return a directory on the machine's disk that the server can access. Called before each start."""
 
-    async def initialize(self, machine: Machine, directory: str) -> None:
+    async def initialize(self, machine: api.Machine, directory: str) -> None:
         """Create the initial data in an empty directory."""
 
-    def command(self, machine: Machine, directory: str) -> list[str]:
+    def command(self, machine: api.Machine, directory: str) -> list[str]:
         """Return the command that runs the server on the data in a directory."""
 
-    def client(self, machine: Machine) -> Client:
+    def client(self, machine: api.Machine) -> api.Client:
         """Return a client with `append`, `get` and `peek`."""
 
-    async def version(self, machine: Machine) -> str:
+    async def version(self, machine: api.Machine) -> str:
         """Ask the running server for its version."""
 
-    async def inspect(self, machine: Machine, directory: str) -> Inspection:
+    async def inspect(self, machine: api.Machine, directory: str) -> api.Inspection:
         """Check the integrity of the data in `directory` while the server is running."""

@@ -8,24 +8,7 @@ from typing import Annotated, Generic, Literal, Protocol, TypeVar
 from msgspec import Meta
 from msgspec.structs import replace
 
-from harness.api import (
-    Cluster,
-    ConfigurableSystem,
-    Contract,
-    Demotable,
-    Effect,
-    IsolationLevel,
-    Machine,
-    MissingError,
-    NodeStatus,
-    OperationFailed,
-    ReplicaGroup,
-    ReplicatedServer,
-    Role,
-    UserDirectories,
-    sharing,
-    together,
-)
+from harness import api
 from harness.api.servers import failover_timeouts
 from nodes.systems.releases import Build, SystemWithBuild
 from nodes.systems.sql.account import ServiceAccount
@@ -37,20 +20,20 @@ FailoverKind = Annotated[Literal["manual", "automatic"], Meta(description="who r
 class SqlSettings:
     """The guarantees (contract), ports and server build that are derived from a scenario's settings."""
 
-    contract: Contract
+    contract: api.Contract
     ports: Mapping[str, int]
     build: Build
 
 
-def require_users(system: str, cluster: Cluster) -> None:
+def require_users(system: str, cluster: api.Cluster) -> None:
     """Raise MissingError unless the machines can run a server as another user."""
-    if reason := cluster.missing.get(UserDirectories.__name__):
-        raise MissingError(f"{system} must run as a separate Unix user: {reason}")
+    if reason := cluster.missing.get(api.UserDirectories.__name__):
+        raise api.MissingError(f"{system} must run as a separate Unix user: {reason}")
 
 
 def shared_password() -> str:
     """Return the random password that all database accounts use. All runs of one Acked command share it."""
-    return sharing.keep("SQL password", secrets.token_hex(16).encode()).decode()
+    return api.sharing.keep("SQL password", secrets.token_hex(16).encode()).decode()
 
 
 class SqlNode(Protocol):
@@ -66,26 +49,26 @@ class SqlNode(Protocol):
         """Return the version of the running server."""
 
 
-class SqlServer(SqlNode, ReplicatedServer, Demotable, Protocol):
+class SqlServer(SqlNode, api.ReplicatedServer, api.Demotable, Protocol):
     """A server whose role is managed by Acked's `ReplicaGroup`, which performs failovers."""
 
     async def has_data(self) -> bool:
         return await self.account.has("data")
 
-    async def status(self) -> NodeStatus:
+    async def status(self) -> api.NodeStatus:
         """Return the server's role and log positions."""
 
 
 class BackedUpServer(SqlServer, Protocol):
     """A server that can also take and restore backups."""
 
-    async def back_up(self, source: Machine, name: str) -> None:
+    async def back_up(self, source: api.Machine, name: str) -> None:
         """Back up the running server on `source` into the directory `name` in this server's home directory."""
 
     async def restore(self, name: str) -> None:
         """Replace the data of the stopped server with the backup `name`, and remove the backup."""
 
-    async def clone(self, primary: Machine) -> None:
+    async def clone(self, primary: api.Machine) -> None:
         """Restore a fresh backup of the primary."""
         await self.back_up(primary, "clone")
         await self.restore("clone")
@@ -95,25 +78,25 @@ NodeT = TypeVar("NodeT", bound=SqlNode)
 ServerT = TypeVar("ServerT", bound=SqlServer)
 BackedUpT = TypeVar("BackedUpT", bound=BackedUpServer)
 
-BACKUP_OPERATIONS: Mapping[str, Collection[Effect]] = {
+BACKUP_OPERATIONS: Mapping[str, Collection[api.Effect]] = {
     "back_up": (),
-    "restore_backup": (Effect.DISK_LOST,),
-    "reclone": (Effect.DISK_LOST,),
+    "restore_backup": (api.Effect.DISK_LOST,),
+    "reclone": (api.Effect.DISK_LOST,),
 }
 
 
-class SqlSystem(SystemWithBuild, ConfigurableSystem, Generic[NodeT]):
+class SqlSystem(SystemWithBuild, api.ConfigurableSystem, Generic[NodeT]):
     """The base of all SQL systems. A subclass calls `_configure` in `__init__` and fills `_servers` in `setup`."""
 
     client_class = WorkloadClient
     key_bytes = 1500
 
-    def _configure(self, settings: SqlSettings, isolation: IsolationLevel) -> None:
+    def _configure(self, settings: SqlSettings, isolation: api.IsolationLevel) -> None:
         self._contract, self.ports, self._build = settings.contract, settings.ports, settings.build
         self._isolation = isolation
         self._servers: dict[str, NodeT] = {}
 
-    def contract(self) -> Contract:
+    def contract(self) -> api.Contract:
         return self._contract
 
     async def version(self, node: str) -> str:
@@ -123,41 +106,41 @@ class SqlSystem(SystemWithBuild, ConfigurableSystem, Generic[NodeT]):
         return WorkloadClient(node, self._servers[node].client(), self, self._isolation)
 
     async def disconnect(self) -> None:
-        await together(server.admin.close() for server in self._servers.values())
+        await api.together(server.admin.close() for server in self._servers.values())
 
 
 class OperatedSystem(SqlSystem[ServerT]):
     """A system in which Acked performs failovers. A subclass must also call `_fail_over_after` in `__init__`."""
 
-    switchover_by = ReplicaGroup.OPERATOR
+    switchover_by = api.ReplicaGroup.OPERATOR
 
     def _fail_over_after(self, silence_s: float) -> None:
         self._silence_s = silence_s
         self.timeouts = failover_timeouts(self._contract.failover.kind, silence_s)
 
     @abc.abstractmethod
-    async def _make_server(self, machine: Machine, password: str) -> ServerT:
+    async def _make_server(self, machine: api.Machine, password: str) -> ServerT:
         """Find the programs on a machine and return its server; raises MissingError."""
 
-    async def setup(self, cluster: Cluster) -> None:
+    async def setup(self, cluster: api.Cluster) -> None:
         require_users(self.name, cluster)
         password = shared_password()
-        servers = await together(self._make_server(each, password) for each in cluster.machines.values())
-        self._group = ReplicaGroup(servers, self._contract, silence_s=self._silence_s)
+        servers = await api.together(self._make_server(each, password) for each in cluster.machines.values())
+        self._group = api.ReplicaGroup(servers, self._contract, silence_s=self._silence_s)
         self._servers = {server.machine.name: server for server in servers}
 
-    async def start(self, machine: Machine) -> None:
+    async def start(self, machine: api.Machine) -> None:
         await self._servers[machine.name].account.make_home()
         await self._group.start(machine.name)
 
     async def form(self) -> None:
         await self._group.form()
 
-    async def status(self, node: str) -> NodeStatus:
+    async def status(self, node: str) -> api.NodeStatus:
         """Return a server's status, plus the epoch and the replication state that `ReplicaGroup` tracks."""
         status = await self._servers[node].status()
         counts, epoch = self._group.caught_up(node), self._group.epoch_of(node)
-        note = self._group.problems() if status.role is Role.PRIMARY else status.note
+        note = self._group.problems() if status.role is api.Role.PRIMARY else status.note
         return replace(status, epoch=epoch, counts=counts, joining=self._group.joining(), note=note)
 
     async def route(self, turn: int, current: str | None) -> str:
@@ -195,7 +178,7 @@ class BackedUpSystem(OperatedSystem[BackedUpT]):
         """Restart `node` from its backup. If the node is the primary, the replicas are cloned from it."""
         server = self._servers[node]
         if not await server.account.has("backup"):
-            raise OperationFailed("there is no backup: call back_up first")
+            raise api.OperationFailed("there is no backup: call back_up first")
         position = await self._group.replace_data(node, lambda: server.restore("backup"))
         others = self._servers if node == self._group.primary else ()
         return {
@@ -207,7 +190,7 @@ class BackedUpSystem(OperatedSystem[BackedUpT]):
         """Replace the data of a replica by a fresh copy of the primary's data."""
         server, primary = self._servers[node], self._servers[self._group.primary]
         if server is primary:
-            raise OperationFailed("the primary cannot be cloned from itself")
+            raise api.OperationFailed("the primary cannot be cloned from itself")
 
         position = await self._group.replace_data(node, lambda: BackedUpServer.clone(server, primary.machine))
         return f"restarted from a clone of {primary.machine.name}, and is at log position {position}"

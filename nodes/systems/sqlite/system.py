@@ -9,24 +9,7 @@ from typing import Annotated, Any, Literal
 
 from msgspec import Meta
 
-from harness.api import (
-    Cluster,
-    Contract,
-    Inspection,
-    Machine,
-    Mode,
-    NodeError,
-    NodeStatus,
-    OperationFailed,
-    PortOptions,
-    Reply,
-    Role,
-    ServerSetting,
-    SettingError,
-    System,
-    SystemConfig,
-    contract_for,
-)
+from harness import api
 from harness.api.servers import cannot_connect, describe_given, output_of
 from nodes.reference.client import NodeConnection
 from nodes.source_code import OWN_CODE
@@ -43,7 +26,7 @@ FILES = (
 """The source files that a machine needs to run the SQLite server and `nodes.mirror`."""
 
 
-class SqliteOptions(PortOptions, frozen=True):
+class SqliteOptions(api.PortOptions, frozen=True):
     """The settings of SQLite."""
 
     journal: Annotated[
@@ -57,19 +40,19 @@ class SqliteOptions(PortOptions, frozen=True):
 class SqliteClient:
     """A client of one server. An operation definitely fails if the client cannot connect or the server refuses."""
 
-    def __init__(self, machine: Machine, port: int) -> None:
+    def __init__(self, machine: api.Machine, port: int) -> None:
         self._node, self._address = machine.name, (machine.address, port)
         self._connection: NodeConnection | None = None
 
-    async def append(self, key: str, element: int) -> Reply:
+    async def append(self, key: str, element: int) -> api.Reply:
         await self.ask(op="append", key=key, element=element)
-        return Reply(node=self._node)
+        return api.Reply(node=self._node)
 
-    async def get(self, key: str) -> Reply:
-        return Reply(value=(await self.peek([key])).value[0], node=self._node)
+    async def get(self, key: str) -> api.Reply:
+        return api.Reply(value=(await self.peek([key])).value[0], node=self._node)
 
-    async def peek(self, keys: Sequence[str]) -> Reply:
-        return Reply(value=(await self.ask(op="read", keys=list(keys)))["lists"], node=self._node)
+    async def peek(self, keys: Sequence[str]) -> api.Reply:
+        return api.Reply(value=(await self.ask(op="read", keys=list(keys)))["lists"], node=self._node)
 
     async def close(self) -> None:
         if self._connection is not None:
@@ -84,7 +67,7 @@ class SqliteClient:
                 raise cannot_connect(self._node, error) from error
         answer = await self._connection.ask(request, deadline=math.inf)
         if "refused" in answer:
-            raise OperationFailed(answer["refused"])
+            raise api.OperationFailed(answer["refused"])
         return answer
 
 
@@ -97,80 +80,82 @@ class Sqlite:
     def __init__(self, options: SqliteOptions, port: int, code: str = OWN_CODE) -> None:
         self._options, self._port, self._code = options, port, code
 
-    async def home(self, machine: Machine) -> str:
+    async def home(self, machine: api.Machine) -> str:
         return machine.directory
 
-    async def initialize(self, machine: Machine, directory: str) -> None:
+    async def initialize(self, machine: api.Machine, directory: str) -> None:
         """Do nothing: the server creates its database."""
 
-    def command(self, machine: Machine, directory: str) -> list[str]:
+    def command(self, machine: api.Machine, directory: str) -> list[str]:
         pragmas = self._options.journal, self._options.synchronous
         return [*self._program(machine, directory), "serve", machine.address, str(self._port), *pragmas]
 
-    def client(self, machine: Machine) -> SqliteClient:
+    def client(self, machine: api.Machine) -> SqliteClient:
         return SqliteClient(machine, self._port)
 
-    async def version(self, machine: Machine) -> str:
+    async def version(self, machine: api.Machine) -> str:
         """Return the version of the library that the server uses."""
         client = self.client(machine)
         try:
             return str((await client.ask(op="read", keys=[]))["version"])
         except Exception as error:  # any error that leaves the request unanswered
-            raise NodeError(f"{machine.name}: {error}") from error
+            raise api.NodeError(f"{machine.name}: {error}") from error
         finally:
             await client.close()
 
-    async def inspect(self, machine: Machine, directory: str) -> Inspection:
+    async def inspect(self, machine: api.Machine, directory: str) -> api.Inspection:
         output = await output_of(machine, *self._program(machine, directory), "check")
-        return Inspection(by="integrity_check", damage=tuple(output.decode(errors="replace").splitlines()))
+        return api.Inspection(
+            by="integrity_check", damage=tuple(output.decode(errors="replace").splitlines())
+        )
 
-    def _program(self, machine: Machine, directory: str) -> list[str]:
+    def _program(self, machine: api.Machine, directory: str) -> list[str]:
         argv, env = own_code.command(machine, self._code, "nodes.systems.sqlite.server")
         return ["env", f"--chdir={directory}", *map("=".join, env.items()), *argv]
 
 
-class SqliteSystem(System):
+class SqliteSystem(api.System):
     """One SQLite database behind a small server."""
 
     name = "sqlite"
     client_class = SqliteClient
     unsafe_settings = ()
-    modes = (Mode.ASYNC,)
+    modes = (api.Mode.ASYNC,)
     timeouts = ()
 
-    def __init__(self, config: SystemConfig) -> None:
+    def __init__(self, config: api.SystemConfig) -> None:
         super().__init__(config)
         options = SqliteOptions.read(config.settings)
         if len(config.nodes) != 1:
-            raise SettingError("nodes", f"sqlite has one node, not {len(config.nodes)}", ("1",))
+            raise api.SettingError("nodes", f"sqlite has one node, not {len(config.nodes)}", ("1",))
         self.ports = options.chosen_ports(server=PORT)
         pragmas = {"journal": options.journal, "synchronous": options.synchronous}
         given = {name: value for name, value in pragmas.items() if name in config.settings}
         self._settings = describe_given(given, presets=pragmas, defaults={})
         self._sqlite = Sqlite(options, self.ports["server"])
 
-    def contract(self) -> Contract:
-        return contract_for(Mode.ASYNC, self.config.nodes)
+    def contract(self) -> api.Contract:
+        return api.contract_for(api.Mode.ASYNC, self.config.nodes)
 
-    async def settings(self, node: str) -> Sequence[ServerSetting]:
+    async def settings(self, node: str) -> Sequence[api.ServerSetting]:
         return self._settings
 
-    async def setup(self, cluster: Cluster) -> None:
+    async def setup(self, cluster: api.Cluster) -> None:
         self._machine = cluster.machines[self.config.nodes[0]]
         await own_code.install(cluster, OWN_CODE, FILES)
 
-    async def start(self, machine: Machine) -> None:
+    async def start(self, machine: api.Machine) -> None:
         await machine.start("sqlite", self._sqlite.command(machine, machine.directory))
 
-    async def status(self, node: str) -> NodeStatus:
+    async def status(self, node: str) -> api.NodeStatus:
         """Report the node as the primary. Raises NodeError if the server does not answer."""
         await self.version(node)
-        return NodeStatus(role=Role.PRIMARY)
+        return api.NodeStatus(role=api.Role.PRIMARY)
 
     async def version(self, node: str) -> str:
         return await self._sqlite.version(self._machine)
 
-    async def inspect(self, node: str) -> Inspection:
+    async def inspect(self, node: str) -> api.Inspection:
         return await self._sqlite.inspect(self._machine, self._machine.directory)
 
     def client(self, node: str) -> SqliteClient:

@@ -89,6 +89,7 @@ def unchecked_result(scenario: Scenario, state: RunState, verdict: Verdict) -> R
         interrupted=state.interrupted,
         error=state.error,
         warnings=state.warnings,
+        caveats=state.caveats,
         unexpected_exits=state.unexpected_exits,
         saturation=state.saturation,
         seconds=state.seconds,

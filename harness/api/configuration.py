@@ -127,6 +127,8 @@ class Configuration(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     """The options in `left_out` that take effect anyway, because the adapter sets them to match the files."""
     from_host: tuple[str, ...] = ()
     """The locations of include directives with an absolute path, which Acked resolved on this host."""
+    warnings: tuple[str, ...] = ()
+    """Sentences about input that was missing or was not read. Each begins with `file:line` or a file's name."""
     beside: tuple[str, ...] = ()
     """Files that the server reads automatically after all others, although the user did not name them."""
     watched: tuple[ConfigLine, ...] = ()
@@ -151,7 +153,7 @@ class Deployment(Struct, frozen=True):
     cluster: tuple[str, ...]
     """The role of each node."""
     warnings: tuple[str, ...]
-    """The settings that may make the user's servers less safe than the tested servers."""
+    """What Acked ignored or changed in the user's files, if it could affect durability."""
 
 
 class Risk(Struct, frozen=True, kw_only=True):

@@ -38,7 +38,7 @@ from harness.history.record.batch_result import (
     TestCaseResult,
     TestCaseState,
 )
-from harness.history.record.result import RootCause, first_cause_title
+from harness.history.record.result import RootCause, first_cause_title, qualify
 from harness.history.record.run_directory import TEST_CASES
 from harness.history.record.summary import RunSummary
 from harness.report import confidence, overview
@@ -65,12 +65,11 @@ def conclude_batch(
     about = f"{plural(len(batch.runs), 'run')} in {clock(seconds)}"
     about += f" of {clock(budget_s)}" if budget_s else ""
     about += f", resumed {plural(resumed, 'time')}" if resumed else ""
+    outcomes = (overview.describe_passes(test_cases), *overview.describe_problems(test_cases), *gaps[:1])
     return BatchResult(
         command=record.command,
         verdict=merge(verdicts),
-        headline="; ".join(
-            (overview.describe_passes(test_cases), *overview.describe_problems(test_cases), *gaps[:1])
-        ),
+        headline=qualify("; ".join(outcomes), overview.caveats(test_cases)),
         about=f"{about}, Acked {record.harness}",
         interrupted=batch.interrupted,
         allow_skipped=record.allow_skipped,
@@ -229,8 +228,9 @@ def _mixed_builds(batch: Batch) -> Iterator[str]:
 
 def _warnings(runs: Iterable[JournalEntry]) -> Iterator[str]:
     test_cases = defaultdict(list)
-    for run in (run for run in runs if run.summary.directory):
-        for text in (*run.summary.warnings, *describe_unexpected_exits(run.summary.unexpected_exits)):
+    for run in runs:
+        exits = describe_unexpected_exits(run.summary.unexpected_exits)
+        for text in (*run.summary.warnings, *exits) if run.summary.directory else run.summary.caveats:
             test_cases[text].append(run.test_case)
     for text, names in sorted(test_cases.items(), key=lambda item: -len(item[1])):
         where = names[0] if len(set(names)) == 1 else plural(len(set(names)), "test case")

@@ -15,7 +15,9 @@ from harness.batch import conclusion
 from harness.batch.records import Batch, JournalEntry, by_test_case
 from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy
 from harness.history.record.batch_result import BatchResult, Section
+from harness.history.record.result import qualify
 from harness.randomness import Draws, derive
+from harness.report import overview
 from harness.scenario.generated import scenarios
 from harness.scenario.generated.scenarios import FuzzTarget
 from harness.text import brief, plural
@@ -71,9 +73,8 @@ class Fuzzing:
         counts = ", ".join(f"{count} {verdict}" for verdict, count in sorted(result.verdicts.items()))
         findings = f"{plural(len(result.findings), 'finding')} in " if result.findings else ""
         headline = f"{findings}{plural(len(batch.runs), 'seed')} starting at {self._first}"
-        result = replace(
-            result, headline="; ".join((headline + (counts and f": {counts}"), *result.gaps[:1]))
-        )
+        headline = "; ".join((headline + (counts and f": {counts}"), *result.gaps[:1]))
+        result = replace(result, headline=qualify(headline, overview.caveats(test_cases)))
         acknowledged = sum(run.summary.acknowledged for run in batch.runs)
         return FuzzResult(**asdict(result), first=self._first, acknowledged=acknowledged)
 

@@ -71,7 +71,7 @@ def warnings(result: BatchResult) -> Section:
 
 def caveats(result: BatchResult) -> tuple[str, ...]:
     """Return the warnings that are shown next to the verdict."""
-    return result.configuration.warnings if result.configuration else ()
+    return result.configuration.warnings if result.configuration else overview.caveats(result.test_cases)
 
 
 def reasons(explanation: Explanation) -> Iterator[tuple[str, str]]:

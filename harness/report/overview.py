@@ -71,6 +71,11 @@ def examples(test_cases: Sequence[TestCaseResult]) -> list[RunSummary]:
     return [replace(case.example, name=case.name) for case in test_cases if case.example]
 
 
+def caveats(test_cases: Sequence[TestCaseResult]) -> tuple[str, ...]:
+    """Return the warnings about the user's configuration files, without duplicates."""
+    return tuple(dict.fromkeys(caveat for run in examples(test_cases) for caveat in run.caveats))
+
+
 def needing_attention(result: BatchResult) -> list[list[TestCaseResult]]:
     """Group the test cases by their problem. Omit those that passed or that a finding already explains."""
     explained = {name for finding in result.findings for name in finding.test_cases}

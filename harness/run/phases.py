@@ -99,7 +99,8 @@ async def _start(run: RunContext) -> None:
     except (NodeError, TimeoutError) as error:
         run.warn(f"the origin of the server on {primary} is unknown: {str(error) or 'timed out'}")
     if run.scenario.config and isinstance(system, ConfigurableSystem):
-        for warning in system.deployment().warnings:
+        run.state.caveats = tuple(map(run.mask.text, system.deployment().warnings))
+        for warning in run.state.caveats:
             run.warn(warning)
     if plugins.implements(system, System.settings):
         try:

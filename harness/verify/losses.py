@@ -8,7 +8,7 @@ from harness import plugins
 from harness.api import System
 from harness.batch.conclusion import measurements
 from harness.history.record.batch_result import LossesByMode, ProbeAnswer, TestCaseResult, TestCaseState
-from harness.history.record.result import PreconditionResult
+from harness.history.record.result import PreconditionResult, qualify
 from harness.history.record.summary import RunSummary
 from harness.report import overview, summary_text
 from harness.scenario.builtin.fault_scenarios import WITHOUT_FAULTS, of_system
@@ -34,7 +34,8 @@ def losses_by_mode(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseRe
     named = {run.fault for run in runs}
     tested = {name: scenario for name, scenario in fault_scenarios.items() if name in named}
     groups = {group.value: tuple(name for name in tested if tested[name].group is group) for group in Group}
-    modes = {mode: _describe(row, test_cases, counted=False) for mode, row in rows.items()}
+    caveats = overview.caveats(test_cases)
+    modes = {mode: qualify(_describe(row, test_cases, counted=False), caveats) for mode, row in rows.items()}
     return LossesByMode(
         modes={} if named == {PROBE} else modes,
         fault_scenarios={name: (scenario.what, scenario.asks) for name, scenario in tested.items()},

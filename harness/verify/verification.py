@@ -22,10 +22,10 @@ from harness.batch.suite import ListedRuns, PlannedRun
 from harness.errors import DamagedError, UsageError
 from harness.history import json_lines
 from harness.history.record.batch_result import BatchResult, Section, TestCaseResult
-from harness.history.record.result import RunResult
+from harness.history.record.result import RunResult, qualify
 from harness.history.record.run_directory import RESULTS_FILE
 from harness.history.record.summary import RunSummary
-from harness.report import overview
+from harness.report import batch_text, overview
 from harness.scenario import assembly, scenario_file
 from harness.scenario.builtin import fault_scenarios, matrix, timeouts
 from harness.scenario.builtin.matrix import MatrixColumn, Plan
@@ -175,7 +175,7 @@ class Verification(ListedRuns[VerifyRun]):
         if all(map(assembly.is_simulator, plan.backends)):
             result = replace(result, headline=f"{result.headline}; {_SIMULATED}")
         return VerifyResult(
-            **asdict(result),
+            **asdict(replace(result, headline=qualify(result.headline, batch_text.caveats(result)))),
             seed=plan.seed,
             expect_no_loss=plan.expect_no_loss,
             failovers=sum(run.failovers for _, run in done),

@@ -3,8 +3,10 @@
 A server never runs on the user's file itself. A `Dialect` describes which options are safe to copy, and the
 adapter writes those options into a new file. All other options are omitted, and Acked records only their names. If
 omitting an option could change the verdict, a `Rule` either rejects the file or adds a warning to the verdict.
+An include that finds no file adds a warning, too, because the user may have forgotten to copy the file.
 """
 
+import contextlib
 import os
 import re
 import stat
@@ -73,6 +75,9 @@ class Include(Struct, frozen=True):
     origin: str
     pattern: str = ""
     optional: bool = False
+    """Whether the server starts if `path` does not exist."""
+    hidden: bool = False
+    """Whether `pattern` also matches names that begin with a dot."""
 
 
 class Rule(Struct, frozen=True, kw_only=True):
@@ -121,8 +126,8 @@ class Dialect(Struct, frozen=True, kw_only=True):
     An option is copied if it is in `durable`, if it matches `texts`, or if its value is a number or a boolean.
     """
 
-    parse: Callable[[Path, str], Iterable[ConfigLine | Include]]
-    """Takes a file's path and text, and yields lines with canonical names. Raises UsageError."""
+    parse: Callable[[Path, str], Iterable[ConfigLine | Include | str]]
+    """Takes a file's path and text, and yields lines with canonical names, and warnings. Raises UsageError."""
     canonical: Callable[[str], str]
     """Returns the canonical spelling of an option's name."""
     durable: Mapping[str, str]
@@ -157,10 +162,13 @@ class Dialect(Struct, frozen=True, kw_only=True):
 
     def read_in_order(self, files: Sequence[Path]) -> Configuration:
         """Read exactly these files and their includes, in this order."""
-        taken, others, from_host, opened = [], [], [], list[Path]()
-        lines = [line for file in files for line in self._lines(file, str(file), opened, file.parent)]
+        taken, others, from_host, warnings = [], [], [], []
+        opened, copies = list[Path](), dict[Path, Path]()
+        lines = [line for file in files for line in self._lines(file, str(file), opened, copies, file.parent)]
         for line in lines:
-            if isinstance(line, Include):
+            if isinstance(line, str):
+                warnings.append(line)
+            elif isinstance(line, Include):
                 from_host.append(line.origin)
             elif self._is_harmless(line):
                 taken.append(line)
@@ -175,6 +183,7 @@ class Dialect(Struct, frozen=True, kw_only=True):
                 name for name, line in {line.name: line for line in others}.items() if self._follows(line)
             ),
             from_host=tuple(from_host),
+            warnings=tuple(dict.fromkeys(warnings)),
             watched=tuple(self._filter_watched(line for line in lines if isinstance(line, ConfigLine))),
         )
 
@@ -195,22 +204,41 @@ class Dialect(Struct, frozen=True, kw_only=True):
                 yield replace(line, value=met)
 
     def _lines(
-        self, file: Path, named_at: str, opened: list[Path], home: Path
-    ) -> Iterator[ConfigLine | Include]:
-        """Yield a file's options, following includes. Also yield each include that leads outside `home`."""
+        self, file: Path, named_at: str, opened: list[Path], copies: dict[Path, Path], home: Path
+    ) -> Iterator[ConfigLine | Include | str]:
+        """Yield a file's options and warnings, following includes, and each include that leads outside `home`.
+
+        `opened` collects the files that were read. `copies` maps each path in `home` to the path that it replaced.
+        """
         opened.append(file)
         if len(opened) > MAX_FILES:
             raise UsageError(
                 f"{named_at}: more than {MAX_FILES} files are included; does one include itself?"
             )
         for line in self.parse(file, _text_of(file, named_at)):
-            if isinstance(line, ConfigLine):
+            if not isinstance(line, Include):
                 yield line
                 continue
-            if (copy := _copy_in(home, line.path)) is None:
+            copy = _copy_in(home, line.path)
+            included, skipped = _list_files(replace(line, path=copy or line.path))
+            cited = f"{line.origin} includes {line.path / line.pattern}"
+            if not included:
+                yield f"{cited}, which Acked did not find. If your server has it, the verdict does not cover it."
+            elif copy is None:
                 yield line
-            for included in _included(replace(line, path=copy or line.path)):
-                yield from self._lines(included, f"{line.origin}: the included file", opened, home)
+            elif copy != line.path and copies.setdefault(copy, line.path) != line.path:
+                yield f"{cited}, but Acked read {copy} in its place, as it did for {copies[copy]}."
+            if (copy or line.path) != file.parent:  # the file's own directory also holds unrelated files
+                for path in filter(self._sets_durable_option, skipped):
+                    yield f"{cited}, which does not match {path.name}. The verdict does not cover that file."
+            for path in included:
+                yield from self._lines(path, f"{line.origin}: the included file", opened, copies, home)
+
+    def _sets_durable_option(self, file: Path) -> bool:
+        with contextlib.suppress(UsageError):
+            names = re.findall(r"^[ \t]*([\w-]+)", _text_of(file, ""), re.MULTILINE)
+            return any(self.canonical(name) in self.durable for name in names)
+        return False
 
     def _is_harmless(self, line: ConfigLine) -> bool:
         """Return whether a line is safe to copy. Raises UsageError if a `durable` option has an invalid value."""
@@ -302,7 +330,7 @@ class Parameters:
         rule_warnings = (
             f"{self.cite(name)} {rules[key].effect}." for name, key in self.matched_rules.items()
         )
-        return Deployment((*cluster, *read), (*warnings, *rule_warnings, *foreign))
+        return Deployment((*cluster, *read), (*files.warnings, *warnings, *rule_warnings, *foreign))
 
     def describe(self, shown: Mapping[str, str], by_role: Collection[str] = ()) -> Sequence[ServerSetting]:
         """Implement `System.settings`.
@@ -313,11 +341,12 @@ class Parameters:
             **dict.fromkeys(by_role, "Acked, by the node's role"),
             **{e.name: e.origin for e in self.lines},
         }
+        loose = (line.name for line in self.lines if line.loose)
         return [
             ServerSetting(
                 name, shown[name], origins.get(name, "the server's default"), self.written.get(name)
             )
-            for name in dict.fromkeys((*self._dialect.durable, *self._dialect.needed, *by_role))
+            for name in dict.fromkeys((*self._dialect.durable, *self._dialect.needed, *by_role, *loose))
             if name in shown
         ]
 
@@ -379,15 +408,18 @@ def _copy_in(home: Path, path: Path) -> Path | None:
     return next(filter(os.path.exists, copies), None)
 
 
-def _included(line: Include) -> list[Path]:
+def _list_files(line: Include) -> tuple[list[Path], list[Path]]:
+    """Return the files that a line includes, and the other files in the directory that it names."""
     try:
-        if line.pattern:
-            return sorted(
-                path
-                for path in line.path.iterdir()
-                if path.match(line.pattern) and not path.name.startswith(".") and not path.is_dir()
-            )
-        return [line.path] if not line.optional or line.path.exists() else []
+        if line.optional and not line.path.exists():
+            return [], []
+        if not line.pattern:
+            return [line.path], []
+        files = sorted(path for path in line.path.iterdir() if not path.is_dir())
+        included = [
+            path for path in files if path.match(line.pattern) and (line.hidden or path.name[0] != ".")
+        ]
+        return included, [path for path in files if path not in included]
     except (OSError, ValueError):
         raise UsageError(f"{line.origin}: the included files cannot be listed; copy them, too") from None
 

@@ -3,7 +3,7 @@
 A *check* is the result of one checker, and a *finding* is a problem that the checker reported.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Annotated
 
 from msgspec import Meta, Struct
@@ -15,7 +15,7 @@ from harness.api.injection import Injection
 from harness.api.machine import UnexpectedExit
 from harness.api.system import ServerOrigin
 from harness.history.history import Int64
-from harness.text import lost_of
+from harness.text import lost_of, plural
 from harness.verdict import Verdict
 
 Ids = Annotated[str, Meta(pattern=r"^([0-9]{1,19}([,-][0-9]{1,19})*)?$")]
@@ -232,6 +232,8 @@ class RunResult(Struct, frozen=True, kw_only=True):
     """The message of an error in the harness or on a node."""
     warnings: tuple[str, ...] = ()
     """Problems that do not affect the verdict, such as a failed teardown."""
+    caveats: tuple[str, ...] = ()
+    """Those `warnings` that say what Acked ignored or changed in the user's configuration."""
     unexpected_exits: tuple[UnexpectedExit, ...] = ()
     seconds: Mapping[str, float] = {}
     """How long each phase of the run took."""
@@ -247,12 +249,18 @@ class RunResult(Struct, frozen=True, kw_only=True):
             what = "the run was skipped" if self.applies else "the scenario does not apply"
             return f"{what}: {self.skipped}"
         if self.verdict is Verdict.PASSED:
-            return _passed_headline(self)
+            return qualify(_passed_headline(self), self.caveats)
         if self.interrupted and self.verdict is Verdict.INCONCLUSIVE:
             return "the run was interrupted" + ("" if self.checks else " before it could be checked")
         if not self.checks:
             return "the run ended before it could be checked"
         return first_cause_title(self.verdict, self.causes)
+
+
+def qualify(headline: str, caveats: Collection[str]) -> str:
+    """Return a headline that refers to the warnings about the user's configuration, if there are any."""
+    limit = f"; this verdict is limited by {plural(len(caveats), 'warning')} about the configuration"
+    return headline + limit if caveats else headline
 
 
 def _forbidden(result: RunResult) -> str:

@@ -56,6 +56,7 @@ class RunState(Struct, kw_only=True):
     blocked: bool = False
     """True if the run was ended because the adapter blocked the event loop."""
     warnings: tuple[str, ...] = ()
+    caveats: tuple[str, ...] = ()
     unexpected_exits: tuple[UnexpectedExit, ...] = ()
     saturation: Saturation | None = None
     sealed: bool = False

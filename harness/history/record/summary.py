@@ -123,6 +123,7 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     interrupted: bool
     error: str | None
     warnings: tuple[str, ...]
+    caveats: tuple[str, ...] = ()
     unexpected_exits: tuple[UnexpectedExit, ...] = ()
     seconds: float
     directory: str | None

@@ -3,6 +3,7 @@
 import difflib
 import json
 import re
+import stat
 from collections.abc import Iterator, Mapping
 from functools import partial
 from pathlib import Path
@@ -30,6 +31,12 @@ _PROVIDER_OPTION = (
 
 NO_BINLOG = "no-binlog"
 """The name of the rule that matches `skip-log-bin`."""
+
+AFFECTS_DURABILITY = re.compile(
+    r".*(sync_|flush_(log|method)|doublewrite).*|debug_no_sync|(skip_|disable_)?log_bin|relay_log_recovery"
+    r"|binlog_error_action|\w+_(skip_errors|exec_mode)|wsrep_(on|provider_options)|init_file"
+)
+"""Matches the options that cause a warning if Acked's servers ignore them."""
 
 _PERSISTED = "mysqld-auto.cnf"
 _SKIPPED = "\0"
@@ -117,13 +124,23 @@ _RULES = {
     ),
     "no-network": _NO_REPLICA,
     **place_rules(
-        directories="datadir|log_bin|relay_log|innodb_(data|log_group)_home_dir", address="bind_address"
+        directories="datadir|log_bin|relay_log|innodb_((data|log_group)_home_dir|undo_directory|doublewrite_dir)",
+        address="bind_address",
     ),
     "engine": Rule(
         names="(default_|enforce_)?storage_engine",
         values="(?!innodb$).+",
         effect="names another storage engine, but Acked tests only InnoDB",
         advice="Remove the line to get a verdict on your InnoDB tables",
+    ),
+    "other-engine": Rule(
+        names="(rocksdb|tokudb)_.*(flush_log|sync|disable_wal).*",
+        effect="belongs to another storage engine. The verdict covers only InnoDB tables",
+    ),
+    "heuristic": Rule(
+        names="tc_heuristic_recover",
+        values=_NOT_OFF,
+        effect="overrides the binary log in a crash recovery. Acked ran without it",
     ),
     "no-innodb": Rule(
         names="(skip|disable)_innodb|innodb_(read_only|force_recovery)",
@@ -155,6 +172,12 @@ _RULES = {
         names="log_(replica|slave)_updates",
         values=OFF,
         effect="is off, so a promoted replica cannot bring other replicas up to date. Acked ran with it on",
+        replicas=True,
+    ),
+    "no-gtids": Rule(
+        names="gtid_(strict_)?mode",
+        values=f"{OFF}|o(n|ff)_permissive",
+        effect="is not on, so a replica may not notice that it has diverged. Acked ran with it on",
         replicas=True,
     ),
     "no-start": Rule(
@@ -235,34 +258,52 @@ def unlisted_options(flavor: Flavor, files: Configuration, listing: str, version
     ]
 
 
-def _parse(groups: str, renamed: bool, file: Path, text: str) -> Iterator[ConfigLine | Include]:
+def _parse(groups: str, renamed: bool, file: Path, text: str) -> Iterator[ConfigLine | Include | str]:
     if file.name == _PERSISTED:
         yield from _parse_persisted(file, text)
         return
+    if file.stat().st_mode & stat.S_IWOTH:
+        yield f"{file} is writable by everyone. Acked read it, but a server ignores such a file."
     group = None
     for number, line in enumerate(map(str.strip, text.split("\n")), 1):
         origin = f"{file}:{number}"
         if not line or line.startswith(("#", ";")):
             continue
-        if match := re.fullmatch(r"!\s*include(dir)?\s+(.+)", line):
-            yield Include(file.parent / match[2], origin, "*.cnf" if match[1] else "")
+        if re.match(r"[!?]|\W?include\w*\s+[^\s=]", line):  # a directive applies in every group
+            yield _parse_directive(renamed, file, origin, line)
         elif match := re.match(r"\[(.*?)\]", line):
-            group = match[1].strip().lower()
+            group = match[1].rstrip().lower()  # the server does not read [ mysqld]
         elif group is None or line.startswith("["):
             raise UsageError(f"{origin}: syntax error; expected a group, such as [mysqld]")
-        elif read := re.fullmatch(rf"(?:{groups})(-[0-9]+\.[0-9]+)?", group):
+        elif read := re.fullmatch(groups, group):
             if not (match := _LINE.fullmatch(line)):
                 raise UsageError(f"{origin}: syntax error; expected name, or name = value")
             values = (match[part] for part in ("double", "single", "bare"))
             value = next((value.strip() for value in values if value is not None), None)
             origin += f" in [{group}]" if read[1] else ""
             name, loose = _canonical(renamed, match["name"]), bool(match["loose"])
-            if not (loose and name in (_ONLY_MARIADB if renamed else _ONLY_MYSQL)):
+            if loose and name in (_ONLY_MARIADB if renamed else _ONLY_MYSQL):
+                yield f"{origin}: {name} was ignored, because only {'MariaDB' if renamed else 'MySQL'} has it."
+            else:
                 yield from _normalize(ConfigLine(name, value, origin, loose))
         elif re.fullmatch(r"(mysqld|mariadbd?)[\w@.-]{1,64}", group, re.ASCII) and not re.fullmatch(
             _OTHER_PROGRAMS, group
         ):
             yield ConfigLine(f"{_OTHER_GROUP}{group}", "{}", origin)
+        elif match := _LINE.fullmatch(line):
+            name = _canonical(renamed, match["name"])
+            if AFFECTS_DURABILITY.fullmatch(name) and "backup" not in group:  # a backup tool reads its own
+                yield f"{origin}: {name} was ignored, because [{group}] is not one of the server's groups."
+
+
+def _parse_directive(is_mysql: bool, file: Path, origin: str, line: str) -> Include:
+    """Parse an include. MariaDB's `?includedir` is like `!includedir`, but tolerates unreadable files."""
+    allowed = ("!include", "!includedir") if is_mysql else ("!include", "!includedir", "?includedir")
+    parts = re.fullmatch(r"([!?])\s*(\w+)\s+(.+)", line)
+    if not parts or parts[1] + parts[2] not in allowed:
+        raise UsageError(f"{origin}: unknown directive; expected one of {', '.join(allowed)}, and a path")
+    pattern = "*.cnf" if parts[2] == "includedir" else ""
+    return Include(file.parent / parts[3], origin, pattern, optional=parts[1] == "?", hidden=True)
 
 
 def _parse_persisted(file: Path, text: str) -> Iterator[ConfigLine]:
@@ -360,7 +401,7 @@ MARIADB = Flavor(
     replica="slave",
     manual="https://mariadb.com/kb/en/",
     dialect=_dialect(
-        "mysqld|server|mariadbd?|client-server|galera",
+        r"(?:mysqld|mariadbd?)(-[0-9]+\.[0-9]+)?|server|client-server|galera",
         "slave",
         {
             **_semi_sync("master", "slave", "AFTER_COMMIT"),
@@ -377,7 +418,7 @@ MYSQL = Flavor(
     replica="replica",
     manual="https://dev.mysql.com/doc/refman/8.4/en/",
     dialect=_dialect(
-        "mysqld|server",
+        r"mysqld(-[0-9]+\.[0-9]+)?|server",
         "replica",
         {
             **_semi_sync("source", "replica", "AFTER_SYNC"),
@@ -428,12 +469,15 @@ _GALERA_RULES = {
         values="(?!1$).+",
         effect="can let one node continue alone. Acked gave each node one vote",
     ),
+    "format": Rule(
+        names="binlog_format", values="(?!row$).+", effect="can make the nodes diverge. Acked ran with ROW"
+    ),
     NO_BINLOG: Rule(names="log_bin", values=_SKIPPED, effect="is off, so Acked ran without a binary log"),
     **{
         name: _RULES[name]
         for name in (
             *("group", "ndb", "memory", "engine", "no-innodb", "statement", "statements"),
-            *("drops-all", "filter", "other-group"),
+            *("drops-all", "filter", "other-group", "other-engine", "heuristic"),
         )
     },
 }

@@ -20,6 +20,7 @@ from harness.api import (
 from harness.api.servers import FAILOVER_AFTER_S, FailoverAfter, timeout_s
 from nodes.systems.configuration import SINGLE_NODE_ADVICE, Parameters, is_on, roles
 from nodes.systems.mysql.configuration import (
+    AFFECTS_DURABILITY,
     GALERA,
     MYSQL,
     NO_BINLOG,
@@ -76,10 +77,22 @@ class BaseSettings(SqlSettings):
         self.build = Build(flavor.name, config.settings)
 
     def _warnings(self) -> Iterator[str]:
-        for line in (*self.files.taken, *self.files.watched) if self.files and self._version else ():
-            matters = line.name in self.flavor.dialect.durable or line.name == "log_bin"
+        if not (self.files and self._version):
+            return
+        server = f"{self.flavor.name} {self._version}"
+        for line in (*self.files.taken, *self.files.watched):
+            matters = line.name in self.flavor.dialect.durable or AFFECTS_DURABILITY.fullmatch(line.name)
             if matters and not applies_to_version(line.origin, self._version):
-                yield f"{line.origin}: {line.name} was ignored: Acked ran {self.flavor.name} {self._version}."
+                yield f"{line.origin}: {line.name} was ignored: Acked ran {server}."
+        # `describe` reports the switches of a missing semi-sync plugin as OFF. debug_no_sync is not a variable.
+        shown = {"debug_no_sync": ""} | {answer.name: answer.value for answer in self.files.answers}
+        if ignored := [
+            self.parameters.cite(name)
+            for name, line in {line.name: line for line in self.parameters.lines}.items()
+            if line.loose and AFFECTS_DURABILITY.fullmatch(name)
+            if name not in shown or (shown[name] == "OFF" and is_on(self.parameters.written[name]))
+        ]:
+            yield f"{', '.join(ignored)}: Acked's {server} lacks this option or its plugin, and ignored it."
 
 
 class BinlogSettings(BaseSettings):

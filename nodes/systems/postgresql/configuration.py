@@ -76,8 +76,13 @@ _RULES = {
         values=r".*\b(citus|pglogical|pgautofailover)\b.*",
         effect="loads an extension that can change which servers get a commit. Acked ran without it",
     ),
+    "other-tables": Rule(
+        names="default_table_access_method",
+        values="(?!heap$).+",
+        effect="selects another table storage, but Acked tested only heap tables",
+    ),
     "target": Rule(
-        names="recovery_target(_name|_time|_xid|_lsn)?",
+        names=r"(recovery_conf\.)?recovery_target(_name|_time|_xid|_lsn)?",
         effect="makes a standby stop its replay. Acked's standbys ran without it",
         replicas=True,
     ),

@@ -13,12 +13,14 @@ import yaml
 from msgspec.structs import replace
 
 from harness.api import ConfigLine, Configuration, Mode, Risk, SettingError, SystemConfig, UsageError
-from nodes.systems.configuration import FAILOVERS, ON, RESTARTS, Rule, is_on
+from nodes.systems.configuration import FAILOVERS, OFF, ON, RESTARTS, Rule, is_on
 from nodes.systems.postgresql import configuration
 from nodes.systems.postgresql.configuration import NAMES, SENDERS
 
 _OWN = "patroni."
 _PARTS = ("live", "bootstrap", "local")
+_LOCAL_KEYS = ("scope", "name", "restapi", "etcd", "etcd3", "consul", "zookeeper", "kubernetes", "raft")
+"""The keys that distinguish `patroni.yml` from a dynamic configuration. Each may come from the environment."""
 _MANUAL = "https://patroni.readthedocs.io/en/latest/replication_modes.html"
 _FAILOVERS = (*FAILOVERS, *RESTARTS, "rolling-restart")
 
@@ -62,6 +64,11 @@ def read(files: Sequence[Path]) -> Configuration:
     if (name := "postgresql.custom_conf") in left_out and not first:
         advice = "Copy that file to a name that ends in .conf, and pass the copy with --config"
         raise UsageError(f"{left_out[name]}: {name} names a file with more parameters. {advice}")
+    warnings = [warning for layer in layers for warning in layer.warnings]
+    replaced = DIALECT.durable.keys() - {line.name for layer in layers for line in layer.taken}
+    if ignored := [f"{line.origin}: {line.name}" for line in bootstrap.taken if line.name in replaced]:
+        why = "it took another file for the output of `patronictl show-config`, which replaces bootstrap.dcs"
+        warnings.append(f"{', '.join(ignored)}: Acked ignored this, because {why}.")
     return Configuration(
         files=tuple(map(str, files)),
         taken=tuple(line for layer in layers for line in layer.taken),
@@ -70,20 +77,23 @@ def read(files: Sequence[Path]) -> Configuration:
             name for layer in layers for name in layer.followed if layer.left_out[name] == left_out[name]
         ),
         from_host=tuple(origin for layer in layers for origin in layer.from_host),
+        warnings=tuple(warnings),
         beside=tuple(map(str, beside)),
         watched=tuple(line for layer in layers for line in layer.watched),
     )
 
 
 def _parse(part: str, file: Path, text: str) -> Iterator[ConfigLine]:
+    entries = partial(_entries, file)
     try:
-        top = _entries(yaml.compose(text, yaml.SafeLoader))
-        bootstrap = _entries(top.pop("bootstrap", None))
-        whole = bool(bootstrap or top.keys() & {"scope", "name", "restapi"})
-        dynamic = _entries(bootstrap.pop("dcs", None)) if whole else top
-        server = _entries((top if part == "local" else dynamic).get("postgresql"))
-        parameters = _entries(server.pop("parameters", None))
-        tags, recovery = _entries(top.pop("tags", None)), _entries(server.pop("recovery_conf", None))
+        top = entries(yaml.compose(text, yaml.SafeLoader))
+        bootstrap = entries(top.pop("bootstrap", None))
+        whole = bool(bootstrap or top.keys() & _LOCAL_KEYS)
+        dynamic = entries(bootstrap.pop("dcs", None)) if whole else top
+        server = entries((top if part == "local" else dynamic).get("postgresql"))
+        parameters = {name.lower(): node for name, node in entries(server.pop("parameters", None)).items()}
+        tags, recovery = entries(top.pop("tags", None)), entries(server.pop("recovery_conf", None))
+        watchdog = entries(top.pop("watchdog", None))
     except (yaml.YAMLError, RecursionError) as error:
         mark = getattr(error, "problem_mark", None)
         raise UsageError(f"{file}:{mark.line + 1 if mark else 1}: this is not valid YAML") from None
@@ -91,17 +101,26 @@ def _parse(part: str, file: Path, text: str) -> Iterator[ConfigLine]:
         raise UsageError(f"{file}: expected a YAML mapping of Patroni's settings, such as ttl or bootstrap")
     if whole is (part == "live"):
         return
-    own = {"bootstrap.": bootstrap, "local.": top, "tags.": tags} if part == "local" else {_OWN: dynamic}
+    local = {"bootstrap.": bootstrap, "local.": top, "tags.": tags, "watchdog.": watchdog}
+    own = local if part == "local" else {_OWN: dynamic}
     for prefix, table in {**own, "": parameters, "recovery_conf.": recovery, "postgresql.": server}.items():
         for name, node in table.items():
-            if name != "postgresql" and node.value != [] and node.tag != "tag:yaml.org,2002:null":
+            if (name != "postgresql" or table is bootstrap) and not _is_empty(node):
                 value = node.value if isinstance(node, yaml.ScalarNode) else "{}"
-                yield ConfigLine(prefix + name.lower(), value, f"{file}:{node.start_mark.line + 1}")
+                yield ConfigLine(prefix + name, value, f"{file}:{node.start_mark.line + 1}")
 
 
-def _entries(node: yaml.Node | None) -> dict[str, yaml.Node]:
-    if not isinstance(node, yaml.MappingNode):
+def _is_empty(node: yaml.Node) -> bool:
+    return node.value == [] or node.tag == "tag:yaml.org,2002:null"
+
+
+def _entries(file: Path, node: yaml.Node | None) -> dict[str, yaml.Node]:
+    if node is None or _is_empty(node):
         return {}
+    if not isinstance(node, yaml.MappingNode):
+        raise UsageError(
+            f"{file}:{node.start_mark.line + 1}: expected a YAML mapping, with lines of name: value"
+        )
     yaml.constructor.SafeConstructor().flatten_mapping(node)
     named = (pair for pair in node.value if isinstance(pair[0], yaml.ScalarNode))
     return {key.value: value for key, value in named if re.fullmatch(r"[\w.-]{1,128}", key.value, re.ASCII)}
@@ -116,7 +135,10 @@ _TAG = Rule(
 )
 _RULES = {
     "memory": replace(configuration.DIALECT.rules["memory"], names=r"postgresql\.data_dir"),
-    **{key: configuration.DIALECT.rules[key] for key in ("own-replication", "other-copies")},
+    **{
+        key: configuration.DIALECT.rules[key]
+        for key in ("own-replication", "other-copies", "other-tables", "target")
+    },
     "tag": _TAG,
     "priority": replace(_TAG, names=r"tags\.(failover|sync)_priority", values="0+|-[0-9]+"),
     "cascade": replace(_TAG, names=r"tags\.replicatefrom", values="(?!false$).+"),
@@ -137,8 +159,33 @@ _RULES = {
         advice="Remove the line to test the cluster as it runs after `patronictl resume`",
     ),
     "misplaced": Rule(
-        names=r"(local|bootstrap|postgresql)\.synchronous_(mode|mode_strict|node_count)",
+        names=rf"((local|bootstrap|postgresql)\.)?({'|'.join(_TAKEN)})",
         effect="has no effect in this section. Patroni reads it from the top level of its dynamic configuration",
+    ),
+    "misplaced-parameter": Rule(
+        names=rf"(local|bootstrap|patroni|postgresql)\.(fsync|synchronous_commit|{NAMES}|parameters)"
+        r"|local\.dcs|bootstrap\.postgresql",
+        effect="has no effect here. Patroni reads only bootstrap.dcs and postgresql.parameters",
+    ),
+    "not-copied": Rule(
+        names=r"postgresql\.parameters_(primary|replica)|patroni\.synchronous_cross_site",
+        effect="can change which copies a commit waits for. Acked ran without it",
+    ),
+    "hook": Rule(
+        names=r"postgresql\.(callbacks|pre_promote|before_stop)|bootstrap\.post_(init|bootstrap)",
+        effect="runs a script that can change settings or failovers. Acked ran without it",
+    ),
+    "rejoining": Rule(
+        names=r"postgresql\.use_(pg_rewind|slots)",
+        values=OFF,
+        effect="is off, so a node may be unable to rejoin after a failover. Acked ran with it on",
+        replicas=True,
+    ),
+    "watchdog": Rule(
+        names=r"watchdog\.mode",
+        values="required",
+        effect="requires a watchdog, which fences a former primary. Acked ran without one",
+        replicas=True,
     ),
     "delay": Rule(
         names=r"recovery_conf\.recovery_min_apply_delay",
@@ -265,6 +312,7 @@ def risks(own: Mapping[str, Any], values: Mapping[str, str], *, alone: bool) -> 
         "Save the output of `patronictl show-config` as a .yml file, and pass that file as well."
     )
     yield Risk(
-        effect="Acked ran Patroni with an etcd member on each node, without a watchdog and without your tags."
+        effect="Acked ran Patroni with an etcd member on each node and with pg_rewind, but without a watchdog, "
+        "your tags and your environment variables. It sees postgresql.base.conf only if you pass that file."
     )
     yield configuration.UNSEEN_SETTINGS_RISK

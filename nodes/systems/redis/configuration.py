@@ -54,7 +54,9 @@ def _parse(file: Path, text: str) -> Iterator[ConfigLine | Include]:
         if name.lower() != "include":
             yield ConfigLine(_canonical(name), " ".join(words), origin)
         elif re.search(r"[*?[]", path.name):
-            yield Include(path.parent, origin, path.name)
+            # Acked expands only the last part of a path, so it rejects a pattern in a directory's name.
+            optional = not re.search(r"[*?[]", str(Path(words[0]).parent))
+            yield Include(path.parent, origin, path.name, optional, hidden=path.name.startswith("."))
         else:
             yield Include(path, origin)
 
@@ -126,6 +128,7 @@ DIALECT = Dialect(
         "save": "[0-9 ]{0,200}",
         "repl-timeout|min-replicas-(max-lag|to-write)": "[0-9]{1,10}",
         "client-output-buffer-limit": "(replica|slave)( [0-9]{1,20}[kmgb]{0,2}){3}",
+        "shutdown-on-sig(int|term)": "((default|save|nosave|now|force|safe|failover) ?){1,6}",
         "repl-diskless-load|propagation-error-behavior": WORD,
     },
     left_out=(
@@ -171,11 +174,11 @@ def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator
     flushed = {"parameters.appendonly": "yes", "parameters.appendfsync": "always"}
     unflushed = partial(Risk, skips=(Copy.PRIMARY_DISK,), routine=True, source=f"{_MANUAL}persistence/")
     if not is_on(values["appendonly"]):
+        saves_on_exit = values["save"] and "nosave" not in values.get("shutdown-on-sigterm", "").lower()
         yield unflushed(
             setting="appendonly",
             effect="A server restarts from its last snapshot, or empty, so all later writes are lost.",
-            # A clean shutdown writes a snapshot only if `save` is set.
-            fault_scenarios=RESTARTS if values["save"] else (*RESTARTS, "rolling-restart"),
+            fault_scenarios=RESTARTS if saves_on_exit else (*RESTARTS, "rolling-restart"),
             log="DB loaded from disk",
             fix=flushed,
         )

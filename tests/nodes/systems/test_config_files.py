@@ -71,6 +71,16 @@ def test_only_the_name_of_a_path_address_command_or_secret_is_kept(system, text)
         ("patroni", "a: b\nc: 'hunter2", "my.yml:2: this is not valid YAML"),
         ("patroni", "hunter2", "expected a YAML mapping"),
         ("patroni", "kind: postgresql\nspec: {patroni: hunter2}", "expected a YAML mapping"),
+        (
+            "patroni",
+            "scope: a\npostgresql: {parameters: [fsync=hunter2]}",
+            "my.yml:2: expected a YAML mapping",
+        ),
+        ("mariadb", "[mysqldump]\n!source hunter2", "my.conf:2: unknown directive"),
+        ("mariadb", "[client]\n?include hunter2", "my.conf:2: unknown directive"),
+        ("mariadb", "[client]\nincludedir hunter2", "my.conf:2: unknown directive"),
+        ("mysql", "[client]\n?includedir hunter2", "my.conf:2: unknown directive"),
+        ("redis", "include */hunter2*", "my.conf:1: the included files cannot be listed"),
         ("redis", "sentinel monitor hunter2 db 1 2", "my.conf:1: Acked does not read Sentinel's file"),
         ("redis", "hunter2", "my.conf:1: syntax error"),
         ("redis", "requirepass 'hunter2", "my.conf:1: a quote"),
@@ -104,6 +114,59 @@ def test_an_absolute_include_prefers_the_copy_beside_the_file_and_is_otherwise_n
         config = scenario("postgresql", f"include_dir '{host}'").config
         assert [line.value for line in config.taken] == [str(delay)]
         assert config.from_host == (("my.conf:1",) if directory is host else ())
+
+
+@pytest.mark.parametrize(
+    ("system", "text", "missing"),
+    [
+        ("postgresql", "fsync = on\ninclude_if_exists = 'tuning.conf'", "tuning.conf"),
+        ("postgresql", "\ninclude_if_exists '/nowhere/tuning.conf'", "/nowhere/tuning.conf"),
+        ("postgresql", "\ninclude_dir 'empty'", "empty/*.conf"),
+        ("mysql", "[mysqld]\n!includedir empty", "empty/*.cnf"),
+        ("mariadb", "[client]\n?includedir absent", "absent/*.cnf"),
+        ("redis", "\ninclude empty/*.conf", "empty/*.conf"),
+        ("valkey", "\ninclude absent/*.conf", "absent/*.conf"),
+    ],
+)
+def test_an_include_that_finds_no_file_is_a_warning(system, text, missing):
+    Path("empty").mkdir()
+    (warning,) = assembly.system(scenario(system, text, "nodes: 1")).deployment().warnings
+    assert warning.startswith(f"my.conf:2 includes {missing}, ")
+
+
+def test_patroni_warns_of_a_missing_include_in_postgresqls_file():
+    Path("base.conf").write_text("include_if_exists 'tuning.conf'")
+    made = scenario_file.parse("name: x\nsystem: patroni\nconfig: base.conf", "s.yaml")
+    (warning,) = assembly.system(made).deployment().warnings
+    assert warning.startswith("base.conf:1 includes tuning.conf, ")
+
+
+def test_a_skipped_file_is_named_only_if_it_sets_a_durable_option():
+    Path("conf.d").mkdir()
+    for name, text in {"a.conf": "", "b.conf.j2": "fsync = off", "c.bak": "#fsync = off\nport = 1"}.items():
+        Path("conf.d", name).write_text(text)
+    (warning,) = scenario("postgresql", "include_dir 'conf.d'").config.warnings
+    assert warning.startswith("my.conf:1 ") and "b.conf.j2" in warning
+
+
+def test_one_copy_that_stands_for_two_included_files_is_a_warning():
+    Path("tuning.conf").touch()
+    (warning,) = scenario("postgresql", "include '/a/tuning.conf'\ninclude '/b/tuning.conf'").config.warnings
+    assert warning.startswith("my.conf:2 includes /b/tuning.conf")
+
+
+def test_a_setting_of_bootstrap_that_the_live_configuration_drops_is_a_warning():
+    Path("patroni.yml").write_text("bootstrap:\n  dcs:\n    ttl: 40\n    synchronous_mode: on")
+    Path("live.yml").write_text("ttl: 30")
+    made = scenario_file.parse("name: x\nsystem: patroni\nconfig: [patroni.yml, live.yml]", "s.yaml")
+    (warning,) = made.config.warnings
+    assert warning.startswith("patroni.yml:4: patroni.synchronous_mode: ")
+
+
+def test_redis_gets_a_shutdown_that_does_not_save():
+    made = scenario("redis", "shutdown-on-sigterm nosave now")
+    assert [line.value for line in made.config.taken] == ["nosave now"]
+    assert "rolling-restart" in next(assembly.system(made).risks()).fault_scenarios
 
 
 @pytest.mark.parametrize("files", ["[patroni.yml, live.yml]", "[live.yml, patroni.yml]"])
@@ -156,6 +219,7 @@ def test_redis_keeps_repeated_directives_and_knows_the_old_names():
             "async",
             ["patroni.check_timeline", "patroni.synchronous_mode"],
         ),
+        ("patroni", "Synchronous_Mode: on\ncheck_timeline: on", "async", ["patroni.synchronous_mode"]),
         ("patroni", "synchronous_mode: on", "semi_sync", ["patroni.synchronous_mode_strict"]),
         ("patroni", "bootstrap: {dcs: {synchronous_mode: yes, synchronous_mode_strict: 1}}", "semi_sync", []),
         (

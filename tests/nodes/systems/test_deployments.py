@@ -12,7 +12,7 @@ from harness.scenario import assembly, overrides, scenario_file
 
 NAMES = "synchronous_standby_names"
 SEMI_SYNC = "rpl_semi_sync_master_enabled\nrpl_semi_sync_slave_enabled"
-HEADS = {"mysql": "[mysqld]", "mariadb": "[mysqld]", "galera": "[galera]", "patroni": "ttl: 30"}
+HEADS = {"mysql": "[mysqld]", "mariadb": "[mysqld]", "galera": "[galera]", "patroni": "postgresql:"}
 
 
 @pytest.fixture(autouse=True)
@@ -132,8 +132,20 @@ def test_a_harmless_value_or_an_overridden_line_is_neither_refused_nor_warned_of
         ("postgresql", f"{NAMES} = 'a, walg_stream'", "WAL archiver"),
         ("postgresql", "recovery_min_apply_delay = 2h", "is 2h"),
         ("postgresql", "recovery_target_timeline = current", "a new primary"),
-        ("patroni", "synchronous_mode: true\nscope: a", "no effect"),
+        ("patroni", "synchronous_commit: off", "no effect"),
         ("patroni", "postgresql: {recovery_conf: {recovery_min_apply_delay: 1h}}", "delays"),
+        ("postgresql", "default_table_access_method = columnar", "only heap"),
+        ("patroni", "postgresql: {callbacks: {on_role_change: /a.sh}}", "script"),
+        ("patroni", "postgresql: {pre_promote: /a.sh}", "script"),
+        ("patroni", "postgresql: {parameters_primary: {synchronous_commit: off}}", "without it"),
+        ("patroni", "postgresql: {synchronous_commit: off}", "no effect"),
+        ("patroni", "postgresql: {use_pg_rewind: false}", "with it on"),
+        ("patroni", "postgresql: {recovery_conf: {recovery_target_lsn: 0/1}}", "stop its replay"),
+        ("mysql", "gtid_mode = OFF", "diverged"),
+        ("mysql", "loose-rocksdb_flush_log_at_trx_commit = 0", "only InnoDB"),
+        ("mysql", "tc-heuristic-recover = ROLLBACK", "without it"),
+        ("mysql", "loose-debug-no-sync", "only MariaDB"),
+        ("galera", "binlog_format = STATEMENT\nwsrep_on", "ROW"),
         ("mysql", SEMI_SYNC, "primary only"),
         ("mysql", "binlog-do-db = shop", "filters"),
         ("mysql", "skip-log-slave-updates", "up to date"),
@@ -151,6 +163,24 @@ def test_a_harmless_value_or_an_overridden_line_is_neither_refused_nor_warned_of
 def test_a_setting_that_would_harm_a_replica_is_a_warning_with_its_line(system, text, words):
     (warning,) = deployment(system, text).warnings
     assert warning.startswith("mine:2: ") and words in warning
+
+
+@pytest.mark.parametrize(
+    "section",
+    [
+        "synchronous_mode: true",
+        "maximum_lag_on_failover: 0",
+        "dcs: {synchronous_mode: true}",
+        "bootstrap: {postgresql: {parameters: {fsync: off}}}",
+        "bootstrap: {post_init: /a.sh}",
+        "watchdog: {mode: required}",
+    ],
+)
+def test_an_unused_section_of_patronis_local_file_is_a_warning(section):
+    Path("mine").write_text(f"etcd3: {{host: a}}\n{section}")
+    made = scenario_file.parse("name: x\nsystem: patroni\nconfig: mine", "s.yaml")
+    (warning,) = assembly.system(made).deployment().warnings
+    assert made.mode == "async" and warning.startswith("mine:2: ")
 
 
 def test_a_server_without_wal_senders_is_not_told_to_name_standbys():

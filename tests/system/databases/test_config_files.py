@@ -69,6 +69,23 @@ def test_a_line_that_the_server_refuses_is_named_with_the_reason(tmp_path, syste
     assert re.search(rf"Acked ran {system} \d+\.\d.*settings\.(version|build)", done.stderr)
 
 
+def test_every_report_of_a_run_names_an_include_that_found_no_file(tmp_path):
+    done = verify(
+        tmp_path,
+        "redis",
+        "appendonly yes\ninclude *.inc",
+        "--nodes=1",
+        "--set=settings.parameters.appendfsync=always",
+    )
+    result = json.loads(done.stdout)
+    (caveat,) = result["test_cases"][0]["example"]["caveats"]
+    assert done.returncode == 0 and caveat.startswith("my.conf:2 includes *.inc")
+    assert result["headline"].endswith("limited by 1 warning about the configuration")
+    for name in ("report.html", "junit.xml", "summary.md"):
+        for report in (tmp_path / "runs/latest" / name, *tmp_path.glob(f"runs/latest/*/*/{name}")):
+            assert "my.conf:2 includes" in report.read_text(), report
+
+
 def test_mariadb_gets_no_binary_log_that_its_file_lacks(tmp_path):
     done = verify(tmp_path, "mariadb", "[mysqld]", "--nodes=1")
     assert done.returncode == 0, done.stderr

@@ -47,6 +47,44 @@ def test_groups_includes_and_spellings_are_read_as_the_server_reads_them():
     ]
 
 
+@pytest.mark.parametrize("name", ["tuning.cnf", ".hidden.cnf"])
+def test_mariadb_follows_an_optional_directory_after_another_programs_group(name):
+    Path("conf.d").mkdir()
+    Path("conf.d", name).write_text("[mysqld]\nsync_binlog = 0\n")
+    files = read("sync_binlog = 1\n[mysqldump]\nquick\n?includedir conf.d", MariaDBSystem)
+    assert ([line.value for line in files.taken], files.warnings) == (["1", "0"], ())
+
+
+@pytest.mark.parametrize("group", ["mysql", "mysqld_safe", " mysqld", "server-8.4", "galera"])
+def test_a_durable_option_outside_the_servers_groups_is_a_warning(group):
+    files = read(f"[{group}]\nport = 1\nsync-binlog = 0")
+    (warning,) = files.warnings
+    assert not files.taken and warning.startswith("my.cnf:4: sync_binlog ")
+
+
+def test_a_file_that_a_server_would_ignore_for_its_permissions_is_a_warning():
+    assert not read("").warnings
+    Path("my.cnf").chmod(0o666)
+    assert read("").warnings[0].startswith("my.cnf ")
+
+
+@pytest.mark.parametrize(
+    ("line", "shown", "ignored"),
+    [
+        ("rpl_semi_sync_source_enabled = 1", "OFF", True),
+        ("innodb_use_global_flush_log_at_trx_commit = 0", None, True),
+        ("relay_log_recovery = 0", "OFF", False),
+        ("sync_source_info = 1", "1", False),
+        ("query_cache_type = 0", None, False),
+    ],
+)
+def test_a_loose_durable_option_that_the_server_ignored_is_a_warning(line, shown, ignored):
+    variables = {"version": "8.4.2"} | ({line.split()[0]: shown} if shown else {})
+    answers = tuple(system(f"loose-{line}")._settings.describe(variables))
+    warnings = system(f"loose-{line}", answers=answers).deployment().warnings
+    assert [warning.startswith("my.cnf:2: ") for warning in warnings] == [True] * ignored
+
+
 def test_a_group_of_a_version_counts_only_for_that_version():
     (line,) = read("[mysqld-8.4]\nsync_binlog = 0\n").taken
     assert [applies_to_version(line.origin, each) for each in ("8.4.2", "8.40.1", "8.0.33")] == [

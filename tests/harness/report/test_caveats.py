@@ -1,0 +1,50 @@
+"""Every command shows the warnings about the user's configuration next to its verdict."""
+
+import pytest
+
+from harness.api import Mode
+from harness.batch.suite import ListedRuns
+from harness.cli import batch_output
+from harness.cli.display import Display
+from harness.fuzz.search import ANY_MODE, Fuzzing
+from harness.nightly import outcome
+from harness.report import batch_report, junit, markdown
+from harness.scenario.builtin.matrix import Plan
+from harness.scenario.generated.scenarios import FuzzTarget
+from harness.verify.verification import Verification
+from tests.support import nightly_records
+from tests.support.fakes.batch import batch, entry, planned
+
+CAVEAT = "my.conf:2 includes tuning.conf"
+LIMIT = "limited by 1 warning about the configuration"
+PASSED = {"lost": 0, "looked_for": 9, "warnings": (CAVEAT,), "caveats": (CAVEAT,)}
+
+
+def conclude(command):
+    """Return the result of a command whose only run passed, and whose files were not kept."""
+    if command == "nightly":
+        nightly_run = nightly_records.nightly_run("n1", nightly_records.run("a", **PASSED))
+        return outcome.conclude(nightly_run, nightly_records.past())
+    if command == "fuzz":
+        return Fuzzing(FuzzTarget(), first=1, limit=1).conclude(batch(entry(ANY_MODE, **PASSED)))
+    if command == "run":
+        return ListedRuns([planned("a")]).conclude(batch(entry("a", **PASSED)))
+    suite = Verification(Plan(nodes=1, modes=(Mode.ASYNC,), fault_scenarios=("primary-restarts",)))
+    return suite.conclude(batch(entry(suite.runs[0].name, **PASSED)))
+
+
+@pytest.mark.parametrize("command", ["verify", "run", "fuzz", "nightly"])
+def test_a_pass_is_qualified_in_every_report(command, capsys):
+    result = conclude(command)
+    batch_output.show(result, Display(stderr=False), verbose=False)
+    assert result.verdict == "passed" and result.headline.count(LIMIT) == 1
+    assert f"Warnings about your configuration\n- {CAVEAT}\n" in capsys.readouterr().out
+    assert f"<strong>Warning:</strong> {CAVEAT}" in batch_report.render(result, None, ())
+    assert markdown.of_batch(result).decode().split("\n\n")[1] == f"- Warning: {CAVEAT}"
+    assert LIMIT in junit.of_batch(result).decode() and CAVEAT in junit.of_batch(result).decode()
+    assert [warning.endswith(CAVEAT) for warning in result.warnings] == [True]
+
+
+def test_the_sentence_about_a_mode_is_qualified():
+    (sentence,) = conclude("verify").answer.sentences
+    assert "loses no acknowledged write" in sentence and LIMIT in sentence

@@ -425,6 +425,9 @@ class System(Plugin):
     triggers: tuple[str, ...] = ()
     """The moments in the protocol at which the simulator can inject a fault, such as `before-send-append`."""
 
+    only_backend: str = ""
+    """The name of a backend, if the system can run on no other."""
+
     simulated_program: str = ""
     """The Python module that `start` runs, if the backend `sim` can simulate the system. Such a system must
     override `route` or `routed_client`, because the defaults rely on status polling, which simulations omit."""

@@ -1,6 +1,6 @@
 """Adds runs of a system's protocol simulator to a batch. Each run is one search, with its own seed and mode.
 
-All these runs form one test case. They record no history, so they are left out of the batch's statistics.
+These runs record no history, so they are left out of the batch's statistics.
 """
 
 import itertools
@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from harness.api.contract import Mode
 from harness.api.protocol import ProtocolSearch
 from harness.batch import conclusion
-from harness.batch.records import Batch, JournalEntry
+from harness.batch.records import Batch, JournalEntry, by_test_case
 from harness.batch.suite import ListedRuns, PlannedRun, RecordingPolicy, Suite
 from harness.errors import UsageError
 from harness.history.record.batch_result import PROTOCOL, BatchResult, Section, TestCaseState
@@ -86,15 +86,18 @@ class WithProtocol:
 
     With `every`, one protocol run follows each `every` runs of the suite, until the suite ends. Otherwise all
     protocol runs are required. They then start after the suite has ended, so that they cannot slow real servers.
+    Each required run is a test case of its own, so that `acked verify` has as many test cases as runs.
     """
 
     def __init__(self, suite: Suite, runs: Iterable[PlannedRun], *, every: int | None = None) -> None:
-        self._required = [] if every else list(runs)
+        self._required = (
+            [] if every else [replace(run, test_case=f"{run.scenario.mode}-{PROTOCOL}") for run in runs]
+        )
         self.suite, self._runs, self._every = suite, iter(runs if every else self._required), every
         self.scenarios = suite.scenarios or [run.scenario for run in self._required]
         self.planned: dict[str, tuple[str, int]] = {
             **(suite.planned if isinstance(suite, ListedRuns) else {}),
-            **({PROTOCOL: (_GROUP, len(self._required))} if self._required else {}),
+            **{run.test_case: (_GROUP, 1) for run in self._required},
         }
         self._since_last = self._unfinished = 0
         self._reached: set[str] = set()
@@ -120,35 +123,40 @@ class WithProtocol:
         return replace(entry, reached=new)
 
     def conclude(self, batch: Batch) -> BatchResult:
-        """Return the suite's result, with the test case, the findings and the coverage of the protocol runs."""
+        """Return the suite's result, with the test cases, the findings and the coverage of the protocol runs."""
         runs = tuple(run for run in batch.runs if run.protocol)
         others = tuple(run for run in batch.runs if not run.protocol)
         result = self.suite.conclude(replace(batch, runs=others))
         if not (runs or self._required):
             return result
-        test_case = conclusion.conclude_test_case(PROTOCOL, runs, group=_GROUP)
-        if test_case.state is TestCaseState.PASSING and len(runs) < len(self._required):
-            headline = f"only {len(runs)} of {plural(len(self._required), 'seed')} finished"
-            test_case = replace(test_case, state=TestCaseState.NOT_RUN, headline=headline, example=None)
+        names, made = [run.test_case for run in self._required] or [PROTOCOL], by_test_case(runs)
+        test_cases = [conclusion.conclude_test_case(name, made[name], group=_GROUP) for name in names]
+        state = min((test_case.state for test_case in test_cases), key=TestCaseState.rank)
         line = (
-            f"Protocol simulation: {test_case.state.outcome} ({plural(len(runs), 'seed')}, "
+            f"Protocol simulation: {state.outcome} ({plural(len(runs), 'seed')}, "
             f"{plural(sum(run.summary.failovers for run in runs), 'simulated election')}, "
             f"{plural(sum(run.summary.acknowledged for run in runs), 'write')})."
         )
-        if passed := test_case.state is TestCaseState.PASSING:
-            test_case = replace(test_case, headline=line, example=None)
-        own = conclusion.conclude_batch(replace(batch, runs=runs), [test_case])
+        passed = state is TestCaseState.PASSING
+        test_cases = [
+            replace(test_case, headline="the simulation found no violation", example=None)
+            if test_case.state is TestCaseState.PASSING
+            else test_case
+            for test_case in test_cases
+        ]
+        own = conclusion.conclude_batch(replace(batch, runs=runs), test_cases)
         if not result.test_cases:
             return replace(own, protocol=line, confidence={})
         verdicts = Counter(result.verdicts) + Counter(run.summary.verdict for run in runs)
         return replace(
             result,
             verdict=merge((result.verdict, own.verdict)),
-            headline=result.headline
-            + ("" if passed else f"; protocol simulation: {test_case.state.outcome}"),
+            headline=result.headline + ("" if passed else f"; protocol simulation: {state.outcome}"),
+            about=result.about.replace(plural(result.runs, "run"), plural(len(batch.runs), "run"), 1),
+            runs=len(batch.runs),
             protocol=line,
             verdicts=result.verdicts and dict(verdicts),
-            test_cases=(*result.test_cases, test_case),
+            test_cases=(*result.test_cases, *test_cases),
             findings=(*result.findings, *own.findings),
             sections=(*result.sections, *([self._unreached(runs[0].summary.system)] if passed else ())),
         )

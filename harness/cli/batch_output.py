@@ -153,7 +153,7 @@ def _failures(
     failing = [case for case in result.test_cases if case.state is TestCaseState.FAILING]
     groups = [group for group in overview.needing_attention(result) if group[0].state in UNSUCCESSFUL]
     if is_matrix := any(case.row for case in result.test_cases):
-        own_block = ([case] for case in failing if case.name != PROTOCOL and not _probe_of(case, result))
+        own_block = ([case] for case in failing if not case.name.endswith(PROTOCOL) and not _probe_of(case, result))
         groups = [*own_block, *(group for group in groups if group[0] not in failing)]
     for finding in result.findings:
         if finding.schedule:
@@ -309,7 +309,7 @@ def _not_run(result: BatchResult) -> Iterator[str]:
 def _totals(result: BatchResult) -> Iterator[str]:
     runs, rows = overview.examples(result.test_cases), [case.row for case in result.test_cases]
     counted = [(run.lost or 0, run.looked_for, run.failovers) for run in runs]
-    if result.runs > len(runs):
+    if any(case.runs > 1 for case in result.test_cases):
         counted = [(bound.lost, bound.writes, bound.failovers) for bound in result.confidence.values()]
     lost, writes, failovers = map(sum, zip((0, 0, 0), *counted, strict=True))
     if any(rows) and WITHOUT_FAULTS.issuperset(rows):
@@ -318,7 +318,7 @@ def _totals(result: BatchResult) -> Iterator[str]:
         over = f" over {plural(failovers, 'failover')}" if failovers else ""
         permitted = " (all permitted)" if lost and lost == sum(run.permitted or 0 for run in runs) else ""
         yield f"{lost_of(lost, writes)}{over}{permitted * (result.verdict is Verdict.PASSED)}."
-    others = [case.name for case in result.test_cases if not case.row and case.name != PROTOCOL]
+    others = [case.name for case in result.test_cases if not case.row and not case.name.endswith(PROTOCOL)]
     if any(rows) and others:
         yield f"The tables do not show {plural(len(others), 'other test case')}, such as {others[0]}."
     if runs and all(is_simulator(run.backend) for run in runs):

@@ -111,6 +111,8 @@ def _subject(scenarios: Sequence[Scenario]) -> str:
 def check(scenarios: Sequence[Scenario], chosen: BatchOptions, results: Path) -> DaskWorkers | None:
     """Raise an AckedError unless the scenarios can run here. With `--scheduler`, return the Dask workers."""
     backends = dict.fromkeys(scenario.backend for scenario in scenarios)
+    for system, backend in dict.fromkeys((scenario.system, scenario.backend) for scenario in scenarios):
+        assembly.require_compatible(system, backend)
     if chosen.hosts and not any(map(assembly.runs_on_hosts, backends)):
         raise UsageError("none of these backends uses remote hosts; leave out --nodes-file and --node")
     if chosen.scheduler and not all(map(assembly.is_simulator, backends)):
@@ -129,9 +131,10 @@ def ask_server(scenario: Scenario, chosen: BatchOptions) -> tuple[Override, ...]
     """Start a server to read its effective settings, and return an override that adds them to the scenario.
 
     Returns an empty tuple if the scenario has no server configuration or already contains the effective settings.
-    Raises UsageError if the server rejects the configuration, and another AckedError if the server cannot start.
+    Raises UsageError if the backend or the configuration is unsuitable, and another AckedError for other failures.
     For a user's deployment, start that instead, and return overrides with the role of each machine.
     """
+    assembly.require_compatible(scenario.system, scenario.backend)
     if assembly.is_deployment(scenario.system):
         return _inspect_deployment(scenario, chosen)
     if scenario.config is None or scenario.config.answers:

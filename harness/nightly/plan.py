@@ -9,7 +9,6 @@ import fnmatch
 import glob
 import itertools
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -191,9 +190,12 @@ class _MatrixTestCase(NamedTuple):
     def __hash__(self) -> int:
         return hash(self.column.title)
 
-    def load(self, changes: Sequence[Override]) -> Scenario:
+    def load(self, changes: Sequence[Override], *, optional: bool = False) -> Scenario:
+        """Raise UsageError if the system cannot run the test case. An `optional` one is then not applicable."""
         cluster = self._cluster(matrix.Plan(), changes)
         if why := matrix.lacks(cluster, self.column):
+            if optional:
+                return replace(cluster, does_not_apply=why)
             raise UsageError(f"{self.column.title} cannot run: {why}")
         plan = usual = matrix.Plan(system=cluster.system, backends=(cluster.backend,))
         with contextlib.suppress(MissingError):  # `--list` must work even on a host that cannot run the plan
@@ -223,9 +225,9 @@ class _FuzzingTestCase(NamedTuple):
 
     def fuzz_target(self, changes: Sequence[Override]) -> FuzzTarget:
         named = {change.path[0] for change in changes}
-        blank = (
-            {"name": "generated"} if "config" in named else {"name": "generated", "mode": Mode.ASYNC.value}
-        )
+        blank = {"name": "generated"}
+        if "config" not in named:
+            blank["mode"] = _supported_modes(changes, self.base)[0].value
         cluster = scenario_file.parse(blank, self.bug or "generated", changes, base=self.base)
         own = ("system", "backend", "mode", "nodes", "name")
         return target.fuzz_target(
@@ -316,7 +318,6 @@ def _test_cases(
     configured = any("config" in node.keys for node in (entry, entry["set"], *entry["systems"].elements))
     assigned = [key.partition(".")[0] for key in entry["set"].keys]
     has_mode = configured or "mode" in (*assigned, *scenario_file.implied_fields(assigned))
-    every_mode = [] if has_mode else [YamlNode(mode.value, entry.where) for mode in Mode]
     shared = (*_config(entry, validator), *_changes(entry["set"]))
     systems = [_system(node, validator) for node in entry["systems"].elements]
     backends, replaced = entry["backend"].elements, {change.path for change in last}
@@ -326,36 +327,39 @@ def _test_cases(
         dict.fromkeys(name for offer in offers for name in offer.fault_scenarios),
         dict.fromkeys(path for offer in offers for path in offer.examples),
     )
-    has_all = any(node.value == "all" for node in entry["scenarios"].elements)
+    named = [node.value for node in entry["scenarios"].elements]
 
-    def modes_of(source: _Source) -> Sequence[YamlNode]:
-        return entry["modes"].elements or (every_mode if isinstance(source, _MatrixTestCase) else [])
+    def modes_of(source: _Source, system: _System) -> Sequence[YamlNode]:
+        if entry["modes"].elements or has_mode or not isinstance(source, _MatrixTestCase):
+            return entry["modes"].elements
+        modes = _supported_modes((*shared, *system.changes, *last), validator.base)
+        return [YamlNode(mode.value, entry.where) for mode in modes]
 
     combinations = (
-        (source, *rest)
+        (source, system, offer, *rest)
         for source in dict.fromkeys(_sources(entry, offered, validator))
+        for system, offer in zip(systems, offers, strict=True)
         for rest in itertools.product(
-            zip(systems, offers, strict=True),
-            [[_change("mode", node)] for node in modes_of(source)] or [[]],
+            [[_change("mode", node)] for node in modes_of(source, system)] or [[]],
             [[_change("backend", node)] for node in backends if ("backend",) not in replaced] or [[]],
         )
     )
-    for source, (system, offer), mode, backend in combinations:
+    for source, system, offer, mode, backend in combinations:
         changes = (*shared, *system.changes, *mode, *backend, *last)
         column = source.column if isinstance(source, _MatrixTestCase) else None
         if column and not column.variant and column.name not in offer.fault_scenarios:
             continue  # this fault scenario is specific to another system in the entry
-        if has_all and source in offered.examples and not _suits(source, offer, changes):
+        if "all" in named and source in offered.examples and not _suits(source, offer, changes):
             continue
         test_case = _identity(source, changes, system.name)
         test_case = replace(test_case, rotation=number if values.get("rotate") else None)
         if any(fnmatch.fnmatchcase(test_case.name, pattern) for pattern in values.get("exclude", ())):
             continue
-        build = partial(scenario_file.load, source) if isinstance(source, Path) else source.load
         try:
-            if (scenario := build(changes)).supplied:
+            if (scenario := _build(source, changes, named)).supplied:
                 changes = (*changes, *ask(scenario))
-                scenario = build(changes)
+                scenario = _build(source, changes, named)
+            assembly.require_compatible(scenario.system, scenario.backend)
         except ScenarioError as error:
             _note(error.problems, test_case, validator)
             continue
@@ -379,6 +383,26 @@ def _test_cases(
         elif isinstance(source, _MatrixTestCase):
             planned = replace(planned, known_bad_for=matrix.known_bad_scenario(scenario, source.column))
         yield planned
+
+
+def _build(source: _Source, changes: Sequence[Override], named: Collection[object]) -> Scenario:
+    """Return a source's scenario. A fault scenario is optional unless it is among the `named` scenarios."""
+    if isinstance(source, _MatrixTestCase):
+        return source.load(changes, optional=source.column.name not in named)
+    return scenario_file.load(source, changes) if isinstance(source, Path) else source.load(changes)
+
+
+def _supported_modes(changes: Sequence[Override], base: Path) -> Sequence[Mode]:
+    """Return the modes that the system has with these nodes and settings, or all modes if it has none."""
+    modes = []
+    for mode in Mode:
+        try:
+            scenario_file.parse({"name": "modes", "mode": mode.value}, "", changes, base=base)
+        except ScenarioError as error:  # other problems are reported when the test cases are built
+            if any(problem.field in ("mode", "nodes") for problem in error.problems):
+                continue
+        modes.append(mode)
+    return modes or tuple(Mode)
 
 
 def _available_scenarios(changes: Sequence[Override]) -> _AvailableScenarios:

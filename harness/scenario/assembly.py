@@ -50,6 +50,22 @@ def backend(scenario: Scenario, hosts: Hosts | None = None) -> Backend:
     return chosen.on_hosts(hosts)
 
 
+def require_compatible(system: str, backend: str) -> None:
+    """Raise UsageError if a system can never run on a backend."""
+    only, no_shell = plugins.load(System, system).only_backend, plugins.load(Backend, backend).no_shell
+    # An adapter from another package may only connect to servers, and then needs no shell.
+    group = System.entry_point_group
+    built_in = system in plugins.installed(group) and system not in plugins.third_party(group)
+    if only:
+        why = "" if backend == only else f"it needs the backend {only}"
+    elif is_simulator(backend) and not can_simulate(system):
+        why = "it needs machines that run real programs, as with the backend local"
+    else:
+        why = no_shell if built_in or plugins.is_yaml(system) else ""
+    if why:
+        raise UsageError(f"{system} cannot run on the backend {backend}: {why}")
+
+
 def is_simulator(backend: str) -> bool:
     """Return whether a backend is simulated."""
     return plugins.implements(plugins.load_installed(Backend, backend), Backend.new_event_loop)

@@ -96,6 +96,7 @@ class ManagedSystem(api.System):
 
     name = "managed"
     client_class = SqlClient
+    only_backend = "external"
     modes = (Mode.ASYNC, Mode.SYNC)
     timeouts = (api.Timeout("the assumed timeout of the provider", 2.0),)
 
@@ -128,8 +129,6 @@ class ManagedSystem(api.System):
         return replace(contract, guarantee="on every server that can take over")
 
     async def setup(self, cluster: api.Cluster) -> None:
-        if cluster.backend != "external":
-            raise UsageError("the system managed starts no server: set backend: external")
         self._url = self._url or os.environ.get(self._variable, "")
         if (dialect := _dialect_of(self._url)) is None:
             raise UsageError(f"the environment variable {self._variable} must hold a URL that {_SCHEMES}")

@@ -98,6 +98,7 @@ def check(
     changes = [overrides.of_option(f"--{key}", key, value) for key, value in fields.items()]
     changes += map(overrides.of_set, assignments)
     scenario, system = _first_accepted([mode] if mode else _MODES, changes)
+    assembly.require_compatible(scenario.system, scenario.backend)
     display = Display(stderr=as_json)
     display.say(f"{system.name} in mode {scenario.mode}, on {plural(scenario.nodes, 'node')}")
     backend = assembly.backend(scenario, hosts.hosts if hosts else None)

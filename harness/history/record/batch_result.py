@@ -17,7 +17,7 @@ from harness.verdict import Verdict
 BATCH_FILE = "batch.json"
 
 PROTOCOL = "protocol-simulation"
-"""The name of the test case that contains the runs of a protocol simulator, and of the checker in their causes."""
+"""The end of the name of each test case of a protocol simulator, and the name of the checker in their causes."""
 
 SCHEDULE_SUFFIX = ".schedule.json"
 """The suffix of a file that replays a violation in a protocol simulator."""

@@ -58,7 +58,8 @@ def fuzz_target(
         least, why = LEAST_NODES.get(mode, (1, ""))
         if nodes is not None and nodes < least:
             raise UsageError(f"--nodes {nodes}: too few for {mode}, which needs at least {least}, {why}")
-    backend = _choose_backend(system, backend)
+    backend = backend or (scenario.SIMULATOR if assembly.can_simulate(system) else scenario.DEFAULT_BACKEND)
+    assembly.require_compatible(system, backend)
     given: dict[str, str | int] = {"system": system, "backend": backend, "nodes": nodes or NODES}
     options = [overrides.of_option(f"--{key}", key, value) for key, value in given.items()]
     accepted = _accepted(wanted, [*options, *changes])
@@ -75,13 +76,6 @@ def fuzz_target(
         faults=named or base.faults,
         nodes=base.nodes if nodes is None else nodes,
     )
-
-
-def _choose_backend(system: str, named: str | None) -> str:
-    simulated = assembly.can_simulate(system)
-    if named and assembly.is_simulator(named) and not simulated:
-        raise UsageError(f"--backend {named}: {system} needs machines that run real programs")
-    return named or (scenario.SIMULATOR if simulated else scenario.DEFAULT_BACKEND)
 
 
 def _accepted(wanted: Sequence[Mode], changes: Sequence[Override]) -> list[Scenario]:

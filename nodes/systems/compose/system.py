@@ -135,6 +135,7 @@ class ComposeSystem(DeployedSystem):
 
     name = title = "Compose deployment"
     modes, knows_mode = (Mode.ASYNC,), False
+    only_backend = "compose"
     client_class = UrlClient
     disk_mb = 2048
     key_bytes = 1000

@@ -58,7 +58,8 @@ def test_a_violation_fails_the_command_and_the_printed_command_replays_it(
     code, out = acked(*command, BUG)
     (finding,) = saved()["findings"]
     assert code == 1 and out.splitlines()[-1].startswith("1 failed")
-    failure = ET.parse("runs/latest/junit.xml").find(f".//testcase[@name='{PROTOCOL}']/failure")
+    name = f"quorum-{PROTOCOL}" if command is VERIFY else PROTOCOL
+    failure = ET.parse("runs/latest/junit.xml").find(f".//testcase[@name='{name}']/failure")
     assert failure is not None
     for text in (out, failure.text or "", Path("runs/latest/report.html").read_text()):
         assert finding["title"] in text and "n1 becomes the primary of epoch 101" in text
@@ -88,6 +89,24 @@ def test_a_selection_leaves_the_simulator_out(acked: Acked, command: tuple[str, 
     assert not saved()["protocol"] and not saved()["findings"]
 
 
+@pytest.mark.parametrize("command", [(*VERIFY, "--mode=hybrid"), FUZZ])
+def test_the_progress_the_summary_and_the_reports_have_one_count(
+    acked: Acked, capsys: pytest.CaptureFixture[str], command: tuple[str, ...]
+) -> None:
+    command_line.main(command, command_line.cli)
+    (out, progress), result = capsys.readouterr(), saved()
+    reports = (Path("runs/latest", name).read_text() for name in ("report.html", "summary.md"))
+    counts = [
+        *map(int, re.findall(r"Starting (\d+) runs", progress)),
+        *(int(re.findall(r"(\d+) runs in \d", report)[0]) for report in reports),
+        sum(map(int, re.findall(r"\d+", out.splitlines()[-1].partition(" in ")[0]))),
+    ]
+    assert counts == [result["runs"]] * 4
+    if command is not FUZZ:
+        junit = ET.parse("runs/latest/junit.xml").getroot()
+        assert len(result["test_cases"]) == int(junit.attrib["tests"]) == result["runs"]
+
+
 def test_a_search_without_acknowledged_writes_is_inconclusive(
     acked: Acked, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -108,7 +127,7 @@ def test_check_lists_what_a_killed_verify_did_not_run(acked: Acked, monkeypatch:
     shutil.copytree("runs/latest", "killed", ignore=shutil.ignore_patterns("batch.json"))
     code, out = acked("check", "killed", "--json")
     states = {each["name"]: each["state"] for each in json.loads(out)["test_cases"]}
-    assert code == 2 and PROTOCOL in states
+    assert code == 2 and f"quorum-{PROTOCOL}" in states
     assert states == {each["name"]: each["state"] for each in saved()["test_cases"]}
 
 

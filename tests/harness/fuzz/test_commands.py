@@ -163,7 +163,7 @@ def test_without_hints_fuzzing_for_a_bug_runs_the_scenarios_of_the_correct_store
             ("fuzz", "--scheduler", "garbage"),
             "missing port number in address 'garbage'",
         ),
-        (("fuzz", "--system", "redis", "--backend", "sim"), "redis needs machines that run real programs"),
+        (("fuzz", "--system", "redis", "--backend", "sim"), "redis cannot run on the backend sim"),
         (("fuzz", "--system", "redis", "--bug", "any"), "redis has no planted bugs"),
         (("fuzz", "--system", "redis", "--set", "settings.wiat=1"), "did you mean 'wait'?"),
         (("fuzz", "--set", "seed=3"), "the fuzzer sets this field"),

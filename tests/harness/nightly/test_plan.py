@@ -239,6 +239,9 @@ def test_a_test_case_keeps_its_name_with_a_planted_bug_and_records_the_commit(lo
             "budget: 1h",
             "bugs: .*redis has no planted",
         ),
+        ("}\n- {faults: kill, systems: etcd, backend: sim", "budget: 1h", "plan.yaml:4:.*etcd cannot run on"),
+        ("systems: redis, backend: external", "budget: 1h", "redis cannot run on the backend external"),
+        ("}\n- {faults: kill, systems: etcd, modes: async", "budget: 1h", "etcd has no mode async"),
         ("exclude: '*'", "budget: 1h", "matrix: has no test case"),
         ("}\n- {scenarios: absent.yaml", "budget: 1h", "plan.yaml:4:.* matches no file"),
     ],
@@ -247,6 +250,26 @@ def test_an_invalid_plan_is_refused_in_one_line(load, entry, top, message):
     with pytest.raises(UsageError, match=message) as caught:
         load(entry, top)
     assert "\n" not in str(caught.value)
+
+
+@pytest.mark.parametrize("suite", ["scenarios: [none]", "faults: [power-cut:all]", "generated: [kill]"])
+def test_each_system_runs_in_the_modes_that_it_supports(load, suite):
+    modes = {}
+    for test_case in load(f"}}\n- {{{suite}, systems: [etcd, galera, redis]").test_cases[1:]:
+        own = test_case.fuzz_target.modes if test_case.fuzz_target else [test_case.scenario.mode]
+        modes.setdefault(test_case.scenario.system, set()).update(own)
+    assert modes == {
+        "etcd": {"quorum"},
+        "galera": {"semi_sync_memory"},
+        "redis": {"async", "semi_sync_memory"},
+    }
+
+
+def test_a_scenario_that_the_system_cannot_run_is_an_error_only_if_the_plan_names_it(load):
+    test_cases = load("}\n- {scenarios: matrix, systems: zookeeper").test_cases
+    assert [case.scenario.name for case in test_cases if case.scenario.does_not_apply] == ["switchover"]
+    with pytest.raises(UsageError, match="switchover cannot run"):
+        load("}\n- {scenarios: switchover, systems: zookeeper")
 
 
 def test_a_known_finding_needs_an_issue_and_a_reason(tmp_path):

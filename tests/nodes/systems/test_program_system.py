@@ -92,7 +92,7 @@ def test_simulated_machines_neither_replace_trust_nor_start_the_client(
     command_line.main(["run", str(tmp_path)])
     assert "needs --trust" in capsys.readouterr().err
     command_line.main(["run", str(tmp_path), "--trust"])
-    assert "a simulation cannot run touch" in "".join(capsys.readouterr())
+    assert "program cannot run on the backend sim" in "".join(capsys.readouterr())
     assert not Path("ran").exists()
 
 

@@ -153,7 +153,9 @@ def _failures(
     failing = [case for case in result.test_cases if case.state is TestCaseState.FAILING]
     groups = [group for group in overview.needing_attention(result) if group[0].state in UNSUCCESSFUL]
     if is_matrix := any(case.row for case in result.test_cases):
-        own_block = ([case] for case in failing if not case.name.endswith(PROTOCOL) and not _probe_of(case, result))
+        own_block = (
+            [case] for case in failing if not case.name.endswith(PROTOCOL) and not _probe_of(case, result)
+        )
         groups = [*own_block, *(group for group in groups if group[0] not in failing)]
     for finding in result.findings:
         if finding.schedule:

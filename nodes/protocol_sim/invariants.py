@@ -100,6 +100,8 @@ class Invariants:
         self._asked: dict[int, int] = {}
         self._leases: defaultdict[int, dict[str, int]] = defaultdict(dict)
         """For each epoch, when the lease from each vote or answered heartbeat began, by the primary's clock."""
+        self._voters: defaultdict[int, dict[str, Place]] = defaultdict(dict)
+        """For each epoch, the end of each voter's log when it voted."""
         self._records: defaultdict[int, dict[Any, set[str]]] = defaultdict(dict)
         """For each epoch and list of nodes in sync, the nodes that have stored such a record."""
         self._degraded: Place | None = None
@@ -188,6 +190,7 @@ class Invariants:
             case "VoteReply" if message.granted and not message.trial:
                 self._enter_epoch(disk, message.epoch)
                 self._leases[message.epoch][disk.name] = self._asked[message.epoch]
+                self._voters[message.epoch][disk.name] = _place(core, core.log.last)
                 if (
                     self._serves(self.newest)
                     and message.epoch > self.newest
@@ -204,6 +207,8 @@ class Invariants:
             raise Violation("epoch", f"{core.name} became the primary of epoch {epoch} for a second time.")
         log = self._inherited[epoch] = {epoch: last for epoch, _, last in core.log.ranges()}
         self.newest = max(previous, epoch)
+        log_ends = self._voters[epoch] | {core.name: (event["log_epoch"], event["log_offset"])}
+        self._voters[epoch] = {name: end for name, end in log_ends.items() if name in event["heard"]}
         if self.overridden or epoch < previous:
             return
         if self._serves(previous):
@@ -213,7 +218,8 @@ class Invariants:
             if log.get(earlier, 0) < last:
                 if self.expect_no_loss or not (failover and settings.mode == Mode.ASYNC):
                     raise Violation(
-                        "lost-write", f"{core.name} was elected without entry {last} of epoch {earlier}."
+                        "lost-write",
+                        f"{core.name} was elected without entry {last} of epoch {earlier}. {self._votes(epoch)}",
                     )
                 self._committed[earlier], self.rolled_back = log.get(earlier, 0), True
         if event["cause"] == "election":
@@ -224,7 +230,8 @@ class Invariants:
             )
             if not overlaps or 2 * len(voters) <= len(settings.names):
                 raise Violation(
-                    "election", f"{core.name} was elected with only the votes of {_list(voters)}."
+                    "election",
+                    f"{core.name} was elected with only the votes of {_list(voters)}. {self._votes(epoch)}",
                 )
 
     def check_lease(self, name: str, epoch: int) -> None:
@@ -260,8 +267,18 @@ class Invariants:
             self.rolled_back = True
         else:
             raise Violation(
-                "lost-write", f"{name} acknowledged entry {index} after epoch {self.newest} began without it."
+                "lost-write",
+                f"{name} acknowledged entry {index} after epoch {self.newest} began without it. "
+                + self._votes(self.newest),
             )
+
+    def _votes(self, epoch: int) -> str:
+        """Return a sentence that names the voters of `epoch` and the ends of their logs."""
+        ends = (
+            f"{name} (up to entry {index} of epoch {of_epoch})" if index else f"{name} (empty log)"
+            for name, (of_epoch, index) in sorted(self._voters[epoch].items())
+        )
+        return f"The voters of epoch {epoch} were {', '.join(ends)}."
 
     def _serves(self, epoch: int) -> bool:
         """Return whether the primary of `epoch` still relies on its lease."""

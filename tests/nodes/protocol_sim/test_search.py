@@ -1,5 +1,6 @@
 """The protocol simulator accepts the correct store, finds planted bugs, and shrinks and replays what it finds."""
 
+import re
 from itertools import islice
 from typing import Any
 
@@ -69,6 +70,16 @@ def test_the_user_can_choose_the_cluster(nodes: int | None, settings: dict[str, 
 def test_each_invariant_catches_a_planted_bug(invariant: str) -> None:
     run, _ = first_violation(invariant)
     assert Execution(run.schedule, OWN_CODE).violation is None
+
+
+def test_a_lost_write_names_the_voters_and_the_ends_of_their_logs() -> None:
+    run, _ = first_violation("lost-write")
+    election = next(event for event in reversed(run.cluster.events) if event["event"] == "elected")
+    voters = re.findall(r"(n\d) \(up to entry (\d+) of epoch (\d+)\)", str(run.violation))
+    log_ends = {node: (int(epoch), int(index)) for node, index, epoch in voters}
+    assert sorted(log_ends) == election["heard"]
+    assert log_ends[election["node"]] == (election["log_epoch"], election["log_offset"])
+    assert max(log_ends.values()) > log_ends[election["node"]], "the planted bug elects a shorter log"
 
 
 def test_a_finding_shrinks_and_replays_exactly() -> None:

@@ -205,9 +205,9 @@ def _findings(nightly_run: Batch, after: NightlyHistory) -> Iterator[NightlyFind
         notes = [f"It was first seen in the nightly run {since}."]
         if entry:
             notes.append(f"It is listed as the known finding {entry.issue}: {entry.reason}")
-        elif finding.lost:
+        elif any(entry_for(nightly_run.record.known, key, test_case) for test_case in finding.test_cases):
             notes.append(
-                "This finding lost writes. To accept it as a known finding, its entry needs `loses: true`."
+                "It matches a known finding, but it lost writes, and that entry does not have `loses: true`."
             )
         yield NightlyFinding(**asdict(replace(finding, notes=tuple(notes))), since=since, known=entry)
 

@@ -237,8 +237,8 @@ async def _waiting(subject: SystemUnderTest) -> str:
         return "the write did not wait for the paused replicas; `acked verify` checks whether that is allowed"
     for (f, node), fix in itertools.compress(fixes.items(), shown):
         raise AdapterError(
-            f"{f} on {node} shows a write that still waits for its copies, which the contract forbids: "
-            f"read only committed writes, or set {fix} in the contract"
+            f"{f} on {node} shows a write that still waits for its copies, which the contract forbids. "
+            f"This is a dirty read. Only if the system documents such reads, set {fix} in the contract"
         )
     return "reads show an unacknowledged write only where the contract allows it"
 
@@ -414,8 +414,9 @@ async def _time_failover(subject: SystemUnderTest) -> float:
                 if subject.is_needed(subject.primary):
                     raise _Missing("the other nodes are too few to replace an unresponsive primary")
                 raise AdapterError(
-                    f"an unresponsive primary was not replaced within {took_s:.0f} s: "
-                    "declare the failover timeout in `timeouts`, or declare a manual `failover` in the contract"
+                    f"an unresponsive primary was not replaced within {took_s:.0f} s. This is a bug, unless "
+                    "the system documents a longer timeout or a manual failover. In that case, declare it in "
+                    "`timeouts` or in the contract"
                 )
         # Kill the old primary. Resuming it would test the database's fencing, which is not the adapter's job.
         if isinstance(machine := subject.cluster.machines[subject.primary], api.Killable):

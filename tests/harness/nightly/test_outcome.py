@@ -146,6 +146,11 @@ def test_an_entry_permits_a_loss_only_if_it_says_so(tmp_path, one, known, verdic
     assert ("loses: true" in write_reports(tmp_path, result)) == (verdict == "failed")
 
 
+def test_a_new_loss_comes_without_advice_on_how_to_accept_it(tmp_path):
+    result = conclude(nightly_run("1", run("a", "lost/async", losing=["lost/async"], **LOSS)), past())
+    assert result.verdict == "failed" and "loses: true" not in write_reports(tmp_path, result)
+
+
 def test_a_seed_that_lost_writes_is_repeated_although_its_key_is_known():
     before = past(
         nightly_run("1", run("a", "lost/async"), run("a", "lost/async", seed=7, **LOSS), known=KNOWN)

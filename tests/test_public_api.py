@@ -14,7 +14,15 @@ from tests.support.pages import adapter_api
 ROOT = Path(__file__).parents[1]
 
 
-OF_THE_ENGINE = {"OfInjection", "Observer", "OptionField", "OptionSurvey", "ProgramClient", "RoutedClient"}
+OF_THE_ENGINE = {
+    "Crashes",
+    "OfInjection",
+    "Observer",
+    "OptionField",
+    "OptionSurvey",
+    "ProgramClient",
+    "RoutedClient",
+}
 """The classes in `harness/api` that no plugin makes or receives by name."""
 
 INSTALLERS = {"installing.py", "releases.py", "own_code.py", "planting.py"}

@@ -79,7 +79,8 @@ class Convergence(Checker):
         else:
             summary = f"{names(run.contract.nodes)} agree on {plural(len(views), 'key')}"
         statistics = {"keys": len(views), "differing": len(differing)}
-        return result_of(self.name, summary, findings, statistics=statistics)
+        applies = bool(findings or run.contract.nodes[1:])
+        return result_of(self.name, summary, findings, statistics=statistics, applies=applies)
 
 
 def _final_views(run: RecordedRun) -> dict[str, dict[str, Any]]:

@@ -29,6 +29,7 @@ from checkers.evidence.facts import RunFacts
 from checkers.evidence.keys import NODE_READS
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.primaries import SAMPLE_NS, Terms
+from checkers.evidence.surviving_writes import unless_unread
 from checkers.evidence.text import NO_FINAL_STATE, NO_RECOVERY, at, last_fault, with_explanation, write_steps
 from harness.api import (
     Checker,
@@ -51,11 +52,6 @@ from harness.api import (
 from harness.history.history import INFO, OK
 from harness.text import plural
 
-_PEEK_HINT = (
-    " Only `peek` showed such writes. If `peek` may show pending writes, set `peek_shows_pending_writes` "
-    "(in YAML: `eager_peek`) in the contract."
-)
-
 
 class DirtyReads(Checker):
     """Checks that no read showed a value that was lost later, unless the mode permits that."""
@@ -63,13 +59,14 @@ class DirtyReads(Checker):
     name = "dirty-read"
 
     def check(self, run: RecordedRun) -> CheckResult:
+        return unless_unread(run, self._compare_with_final_state(run))
+
+    def _compare_with_final_state(self, run: RecordedRun) -> CheckResult:
         facts = RunFacts(run)
         if run.left_down:
-            return result_of(
-                self.name, f"reads not compared: {NO_RECOVERY}", statistics=_statistics(()), applies=False
-            )
+            return result_of(self.name, f"reads not compared: {NO_RECOVERY}", applies=False)
         if not facts.ledger.final:
-            return replace(inconclusive_result(self.name, NO_FINAL_STATE), statistics=_statistics(()))
+            return inconclusive_result(self.name, NO_FINAL_STATE)
         if not run.derived(AnomalousReads).any_shown:
             return replace(
                 not_applicable(self.name, "no client read returned a value"), statistics=_statistics(())
@@ -208,13 +205,11 @@ def _diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagn
     write, seen, loss, ledger = first.write, _first_read(facts, first), first.classification, facts.ledger
     writes = list(ledger.writes(np.isin(ledger.id, ids) & ~ledger.present))
     elements = {(dirty.key, dirty.value) for dirty in writes}
-    kinds = Counter(
-        read.f
+    reads = sum(
+        read.call_ns < facts.run.stopped_ns and not elements.isdisjoint(facts.run.workload.sees(read))
         for read in facts.run.history.with_ids(facts.run.derived(AnomalousReads).saw_absent)
-        if read.call_ns < facts.run.stopped_ns and not elements.isdisjoint(facts.run.workload.sees(read))
     )
-    reads, unanswered = kinds.total(), not first.acknowledged
-    needs_hint = unanswered and set(kinds) == {"peek"} and facts.run.guarantee is not Guarantee.READS_LAST
+    unanswered = not first.acknowledged
     what = "had seen unacknowledged writes that were lost" if unanswered else "had seen the lost writes"
     before = last_fault(facts.run.injections, [seen.node], seen.return_ns)
     faults = [fault for fault in facts.run.injections if fault.id in loss.injections[:1] or fault in before]
@@ -222,7 +217,7 @@ def _diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagn
         clause=f"{loss.status}-dirty-read",
         title=f"{plural(reads, 'read')} showed {plural(len(ids), 'write')} that later disappeared",
         sentence=f"At {at(seen.return_ns)} {seen.read} showed {write.element}, which "
-        f"{'was never acknowledged and ' * unanswered}is missing from the final state.{_PEEK_HINT * needs_hint}",
+        f"{'was never acknowledged and ' * unanswered}is missing from the final state.",
         operations=ids,
         possible_causes=(f"durability/{loss.status}-loss", "convergence"),
         involved_ids=_with_predecessors(facts, writes) if unanswered else list(zip(ids)),

@@ -11,19 +11,23 @@ recover is a violation if all of these conditions are met:
 
 If a condition is not met, the harness may act as an operator and promote a node. If the cluster still does not
 recover, the result is inconclusive, because the cluster may need further repairs. The result is also inconclusive
-if replicas are still catching up, or if the servers may not have had time to reconnect. Because of TCP's
-exponential backoff, reconnecting after a partition may take as long as the partition lasted.
+if replicas are still catching up, or if the servers may not have had time to start or to reconnect. Because of
+TCP's exponential backoff, reconnecting after a partition may take as long as the partition lasted.
 
 A primary that degraded (continued with fewer replicas) must resume full replication within `recovery_s` seconds,
 unless a disk was destroyed. If too few disks remain for an election, the cluster may stay down, but one of its
 nodes must report what it is waiting for, or that its disk is damaged.
 
-If a process exited although no fault killed it, the result is inconclusive, because something outside the run may
-have killed it. In a simulation, such an exit is a violation unless the node had a disk fault.
+A server that keeps exiting after the faults were healed is a violation, even if the other nodes serve the clients.
+`harness.api.crash_loops` has the conditions. Any other exit of a server that then stays down, or that Acked has to
+restart, makes the result inconclusive. In a simulation, one exit is a violation unless the node had a disk fault.
+
+The check passes only if the cluster has recovered.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
+from checkers.evidence.facts import RunFacts
 from checkers.evidence.text import at, fault_step, names
 from harness.api import (
     Applied,
@@ -43,8 +47,10 @@ from harness.api import (
     SteppedDown,
     UnexpectedExit,
     Waiting,
+    crash_loops,
     decisive,
     inconclusive_result,
+    not_applicable,
     result_of,
     runbook,
     violation,
@@ -52,6 +58,7 @@ from harness.api import (
 from harness.api.checker import in_order
 from harness.api.injection import UNRELIABLE_DISK
 from harness.api.runbook import DESTROYS_DATA, affected_nodes
+from harness.text import plural
 
 REPORT_WITHIN_S = 10.0
 """If a run allows fewer seconds than this for recovery, a node need not report what it is waiting for."""
@@ -72,6 +79,12 @@ class Liveness(Checker):
         rescue = run.rescue
         agreed = run.settled is not False and not run.catching_up
         came_back = run.recovered and agreed and run.protected is not False
+        awaits_operator = any({sample.node: sample.needs_operator for sample in run.statuses}.values())
+        if run.recovery_expected and not (came_back or awaits_operator) and (loops := _crashes(run).loops()):
+            return self._failed_recovery(run, loops)
+        if came_back and run.restarted:
+            restarted = f"the cluster recovered only after Acked had restarted {names(run.restarted)}"
+            return inconclusive_result(self.name, f"{restarted}: {run.unexpected_exits[-1].description}")
         if came_back and rescue is None:
             nodes = "all nodes agreed" if run.settled else "all nodes answered"
             return result_of(self.name, f"writes were acknowledged after the last heal, and {nodes}")
@@ -80,14 +93,14 @@ class Liveness(Checker):
         exemption, events = _why_recovery_is_optional(run), _before_rescue(run)
         why = runbook.reason(_effective_contract(run), run.injections, events, counted=run.counted)
         if exemption is not None and (why is None or not came_back):
-            return result_of(self.name, f"not expected to recover: {exemption}")
+            return self._not_required(run, f"not expected to recover: {exemption}")
         if why is not None:
             if exemption is None and _failed_to_report_waiting(run, events):
                 return self._violation(
                     run, "reports-waiting", f"no node reports that it is waiting, though {why}"
                 )
             if rescue is None:
-                return result_of(self.name, f"not expected to recover: {why}")
+                return self._not_required(run, f"not expected to recover: {why}")
             promoted = f"{why}; so an operator promoted {names(rescue.targets)}"
             if unheard := set(run.contract.nodes).difference(
                 rescue.compared, affected_nodes(run.injections, DESTROYS_DATA)
@@ -98,21 +111,23 @@ class Liveness(Checker):
                 return result_of(self.name, f"{promoted}, and all nodes agreed again")
             return inconclusive_result(self.name, f"{promoted}, but nothing shows that all nodes recovered")
         within = f"within {run.recovery_s:g} s after the faults were healed"
-        if rescue is not None:
+        if slow := _slow_starters(run):
+            return inconclusive_result(
+                self.name, f"{names(slow)} may have been slow to start; try a longer recovery_s"
+            )
+        if rescue is not None and not run.restarted:
             return self._violation(
                 run, "writes-resume", f"no write was acknowledged {within}, so an operator had to intervene"
             )
         if run.recovered is None:
             return inconclusive_result(self.name, "the run ended before recovery was tested")
         if run.recovered and (refusing := affected_nodes(run.injections, UNRELIABLE_DISK)):
-            return result_of(
-                self.name,
+            return self._not_required(
+                run,
                 f"writes were acknowledged after the last heal; {names(refusing)} may be down after a disk fault",
             )
         if run.unexpected_exits:
-            return inconclusive_result(
-                self.name, f"not all nodes recovered: {run.unexpected_exits[0].description}"
-            )
+            return inconclusive_result(self.name, _describe_exits(run))
         if run.recovered is False and run.final_primary is not None:
             gone = f"{run.final_primary} answers, but the table or key that clients write to is gone"
             return inconclusive_result(self.name, gone)
@@ -128,6 +143,30 @@ class Liveness(Checker):
             )
         return self._violation(run, "nodes-catch-up", f"the nodes did not converge {within}")
 
+    def _not_required(self, run: RecordedRun, why: str) -> CheckResult:
+        """Return the result if the cluster was allowed not to recover in full. Such a result is never a pass."""
+        if not run.recovery_expected or (run.recovered and run.settled is not False and not run.catching_up):
+            return not_applicable(self.name, why)
+        return inconclusive_result(self.name, _describe_exits(run) if run.unexpected_exits else why)
+
+    def _failed_recovery(
+        self, run: RecordedRun, loops: Mapping[str, Sequence[UnexpectedExit]]
+    ) -> CheckResult:
+        exits, faults = loops[min(loops)], _crashes(run).faults()[-3:]
+        title = f"the recovery failed, because {names(loops)} kept exiting"
+        if unreadable := RunFacts(run).ledger.unread():
+            title += f", which left {plural(unreadable, 'acknowledged write')} unreadable"
+        title += f": {exits[-1].description}"
+        diagnosis = Diagnosis(
+            clause=crash_loops.CLAUSE,
+            title=title,
+            sentence="The servers ran before the faults, and the guarantees cover these faults. After they were "
+            f"healed, the server on {min(loops)} exited {len(exits)} times.",
+            steps=in_order((*map(fault_step, faults), decisive(exits[0].at_ns, exits[0].description))),
+            injections=tuple(fault.id for fault in reversed(faults)),
+        )
+        return result_of(self.name, title, [violation(title, diagnosis=diagnosis)])
+
     def _violation(self, run: RecordedRun, clause: str, title: str) -> CheckResult:
         faults = [fault for fault in run.injections if not (fault.compared or fault.never_injected)]
         lines = tuple(
@@ -135,6 +174,27 @@ class Liveness(Checker):
         )
         diagnosis = _diagnosis(run, clause, title, [fault for fault in faults if not fault.idle])
         return result_of(self.name, title, [violation(title, *lines, diagnosis=diagnosis)])
+
+
+def _crashes(run: RecordedRun) -> crash_loops.Crashes:
+    return crash_loops.Crashes(
+        run.unexpected_exits, run.contract, run.injections, run.stopped_ns, run.recovery_s
+    )
+
+
+def _describe_exits(run: RecordedRun) -> str:
+    summary = f"not all nodes recovered: {run.unexpected_exits[0].description}"
+    return f"{summary}; the cause may be {cause}" if (cause := _crashes(run).other_cause()) else summary
+
+
+def _slow_starters(run: RecordedRun) -> set[str]:
+    """Return the nodes that a heal started, and that did not exit, but were silent for half of `recovery_s`."""
+    kills = (fault for fault in run.injections if fault.has_effect(Effect.KILLED))
+    started_ns = dict(sorted((node, kill.until_ns or 0) for kill in kills for node in kill.targets))
+    late_ns = max((run.stopped_ns, *started_ns.values())) + run.recovery_s / 2 * 1e9
+    samples = [one for one in run.statuses if started_ns.get(one.node, late_ns) < one.at_ns < late_ns]
+    not_slow = {one.node for one in samples if one.role} | {crash.node for crash in run.unexpected_exits}
+    return {one.node for one in samples} - not_slow
 
 
 def _has_primary(run: RecordedRun) -> bool:

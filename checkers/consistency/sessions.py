@@ -27,6 +27,7 @@ from checkers.evidence.surviving_writes import (
     SurvivingWrite,
     SurvivingWrites,
     miss_diagnosis,
+    unless_unread,
     without_final_state,
 )
 from checkers.evidence.text import at, seconds
@@ -117,7 +118,8 @@ class Sessions(Checker):
             summary += f"; not applicable: {exemption}"
             return result_of(self.name, summary, statistics=statistics, applies=False)
         fencing = (_late_finding(*map(facts.ledger.write, rows)) for rows in late[:EXPLANATIONS])
-        return result_of(self.name, summary, (*_findings(run, violations), *fencing), statistics=statistics)
+        findings = (*_findings(run, violations), *fencing)
+        return unless_unread(run, result_of(self.name, summary, findings, statistics=statistics))
 
 
 class _Clients:

@@ -19,6 +19,7 @@ from checkers.evidence.surviving_writes import (
     SurvivingWrites,
     describe_miss,
     miss_diagnosis,
+    unless_unread,
     without_final_state,
 )
 from checkers.evidence.text import seconds
@@ -63,7 +64,9 @@ class Recency(Checker):
             return not_applicable(self.name, "the primary answered no read")
         reads_checked = plural(answered, "read")
         if not stale:
-            return result_of(self.name, f"{reads_checked} showed every earlier write that survived")
+            return unless_unread(
+                run, result_of(self.name, f"{reads_checked} showed every earlier write that survived")
+            )
         groups: dict[str, list[tuple[Operation, SurvivingWrite]]] = {}
         for read, write in stale:
             groups.setdefault(_answered_by(read, write), []).append((read, write))
@@ -124,7 +127,7 @@ class Staleness(Checker):
             for write in surviving.missed(read, before_ns=read.call_ns - round(_bound_ns(read) * (1 + DRIFT)))
         ]
         if not stale:
-            return result_of(self.name, f"{reads_checked} stayed within the bound")
+            return unless_unread(run, result_of(self.name, f"{reads_checked} stayed within the bound"))
         summary = f"of {reads_checked}, {len({read.id for read, _ in stale})} exceeded the bound"
         role = f"a read with a bound of {seconds(_bound_ns(stale[0][0]))}"
         what = "returned older data than the client allowed"

@@ -49,6 +49,7 @@ from harness.api import (
     SettingError,
     Verdict,
     inconclusive_finding,
+    inconclusive_result,
     not_applicable,
     result_of,
     violation,
@@ -170,7 +171,7 @@ class RunTransactions(Checker):
             return not_applicable(self.name, why)
         if why_not_ordered(run):
             if run.final_primary is None:
-                return not_applicable(self.name, NO_FINAL_STATE)
+                return inconclusive_result(self.name, NO_FINAL_STATE)
             lost = lost_branches(run)
         transactions = _list_transactions(run, lost.ids)
         unanswered = list(unanswered_transactions(run))

@@ -12,6 +12,7 @@ from typing import Any
 from checkers.consistency.transactions import FORBIDDEN, ModelOptions
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.keys import answers_of, increments, unanswered_transactions
+from checkers.evidence.surviving_writes import unless_unread
 from checkers.evidence.text import NO_FINAL_STATE, at, last_fault, with_explanation
 from harness.api import (
     Checker,
@@ -61,7 +62,8 @@ class Transfers(Checker):
         elif not run.left_down:
             findings.append(inconclusive_finding(NO_FINAL_STATE))
         statistics = {"audits": len(audits), "wrong_totals": len(unbalanced), "wrong_balances": len(wrong)}
-        return result_of(self.name, summary, (*_wrong_balances(run, wrong), *findings), statistics=statistics)
+        findings = [*_wrong_balances(run, wrong), *findings]
+        return unless_unread(run, result_of(self.name, summary, findings, statistics=statistics))
 
 
 def _is_audit(run: RecordedRun, transaction: Operation) -> bool:

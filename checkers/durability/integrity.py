@@ -31,6 +31,7 @@ from harness.api import (
     checker,
     decisive,
     inconclusive_finding,
+    inconclusive_result,
     not_applicable,
     result_of,
     runbook,
@@ -261,6 +262,8 @@ class Integrity(Checker):
             return not_applicable(self.name, "the system has not checked its files")
         tools = names(dict.fromkeys(inspection.by for inspection in run.inspections.values()))
         damaged = {node: inspection for node, inspection in run.inspections.items() if inspection.damage}
+        if not damaged and run.settled is False and (unchecked := {*run.contract.nodes} - {*run.inspections}):
+            return inconclusive_result(self.name, f"{tools} could not check the files of {names(unchecked)}")
         if not damaged:
             return result_of(self.name, f"{tools} found no damage on {names(run.inspections)}")
         damaged_disks = set(runbook.affected_nodes(run.injections, UNRELIABLE_DISK)) & set(run.contract.nodes)

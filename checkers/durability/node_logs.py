@@ -25,7 +25,7 @@ from checkers.evidence.arrays import Mask
 from checkers.evidence.epochs import Lineage
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.missing_copies import DISK_ERROR
-from checkers.evidence.text import at, last_fault, with_explanation, write_steps
+from checkers.evidence.text import at, last_fault, names, with_explanation, write_steps
 from harness.api import (
     Applied,
     Checker,
@@ -46,6 +46,7 @@ from harness.api import (
     Verdict,
     decisive,
     inconclusive_finding,
+    inconclusive_result,
     not_applicable,
     result_of,
     violation,
@@ -73,6 +74,13 @@ class Retention(Checker):
             elif not isinstance(event, Applied):
                 findings.extend(logs[event.node].apply(event))
         restarts = plural(sum(log.restarts for log in logs.values()), "restart")
+        reported_ns = {event.node: event.at_ns for event in run.events if isinstance(event, Started)}
+        silent = {
+            crash.node for crash in run.unexpected_exits if crash.at_ns > reported_ns.get(crash.node, 0)
+        }
+        silent -= {event.node for event in run.events if isinstance(event, Damaged)}
+        if silent and run.settled is False and not (findings or run.left_down):
+            return inconclusive_result(self.name, f"{names(silent)} exited, and did not report a log again")
         if not findings and not any(log.restarts for log in logs.values()):
             return not_applicable(self.name, "no node restarted")
         if not findings:

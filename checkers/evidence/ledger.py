@@ -105,6 +105,10 @@ class Ledger(Struct, frozen=True, kw_only=True):
         """Return the mask of acknowledged rows that the final reads should have shown, but did not."""
         return self.acknowledged() & self.covered & ~self.present
 
+    def unread(self) -> int:
+        """Return the number of acknowledged operations that wrote a key which the final reads left out."""
+        return self.operations(self.acknowledged() & ~self.covered)
+
     def last_reads(self, keys: set[str]) -> dict[str, Operation]:
         """Return the last of the final reads of each key."""
         return {key: read for read in self.final_reads for key in keys.intersection(read.args[0])}

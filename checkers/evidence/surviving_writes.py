@@ -31,6 +31,7 @@ from harness.api import (
     Operation,
     Permit,
     RecordedRun,
+    Verdict,
     decisive,
     inconclusive_result,
     not_applicable,
@@ -130,6 +131,15 @@ def without_final_state(checker: str, run: RecordedRun) -> CheckResult | None:
     if run.left_down:
         return not_applicable(checker, NO_RECOVERY)
     return inconclusive_result(checker, NO_FINAL_STATE) if run.final_primary is None else None
+
+
+def unless_unread(run: RecordedRun, result: CheckResult) -> CheckResult:
+    """Return `result`, but make a pass inconclusive if the final reads left out an acknowledged write's key."""
+    if result.outcome != Verdict.PASSED or run.left_down or not (unread := RunFacts(run).ledger.unread()):
+        return result
+    return inconclusive_result(
+        result.checker, f"{plural(unread, 'acknowledged write')} could not be read in the end"
+    )
 
 
 def describe_miss(read: Operation, write: SurvivingWrite, *, role: str) -> tuple[str, ...]:

@@ -67,6 +67,8 @@ def fenced(run: RecordedRun) -> Answer:
             f"{election.node} had become primary of epoch {election.epoch} at {at(election.at_ns)}",
             residual_s=residual_ns / 1e9,
         )
+    if unread := facts.ledger.unread():
+        return not_shown(f"{plural(unread, 'acknowledged write')} could not be read in the end")
     who = names({former for former, _ in returned})
     summary = f"{who} came back and acknowledged no write that was then lost"
     if late:
@@ -117,7 +119,7 @@ def failover(run: RecordedRun, *, expected: bool) -> Answer:
         wrote = (op for op in run.history if op.outcome is Outcome.OK and run.workload.writes(op))
         nodes = {op.node for op in wrote if op.node is not None}
         seen = f"{names(nodes)} acknowledged writes" if len(nodes) > 1 else None
-    return broken(seen) if seen else met("no other node became the primary")
+    return broken(seen) if seen else (not_shown if run.cut_short else met)("no other node became the primary")
 
 
 def _before_final_cut(run: RecordedRun) -> RecordedRun:

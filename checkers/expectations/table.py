@@ -20,6 +20,7 @@ from checkers.expectations.windows import During, Ratio
 from harness.api import Answer, Expectation, RecordedRun, SettingError, broken, met, not_shown
 from harness.api.checker import Results
 from harness.text import lost_of, plural
+from harness.verdict import Verdict
 
 Value = TypeVar("Value", During, Ratio)
 
@@ -103,7 +104,7 @@ def _check_count(
     if choice == "shown":
         return met(seen) if count else not_shown(seen)
     if not count:
-        return met(seen)
+        return not_shown(seen) if run.cut_short else met(seen)
     answer = broken(f"{seen}, and none is expected")
     return (
         _group_under(answer, results, checker, statistic, answer.seen) if checker == "dirty-read" else answer
@@ -122,6 +123,9 @@ def _recovered(expected: bool, run: RecordedRun, results: Results) -> Answer:
     seen += f" after the last heal{helped}"
     if (run.recovered and not helped) is expected:
         return met(seen)
+    liveness = next((result for result in results if result.checker == "liveness"), None)
+    if expected and run.unexpected_exits and liveness and liveness.verdict is Verdict.INCONCLUSIVE:
+        return not_shown(liveness.summary)
     return _group_under(broken(seen), results, "liveness", "recovered", seen)
 
 

@@ -16,7 +16,7 @@ from harness import host, plugins
 from harness.analysis import checking, grouping, preconditions, statistics, step_preconditions
 from harness.analysis.checking import detect_damaged_history, out_of_memory, run_catching_errors
 from harness.analysis.grouping import steps_of
-from harness.api import System, checker
+from harness.api import System, checker, crash_loops
 from harness.api.checker import (
     Answer,
     CheckResult,
@@ -137,6 +137,7 @@ def build_recorded_run(recording: Recording, state: RunState, limits: Limits) ->
         stalled_primary=state.stalled_primary,
         inspections=state.inspections,
         unexpected_exits=state.unexpected_exits,
+        restarted=state.restarted,
         external_kills_possible=not assembly.is_simulator(scenario.backend),
         sealed=state.sealed,
         shortest_timeout_s=shortest_timeout_s(recording.system),
@@ -241,7 +242,9 @@ def _conclude(
         injections=tuple(run.injections),
         warnings=(*state.warnings, *cut),
     )
-    if state.final_primary is None and (state.error or state.recovered is None):
+    if any(cause.clause == crash_loops.CLAUSE for cause in result.causes):
+        result = replace(result, causes=tuple(cause for cause in result.causes if not _is_unexplained(cause)))
+    elif state.final_primary is None and (state.error or state.recovered is None):
         result = replace(result, causes=tuple(_without_redundant_causes(result)))
     # Take the loss statistics from the first checker that counts lost writes.
     losses = next((check.statistics for check in checks if "lost" in check.statistics), None)
@@ -252,9 +255,13 @@ def _without_redundant_causes(result: RunResult) -> Iterator[RootCause]:
     """Yield the result's causes, except for inconclusive ones that only repeat that the run ended early."""
     explained = result.error is not None
     for cause in result.causes:
-        if not explained or cause.clause or cause.verdict is not Verdict.INCONCLUSIVE:
+        if not (explained and _is_unexplained(cause)):
             yield cause
         explained = explained or cause.checker == preconditions.NAME
+
+
+def _is_unexplained(cause: RootCause) -> bool:
+    return cause.verdict is Verdict.INCONCLUSIVE and not cause.clause
 
 
 def _with_losses(result: RunResult, losses: Mapping[str, Any]) -> RunResult:

@@ -145,6 +145,8 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
     """The largest difference between the clocks of two nodes or clients."""
     unexpected_exits: tuple[UnexpectedExit, ...] = ()
     """The system's processes that exited without being killed by a fault."""
+    restarted: tuple[str, ...] = ()
+    """The nodes whose server Acked restarted during recovery, because it had exited."""
     external_kills_possible: bool = True
     """Something outside the run may have killed a process. False in a simulation."""
     sealed: bool = False

@@ -232,7 +232,8 @@ class RunContext:
         last_line = self.mask.text(unexpected_exit.last_line)
         self.state.unexpected_exits += (replace(unexpected_exit, at_ns=at_ns, last_line=last_line),)
         self.died.set()
-        if self.started.is_set() and not self.simulated:  # an exit during startup is reported as an error
+        # An exit during startup is reported as an error, and a crash loop warns only once.
+        if self.started.is_set() and not (self.simulated or unexpected_exit.node in self.state.restarted):
             self.observer.on_warning(unexpected_exit.description)
 
     def _on_port_conflict(self, message: str) -> None:

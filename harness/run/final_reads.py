@@ -19,6 +19,7 @@ from harness.history.history import History, Invocation, Outcome, Reply
 from harness.history.reader import read_recorded
 from harness.history.record.run_directory import HISTORY_FILE
 from harness.run.context import RunContext
+from harness.run.readiness import looping_nodes
 from harness.run.session import ABSENT_CONFIRMATIONS, CallResult, Session, harness_session
 from harness.run.status import ask
 from harness.tasks import together
@@ -84,6 +85,8 @@ def _survey(history: History, workload: Workload) -> tuple[tuple[str, ...], bool
 async def _examine(run: RunContext, keys: tuple[str, ...], node: str, *, proven: bool) -> str | None:
     """Read all keys from a node, and have the system check its files. Return an error message, or None."""
     system, state = run.system, run.state
+    if node in looping_nodes(run):
+        return f"{node} could not be read, because its server keeps exiting"
     try:
         if state.final_primary not in (None, node):
             await system.open_copy(node)

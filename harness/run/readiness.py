@@ -7,7 +7,7 @@ they are recorded and checked like all other writes.
 import asyncio
 import contextlib
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from harness import plugins
 from harness.api import Contract
 from harness.api.contract import Failover
+from harness.api.crash_loops import Crashes
 from harness.api.system import STATUS_S, NodeStatus, Role, System, primary_of
 from harness.api.workload import Element
 from harness.errors import HarnessError, NodeError, UsageError
@@ -133,7 +134,7 @@ async def write_until_acknowledged(
                 statuses = await ask(run.system, run.nodes)
                 if progress is not None:
                     progress.take(statuses, loop.time())
-                if await _awaits_operator(run, statuses):
+                if await _cannot_recover(run, statuses):
                     deadline_s = round(deadline_s - left_s, 1)
                     break
                 if (primary := primary_of(statuses)) is not None and writes:
@@ -194,9 +195,32 @@ async def _why_unseen(run: RunContext, element: Element, node: str) -> str:
 
 
 async def dead_nodes(run: RunContext) -> tuple[str, ...]:
+    """Return the nodes whose server has crashed and will stay down, so that callers need not wait for them."""
+    return looping_nodes(run) if restarts_servers(run) else await crashed_nodes(run)
+
+
+def restarts_servers(run: RunContext) -> bool:
+    """Return whether Acked restarts the servers that have exited, to find out whether they keep exiting."""
+    applies = run.scenario.recovery_expected and not (run.simulated or run.scenario.compose)
+    return applies and bool(run.state.unexpected_exits) and not _crashes(run).other_cause()
+
+
+def looping_nodes(run: RunContext) -> tuple[str, ...]:
+    """Return the nodes whose server is in a crash loop."""
+    return tuple(_crashes(run).loops()) if restarts_servers(run) else ()
+
+
+def _crashes(run: RunContext) -> Crashes:
+    exits, stopped_ns = run.state.unexpected_exits, run.state.final_cut_ns or run.state.stopped_ns or 0
+    return Crashes(
+        exits, run.system.contract(), run.injections.injections, stopped_ns, run.scenario.recovery_s
+    )
+
+
+async def crashed_nodes(run: RunContext) -> tuple[str, ...]:
     """Return the nodes whose server has crashed, and that have no process left that could restart it.
 
-    Callers use this to avoid waiting for such nodes. The result is empty in a simulation, where time is virtual.
+    The result is empty in a simulation, where time is virtual.
     """
     died = set() if run.simulated else {crash.node for crash in run.state.unexpected_exits}
     dead: list[str] = []
@@ -206,8 +230,11 @@ async def dead_nodes(run: RunContext) -> tuple[str, ...]:
     return tuple(dead)
 
 
-async def _awaits_operator(run: RunContext, statuses: Mapping[str, NodeStatus]) -> bool:
-    """Return whether the primary has crashed and the remaining replicas need a manual promotion."""
+async def _cannot_recover(run: RunContext, statuses: Mapping[str, NodeStatus]) -> bool:
+    """Return whether crashes have left too few nodes, or only replicas that need a manual promotion."""
+    too_few = len(statuses) < run.system.contract().copies.count
+    if too_few and {*statuses, *looping_nodes(run)}.issuperset(run.nodes):
+        return True
     others = {node for node in run.nodes if node not in statuses or statuses[node].role is not Role.REPLICA}
     if not others or run.system.contract().failover.kind is not Failover.MANUAL:
         return False
@@ -236,15 +263,23 @@ class Settling(NamedTuple):
     catching_up: Mapping[str, int | None] = {}
 
 
-async def settle(system: System, nodes: tuple[str, ...], *, deadline_s: float) -> Settling:
+async def settle(
+    system: System,
+    nodes: tuple[str, ...],
+    *,
+    deadline_s: float,
+    given_up: Callable[[], Collection[str]] = tuple,
+) -> Settling:
     """Wait until all nodes have applied the same offset, or until a node has made no progress for `deadline_s`.
 
     If the nodes keep making progress without converging, give up after `deadline_s` plus `CATCH_UP_S`. If the
-    system reports no offsets, the wait ends as soon as every node answers.
+    system reports no offsets, the wait ends as soon as every node answers. The nodes that `given_up` returns
+    are ignored.
     """
     loop, contract = asyncio.get_running_loop(), system.contract()
     progress, began_s = NodeProgress(contract), loop.time()
     while True:
+        nodes = tuple(node for node in nodes if node not in given_up())
         statuses = await ask(system, nodes)
         complaint = _unsettled(statuses, nodes)
         if complaint is None:
@@ -264,7 +299,7 @@ def _unsettled(statuses: dict[str, NodeStatus], nodes: tuple[str, ...]) -> str |
     if silent:
         return f"{', '.join(silent)} did not answer"
     applied = {node: status.applied for node, status in statuses.items()}
-    if len(set(applied.values())) == 1:
+    if len(set(applied.values())) <= 1:
         return None
     return "the applied offsets differed: " + ", ".join(
         f"{node}: {'unknown' if offset is None else offset}" for node, offset in applied.items()

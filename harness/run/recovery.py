@@ -2,6 +2,7 @@
 
 If the system does not guarantee to elect a primary by itself, the harness acts as a human operator and promotes a
 node. `harness.api.runbook` decides when that is needed. The promotion is recorded like a fault injection.
+The harness also restarts servers that exit, as `harness.api.crash_loops` describes.
 """
 
 import asyncio
@@ -10,6 +11,7 @@ import dataclasses
 import math
 from collections import deque
 from collections.abc import Mapping
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -27,7 +29,10 @@ from harness.run.readiness import (
     DataMissingError,
     NodeProgress,
     Settling,
+    crashed_nodes,
     dead_nodes,
+    looping_nodes,
+    restarts_servers,
     settle,
     write_until_acknowledged,
 )
@@ -35,18 +40,27 @@ from harness.run.session import Session, harness_session
 from harness.run.status import ask, describe_status_errors, extremes
 from harness.scenario import assembly
 from harness.scenario.scenario import FaultStep
+from harness.tasks import cancel_and_wait
 
 REACH_S = 10.0
 """How long the operator waits for all nodes to answer before it chooses one to promote."""
 
 _PAUSE_S = 0.2
+_RESTART_S = 0.5
+"""How long a server stays down before Acked restarts it. Its adapter may restart it in the meantime."""
 
 
 async def recover(run: RunContext) -> None:
     """Wait for the system to recover, and record how far it got."""
     run.history_file.check()
     with run.phase("recover"):
-        await run.with_grace(_recover(run))
+        # In a simulation, an extra task would change the history.
+        restarts = None if run.simulated else asyncio.create_task(_restart_crashed_servers(run))
+        try:
+            await run.with_grace(_recover(run))
+        finally:
+            if restarts and (error := await cancel_and_wait(restarts)):
+                run.warn("a server that had exited could not be restarted", error)
 
 
 async def cut_power(run: RunContext) -> None:
@@ -112,6 +126,20 @@ async def check_adapter_health(run: RunContext) -> None:
         if failed:
             state.recovered = state.settled = state.protected = None
         raise
+
+
+async def _restart_crashed_servers(run: RunContext) -> None:
+    """Restart each server that has exited, until it is in a crash loop. Runs until it is canceled."""
+    await run.died.wait()
+    while True:
+        crashed = await crashed_nodes(run)
+        await asyncio.sleep(min(_RESTART_S, run.scenario.recovery_s / 40))
+        for node in await crashed_nodes(run):
+            if node in crashed and restarts_servers(run) and node not in looping_nodes(run):
+                run.state.restarted = tuple(sorted({*run.state.restarted, node}))
+                await run.world.hold(node)
+                with contextlib.suppress(NodeError):  # an adapter may report that the server has exited again
+                    await run.world.release(node)
 
 
 async def _recover(run: RunContext) -> None:
@@ -197,10 +225,9 @@ async def _settle(run: RunContext, session: Session, wait_s: float) -> Settling:
     rebuilt while a commit is waiting for a standby, that commit is invisible on the replica until the next commit.
     """
     dead = await dead_nodes(run)
-    settling = await settle(
-        run.system, tuple(node for node in run.nodes if node not in dead), deadline_s=wait_s
-    )
-    if dead:
+    alive = tuple(node for node in run.nodes if node not in dead)
+    settling = await settle(run.system, alive, deadline_s=wait_s, given_up=partial(looping_nodes, run))
+    if dead := dead or looping_nodes(run):
         return Settling(complaint=settling.complaint or f"{', '.join(dead)} stayed down", settled=False)
     if not run.rejoined_late or settling.complaint is not None or run.system.contract().copies.degrades:
         return settling
@@ -224,7 +251,8 @@ async def _rescue(run: RunContext) -> bool:
     if runbook.reason(system.contract(), run.injections.injections, events, counted=counted) is None:
         return False
     try:
-        await _promote_most_advanced(run, run.nodes, "by the runbook")
+        nodes = tuple(node for node in run.nodes if node not in looping_nodes(run))
+        await _promote_most_advanced(run, nodes, "by the runbook")
     except Exception as error:  # the system's code may raise anything
         if not isinstance(error, NodeError):
             run.save_traceback(error)

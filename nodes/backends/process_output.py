@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from harness import files
+from harness.api.crash_loops import OTHER_CAUSES
 from harness.api.machine import LOG_CUT, MACHINE, ClusterConfig, OnLine, UnexpectedExit
 from harness.errors import DirectoryError, NodeError
 from nodes.agent.linux.boot import KILLED
@@ -39,8 +40,8 @@ _REASONS = (
         r"|[Aa]ssertion\b.* fail|==> .* is not true|^# +SIG[A-Z]+ \(0x"
     ),
     re.compile(
-        r"address already in use|cannot assign requested|unrecognized|unknown (variable|option|field)"
-        r"|cannot allocate memory|not defined|invalid value|^caused by",
+        r"unrecognized|unknown (variable|option|field)|not defined|invalid value|^caused by|"
+        + "|".join(OTHER_CAUSES.values()),
         re.IGNORECASE,
     ),
     re.compile(

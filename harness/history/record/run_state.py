@@ -58,6 +58,7 @@ class RunState(Struct, kw_only=True):
     warnings: tuple[str, ...] = ()
     caveats: tuple[str, ...] = ()
     unexpected_exits: tuple[UnexpectedExit, ...] = ()
+    restarted: tuple[str, ...] = ()
     saturation: Saturation | None = None
     sealed: bool = False
     installed: tuple[str, ...] = ()

@@ -229,15 +229,13 @@ def test_a_replaced_primary_may_show_a_waiting_write_only_to_a_read_that_names_i
     assert shown_early("get", roles=roles, others=others).verdict is Verdict.FAILED
 
 
-def test_the_finding_names_eager_peek_only_where_that_cures_it():
-    def advised(*reads, **more):
-        return "`eager_peek`" in shown_early(*reads, eager=False, **more).findings[0].diagnosis.sentence
+def test_a_finding_does_not_advise_a_declaration_that_would_hide_it():
+    assert "peek_shows" not in shown_early("peek", eager=False).findings[0].diagnosis.sentence
 
-    assert advised("peek")
+
+def test_an_eager_peek_exempts_only_peek():
     assert shown_early("peek", roles=[Role.PRIMARY] * 2, eager=False, peek=True).verdict is Verdict.PASSED
-    assert not advised("peek", guarantee=Guarantee.READS_LAST)
     for other in ("get", "get_within"):
-        assert not advised("peek", other)
         assert shown_early("peek", other, eager=False, peek=True).verdict is Verdict.FAILED
 
 

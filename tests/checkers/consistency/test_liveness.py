@@ -80,14 +80,14 @@ def test_liveness_is_inconclusive_if_writes_recovered_but_no_final_primary_is_kn
 @pytest.mark.parametrize("fault", ["bit-rot", "lying-flush"])
 def test_a_node_may_refuse_a_damaged_disk_and_stay_behind(fault):
     script = after(injection(0, fault, "n2"))
-    assert run_checker(script, recovered=True, final_primary="n1").verdict is Verdict.PASSED
+    assert run_checker(script, recovered=True, final_primary="n1").verdict is Verdict.INCONCLUSIVE
     assert run_checker(script, recovered=False).verdict is Verdict.FAILED, "two of three are enough"
 
 
 @pytest.mark.parametrize("mode", [Mode.SYNC, Mode.HYBRID])
 def test_without_a_member_of_the_sync_set_nothing_is_acknowledged(mode):
     faulted = after(injection(0, "lying-flush", "n1"), mode=mode, nodes=FIVE)
-    assert run_checker(faulted, recovered=False).verdict is Verdict.PASSED
+    assert run_checker(faulted, recovered=False).verdict is Verdict.INCONCLUSIVE
     faulted = after(injection(0, "kill", "n1"), mode=mode, nodes=FIVE)
     assert run_checker(faulted, recovered=False).verdict is Verdict.FAILED
 
@@ -101,7 +101,10 @@ def test_a_process_that_somebody_else_may_have_killed_is_inconclusive():
     )
     result = Liveness().check(run)
     assert result.verdict is Verdict.INCONCLUSIVE
-    assert result.summary == "not all nodes recovered: store on n2 was killed by SIGKILL"
+    assert result.summary == (
+        "not all nodes recovered: store on n2 was killed by SIGKILL; "
+        "the cause may be a signal from outside the run, as after a lack of memory"
+    )
 
 
 @pytest.mark.parametrize(
@@ -148,7 +151,7 @@ def test_a_process_that_exits_is_a_violation_even_if_the_cluster_could_not_recov
         is Verdict.FAILED
     )
     permitted = run_checker(script, recovered=False, unexpected_exits=(unexpected_exit,))
-    assert permitted.summary == "not expected to recover: only an operator can promote a node"
+    assert permitted.verdict is Verdict.INCONCLUSIVE
 
 
 def test_liveness_is_inconclusive_if_recovery_was_not_tried():
@@ -166,17 +169,17 @@ def test_liveness_is_inconclusive_if_recovery_was_not_tried():
         after(injection(0, "disk-loss", "n1", "n2"), mode=Mode.SEMI_SYNC, nodes=FIVE),
     ],
 )
-def test_a_cluster_that_may_stay_down_passes(script):
+def test_a_cluster_that_may_stay_down_is_inconclusive(script):
     script.events.append(WAITS)
     result = run_checker(script, recovered=False)
-    assert result.verdict is Verdict.PASSED
+    assert result.verdict is Verdict.INCONCLUSIVE
     assert result.summary.startswith("not expected to recover: ")
 
 
 def test_a_cluster_may_stay_down_if_the_scenario_expects_no_recovery():
     assert (
-        run_checker(after(injection(0, "kill", "n1")), recovered=False, expected=False).verdict
-        is Verdict.PASSED
+        run_checker(after(injection(0, "kill", "n1")), recovered=False, expected=False).outcome
+        == "not applicable"
     )
 
 
@@ -188,7 +191,7 @@ def test_any_two_of_five_disks_may_be_lost_and_no_third(mode):
     for lost in combinations(FIVE, 3):
         script = after(injection(0, "disk-loss", *lost), mode=mode, nodes=FIVE)
         script.events.append(WAITS)
-        assert run_checker(script, recovered=False).verdict is Verdict.PASSED
+        assert run_checker(script, recovered=False).verdict is Verdict.INCONCLUSIVE
 
 
 def test_semi_sync_may_lose_as_many_disks_as_replicas_confirm():
@@ -202,7 +205,7 @@ def test_semi_sync_may_lose_as_many_disks_as_replicas_confirm():
         ((), ("n1", "n2", "n3"), Verdict.FAILED),
         (("n3",), ("n1", "n2"), Verdict.FAILED),
         (("n1",), (), Verdict.FAILED),
-        (("n1",), ("n2",), Verdict.PASSED),
+        (("n1",), ("n2",), Verdict.INCONCLUSIVE),
         (("n1",), ("n1",), Verdict.FAILED),
     ],
 )
@@ -304,7 +307,7 @@ def test_a_cluster_that_an_operator_fails_to_recover_is_inconclusive():
 def test_a_node_with_a_new_disk_counts_again_once_it_reports_catching_up():
     script = after(*TWO_DISKS)
     script.events.append(WAITS)
-    assert run_checker(script, recovered=False, counted=("n3",)).verdict is Verdict.PASSED
+    assert run_checker(script, recovered=False, counted=("n3",)).verdict is Verdict.INCONCLUSIVE
     result = run_checker(script, recovered=False, counted=("n1", "n3"))
     assert result.verdict is Verdict.FAILED
     assert "no write was acknowledged" in result.summary
@@ -331,16 +334,16 @@ def test_a_cluster_that_cannot_have_a_primary_must_say_so():
 
 @pytest.mark.parametrize("event", [WAITS, DAMAGED])
 def test_a_cluster_that_reports_waiting_for_a_primary_is_not_a_violation(event):
-    assert run_checker(too_few_disks(event), recovered=False).verdict is Verdict.PASSED
+    assert run_checker(too_few_disks(event), recovered=False).verdict is Verdict.INCONCLUSIVE
 
 
 def test_a_missing_waiting_report_is_a_violation_only_if_a_node_could_have_made_it():
-    assert run_checker(too_few_disks(), recovered=True).verdict is Verdict.PASSED
-    assert run_checker(too_few_disks(), recovered=None).verdict is Verdict.PASSED
-    assert run_checker(too_few_disks(), recovered=False, recovery_s=2).verdict is Verdict.PASSED
-    assert run_checker(too_few_disks(), recovered=False, reports=False).verdict is Verdict.PASSED
+    assert run_checker(too_few_disks(), recovered=True).verdict is Verdict.INCONCLUSIVE
+    assert run_checker(too_few_disks(), recovered=None).verdict is Verdict.INCONCLUSIVE
+    assert run_checker(too_few_disks(), recovered=False, recovery_s=2).verdict is Verdict.INCONCLUSIVE
+    assert run_checker(too_few_disks(), recovered=False, reports=False).verdict is Verdict.INCONCLUSIVE
     nobody = after(injection(0, "disk-loss", "n1", "n2", "n3"))
-    assert run_checker(nobody, recovered=False).verdict is Verdict.PASSED
+    assert run_checker(nobody, recovered=False).verdict is Verdict.INCONCLUSIVE
 
 
 def test_a_cluster_with_a_primary_need_not_say_that_it_waits_for_one():
@@ -349,7 +352,7 @@ def test_a_cluster_with_a_primary_need_not_say_that_it_waits_for_one():
     )
     gone = SteppedDown(node="n3", at_ns=9, epoch=3, reason="a majority is out of reach")
     anew = Started(node="n3", at_ns=9, identity="n3", log_epoch=1, log_offset=1, applied=0)
-    assert run_checker(too_few_disks(elected), recovered=False).verdict is Verdict.PASSED
+    assert run_checker(too_few_disks(elected), recovered=False).verdict is Verdict.INCONCLUSIVE
     assert run_checker(too_few_disks(elected, gone), recovered=False).verdict is Verdict.FAILED
     assert run_checker(too_few_disks(elected, anew), recovered=False).verdict is Verdict.FAILED
 
@@ -391,7 +394,7 @@ def test_tcp_may_pause_for_as_long_as_a_partition_lasted(fault, verdict):
 def test_a_primary_whose_timeouts_are_unknown_is_not_a_violation():
     assert (
         run_checker(script_with_timeouts(Failover.MANUAL, reconnect_s=None), **STANDSTILLS[0]).verdict
-        is Verdict.PASSED
+        is Verdict.INCONCLUSIVE
     )
 
 

@@ -97,8 +97,8 @@ def test_a_write_that_both_branches_executed_counts_only_in_the_surviving_one(sh
     assert (result.outcome, result.statistics["left_out"]) == (verdict, 0 if shared else 2)
 
 
-def test_without_a_final_state_a_run_that_may_lose_writes_is_not_checked():
-    assert not RunTransactions().check(branched().run(None)).applies
+def test_without_a_final_state_a_run_that_may_lose_writes_is_inconclusive():
+    assert RunTransactions().check(branched().run(None)).outcome == "inconclusive"
 
 
 def test_a_run_of_list_append_is_inconclusive_if_all_its_reads_belong_to_a_lost_branch():

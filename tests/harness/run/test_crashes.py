@@ -166,12 +166,14 @@ class MineSystem(MineSystem):
 
 @pytest.mark.slow
 @pytest.mark.needs("machines")
-def test_a_crash_that_prevents_the_final_reads_is_the_headline(tmp_path: Path) -> None:
-    done = run_new_adapter(tmp_path, CRASHES_AT_A_RESTART, "run", "s.yaml", "--json", fault="kill: {}")
+def test_a_server_that_exits_at_every_start_fails_the_run(tmp_path: Path) -> None:
+    command = ("run", "s.yaml", "--json", "--set", "recovery_s=10")
+    done = run_new_adapter(tmp_path, CRASHES_AT_A_RESTART, *command, fault="kill: {}")
     result = json.loads(done.stdout)
-    assert done.returncode == 2 and result["headline"].startswith("1 of 3 servers crashed")
-    assert f"and {result['acknowledged']:,} acknowledged write" in result["headline"]
-    assert "cannot be read: server on n1 exited with status 2: fatal error: fault" in result["headline"]
+    assert (done.returncode, result["lost"]) == (1, None)
+    assert [cause["key"] for cause in result["causes"]] == ["liveness/failed-recovery"]
+    assert f"left {result['acknowledged']:,} acknowledged write" in result["headline"]
+    assert "unreadable: server on n1 exited with status 2: fatal error: fault" in result["headline"]
 
 
 def test_a_crash_loop_is_described_in_one_line() -> None:

@@ -258,8 +258,9 @@ class Appends(Workload):
         return (operation.args,) if operation.f == "append" else ()  # type: ignore[return-value]
 
     def sees(self, operation: Operation) -> Iterable[Element]:
-        for key, values in zip(operation.args[0], operation.value, strict=True):
-            yield from ((key, value) for value in values)
+        if operation.f == "peek":
+            for key, values in zip(operation.args[0], operation.value, strict=True):
+                yield from ((key, value) for value in values)
 
     def final_reads(self, keys: Iterable[str], node: str) -> Iterable[Invocation]:
         ordered = list(keys)

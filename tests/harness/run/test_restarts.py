@@ -1,0 +1,184 @@
+"""During recovery, Acked restarts servers that exit, and stops waiting once they are in a crash loop."""
+
+import json
+import subprocess
+import sys
+import time
+from collections import Counter
+
+import pytest
+
+from harness.analysis import run_analysis
+from harness.api import Failover, Mode, UnexpectedExit, Verdict
+from harness.api.crash_loops import Crashes
+from harness.history.record.recording import Recording
+from harness.history.record.summary import summarize
+from harness.report import summary_text
+from harness.run import final_reads, recovery
+from harness.scenario.scenario import FaultStep
+from tests.support.fakes.run import FakeRun
+from tests.support.fakes.store import FakeSystem
+
+
+class Exiting(FakeSystem):
+    """A store with a quorum. After their first start, the nodes in `failing` exit at the next `times` starts."""
+
+    def __init__(
+        self, failing, *, nodes=3, times=10_000, line="snapshot is empty", failover=Failover.AUTOMATIC
+    ):
+        super().__init__(nodes=nodes, mode=Mode.QUORUM)
+        self.failing, self.times, self.line, self.failover = failing, times, line, failover
+
+    def contract(self):
+        return super().contract().with_failover(kind=self.failover)
+
+    def primary(self):
+        running = sum(machine.running for machine in self.machines.values())
+        return super().primary() if 2 * running > len(self.nodes) else None
+
+    async def start(self, machine):
+        await super().start(machine)
+        if machine.name in self.failing and 1 < self.starts.count(machine.name) <= 1 + self.times:
+            machine.running = False
+            machine._config.on_unexpected_exit(
+                UnexpectedExit(
+                    node=machine.name,
+                    process="store",
+                    at_ns=time.monotonic_ns(),
+                    status=1,
+                    last_line=self.line,
+                )
+            )
+
+
+def execute(directory, system, recovery_s=2.0):
+    kill = FaultStep(fault="kill", target="all", at_s=0.1, for_s=0.05)
+    fake = FakeRun(directory, kill, nodes=len(system.nodes), recovery_s=recovery_s)
+    fake.system, fake.workload.checkers = system, ("durability", "liveness")
+    result = fake.execute()
+    again = run_analysis.analyze(Recording(directory, system=system, workload=fake.workload))
+    assert (again.verdict, again.causes) == (result.verdict, result.causes)
+    return result
+
+
+@pytest.mark.parametrize(
+    ("system", "lost"),
+    [
+        pytest.param(Exiting(["n1"], nodes=1), None, id="one node"),
+        pytest.param(Exiting(["n1", "n2", "n3"]), None, id="all"),
+        pytest.param(Exiting(["n1", "n2", "n3"], failover=Failover.MANUAL), None, id="manual failover"),
+        pytest.param(Exiting(["n1", "n2"]), None, id="majority"),
+        pytest.param(Exiting(["n3"]), 0, id="minority"),
+    ],
+)
+def test_a_crash_loop_is_the_only_cause_and_loses_no_write(tmp_path, system, lost):
+    result = execute(tmp_path, system)
+    assert (result.verdict, result.lost) == (Verdict.FAILED, lost)
+    assert [cause.key for cause in result.causes] == ["liveness/failed-recovery"]
+    assert {crash.node for crash in result.unexpected_exits} == set(system.failing)
+
+
+@pytest.mark.parametrize("failing", [["n1", "n2"], ["n3"]])
+def test_the_run_does_not_wait_for_servers_in_a_crash_loop(tmp_path, monkeypatch, failing):
+    """Each of these waits would exceed the time limit of the fake run."""
+    loops = Crashes.loops
+    monkeypatch.setattr(Crashes, "loops", lambda crashes: loops(crashes._replace(recovery_s=0)))
+    monkeypatch.setattr(recovery, "_RESTART_S", 0.01)
+    monkeypatch.setattr(final_reads, "PATIENCE_S", 10_000)
+    assert execute(tmp_path, Exiting(failing), recovery_s=100.0).verdict is Verdict.FAILED
+
+
+def test_a_server_that_comes_up_after_a_few_exits_is_read_and_does_not_fail_the_run(tmp_path):
+    system = Exiting(["n1", "n2", "n3"], times=3)
+    result = execute(tmp_path, system, recovery_s=10.0)
+    assert (result.verdict, result.lost) == (Verdict.INCONCLUSIVE, 0)
+    assert Counter(system.starts) == {"n1": 5, "n2": 5, "n3": 5}
+
+
+def test_a_server_with_a_port_conflict_is_not_restarted_and_no_list_shows_liveness_as_passed(
+    tmp_path, monkeypatch
+):
+    monkeypatch.setattr(final_reads, "PATIENCE_S", 0)
+    system = Exiting(["n1"], nodes=1, line="bind: address already in use", failover=Failover.MANUAL)
+    result = execute(tmp_path, system)
+    assert (result.verdict, system.starts) == (Verdict.INCONCLUSIVE, ["n1", "n1"])
+    for checks in (result.checks, summarize(result, directory=None).checks):
+        assert {check.verdict for check in checks} == {Verdict.INCONCLUSIVE}
+    assert not any("(passed)" in line for line in summary_text.lines(result, short=True))
+
+
+SERVER = """
+import json, os, socketserver, sys
+
+os.chdir(sys.argv[1])
+if not os.path.exists("format"):
+    with open("format", "w") as file:  # The content is never flushed, so a power cut leaves an empty file.
+        os.fsync(file.fileno())
+        os.fsync(os.open(".", os.O_RDONLY))
+        file.write("1")
+if not os.path.getsize("format"):
+    print("FATAL: the file format is empty", file=sys.stderr, flush=True)
+    os.abort()
+lists = {}
+
+
+class Handler(socketserver.StreamRequestHandler):
+    def handle(self):
+        request = json.loads(self.rfile.readline())
+        key, *element = request.get("args") or [None]
+        value = {"role": "primary"} if request["f"] == "status" else None
+        if request["f"] == "append":
+            lists.setdefault(key, []).extend(element)
+        elif request["f"] in ("get", "peek"):
+            value = lists.get(key, []) if request["f"] == "get" else [lists.get(name, []) for name in key]
+        self.wfile.write(json.dumps(value).encode())
+
+
+socketserver.TCPServer((sys.argv[2], 7000), Handler).serve_forever()
+"""
+
+CLIENT = """
+import json, socket, sys
+
+for line in sys.stdin:
+    request, answer = json.loads(line), {"outcome": "ok"}
+    try:
+        if request["f"] not in ("hello", "close"):
+            with socket.create_connection((request["server"]["address"], 7000), timeout=0.5) as server:
+                server.sendall(line.encode())
+                answer["value"] = json.load(server.makefile())
+    except (OSError, ValueError) as error:
+        answer = {"outcome": "info", "error": str(error)}
+    print(json.dumps({"id": request["id"], **answer}), flush=True)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.needs("power cuts")
+def test_a_program_that_aborts_at_every_start_after_a_power_cut_fails_the_run_and_the_check(tmp_path):
+    system = {
+        "modes": ["async"],
+        "ports": {"server": 7000},
+        "timeouts": {},
+        "contract": {"failover": "manual"},
+        "start": [sys.executable, "-S", "./server.py", "{directory}", "{address}"],
+        "client": [sys.executable, "-S", "./client.py"],
+    }
+    scenario = (
+        "{name: s, system: ./store.yaml, mode: async, nodes: 1, workload: {name: append, rate: 20},"
+        " time_limit_s: 2, recovery_s: 10, faults: [{power-cut: {}, target: n1, at_s: 1}]}"
+    )
+    files = {"server.py": SERVER, "client.py": CLIENT, "store.yaml": json.dumps(system), "s.yaml": scenario}
+    for name, text in files.items():
+        (tmp_path / name).write_text(text)
+
+    def acked(*args):
+        argv = [sys.executable, "-m", "harness", *args, "--json"]
+        done = subprocess.run(argv, cwd=tmp_path, capture_output=True, text=True, check=False, timeout=200)
+        assert done.returncode == 1, done.stdout + done.stderr
+        return json.loads(done.stdout)
+
+    result = acked("run", "s.yaml")
+    assert [cause["key"] for cause in result["causes"]] == ["liveness/failed-recovery"]
+    assert "unreadable: server on n1 was killed by SIGABRT: FATAL: the file format" in result["headline"]
+    assert acked("check", result["directory"], "--trust")["causes"] == result["causes"]

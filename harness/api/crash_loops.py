@@ -5,7 +5,7 @@ loop* if it exits at least `EXITS` times, and still exits after half of `recover
 recovery unless `other_cause` names a possible cause outside the system. Such a cause counts for all nodes, because
 a server may exit when its peers are missing.
 
-The run uses this module to decide when to stop waiting, and the checker `liveness` uses them for the verdict.
+The run uses this module to decide when to stop waiting, and the checker `liveness` uses it for the verdict.
 """
 
 import re

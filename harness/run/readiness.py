@@ -16,7 +16,7 @@ from harness import plugins
 from harness.api import Contract
 from harness.api.contract import Failover
 from harness.api.crash_loops import Crashes
-from harness.api.system import STATUS_S, NodeStatus, Role, System, primary_of
+from harness.api.system import STATUS_S, DeployedSystem, NodeStatus, Role, System, primary_of
 from harness.api.workload import Element
 from harness.errors import HarnessError, NodeError, UsageError
 from harness.history.history import Invocation, Operation, Outcome
@@ -201,7 +201,8 @@ async def dead_nodes(run: RunContext) -> tuple[str, ...]:
 
 def restarts_servers(run: RunContext) -> bool:
     """Return whether Acked restarts the servers that have exited, to find out whether they keep exiting."""
-    applies = run.scenario.recovery_expected and not (run.simulated or run.scenario.compose)
+    # A user's deployment has its own restart policy.
+    applies = run.scenario.recovery_expected and not (run.simulated or isinstance(run.system, DeployedSystem))
     return applies and bool(run.state.unexpected_exits) and not _crashes(run).other_cause()
 
 

@@ -23,21 +23,26 @@ EXITS = 6
 """This is one more than the number of starts that systemd allows by default."""
 
 OTHER_CAUSES = {
-    "a port conflict": r"address (is )?already in use|EADDRINUSE|AddrInUse|cannot assign requested"
-    r"|\bport .*in use",
+    "a port conflict": r"address (is )?(already )?in use|EADDRINUSE|AddrInUse|cannot assign requested"
+    r"|\bport .*(in use|taken|busy|allocated)|(cannot|can't|could not|failed to|unable to) (bind|listen)",
     "a lack of memory": r"out ?of ?memory|(cannot|can't|could not|failed to|unable to) allocate|MemoryError"
-    r"|bad_alloc|ENOMEM|(insufficient|not enough) memory|allocation (of .* )?failed|terminated by signal 9",
+    r"|bad_alloc|ENOMEM|(insufficient|not enough) memory|allocation (of .* )?failed|terminated by signal 9"
+    r"|memory (exhausted|limit exceeded)",
     "a limit or an error of the host": r"no space left|ENOSPC|quota exceeded|input/output error"
     r"|read-only file system|too many open files|pthread_create failed|can't start new thread",
     "a step that an operator must take": r"-check-aof|safe.to.bootstrap|heuristic-recover"
     r"|\ban (operator|administrator)\b|(operator|manual) (action|intervention|recovery|repair|step)"
-    r"|\b(run|use) .*(repair|--fix|--recover)|start (\w+ ){0,2}with --",
+    r"|\b(run|use) .*(repair|--fix|--recover)|start (\w+ ){0,2}with --|\bmanually\b|\bby hand\b"
+    r"|\b(re-?run|run|execute) .*(\brecover\b|fsck|--force)|\b(remove|delete) .*(\block|\bpid)(file)?\b"
+    r"|\b(for|needs|requires) (the )?operator\b|\b(operator|administrator) must\b",
 }
 """Regular expressions, which ignore case, for the messages of servers that exit through no defect of their own."""
 
 _TIMED_OUT = re.compile(r"timed out|timeout (while )?waiting|deadline exceeded", re.IGNORECASE)
 _STOPPED_FROM_OUTSIDE = {status for number in (1, 2, 9, 15, 24, 25) for status in (-number, 128 + number)}
 """SIGHUP, SIGINT, SIGKILL, SIGTERM, SIGXCPU and SIGXFSZ, also as a shell reports them."""
+_NOT_EXECUTED = (126, 127)
+"""The statuses with which a shell or the dynamic linker reports that it could not run a program."""
 
 _COVERED = {
     *(Effect.KILLED, Effect.PARTLY_KILLED, Effect.MEMORY_LOST, Effect.SHUT_DOWN, Effect.STOP_TIMED_OUT),
@@ -77,6 +82,8 @@ class Crashes(NamedTuple):
                     return cause
             if crash.status in _STOPPED_FROM_OUTSIDE:
                 return "a signal from outside the run, as after a lack of memory"
+            if crash.status in _NOT_EXECUTED:
+                return "a program or a library that is missing on the host"
             if crash.status >= 0 and _TIMED_OUT.search(crash.last_line):
                 return "a slow start"
         for fault in self.faults():

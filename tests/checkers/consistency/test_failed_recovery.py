@@ -84,6 +84,7 @@ def test_a_promotion_during_recovery_does_not_hide_the_crash_loop():
         pytest.param(exits(status=-signal.SIGKILL), id="OOM kill"),
         pytest.param(exits(status=137), id="OOM kill under a shell"),
         pytest.param(exits(status=-signal.SIGTERM), id="stopped from outside"),
+        pytest.param(exits(status=127), id="the program was removed"),
         pytest.param(exits(line="timed out waiting for the other members"), id="slow peers"),
         pytest.param(exits(["n1"], times=1, status=-9) + exits(["n2"]), id="a peer was killed"),
         pytest.param((replace(exits()[0], at_ns=ms(500)), *exits()), id="an exit before the fault"),
@@ -99,6 +100,10 @@ def test_other_exits_are_inconclusive(crashes, failover):
     [
         ("OSError: [Errno 98] Address already in use", "a port conflict"),
         ("Error: listen EADDRINUSE :::7000", "a port conflict"),
+        ("bind: Address in use", "a port conflict"),
+        ("cannot listen on 10.0.0.1:7000", "a port conflict"),
+        ("port 7000 is already taken", "a port conflict"),
+        ("store: memory exhausted", "a lack of memory"),
         ("MemoryError", "a lack of memory"),
         ("fatal error: runtime: out of memory", "a lack of memory"),
         ("memory allocation of 1048576 bytes failed", "a lack of memory"),
@@ -110,6 +115,10 @@ def test_other_exits_are_inconclusive(crashes, failover):
         ("You have to start server with --tc-heuristic-recover switch", "an operator"),
         ("wrong checksum; restart with --resync to rebuild this node", "an operator"),
         ("The shutdown was unclean. Run `store repair` first.", "an operator"),
+        ("unclean shutdown: run `store recover`, then start again", "an operator"),
+        ("the server did not stop cleanly; remove /data/store.lock and start it again", "an operator"),
+        ("this node must be resynchronized manually", "an operator"),
+        ("waiting for operator: see the runbook", "an operator"),
     ],
 )
 def test_a_message_that_names_another_cause_is_inconclusive_even_if_it_is_not_the_last(message, cause):

@@ -80,7 +80,9 @@ class Liveness(Checker):
         agreed = run.settled is not False and not run.catching_up
         came_back = run.recovered and agreed and run.protected is not False
         awaits_operator = any({sample.node: sample.needs_operator for sample in run.statuses}.values())
-        if run.recovery_expected and not (came_back or awaits_operator) and (loops := _crashes(run).loops()):
+        slow = _slow_starters(run)  # a server may exit because its peer is still starting
+        explained = came_back or awaits_operator or slow
+        if run.recovery_expected and not explained and (loops := _crashes(run).loops()):
             return self._failed_recovery(run, loops)
         if came_back and run.restarted:
             restarted = f"the cluster recovered only after Acked had restarted {names(run.restarted)}"
@@ -111,7 +113,7 @@ class Liveness(Checker):
                 return result_of(self.name, f"{promoted}, and all nodes agreed again")
             return inconclusive_result(self.name, f"{promoted}, but nothing shows that all nodes recovered")
         within = f"within {run.recovery_s:g} s after the faults were healed"
-        if slow := _slow_starters(run):
+        if slow:
             return inconclusive_result(
                 self.name, f"{names(slow)} may have been slow to start; try a longer recovery_s"
             )

@@ -152,12 +152,13 @@ def test_a_cluster_that_awaits_an_operator_is_inconclusive():
     assert check(galera, exits()).verdict is Verdict.INCONCLUSIVE
 
 
+@pytest.mark.parametrize("crashes", [(), exits(NODES[1:], line="n1: connection refused")])
 @pytest.mark.parametrize(("answers_ms", "verdict"), [(5_000, Verdict.FAILED), (15_000, Verdict.INCONCLUSIVE)])
-def test_a_cluster_that_takes_no_write_is_inconclusive_if_a_server_was_slow_to_start(answers_ms, verdict):
+def test_a_failure_to_recover_is_inconclusive_if_a_server_was_slow_to_start(crashes, answers_ms, verdict):
     samples = [
         StatusSample(
             at_ns=ms(STOPPED + time_ms), node="n1", role=Role.REPLICA if time_ms >= answers_ms else None
         )
         for time_ms in range(0, 20_000, 1000)
     ]
-    assert check(after(), (), statuses=samples).verdict is verdict
+    assert check(after(), crashes, statuses=samples).verdict is verdict

@@ -19,6 +19,9 @@ from harness.api.machine import UnexpectedExit
 CLAUSE = "failed-recovery"
 """The `Diagnosis.clause` of a crash loop."""
 
+CONTAINER = "the container"
+"""The `UnexpectedExit.process` of a container. Acked records only the last line of its log."""
+
 EXITS = 6
 """This is one more than the number of starts that systemd allows by default."""
 
@@ -82,6 +85,8 @@ class Crashes(NamedTuple):
                     return cause
             if crash.status in _STOPPED_FROM_OUTSIDE:
                 return "a signal from outside the run, as after a lack of memory"
+            if crash.process == CONTAINER:
+                return "explained earlier in the container's log"
             if crash.status in _NOT_EXECUTED:
                 return "a program or a library that is missing on the host"
             if crash.status >= 0 and _TIMED_OUT.search(crash.last_line):

@@ -22,6 +22,7 @@ from typing import ClassVar, NamedTuple
 from harness import files
 from harness.api import Backend, ClusterConfig, FaultyDisk, SystemConfig, UnexpectedExit, sharing, together
 from harness.api.compose import COMPOSE, Compose
+from harness.api.crash_loops import CONTAINER
 from harness.api.machine import CLIENTS, Check, require
 from harness.api.planning import DefaultMatrix
 from harness.errors import MissingError, NodeError, UsageError
@@ -261,7 +262,7 @@ class ComposeCluster(AddressSwitch):
                 report(
                     UnexpectedExit(
                         node=node,
-                        process="the container",
+                        process=CONTAINER,
                         at_ns=at_ns,
                         status=status,
                         last_line=reason,

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from checkers.consistency.liveness import Liveness
 from harness.api import Evidence, Failover, Mode, Role, UnexpectedExit, Verdict
+from harness.api.crash_loops import CONTAINER
 from harness.api.observer import StatusSample
 from nodes.backends.process_output import find_exit_reason
 from tests.support.checkers.recorded_runs import NODES, STOPPED, Script, ms
@@ -85,6 +86,7 @@ def test_a_promotion_during_recovery_does_not_hide_the_crash_loop():
         pytest.param(exits(status=137), id="OOM kill under a shell"),
         pytest.param(exits(status=-signal.SIGTERM), id="stopped from outside"),
         pytest.param(exits(status=127), id="the program was removed"),
+        pytest.param(tuple(replace(crash, process=CONTAINER) for crash in exits()), id="restarted by Docker"),
         pytest.param(exits(line="timed out waiting for the other members"), id="slow peers"),
         pytest.param(exits(["n1"], times=1, status=-9) + exits(["n2"]), id="a peer was killed"),
         pytest.param((replace(exits()[0], at_ns=ms(500)), *exits()), id="an exit before the fault"),

@@ -102,6 +102,10 @@ def copies_without_power(facts: RunFacts, loss: Attribution) -> tuple[Copy, ...]
     if not (loss.destroyer and loss.destroyer.has_effect(Effect.MEMORY_LOST)):
         return ()
     nodes, primary = set(loss.required).intersection(loss.destroyer.targets), facts.primary_of(loss.write)
+    for fault in facts.run.injections:
+        # A server that mishandles a failed flush or a full disk loses writes even if it waits for each flush.
+        if fault.has_effect(Effect.DISK_FAILED) and fault.from_ns < loss.destroyer.from_ns:
+            nodes.difference_update(fault.targets)
     on_replica_disks = (
         facts.contract.copies.count > 1 and facts.contract.copies.replica_storage is Medium.DISK
     )

@@ -74,6 +74,13 @@ def test_an_asynchronous_mode_requires_only_the_copy_of_the_primary():
     assert diagnosis_of(run).without_power == (Copy.PRIMARY_DISK,)
 
 
+@pytest.mark.parametrize("fault", ["flush-error", "disk-full"])
+def test_a_loss_after_a_disk_error_is_not_left_to_the_probe_to_explain(fault):
+    faults = (fault, ["n1"], 100, 250), ("power-cut", ["n1"], 300, 400)
+    diagnosis = diagnosis_of(lossy_run(*faults, mode=Mode.ASYNC, successor="n1"))
+    assert (diagnosis.clause, diagnosis.without_power) == ("forbidden-loss", ())
+
+
 def test_the_explanation_names_the_required_copy_and_not_the_tolerated_fault():
     assert diagnosis_of(lossy_run(*FLUSH_PENDING)).sentence == (
         "At 0.201 s n1 acknowledged the write; after the fault 'power-cut' on n3 at 0.300 s, n2 had taken over by "

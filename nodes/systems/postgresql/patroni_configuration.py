@@ -171,6 +171,10 @@ _RULES = {
         names=r"postgresql\.parameters_(primary|replica)|patroni\.synchronous_cross_site",
         effect="can change which copies a commit waits for. Acked ran without it",
     ),
+    "include": Rule(
+        names="include(_dir|_if_exists)?",
+        effect="names more parameters, which the verdict does not cover unless you pass them with --config",
+    ),
     "hook": Rule(
         names=r"postgresql\.(callbacks|pre_promote|before_stop)|bootstrap\.post_(init|bootstrap)",
         effect="runs a script that can change settings or failovers. Acked ran without it",

@@ -136,6 +136,7 @@ def test_a_harmless_value_or_an_overridden_line_is_neither_refused_nor_warned_of
         ("patroni", "postgresql: {recovery_conf: {recovery_min_apply_delay: 1h}}", "delays"),
         ("postgresql", "default_table_access_method = columnar", "only heap"),
         ("patroni", "postgresql: {callbacks: {on_role_change: /a.sh}}", "script"),
+        ("patroni", "postgresql: {parameters: {include_dir: conf.d}}", "does not cover"),
         ("patroni", "postgresql: {pre_promote: /a.sh}", "script"),
         ("patroni", "postgresql: {parameters_primary: {synchronous_commit: off}}", "without it"),
         ("patroni", "postgresql: {synchronous_commit: off}", "no effect"),

@@ -124,7 +124,8 @@ _RULES = {
     ),
     "no-network": _NO_REPLICA,
     **place_rules(
-        directories="datadir|log_bin|relay_log|innodb_((data|log_group)_home_dir|undo_directory|doublewrite_dir)",
+        directories="datadir|(log_bin|relay_log)(_index)?"
+        "|innodb_((data|log_group)_home_dir|undo_directory|doublewrite_dir|data_file_path)",
         address="bind_address",
     ),
     "engine": Rule(

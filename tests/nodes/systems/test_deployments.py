@@ -61,6 +61,8 @@ def deployment(*arguments):
         ("mysql", "loose-group_replication_group_seeds = a:1", "Group Replication"),
         ("mysql", "skip-grant-tables", "prevents replicas"),
         ("mysql", "ndbcluster", "NDB"),
+        ("mysql", "log-bin-index = /run/mysqld/binlog.index", "in memory"),
+        ("mysql", "innodb_data_file_path = /dev/shm/ibdata1:12M", "in memory"),
         ("mysql", "init_connect = 'SET sql_log_bin = 0'", "does not run statements"),
         ("mysql", "innodb_force_recovery = 1", "normal operation"),
         ("mysql", "replicate-wild-ignore-table = %.%\nreplicate-wild-ignore-table = a.%", "every table"),

@@ -53,6 +53,8 @@ def _parse(file: Path, text: str) -> Iterator[ConfigLine | Include]:
         path = file.parent / words[0]
         if name.lower() != "include":
             yield ConfigLine(_canonical(name), " ".join(words), origin)
+        elif words[1:]:
+            raise UsageError(f"{origin}: include takes one path; write a separate line for each file")
         elif re.search(r"[*?[]", path.name):
             # Acked expands only the last part of a path, so it rejects a pattern in a directory's name.
             optional = not re.search(r"[*?[]", str(Path(words[0]).parent))

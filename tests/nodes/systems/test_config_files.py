@@ -80,6 +80,7 @@ def test_only_the_name_of_a_path_address_command_or_secret_is_kept(system, text)
         ("mariadb", "[client]\n?include hunter2", "my.conf:2: unknown directive"),
         ("mariadb", "[client]\nincludedir hunter2", "my.conf:2: unknown directive"),
         ("mysql", "[client]\n?includedir hunter2", "my.conf:2: unknown directive"),
+        ("redis", "include a.conf hunter2", "my.conf:1: include takes one path"),
         ("redis", "include */hunter2*", "my.conf:1: the included files cannot be listed"),
         ("redis", "sentinel monitor hunter2 db 1 2", "my.conf:1: Acked does not read Sentinel's file"),
         ("redis", "hunter2", "my.conf:1: syntax error"),

@@ -8,6 +8,7 @@ from collections.abc import Hashable
 
 from msgspec.structs import replace
 
+from harness.api.configuration import Copy
 from harness.batch.records import Batch, JournalEntry, violations
 from harness.history.record.result import RootCause
 from harness.verdict import Verdict
@@ -40,6 +41,9 @@ def _link(cause: RootCause, probe: JournalEntry) -> RootCause:
     early = [violation for violation in violations(probe) if violation.checker == "copies"]
     if cause.verdict is not Verdict.FAILED or not missing or not early:
         return cause
+    # A probe has one finding for the primary's disk, and another for the replicas' disks.
+    on_primary = missing[0] is Copy.PRIMARY_DISK
+    early.sort(key=lambda violation: violation.key.endswith("primary-not-flushed") != on_primary)
     sentence = (
         f"The probe showed the likely cause: the system acknowledges writes before they are on {missing[0]}."
     )

@@ -28,12 +28,12 @@ LOSS = RootCause(
 )
 
 
-def conclude(broken=Copy.REPLICA_DISK, **differences):
+def conclude(broken=Copy.REPLICA_DISK, measured=(EARLY,), **differences):
     """Conclude a failed probe and a run that lost writes. `differences` change the summary of the latter."""
     suite = Verification(Plan(modes=(Mode.QUORUM,), fault_scenarios=("flush-pending", "probe")))
     copy = MeasuredCopy(copy=broken, nodes=2, guaranteed=1, guarantee="", state="broken", measured=0)
     summaries = {
-        "probe": {"causes": (EARLY,), "measurement": Measurement(copies=(copy,), behaves_as=None)},
+        "probe": {"causes": measured, "measurement": Measurement(copies=(copy,), behaves_as=None)},
         "flush-pending": {"causes": (LOSS,), "lost": 7, "forbidden": 7, **differences},
     }
     runs = (run.annotate(entry(run.name, Verdict.FAILED)) for run in suite.runs)
@@ -66,3 +66,9 @@ def test_the_loss_and_the_missing_flush_are_one_finding_and_one_block():
 )
 def test_an_unrelated_loss_remains_a_finding_of_its_own(differences):
     assert {finding.key for finding in conclude(**differences).findings} == {EARLY.key, LOSS.key}
+
+
+def test_a_loss_is_linked_to_the_finding_about_the_same_copy():
+    of_primary = replace(EARLY, key="copies/ack/primary-not-flushed")
+    findings = conclude(measured=(of_primary, EARLY)).findings
+    assert {finding.key: finding.lost for finding in findings} == {of_primary.key: 0, EARLY.key: 7}

@@ -7,8 +7,8 @@ depend on that, because they drop packets by address.
 
 import copy
 import re
-from collections.abc import Iterator, Mapping
-from ipaddress import IPv4Network
+from collections.abc import Collection, Iterator, Mapping
+from ipaddress import IPv4Address, IPv4Network
 from pathlib import PurePosixPath
 from typing import Any
 
@@ -40,7 +40,11 @@ _DROPPED = (
 )
 """The options of a service that refer to the user's own host or engine."""
 
-_SUBNETS = IPv4Network("10.201.0.0/16")
+_DEFAULT_POOLS = (
+    *(IPv4Network(f"172.{number}.0.0/16") for number in range(18, 32)),
+    *IPv4Network("192.168.0.0/16").subnets(new_prefix=20),
+)
+"""The subnets that Docker assigns by default, in order. Its default bridge has 172.17.0.0/16."""
 
 
 class Service(Struct, frozen=True, kw_only=True):
@@ -92,18 +96,19 @@ def rewrite(config: Document) -> Project:
     services = dict(_single_containers(config))
     used = dict.fromkeys(network for service in services.values() for network in service.get("networks", ()))
     pools = {name: _ipv4_pool(config.get("networks", {}).get(name) or {}) for name in used}
-    given = [IPv4Network(pool["subnet"], strict=False) for pool in pools.values() if pool]
-    spare = (subnet for subnet in _SUBNETS.subnets(new_prefix=24) if not any(map(subnet.overlaps, given)))
+    attached = [item for service in services.values() for item in service.get("networks", {}).items()]
+    members = {name: [member for network, member in attached if network == name] for name in used}
+    fixed = {name: {member["ipv4_address"] for member in members[name]} - {None} for name in used}
     networks, gateways = {}, {}
-    for name, pool in pools.items():
-        subnet = IPv4Network(pool["subnet"], strict=False) if pool else next(spare)
-        gateways[name] = pool.get("gateway") or str(subnet[1])
+    for name, subnet in _choose_subnets(pools, fixed).items():
+        gateways[name] = pools[name].get("gateway") or next(_free_addresses(subnet, fixed[name]))
         networks[name] = {"ipam": {"config": [{"subnet": str(subnet), "gateway": gateways[name]}]}}
-        members = [each["networks"][name] for each in services.values() if name in each.get("networks", ())]
-        taken = {gateways[name], *(member["ipv4_address"] for member in members)}
-        free = (address for address in map(str, subnet.hosts()) if address not in taken)
-        for member in members:
-            member["ipv4_address"] = member["ipv4_address"] or next(free)
+        dynamic = IPv4Network(pools[name].get("ip_range", subnet), strict=False)
+        free = _free_addresses(dynamic, {gateways[name], *fixed[name]})
+        for member in members[name]:
+            member["ipv4_address"] = member["ipv4_address"] or next(free, None)
+            if not member["ipv4_address"]:
+                raise UsageError(f"the network {name} has too few addresses in {dynamic} for its containers")
     copied: Document = {
         key: copy.deepcopy(config[key]) for key in ("name", "configs", "secrets") if key in config
     }
@@ -179,6 +184,31 @@ def _ipv4_pool(network: Document) -> Document:
     return next(
         (pool for pool in network.get("ipam", {}).get("config", ()) if "." in pool.get("subnet", "")), {}
     )
+
+
+def _choose_subnets(pools: Mapping[str, Document], fixed: Mapping[str, set[str]]) -> dict[str, IPv4Network]:
+    """Return each network's declared subnet, or else one around its `fixed` addresses, or else a default one."""
+    subnets = {name: IPv4Network(pool["subnet"], strict=False) for name, pool in pools.items() if pool}
+    for name in sorted(pools.keys() - subnets.keys(), key=lambda name: (not fixed[name], name)):
+        own = [IPv4Address(address) for address in fixed[name]]
+        taken = [
+            *subnets.values(),
+            *(IPv4Network(ip) for other in fixed.keys() - {name} for ip in fixed[other]),
+        ]
+        around = (IPv4Network((ip, bits), strict=False) for bits in (*range(24, 7, -1), 26, 28) for ip in own)
+        for subnet in around if own else _DEFAULT_POOLS:
+            if all(subnet[0] < ip < subnet[-1] for ip in own) and not any(map(subnet.overlaps, taken)):
+                subnets[name] = subnet
+                break
+        else:
+            raise UsageError(
+                f"Acked finds no subnet for the network {name}. Declare one in its `ipam.config`."
+            )
+    return subnets
+
+
+def _free_addresses(subnet: IPv4Network, taken: Collection[str]) -> Iterator[str]:
+    return (address for address in map(str, subnet.hosts()) if address not in taken)
 
 
 def _describe(name: str, services: Mapping[str, Document]) -> Service:

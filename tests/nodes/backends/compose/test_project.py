@@ -43,27 +43,50 @@ def test_a_service_that_could_affect_the_host_is_refused(options, named):
 
 def test_a_scaled_service_becomes_one_service_for_each_container():
     rewritten = project.rewrite(config(db={"deploy": {"replicas": 2}}, app={"depends_on": {"db": {}}}))
-    assert rewritten.services["db-2"].aliases == {"db", "db-2", "shop-db-2", "10.201.0.3"}
+    assert rewritten.services["db-2"].aliases == {"db", "db-2", "shop-db-2", "172.18.0.3"}
     assert list(rewritten.document["services"]["app"]["depends_on"]) == ["db-1", "db-2"]
 
 
 def test_networks_are_private_and_keep_the_addresses_that_the_user_chose():
     given = config(
         a={"networks": {"own": None, "outside": None}, "ports": [{"published": "5432"}]},
-        b={"networks": {"own": {"ipv4_address": "10.201.0.2"}}},
+        b={"networks": {"own": {"ipv4_address": "172.18.0.2"}}},
         sidecar={"network_mode": "service:b"},
     )
     given["networks"] = {
-        "own": {"ipam": {"config": [{"subnet": "10.201.0.0/24"}]}},
+        "own": {"ipam": {"config": [{"subnet": "172.18.0.0/24"}]}},
         "outside": {"external": True},
     }
     rewritten = project.rewrite(given)
-    assert rewritten.services["a"].addresses == {"own": "10.201.0.3", "outside": "10.201.1.2"}
+    assert rewritten.services["a"].addresses == {"own": "172.18.0.3", "outside": "172.19.0.2"}
     assert (rewritten.services["sidecar"].host, rewritten.services["sidecar"].addresses) == (
         "b",
-        {"own": "10.201.0.2"},
+        {"own": "172.18.0.2"},
     )
     assert "external" not in str(rewritten.document) and "ports" not in str(rewritten.document)
+
+
+@pytest.mark.parametrize(
+    ("addresses", "subnets"),
+    [
+        ({"lan": ["172.18.0.10"]}, {"lan": "172.18.0.0/24", "default": "172.19.0.0/16"}),
+        ({"lan": ["10.0.0.1", "10.0.3.7"]}, {"lan": "10.0.0.0/22", "default": "172.18.0.0/16"}),
+        ({"lan": ["10.0.1.0"]}, {"lan": "10.0.0.0/23", "default": "172.18.0.0/16"}),
+        (
+            {"lan": ["10.0.0.5"], "dmz": ["10.0.0.200"]},
+            {"lan": "10.0.0.0/26", "dmz": "10.0.0.192/26", "default": "172.18.0.0/16"},
+        ),
+    ],
+)
+def test_an_external_network_gets_a_subnet_that_contains_its_fixed_addresses(addresses, subnets):
+    services = {
+        ip: {"networks": {name: {"ipv4_address": ip}}} for name in addresses for ip in addresses[name]
+    }
+    networks = {name: {"external": True, "ipam": {}} for name in addresses}
+    rewritten = project.rewrite(config(app={}, **services) | {"networks": networks})
+    pools = {name: network["ipam"]["config"][0] for name, network in rewritten.document["networks"].items()}
+    assert {name: pool["subnet"] for name, pool in pools.items()} == subnets
+    assert services.keys().isdisjoint(rewritten.gateways.values())
 
 
 def relocate(directory, image_volumes=(), **mounts):

@@ -151,6 +151,7 @@ class Switchover(Fault):
 class _OperateOptions(Options, frozen=True):
     method: Annotated[str, Meta(description="the name of the method")]
     args: Annotated[Mapping[str, Any], Meta(description="the keyword arguments of the method")] = {}
+    within_s: Annotated[float, Meta(ge=30, lt=3600, description="how long the method may take")] = 30
 
 
 class Operate(Fault):
@@ -164,6 +165,7 @@ class Operate(Fault):
         read = _OperateOptions.read(options)
         self._method = read.method
         self._args = read.args
+        self.inject_s = read.within_s
 
     def bind(self, system: System) -> None:
         """Raise SettingError if the system lacks the method, or if the method does not accept the arguments."""
@@ -188,6 +190,8 @@ class Operate(Fault):
             observed = await getattr(system, self._method)(name, **self._args)
         except OperationFailed as error:
             return (idle(f"{self._method} did nothing on {name}: {error}", name),)
+        if isinstance(observed, tuple) and all(isinstance(item, Evidence) for item in observed):
+            return observed
         observations = observed if isinstance(observed, Mapping) else {name: observed}
         if observations and all(isinstance(text, str) and text for text in observations.values()):
             return tuple(

@@ -18,6 +18,7 @@ NAMED = {
     "harness/scenario/builtin/maintenance.py": "more failures",
     "harness/verify/comparison.py": "the test cases of the comparison are scenarios, as the example scenarios are",
     "nodes/systems/mysql/system.py": "a system's own failures are explanations of several faults, too",
+    "nodes/systems/compose/system.py": "it defines a fault scenario of its own",
     "harness/scenario/assembly.py": "it lists the order of the built-in faults in fuzzing",
     "harness/scenario/builtin/matrix.py": "it lists the order of the built-in faults in the matrix",
     "nodes/reference/bugs/": "a planted bug says which faults bring it to light",
@@ -40,7 +41,6 @@ OTHER_WORDS = {
     "nodes/reference/commands.py": "a command of the store",
     "nodes/reference/requests.py": "a request to the store",
     "nodes/systems/postgresql/patroni_configuration.py": "a setting of Patroni",
-    "nodes/systems/compose/system.py": "the fault scenario of the same name",
     "nodes/systems/program.py": "a request to a client program",
     "nodes/systems/reference.py": "a request to the store",
 }

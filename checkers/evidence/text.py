@@ -172,7 +172,8 @@ def fault_name(injection: Injection) -> str:
     if injection.has_effect(Effect.SWITCHED_OVER):
         return f"the switchover to {listed(injection.targets)}"
     if injection.has_effect(Effect.SHUT_DOWN):
-        return f"the clean shutdown of {listed(injection.targets)}"
+        remarks = "; ".join(dict.fromkeys(filter(None, (item.remark for item in injection.injected))))
+        return f"the clean shutdown of {listed(injection.targets)}" + (remarks and f" ({remarks})")
     where = f" on {listed(injection.targets)}" if injection.targets else ""
     return f"the fault '{injection.fault}'{where}"
 

@@ -104,6 +104,9 @@ class Fault(Plugin):
     """If set, the engine waits until one of the targets reaches the trigger, and injects the fault on that node
     only. `needs` must then include `StopsAtTriggers`."""
 
+    inject_s: float = 0.0
+    """How long `inject` may take, if that is longer than the usual 30 seconds."""
+
     in_fuzzing: FuzzSpec | None = None
     """How `acked fuzz` generates the fault. Set this on the class."""
 

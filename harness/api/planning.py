@@ -116,7 +116,7 @@ class Column(Struct, frozen=True, kw_only=True):
 
 
 class CustomFaultScenario(Struct, frozen=True, kw_only=True):
-    """A fault scenario that an adapter adds to the matrix. It destroys the primary and promotes a replica."""
+    """A fault scenario that an adapter adds to the matrix. By default it destroys the primary."""
 
     what: str
     asks: str
@@ -125,6 +125,8 @@ class CustomFaultScenario(Struct, frozen=True, kw_only=True):
     """Faults, by name, that begin while the clients are writing and last until the primary is destroyed."""
     after: Mapping[str, InjectionSpec] = {}
     """Faults, by name, that begin right after the primary is destroyed and are healed before the promotion."""
+    maintenance: bool = False
+    """If true, the scenario consists only of the faults in `before`, and needs neither a replica nor a failover."""
 
 
 class KnownBadConfiguration(Struct, frozen=True):

@@ -341,7 +341,8 @@ class System(Plugin):
     any lost writes.
 
     Each method is a coroutine `method(node, **args)`. It returns a sentence that describes what it observed, or a
-    mapping from each affected node to such a sentence. It raises OperationFailed if it certainly changed nothing.
+    mapping from each affected node to such a sentence, or a tuple of `Evidence`. It raises OperationFailed if it
+    certainly changed nothing.
     """
 
     database_processes: tuple[str, ...] = ()

@@ -295,8 +295,9 @@ class FaultSchedule:
                     await unless(self._ending.wait(), self.on_promoted(node))
 
     async def _inject(self, injection: Injection, fault: Fault) -> Injection:
+        limit_s = max(self._inject_s, fault.inject_s)
         task = asyncio.create_task(
-            _within(self._inject_s, lambda: fault.inject(self.world, injection.targets), "the injection")
+            _within(limit_s, lambda: fault.inject(self.world, injection.targets), "the injection")
         )
         self._inject_tasks.add(task)
         try:

@@ -69,7 +69,12 @@ def of_system(system: str) -> Mapping[str, FaultScenario]:
     """Return the built-in fault scenarios, followed by the system's own. Raises UsageError or PluginError."""
     custom = {
         name: FaultScenario(
-            what=spec.what, asks=spec.asks, steps=partial(_steps, spec), nodes=2, failover=True
+            what=spec.what,
+            asks=spec.asks,
+            steps=partial(_steps, spec),
+            group=Group.MAINTENANCE if spec.maintenance else Group.CRASHES,
+            nodes=1 if spec.maintenance else 2,
+            failover=not spec.maintenance,
         )
         for name, spec in plugins.load(System, system).fault_scenarios.items()
         if name not in FAULT_SCENARIOS
@@ -103,7 +108,8 @@ def _steps(fault_scenario: CustomFaultScenario, timing: ScenarioTiming) -> Itera
             yield replace(
                 step, for_s=injection.for_s or for_s, during=TOOK_EFFECT if injection.target else ()
             )
-    yield from destroy_primary(timing, timing.calm_s, writes_attempted(last, timing.bound_s))
+    if not fault_scenario.maintenance:
+        yield from destroy_primary(timing, timing.calm_s, writes_attempted(last, timing.bound_s))
 
 
 def _alone(timing: ScenarioTiming, seconds: float) -> Precondition:

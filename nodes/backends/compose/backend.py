@@ -124,8 +124,6 @@ class ComposeCluster(AddressSwitch):
         self.machines = {name: ContainerMachine(name, config, self) for name in config.names}
         self.missing = {FaultyDisk.__name__: why} if (why := why_no_fuse()) else {}
         self.containers: Mapping[str, Container] = {}
-        self.notes: Sequence[str] = ()
-        """Tells the user which of the host's directories the containers do not see."""
 
     async def up(self) -> None:
         """Start the engine, and create the disks and the containers. Raises an AckedError."""
@@ -145,9 +143,9 @@ class ComposeCluster(AddressSwitch):
         self._undo.push_async_callback(engine.stop)
         await engine.start(inputs.program, inputs.images, inputs.archives)
         await together(map(self._install, self.machines.values()))
+        await self._write_project()
         await self._create_containers()
         self._undo.push_async_callback(lambda: together(map(self._save_log, self.containers.values())))
-        await together(machine.move_layers() for machine in self.machines.values())
 
     async def down(self) -> None:
         await self._undo.aclose()
@@ -155,6 +153,20 @@ class ComposeCluster(AddressSwitch):
     async def start_containers(self) -> None:
         """Start the containers in the order of their dependencies. Raises NodeError."""
         await self._inputs.engine.docker("compose", "up", "--detach", "--no-recreate")
+
+    async def recreate_containers(self) -> None:
+        """Do what `docker compose down` and `docker compose up` do. Raises NodeError."""
+        for container in self.containers.values():
+            container.held_down = True
+        await self._inputs.engine.docker("compose", "stop")
+        for container in self.containers.values():
+            container.earlier_log += await container.log("--timestamps")
+        await self._inputs.engine.docker("compose", "down")
+        await asyncio.to_thread(self.storage.discard_temporary)
+        await self._create_containers()
+        for container in self.containers.values():
+            container.held_down = False
+        await self.start_containers()
 
     async def run_setup(self) -> None:
         """Run the user's set-up command in the directory of the Compose file. Raises NodeError or UsageError."""
@@ -224,7 +236,7 @@ class ComposeCluster(AddressSwitch):
         members = [container for container in self.containers.values() if container.service.host == host]
         await machine.install(sorted(members, key=lambda member: member.name != host), engine, disk)
 
-    async def _create_containers(self) -> None:
+    async def _write_project(self) -> None:
         engine, document, volumes = self._inputs.engine, self._inputs.project.document, {}
         for name, service in document["services"].items():
             image = await engine.inspect("image", service["image"])
@@ -233,13 +245,16 @@ class ComposeCluster(AddressSwitch):
         disks = {
             member.name: host.disk.directory for host in self.machines.values() for member in host.containers
         }
-        self.notes = await asyncio.to_thread(storage.relocate, document, volumes, disks, engine.directory)
+        self.storage = await asyncio.to_thread(storage.relocate, document, volumes, disks, engine.directory)
         files.write_json(Path(engine.environment["COMPOSE_FILE"]), document)
         # A set-up command that names the original files would mount the user's data. Only this run sees this.
         for file in self._inputs.deployment.files if self._inputs.deployment.setup else ():
             await engine.run("mount", "--bind", "--read-only", engine.environment["COMPOSE_FILE"], file)
-        await engine.docker("compose", "create")
-        self._created = set((await engine.docker("ps", "--all", "--quiet")).split())
+
+    async def _create_containers(self) -> None:
+        await self._inputs.engine.docker("compose", "create")
+        self._created = set((await self._inputs.engine.docker("ps", "--all", "--quiet")).split())
+        await together(machine.move_layers() for machine in self.machines.values())
 
     async def _report_exits(self) -> None:
         argv = ("docker", "events", "--filter=event=die", "--format={{json .Actor.Attributes}}")
@@ -271,7 +286,10 @@ class ComposeCluster(AddressSwitch):
                 )
 
     async def _save_log(self, container: Container) -> None:
-        text = await asyncio.to_thread(self._inputs.mask.text, await container.log("--timestamps"))
+        log = container.earlier_log
+        with contextlib.suppress(NodeError):  # the run ended while the container was being recreated
+            log += await container.log("--timestamps")
+        text = await asyncio.to_thread(self._inputs.mask.text, log)
         path = self._config.directory / _log_path(container)
         with files.explain_write_errors(path):
             files.claim(path).parent.mkdir(parents=True, exist_ok=True)

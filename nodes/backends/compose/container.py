@@ -22,6 +22,8 @@ class Container:
         """The name and the ID of the image."""
         self.held_down = False
         """Whether Acked has stopped the container, so that its exit is expected."""
+        self.earlier_log = ""
+        """The log, with timestamps, of the service's containers that have been removed."""
         self._init = 0
 
     async def processes(self) -> list[int]:

@@ -55,9 +55,11 @@ class ContainerMachine(ExternalMachine, FuseFaults):
                 )
             for part in (Path(driver["Data"][key]) for key in ("UpperDir", "WorkDir")):
                 moved = self.disk.directory / f"{part.name}-{container.name}"
+                await self._engine.run("rm", "-rf", str(moved))  # the layer of a removed container
                 await self._engine.run("mv", str(part), str(moved))
                 part.symlink_to(moved)
-        await self._engine.run("cp", "--archive", str(self.disk.directory), str(self._blank))
+        if not await asyncio.to_thread(self._blank.exists):
+            await self._engine.run("cp", "--archive", str(self.disk.directory), str(self._blank))
 
     async def flush_disk(self) -> None:
         """Flush everything that has been written so far."""

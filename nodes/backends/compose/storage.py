@@ -11,6 +11,7 @@ import shutil
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
+from typing import NamedTuple
 
 from harness import files
 from harness.errors import UsageError
@@ -30,33 +31,56 @@ _DATA_FILE = re.compile(
 """Matches data files that may be next to configuration files: those of Redis, WAL archives and binary logs."""
 
 
+class Storage(NamedTuple):
+    """The result of `relocate`."""
+
+    caveats: list[str]
+    """Sentences about the host's files that the containers do not see."""
+    temporary: list[Path]
+    """The directories that stand for anonymous or tmpfs volumes, which `docker compose down` discards."""
+    survives: dict[str, dict[Path, bool]]
+    """For each service, maps the target of each mount to whether its contents survive `docker compose down`."""
+
+    def is_lasting(self, service: str, path: Path) -> bool:
+        """Return whether a path in a container is in a named volume or a bind mount."""
+        mounts = self.survives[service]
+        return next((mounts[parent] for parent in (path, *path.parents) if parent in mounts), False)
+
+    def discard_temporary(self) -> None:
+        """Empty the `temporary` directories. Their containers must have been removed."""
+        for place in self.temporary:
+            shutil.rmtree(place)
+            place.mkdir()
+
+
 def relocate(
     document: Document, image_volumes: Mapping[str, Collection[str]], disks: Mapping[str, Path], shared: Path
-) -> list[str]:
-    """Create the new directories, change `document` to use them, and return notes for the user.
+) -> Storage:
+    """Create the new directories, and change `document` to use them.
 
     `image_volumes` has the paths that each service's image declares as volumes. `disks` has the disk of each
     service that belongs to a machine. Raises UsageError if a bind mount cannot be copied.
     """
-    notes, in_memory = [], set(document.setdefault("volumes", {}))
+    storage, in_memory = Storage([], [], defaultdict(dict)), set(document.setdefault("volumes", {}))
     for number, users in enumerate(_group_mounts(document, image_volumes)):
         owners = {disks[service] for service, _ in users if service in disks}
         place = (owners.pop() if len(owners) == 1 else shared) / f"volume-{number}"
         service, first = users[0]
+        lasting = bool(first.get("source")) and first["source"] not in in_memory
+        for user, mount in users:
+            storage.survives[user][Path(mount["target"])] = lasting
         if first.get("source") in in_memory and place.parent != shared:
             continue  # on a disk, the data would be more durable than it is in the user's deployment
         if first["type"] == "bind":
-            source, writable = (
-                _host_path(first["source"]),
-                not all(mount.get("read_only") for _, mount in users),
-            )
-            omitted = _copy(source, place, f"the service {service}")
-            if _is_empty(place) and (omitted or writable):
-                notes.append(f"{service} starts with an empty volume in place of {source}.")
-            elif omitted:
-                notes.append(f"{service} gets a copy of {source} without the data in it.")
+            source = _host_path(first["source"])
+            if _copy(source, place, f"the service {service}"):
+                storage.caveats.append(
+                    f"{service} gets {source} without the database in it, so settings that are stored in that "
+                    "database are not tested."
+                )
         else:
             place.mkdir()
+            storage.temporary.extend(() if lasting else [place])
         # Docker gives an empty volume the contents and the owner that its path has in the image.
         as_volume = _is_empty(place) and not place.stat().st_uid
         if as_volume:
@@ -72,7 +96,7 @@ def relocate(
             if "file" in entry:
                 _copy(_host_path(entry["file"]), place := shared / f"{kind}-{number}", f"{kind}.{name}")
                 entry["file"] = _escape(place)
-    return notes
+    return storage
 
 
 def _group_mounts(

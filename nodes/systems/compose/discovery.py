@@ -7,6 +7,7 @@ one image often serves every role.
 
 import asyncio
 import contextlib
+import math
 import time
 from collections.abc import AsyncIterator, Collection, Sequence
 
@@ -107,7 +108,27 @@ class Deployment:
                 f"{notes[0]}. If it is not a replica, add --db-node {nodes[0]}."
             )
         lines = (f"{role}: {', '.join(names)}" for role, names in roles.items() if names)
-        return discovered, (*lines, *notes, *self._cluster.notes)
+        return discovered, (*lines, *notes, *self._cluster.storage.caveats)
+
+    async def recreate(self, *, data_discarded: bool) -> None:
+        """Replace all containers, and create the clients' table if it is missing, as an application would.
+
+        The set-up command might erase or restore data. It is therefore repeated only with `data_discarded`, and
+        only after Acked has tried in vain to log in. Raises NodeError if the containers do not start.
+        """
+        await self._cluster.recreate_containers()
+        setup_at_s = time.monotonic() + SETTLE_S / 2 if data_discarded and self._options.setup else math.inf
+        with contextlib.suppress(TimeoutError):  # the run's recovery phase reports what is wrong
+            async with asyncio.timeout(2 * SETTLE_S):
+                while True:
+                    with contextlib.suppress(*ERRORS):
+                        if time.monotonic() > setup_at_s:
+                            await self._cluster.run_setup()
+                            setup_at_s = math.inf
+                        connection, _ = await self.connect()
+                        async with closing(connection), asyncio.timeout(5 * ANSWER_S):
+                            return await connection.create_table()
+                    await asyncio.sleep(_POLL_S)
 
     async def connect(self) -> tuple[Connection, ServerState]:
         """Connect to the first of the URL's hosts that leads to a writable server. Raises OperationFailed."""

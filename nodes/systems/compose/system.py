@@ -13,7 +13,7 @@ import math
 import os
 import time
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -23,6 +23,8 @@ from harness import api
 from harness.api import (
     Compose,
     DeployedSystem,
+    Effect,
+    Evidence,
     Guarantee,
     Mode,
     NodeError,
@@ -35,6 +37,7 @@ from harness.api import (
 )
 from harness.api.servers import asking, until
 from nodes.backends.compose.backend import ComposeCluster
+from nodes.backends.compose.container import data_paths
 from nodes.systems.compose.discovery import Deployment, closing
 from nodes.systems.compose.protocols import ERRORS, Connection, ServerState
 
@@ -52,6 +55,17 @@ _NOT_APPLICABLE = {
     "switchover": "Acked never promotes a node of a deployment",
     "replica-rebuilt": "Acked cannot observe the rebuild of a replica in a deployment",
 }
+
+_RECREATE = api.InjectionSpec(target="primary", options={"method": "recreate", "within_s": 600}, for_s=0.1)
+_FAULT_SCENARIOS = {
+    "containers-recreated": api.CustomFaultScenario(
+        what="`docker compose down` removes the containers, and `docker compose up` creates new ones",
+        asks="is the data in a named volume or a bind mount?",
+        before={"operate": _RECREATE},
+        maintenance=True,
+    )
+}
+_OPERATIONS: Mapping[str, Collection[Effect]] = {"recreate": (Effect.KILLED, Effect.SHUT_DOWN)}
 
 
 class Primaries:
@@ -139,6 +153,7 @@ class ComposeSystem(DeployedSystem):
     client_class = UrlClient
     disk_mb = 2048
     key_bytes = 1000
+    fault_scenarios, operations = _FAULT_SCENARIOS, _OPERATIONS
 
     def __init__(self, config: api.SystemConfig) -> None:
         super().__init__(config)
@@ -213,6 +228,29 @@ class ComposeSystem(DeployedSystem):
         # In production, the kernel would have flushed the files of the first start long before a power cut.
         await together(machine.flush_disk() for machine in self._cluster.machines.values())
         self._follower = asyncio.create_task(self._follow_url())
+
+    async def recreate(self, _: str) -> tuple[Evidence, ...]:
+        """Replace all containers, whichever node is the target. The evidence names data that is left behind."""
+        machines, storage = self._cluster.machines, self._cluster.storage
+        pids = {name: set(await machine.alive()) for name, machine in machines.items()}
+        remarks = {}
+        for node in self._options.nodes:
+            paths = (path for pid in await self.deployment.servers(node) for path, _ in data_paths(pid))
+            stored = (path for path in paths if not path.startswith("/dev/") and "(deleted)" not in path)
+            if path := next((path for path in stored if not storage.is_lasting(node, Path(path))), None):
+                remarks[node] = f"recreated without {path}, which is in no named volume"
+        await self.deployment.recreate(data_discarded=len(remarks) == len(self._options.nodes))
+        return tuple(
+            [
+                Evidence(
+                    what=f"{name} was {remarks.get(name, 'recreated')}",
+                    shown=pids[name].isdisjoint(await machine.alive()),
+                    node=name,
+                    remark=remarks.get(name, "" if remarks else "recreated"),
+                )
+                for name, machine in machines.items()
+            ]
+        )
 
     async def status(self, node: str) -> NodeStatus:
         if node in self._options.nodes:

@@ -1,4 +1,4 @@
-# Three Redis servers and three Sentinels. The data is in each container's own layer, and is flushed at every write.
+# Three Redis servers and three Sentinels. The data is flushed at every write.
 # The URL is redis+sentinel://:secret@sentinel/main.
 x-redis: &redis
   image: acked-example
@@ -10,8 +10,9 @@ services:
   redis1:
     <<: *redis
     networks: {default: {ipv4_address: 172.28.0.100}}
-  redis2: {<<: *redis, command: --replicaof 172.28.0.100 6379, depends_on: [redis1]}
-  redis3: {<<: *redis, command: --replicaof 172.28.0.100 6379, depends_on: [redis1]}
+    volumes: ["redis1:/var/lib/redis"]
+  redis2: {<<: *redis, command: --replicaof 172.28.0.100 6379, depends_on: [redis1], volumes: ["redis2:/var/lib/redis"]}
+  redis3: {<<: *redis, command: --replicaof 172.28.0.100 6379, depends_on: [redis1], volumes: ["redis3:/var/lib/redis"]}
   sentinel:
     image: acked-example
     restart: unless-stopped
@@ -19,6 +20,8 @@ services:
     depends_on: [redis2, redis3]
     deploy: {replicas: 3}
     volumes: ["./sentinel.conf:/etc/sentinel.conf:ro"]
+
+volumes: {redis1: {}, redis2: {}, redis3: {}}
 
 # Sentinel monitors an address, because the name of a stopped container does not resolve.
 networks:

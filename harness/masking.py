@@ -29,7 +29,7 @@ _NAME = r"""(?<!ask-)(?<!ask-sudo-)(?<!\bno-)(?<!cluster-)(?<!fencing[-_ ])(?P<n
     (?: password | passwd | passphrase | secret | token | credential | authorization
       | requirepass | (?:master|primary)auth | (?:access|account|api|auth|encryption|private)[-_.]?key | filekey
       | (?<![a-z])(?:pass|pwd|auth) | (?-i:Pass|Pwd) )
-    s? (?: [-_.]?(?:cmd|command|hash|id|key|new|old|value|\d+) )? )"""
+    s? (?: [-_.]?(?:cmd|command|hash|id|key(?:[-_.]?base)?|new|old|value|\d+) )? )"""
 """Matches how the names of secret settings end, as in `ssl_passphrase_command` but not `password_encryption`."""
 
 _QUOTED = r""" "(?:\\[^\0]|[^"\\\0])*" | '(?:\\[^\0]|''|[^'\\\0])*' """

@@ -15,7 +15,7 @@ class Compose(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A deployment. A container is named after its service, with a suffix such as `-2` if that is scaled."""
 
     files: tuple[str, ...]
-    """The absolute paths of the Compose files. Later files override earlier ones."""
+    """The absolute paths of Compose files, or of directories that contain them. Later files take precedence."""
     url: str = ""
     """The URL with which the application connects. Its hosts are service names."""
     url_env: str = URL_VARIABLE

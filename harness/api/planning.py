@@ -126,7 +126,7 @@ class CustomFaultScenario(Struct, frozen=True, kw_only=True):
     after: Mapping[str, InjectionSpec] = {}
     """Faults, by name, that begin right after the primary is destroyed and are healed before the promotion."""
     maintenance: bool = False
-    """If true, the scenario consists only of the faults in `before`, and needs neither a replica nor a failover."""
+    """If true, the scenario has only the faults in `before`, and needs no replica and no failover."""
 
 
 class KnownBadConfiguration(Struct, frozen=True):

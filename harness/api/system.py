@@ -507,6 +507,10 @@ class DeployedSystem(System):
     async def discover(self) -> tuple[Mapping[str, Any], Sequence[str]]:
         """Return the scenario fields that record the role of each machine, and lines that describe the roles."""
 
+    @abstractmethod
+    async def caveats(self) -> Sequence[str]:
+        """Return sentences about what was changed or left untested in the deployment, which is running."""
+
 
 async def set_up(system: System, cluster: Cluster) -> None:
     """Give a system its machines, and let it prepare them."""

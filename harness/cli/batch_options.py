@@ -173,7 +173,7 @@ def add(*, results: str = "runs") -> Callable[[Callback], Callback]:
             help="Delete old runs to keep their total size below SIZE, such as 2G.",
         )
         @click.option(
-            "--allow-skipped", is_flag=True, help="Allow a pass even if this host cannot run some test cases."
+            "--allow-skipped", is_flag=True, help="Allow a pass even if some selected test cases cannot run."
         )
         @click.option("--fail-fast", is_flag=True, help="Start no more runs after the first violation.")
         @options.fail_on

@@ -89,8 +89,9 @@ def deployment(command: Callable[..., int]) -> Callable[..., int]:
         many(
             "--compose",
             "compose_files",
-            type=FILE,
-            help="Test the deployment in this Compose file (repeatable).",
+            type=click.Path(path_type=Path),
+            metavar="PATH",
+            help="Test the deployment in this Compose file or directory (repeatable).",
         ),
         click.option(
             "--url",

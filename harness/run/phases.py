@@ -10,7 +10,7 @@ from harness import files, host, plugins
 from harness.api import ConfigurableSystem, Generator, Machine, System, runbook, wait_for_roles
 from harness.api.generator import by_turns, rate, time_limit
 from harness.api.machine import LOG_CUT
-from harness.api.system import STATUS_S, find_unready, primary_of, set_up
+from harness.api.system import STATUS_S, DeployedSystem, find_unready, primary_of, set_up
 from harness.api.workload import MOST_ATTEMPTS, reserve
 from harness.errors import NodeError
 from harness.history.record.run_directory import CONTRACT_FILE, LOGS
@@ -100,8 +100,10 @@ async def _start(run: RunContext) -> None:
         run.warn(f"the origin of the server on {primary} is unknown: {str(error) or 'timed out'}")
     if run.scenario.config and isinstance(system, ConfigurableSystem):
         run.state.caveats = tuple(map(run.mask.text, system.deployment().warnings))
-        for warning in run.state.caveats:
-            run.warn(warning)
+    elif isinstance(system, DeployedSystem):
+        run.state.caveats = tuple(map(run.mask.text, await system.caveats()))
+    for warning in run.state.caveats:
+        run.warn(warning)
     if plugins.implements(system, System.settings):
         try:
             run.state.settings = run.mask.record(tuple(await system.settings(primary)))

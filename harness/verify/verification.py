@@ -141,6 +141,7 @@ class Verification(ListedRuns[VerifyRun]):
         }
         if gaps := (
             *conclusion.gaps_if_nothing_tested(named, result.test_cases),
+            *(() if batch.record.allow_skipped else self._gaps_if_not_applicable(result.test_cases)),
             *(lines if plan.expect_no_loss else ()),
         ):
             result = conclusion.conclude_batch(batch, result.test_cases, gaps=gaps)
@@ -181,6 +182,12 @@ class Verification(ListedRuns[VerifyRun]):
             failovers=sum(run.failovers for _, run in done),
             without_failover=without,
         )
+
+    def _gaps_if_not_applicable(self, test_cases: Sequence[TestCaseResult]) -> Iterator[str]:
+        counted = {test_case.name for test_case in test_cases if test_case.state.counts}
+        applicable = {run.fault or run.title for run in self._tests if run.test_case in counted}
+        if applicable and (missing := [name for name in self._plan.named if name not in applicable]):
+            yield f"no selected mode can run {', '.join(missing)} (--allow-skipped accepts this)"
 
     def _describe_omitted(self, *, alone: bool) -> tuple[str, ...]:
         if alone and self._plan.by_default and (count := len(self._not_applicable)):

@@ -63,6 +63,8 @@ class Plan(Struct, frozen=True, kw_only=True):
     """Single faults, each as `NAME` or `NAME:VARIANT`."""
     examples: tuple[str, ...] = ()
     """The names of example scenarios."""
+    named: tuple[str, ...] = ()
+    """The fault scenarios and examples that the user has named. Each must run in at least one mode."""
     scenarios: tuple[Scenario, ...] = ()
     """The user's own scenarios."""
     nodes: int = 3
@@ -138,6 +140,7 @@ def select_scenarios(plan: Plan, names: Sequence[str]) -> Plan:
         )
     return replace(
         plan,
+        named=tuple(dict.fromkeys(names)),
         fault_scenarios=tuple(dict.fromkeys(name for name in names if name in offered)),
         examples=tuple(dict.fromkeys(name for name in names if name not in offered)),
     )

@@ -50,6 +50,8 @@ class _Inputs(NamedTuple):
     """What a run takes from the host before it enters its own namespaces."""
 
     deployment: Compose
+    files: Sequence[Path]
+    caveats: Sequence[str]
     project: project.Project
     mask: Mask
     engine: Engine
@@ -84,12 +86,13 @@ class ComposeBackend(Backend):
         if deployment := self._deployment:
             remove_abandoned_groups()
             program = user_engine.find_compose()
-            config = user_engine.read_config(program, deployment)
+            config, caveats = user_engine.read_config(program, deployment)
+            paths = user_engine.find_files(deployment)
             mask = user_engine.mask_for(deployment, config)
             directory = sharing.directory().resolve() / f"compose-{os.getpid()}"
             directory.mkdir()
             # Compose reads the variables of `secrets` and `configs` only when it starts a container.
-            (directory / ".env").symlink_to(Path(deployment.files[0]).with_name(".env"))
+            (directory / ".env").symlink_to(paths[0].with_name(".env"))
             key = hashlib.sha256(repr((deployment.files, deployment.images)).encode()).hexdigest()
             images = directory.with_name(f"images-{key}")
             archives = (
@@ -99,7 +102,7 @@ class ComposeBackend(Backend):
             )
             engine = Engine(directory, os.getpid())
             ComposeBackend._inputs = _Inputs(
-                deployment, project.rewrite(config), mask, engine, program, images, archives
+                deployment, paths, caveats, project.rewrite(config), mask, engine, program, images, archives
             )
         _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
         resource.setrlimit(
@@ -124,6 +127,11 @@ class ComposeCluster(AddressSwitch):
         self.machines = {name: ContainerMachine(name, config, self) for name in config.names}
         self.missing = {FaultyDisk.__name__: why} if (why := why_no_fuse()) else {}
         self.containers: Mapping[str, Container] = {}
+
+    @property
+    def caveats(self) -> Sequence[str]:
+        """How the deployment differs from the one that `docker compose up` would start. Call `up` first."""
+        return [self._inputs.mask.exact(text) for text in (*self._inputs.caveats, *self.storage.caveats)]
 
     async def up(self) -> None:
         """Start the engine, and create the disks and the containers. Raises an AckedError."""
@@ -172,7 +180,7 @@ class ComposeCluster(AddressSwitch):
         """Run the user's set-up command in the directory of the Compose file. Raises NodeError or UsageError."""
         deployment, engine = self._inputs.deployment, self._inputs.engine
         try:
-            await engine.run(*shlex.split(deployment.setup), cwd=Path(deployment.files[0]).parent)
+            await engine.run(*shlex.split(deployment.setup), cwd=self._inputs.files[0].parent)
         except (OSError, ValueError) as error:
             raise UsageError(f"the set-up command cannot be run: {error}") from error
         if self._created.difference((await engine.docker("ps", "--all", "--quiet")).split()):
@@ -193,7 +201,7 @@ class ComposeCluster(AddressSwitch):
         raise UsageError(f'{file} has no service "{host}". Its services are {", ".join(self.containers)}.')
 
     async def explain(self, problem: str) -> NodeError:
-        """Return an error that adds each container's state, last error and last log lines to `problem`."""
+        """Return an error that adds each container's state and last log lines, and the caveats, to `problem`."""
         lines = []
         states = await together(container.state() for container in self.containers.values())
         for container, state in zip(self.containers.values(), states, strict=True):
@@ -203,6 +211,7 @@ class ComposeCluster(AddressSwitch):
             if (reason := find_exit_reason(log)) and reason not in quoted:
                 quoted = [reason, "...", *quoted]
             lines += [f"  {container.name} ({state})", *(f"    {line[:200]}" for line in quoted)]
+        lines += (f"warning: {caveat}" for caveat in self.caveats)
         return NodeError("\n".join((self._inputs.mask.text(problem), *lines)))
 
     async def reach(self, source: str, target: str, *, timeout_s: float = 0.5) -> bool:
@@ -248,7 +257,7 @@ class ComposeCluster(AddressSwitch):
         self.storage = await asyncio.to_thread(storage.relocate, document, volumes, disks, engine.directory)
         files.write_json(Path(engine.environment["COMPOSE_FILE"]), document)
         # A set-up command that names the original files would mount the user's data. Only this run sees this.
-        for file in self._inputs.deployment.files if self._inputs.deployment.setup else ():
+        for file in map(str, self._inputs.files) if self._inputs.deployment.setup else ():
             await engine.run("mount", "--bind", "--read-only", engine.environment["COMPOSE_FILE"], file)
 
     async def _create_containers(self) -> None:

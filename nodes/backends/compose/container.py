@@ -1,6 +1,7 @@
 """Observes one container from outside, through Docker and /proc. Nothing is installed or run in the container."""
 
 import os
+import re
 from collections.abc import Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -10,6 +11,8 @@ from nodes.backends.compose.project import Service
 
 _LISTENING = "0A"
 """The state of a listening socket in /proc/net/tcp."""
+
+_TERMINAL_CODE = re.compile(r"\x1b(\[[0-?]*[ -/]*[@-~]|\(B)")
 
 
 class Container:
@@ -42,13 +45,26 @@ class Container:
         return str(health if state["Status"] == "running" and health != "healthy" else state["Status"])
 
     async def log(self, *options: str) -> str:
-        """Return the output of `docker logs`. Secrets are not masked."""
-        return await self._engine.run("docker", "logs", *options, self.service.container, merged=True)
+        """Return the output of `docker logs` without color codes. Secrets are not masked."""
+        text = await self._engine.run("docker", "logs", *options, self.service.container, merged=True)
+        return _TERMINAL_CODE.sub("", text)
 
 
 def program_of(pid: int) -> tuple[str, str]:
     """Return the name and the command line of a process. Both are empty if it has exited."""
     return _read(f"/proc/{pid}/comm").strip(), _read(f"/proc/{pid}/cmdline").replace("\0", " ")
+
+
+def script_of(pid: int) -> str:
+    """Return the command line of a process, followed by the shell scripts that it names."""
+    words = _read(f"/proc/{pid}/cmdline").split("\0")
+    texts = [" ".join(words).replace(" -c ", "\n")]
+    for word in words[1:3] if words[0].endswith("sh") else ():
+        path = Path(f"/proc/{pid}/{'root' if word.startswith('/') else 'cwd'}/{word}")
+        with suppress(OSError):  # the word is not a valid file name
+            if path.is_file() and path.stat().st_size < 1 << 18:
+                texts.append(_read(str(path)))
+    return "\n".join(texts)
 
 
 def threads_of(pids: Collection[int]) -> list[int]:

@@ -34,9 +34,11 @@ _SAFE_CAPABILITIES = frozenset(
     "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID IPC_LOCK KILL MKNOD NET_ADMIN NET_BIND_SERVICE NET_BROADCAST "  # noqa: SIM905
     "NET_RAW SETFCAP SETGID SETPCAP SETUID SYS_CHROOT SYS_NICE SYS_PTRACE SYS_RESOURCE".split()
 )
+_REPORTED = ("dns", "external_links", "runtime", "storage_opt", "blkio_config", "volume_driver")
+"""The dropped options that could affect how a database stores or replicates its data."""
 _DROPPED = (
-    *("ports", "dns", "external_links", "mac_address", "logging", "cgroup_parent", "runtime", "storage_opt"),
-    *("build", "develop", "pull_policy", "profiles", "scale", "blkio_config"),
+    *(*_REPORTED, "ports", "mac_address", "logging", "cgroup_parent"),
+    *("build", "develop", "pull_policy", "profiles", "scale"),
 )
 """The options of a service that refer to the user's own host or engine."""
 
@@ -71,18 +73,63 @@ class Project(Struct, frozen=True):
 
 def refuse_unsafe(config: Document, file: str) -> None:
     """Raise UsageError, with one line for each problem, if a service could affect the host."""
-    problems = [
+    services = config["services"]
+    refused = {name: options for name in services if (options := list(_unsafe_options(services[name])))}
+    if not refused:
+        return
+    lines = [
         f"{file}: Acked refuses `{option}` in the service {name}, because {why}."
-        for name, service in config["services"].items()
-        for option, why in _unsafe_options(service)
+        for name, options in refused.items()
+        for option, why in options
     ]
-    if problems:
-        raise UsageError("\n".join(problems))
+    lines += ["To test the other services, save these lines as exclude.yaml, and add --compose exclude.yaml:"]
+    lines += ["services:", *(f"  {name}: {{profiles: !override [excluded]}}" for name in refused)]
+    for name in sorted(services.keys() - refused.keys()):
+        if needed := [
+            f"{other}: !reset null" for other in services[name].get("depends_on", ()) if other in refused
+        ]:
+            lines.append(f"  {name}: {{depends_on: {{{', '.join(needed)}}}}}")
+    raise UsageError("\n".join(lines))
+
+
+def describe_changes(config: Document) -> Iterator[str]:
+    """Yield a sentence for each difference from `docker compose up` that could affect a verdict."""
+    for name, service in config["services"].items():
+        ignored = [option for option in _REPORTED if service.get(option)]
+        if service.get("pull_policy", "never") not in ("never", "missing", "if_not_present"):
+            ignored.append("pull_policy")
+        if not service.get("network_mode", "none").startswith(("none", "service:")):
+            ignored.append("network_mode")
+        if ignored:
+            yield f"Acked ignores `{'`, `'.join(ignored)}` in the service {name}."
+        if "host-gateway" in str(service.get("extra_hosts")):
+            yield f"The service {name} cannot reach the host, although its `extra_hosts` refers to it."
+        if unset := [variable for variable, value in service.get("environment", {}).items() if value is None]:
+            yield f"The service {name} takes {', '.join(unset)} from the environment, where no value is set."
+    mounts = [mount for service in config["services"].values() for mount in service.get("volumes", ())]
+    in_memory = dict(_in_memory(config))
+    for name, volume in config.get("volumes", {}).items():
+        own_storage = volume.get("driver", "local") != "local" or volume.get("driver_opts")
+        used = any(mount.get("source") == name for mount in mounts)
+        if used and name not in in_memory and (volume.get("external") or own_storage):
+            yield f"The volume {name} is replaced by an empty local one. Its files and storage are not tested."
+    for name, network in config.get("networks", {}).items():
+        if (
+            network.get("external")
+            or network.get("driver", "bridge") != "bridge"
+            or network.get("enable_ipv6")
+        ):
+            yield f"The network {name} is replaced by a private IPv4 bridge that has only these services."
 
 
 def image_of(config: Document, service: str) -> str:
     """Return the name of a service's image in the user's engine."""
     return str(config["services"][service].get("image") or f"{config['name']}-{service}")
+
+
+def short_name(image: str) -> str:
+    """Return the name of an image without Docker's default registry, namespace and tag."""
+    return re.sub(r"^((index\.)?docker\.io/)?(library/)?|:latest$", "", image)
 
 
 def private_tag(image: str) -> str:

@@ -53,6 +53,26 @@ class Storage(NamedTuple):
             place.mkdir()
 
 
+def resolve_mounts(config: Document, directory: Path) -> list[str]:
+    """Turn volumes that are backed by a host directory into bind mounts, and resolve the path of each bind mount.
+
+    This changes `config`, whose relative paths start at `directory`. Return a sentence for each missing directory.
+    """
+    caveats = []
+    for name, service in config["services"].items():
+        for mount in service.get("volumes", ()):
+            options = config.get("volumes", {}).get(mount.get("source"), {}).get("driver_opts", {})
+            if "device" in options and {"bind", "rbind"} & set(options.get("o", "").split(",")):
+                device = f"{options['device']}/{mount.pop('volume', {}).get('subpath', '')}"
+                mount.update(type="bind", source=device, bind={"create_host_path": False})
+            if mount["type"] == "bind":
+                source = Path(os.path.realpath(directory / _host_path(mount["source"])))
+                mount["source"] = _escape(source)
+                if mount.get("bind", {}).get("create_host_path") is False and not source.exists():
+                    caveats.append(f"{source} does not exist, so the service {name} gets an empty directory.")
+    return caveats
+
+
 def relocate(
     document: Document, image_volumes: Mapping[str, Collection[str]], disks: Mapping[str, Path], shared: Path
 ) -> Storage:

@@ -10,16 +10,28 @@ import re
 import shutil
 import subprocess
 import tarfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 from harness.api.compose import Compose
 from harness.errors import MissingError, UsageError
 from harness.masking import Mask
 from nodes.agent.linux.programs import find, last_line
-from nodes.backends.compose import project
+from nodes.backends.compose import project, storage
 from nodes.backends.compose.project import Document
+
+_FILES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
+_OVERRIDES = tuple(f"{prefix}compose.override.{end}" for prefix in ("", "docker-") for end in ("yml", "yaml"))
+"""The names that Compose looks for, in its order of preference."""
+
+_SECRET_NAME = re.compile(
+    r"(?!.*_(FILE|PATH|DIR|ENCRYPTION|METHOD|TYPE|NAME|USER|USERNAME|HOST|PREFIX)$)"
+    r".*(PASSW|SECRET|CREDENTIAL|(^|_)(PASS|PW|TOKENS?|KEYS?|SALT|PEPPER)(_|$))",
+    re.IGNORECASE,
+)
+"""Matches the names of variables whose values are masked, such as SECRET_KEY_BASE and PGPASSWORD_STANDBY."""
 
 
 def find_compose() -> str:
@@ -40,12 +52,22 @@ def find_compose() -> str:
     )
 
 
-def read_config(program: str, deployment: Compose) -> Document:
-    """Return the merged Compose files with their variables substituted. Raises UsageError."""
-    for file in (*deployment.files, *deployment.images):
-        if not Path(file).is_file():
+def find_files(deployment: Compose) -> list[Path]:
+    """Return the Compose files, with each directory replaced by the files that Compose would read there."""
+    paths = map(Path, deployment.files)
+    return [file for path in paths for file in (_default_files(path) if path.is_dir() else [path])]
+
+
+def read_config(program: str, deployment: Compose) -> tuple[Document, Sequence[str]]:
+    """Return the merged Compose files with their variables substituted. Raises UsageError.
+
+    Also return Compose's warnings, and a sentence for each important difference from `docker compose up`.
+    """
+    files = find_files(deployment)
+    for file in (*files, *map(Path, deployment.images)):
+        if not file.is_file():
             raise UsageError(f"{file}: no such file")
-    done = _call(*_command(program, deployment), "config", "--format=json")
+    done = _compose(program, deployment, "config", "--format=json")
     if done.returncode != 0:
         raise UsageError(f"{deployment.files[0]}: {Mask().broken_line(last_line(done.stderr))}")
     config: Document = json.loads(done.stdout)
@@ -53,23 +75,34 @@ def read_config(program: str, deployment: Compose) -> Document:
         raise UsageError(
             f"{deployment.files[0]}: the file has no services. Set COMPOSE_PROFILES if it uses profiles."
         )
+    missing = storage.resolve_mounts(config, files[0].parent)
     project.refuse_unsafe(config, deployment.files[0])
-    return config
+    warnings = (*_unused_files(deployment, files), *_warnings(done.stderr.decode(errors="replace")))
+    return config, (*warnings, *missing, *project.describe_changes(config))
 
 
 def mask_for(deployment: Compose, config: Document) -> Mask:
     """Return a mask for the secrets in the URL, in the Compose files, and in the files that they refer to."""
     mounts = (mount for service in config["services"].values() for mount in service.get("volumes", ()))
-    dotenv = _read_text(Path(deployment.files[0]).with_name(".env"))
-    texts = [dotenv, *(_read_text(mount["source"]) for mount in mounts if mount["type"] == "bind")]
-    variables = dict(re.findall(r"""(\w+) *= *(".*?"|'.*?'|\S*)""", dotenv)) | os.environ
+    dotenv = find_files(deployment)[0].with_name(".env")
+    texts = [
+        _read_text(dotenv),
+        *(_read_text(mount["source"]) for mount in mounts if mount["type"] == "bind"),
+    ]
+    variables = _read_variables(dotenv) | os.environ
     secrets = [
         _read_text(secret["file"]) if "file" in secret else variables.get(secret.get("environment", ""), "")
         for secret in config.get("secrets", {}).values()
     ]
     services = json.loads(json.dumps(config["services"]).replace("$$", "$"))
     environment = (item for service in services.values() for item in service.get("environment", {}).items())
-    secrets += [value for name, value in environment if re.search("PASSWORD_(?!FILE|ENCRYPTION)|_PW$", name)]
+    named = (*environment, *_read_variables(dotenv).items())
+    # A short number is more likely a limit, as in TOKEN_TTL=3600.
+    secrets += [
+        value
+        for name, value in named
+        if _SECRET_NAME.match(name) and not re.fullmatch(r"\d{,5}", value or "")
+    ]
     return Mask(deployment.read_url(), services, config.get("configs"), {"secrets": secrets}, *texts)
 
 
@@ -84,9 +117,9 @@ def export_images(
     yield from ((Path(path), "") for path in deployment.images)
     # A service may use the image that another service builds.
     for name, service in sorted(config["services"].items(), key=lambda item: "build" not in item[1]):
-        if (image := project.image_of(config, name)) in done:
+        if project.short_name(image := project.image_of(config, name)) in done:
             continue
-        done.add(image)
+        done.add(project.short_name(image))
         missing = f"{deployment.files[0]}: the image {image} of the service {name} is not available"
         if (answer := _call(docker, "version")).returncode != 0:
             raise MissingError(
@@ -94,13 +127,59 @@ def export_images(
                 f"--images. Docker says: {last_line(answer.stderr)}"
             )
         archive = directory / f"image-{len(done)}.tar"
-        steps: list[tuple[str, ...]] = [(docker, "save", f"--output={archive}", "--", _with_tag(image))]
+        steps = [partial(_call, docker, "save", f"--output={archive}", "--", _with_tag(image))]
         if _call(docker, "image", "inspect", "--", image).returncode != 0:
-            steps.insert(0, (*_command(program, deployment), "build" if "build" in service else "pull", name))
+            steps.insert(
+                0, partial(_compose, program, deployment, "build" if "build" in service else "pull", name)
+            )
         for step in steps:
-            if (answer := _call(*step)).returncode != 0:
+            if (answer := step()).returncode != 0:
                 raise MissingError(f"{missing}: {Mask(config).text(last_line(answer.stderr))}")
         yield archive, project.private_tag(image)
+
+
+def _default_files(directory: Path) -> list[Path]:
+    if listed := _listed_files(directory):
+        return listed
+    for parent in (directory, *directory.resolve().parents):
+        if files := _existing(parent, _FILES):
+            return [files[0], *_existing(parent, _OVERRIDES)[:1]]
+    raise UsageError(f"{directory}: neither this directory nor its parents contain {' or '.join(_FILES)}")
+
+
+def _listed_files(directory: Path) -> list[Path]:
+    variables = _read_variables(directory / ".env") | os.environ
+    names = variables.get("COMPOSE_FILE", "").split(variables.get("COMPOSE_PATH_SEPARATOR") or ":")
+    return [directory / name for name in names if name]
+
+
+def _existing(directory: Path, names: Sequence[str]) -> list[Path]:
+    return [directory / name for name in names if (directory / name).is_file()]
+
+
+def _unused_files(deployment: Compose, files: Sequence[Path]) -> Iterator[str]:
+    if (first := Path(deployment.files[0])).is_file():
+        for file in _listed_files(first.parent) or _existing(first.parent, _OVERRIDES):
+            if file.is_file() and not any(map(file.samefile, files)):
+                yield (
+                    f"{file} was not read, although `docker compose up` reads it. "
+                    "To include it, give --compose the directory instead of the file."
+                )
+
+
+def _warnings(errors: str) -> Iterator[str]:
+    """Yield each warning that Compose has printed once, except that about the attribute `version`."""
+    for line in dict.fromkeys(re.sub(r'^time=.*? msg="?|"$', "", line) for line in errors.splitlines()):
+        if line and "is obsolete" not in line:
+            advice = " sudo removes variables; set it in .env, or use sudo --preserve-env." * (
+                "is not set" in line
+            )
+            yield "Compose warns: " + line.replace('\\"', '"').rstrip(".") + f".{advice}"
+
+
+def _read_variables(dotenv: Path) -> dict[str, str]:
+    lines = re.findall(r"""(?m)^ *(?:export +)?(\w+) *[=:] *(?:"(.*?)"|'(.*?)'|(\S*))""", _read_text(dotenv))
+    return {name: "".join(value) for name, *value in lines}
 
 
 def _read_text(file: str | Path) -> str:
@@ -121,16 +200,23 @@ def _tags_in(archive: str) -> Iterator[str]:
             names = (member for member in opened if member.name in ("manifest.json", "./manifest.json"))
             manifest = opened.extractfile(next(names, "manifest.json"))
             for image in json.load(manifest) if manifest else ():
-                for tag in image["RepoTags"] or ():
-                    yield from (tag, tag.removesuffix(":latest"))
+                yield from map(project.short_name, image["RepoTags"] or ())
     except (OSError, tarfile.TarError, LookupError, TypeError, ValueError) as error:
         reason = str(error).partition("\n")[0].rstrip(":")
         raise UsageError(f"{archive}: this is not an archive from `docker save`: {reason}") from error
 
 
-def _command(program: str, deployment: Compose) -> tuple[str, ...]:
-    return program, "--ansi=never", *(f"--file={file}" for file in deployment.files)
+def _compose(program: str, deployment: Compose, *arguments: str) -> subprocess.CompletedProcess[bytes]:
+    """Run Compose on the user's files. In a single directory, it finds the files and each `.env` by itself."""
+    first = Path(deployment.files[0])
+    files = [] if first.is_dir() and not deployment.files[1:] else find_files(deployment)
+    options = (f"--file={file}" for file in files)
+    return _call(program, "--ansi=never", *options, *arguments, cwd=first if first.is_dir() else None)
 
 
-def _call(*argv: str) -> subprocess.CompletedProcess[bytes]:
-    return subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, check=False)
+def _call(*argv: str, cwd: Path | None = None) -> subprocess.CompletedProcess[bytes]:
+    # Many Compose files use $PWD, which every shell sets and sudo removes.
+    variables = {**os.environ, "PWD": str(cwd or Path.cwd())}
+    return subprocess.run(
+        argv, stdin=subprocess.DEVNULL, capture_output=True, check=False, cwd=cwd, env=variables
+    )

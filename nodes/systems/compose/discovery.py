@@ -8,6 +8,7 @@ one image often serves every role.
 import asyncio
 import contextlib
 import math
+import re
 import time
 from collections.abc import AsyncIterator, Collection, Sequence
 
@@ -16,7 +17,7 @@ from msgspec.structs import replace
 from harness.api import CLIENTS, Compose, NodeError, OperationFailed, UsageError, together
 from harness.api.servers import ANSWER_S
 from nodes.backends.compose.backend import ComposeCluster
-from nodes.backends.compose.container import Container, listening_ports, program_of
+from nodes.backends.compose.container import Container, listening_ports, program_of, script_of
 from nodes.systems.compose.protocols import ERRORS, LOGIN_REFUSED, Connection, ServerState, Url
 
 CONNECT_S = 1.0
@@ -27,7 +28,12 @@ SETTLE_S = 45.0
 
 _CLONE_PROGRAMS = ("pg_basebackup", "mariabackup", "mariadb-backup", "xtrabackup", "mbstream", "xbstream")
 _POLL_S = 0.5
-_MARKER = "acked-marker"
+
+_COMMAND_START = (
+    r"(?:^|[;&|({]|\b(?:exec|then|else|do|gosu \S+|su-exec \S+|command -v|python\S*|entrypoint\S*))"
+)
+_WRAPPERS = ("pg_ctl", "pg_ctlcluster", "pg_autoctl", "patroni", "mysqld_safe", "mariadbd-safe")
+_STARTING = re.compile("starting up|not (yet )?accepting connections|shutting down|in recovery mode|LOADING")
 
 
 class Deployment:
@@ -41,6 +47,7 @@ class Deployment:
         self.ports: dict[str, int] = {}
         """The server's port on each node that has been found."""
         self._problems: dict[str, str] = {}
+        self._marker, self._marked_server = "", ""
         self._waiting_for = "its containers did not start"
 
     async def start(self, within_s: float) -> None:
@@ -54,6 +61,7 @@ class Deployment:
                         f"a write did not appear on {missing[0]}: {self._problems[missing[0]]}"
                     )
                     await asyncio.sleep(_POLL_S)
+                    await self._refresh_marker()
                 await self._wait_for_jobs()
         except TimeoutError:
             raise await self._cluster.explain(
@@ -87,6 +95,12 @@ class Deployment:
             raise await self._cluster.explain(
                 f"the container {failed[0]} is not running. If it is not needed, give it a Compose profile."
             )
+        for name in () if self._named else others:
+            if await self._is_unready_server(name):
+                raise await self._cluster.explain(
+                    f"the database server in {name} never became ready: {self._problems[name]}. "
+                    f"If it is not a replica, add {' '.join(f'--db-node {node}' for node in nodes)}."
+                )
         discovered = replace(
             self._options,
             nodes=tuple(nodes),
@@ -108,7 +122,15 @@ class Deployment:
                 f"{notes[0]}. If it is not a replica, add --db-node {nodes[0]}."
             )
         lines = (f"{role}: {', '.join(names)}" for role, names in roles.items() if names)
-        return discovered, (*lines, *notes, *self._cluster.storage.caveats)
+        return discovered, (*lines, *notes)
+
+    async def describe_untested(self) -> list[str]:
+        """Return a sentence for each container that has a database server, but is not a node."""
+        return [
+            f"{name} has a database server, but is not tested as a node."
+            for name in self._options.others or ()
+            if await self.servers(name) or await self._is_unready_server(name)
+        ]
 
     async def recreate(self, *, data_discarded: bool) -> None:
         """Replace all containers, and create the clients' table if it is missing, as an application would.
@@ -205,10 +227,7 @@ class Deployment:
                 if needs_setup:
                     await self._cluster.run_setup()
                     needs_setup = False
-                connection, _ = await self.connect()
-                async with closing(connection), asyncio.timeout(5 * ANSWER_S):
-                    await connection.create_table()
-                    await connection.append(_MARKER, 1)
+                await self._mark()
                 return
             except ERRORS as error:
                 what = (
@@ -227,6 +246,27 @@ class Deployment:
                 ):
                     raise NodeError(f"the container {container.name} {state}")
             await asyncio.sleep(_POLL_S)
+
+    async def _mark(self) -> None:
+        """Write a new marker, unless the URL leads to a server with the current one. Raises one of ERRORS."""
+        connection, state = await self.connect()
+        async with closing(connection), asyncio.timeout(5 * ANSWER_S):
+            if state.identity == self._marked_server:
+                return
+            with contextlib.suppress(OperationFailed):  # the table does not exist
+                if self._marker and (await connection.peek([self._marker])).value[0]:
+                    return
+            # A row that a replica already has would stop row-based replication, so each marker has a new key.
+            marker = f"acked-marker-{time.monotonic_ns()}"
+            await connection.create_table()
+            await connection.append(marker, 1)
+        self._marker, self._marked_server = marker, state.identity
+        self.ports.clear()
+
+    async def _refresh_marker(self) -> None:
+        """Write the marker again if necessary, because a writable replica may be ready before its primary."""
+        with contextlib.suppress(*ERRORS):
+            await self._mark()
 
     async def _wait_for_jobs(self) -> None:
         """Wait for the containers that had finished during discovery, because they may configure the servers."""
@@ -257,6 +297,7 @@ class Deployment:
     async def _look_for_nodes(self) -> bool:
         """Look for the marker, and return whether another container may still become a node or finish."""
         containers = self._cluster.containers
+        await self._refresh_marker()
         await together(map(self.is_node, self._named or containers))
         ports = {name: listening_ports(await container.processes()) for name, container in containers.items()}
         of_nodes = {port for name in self.ports for port in ports[name]}
@@ -270,6 +311,25 @@ class Deployment:
             ):
                 return True
         return False
+
+    async def _is_unready_server(self, name: str) -> bool:
+        """Return whether a container without the marker has a server that is unstarted, starting or a replica."""
+        containers = self._cluster.containers
+        if servers := await self.servers(name):
+            ports = listening_ports(servers)
+            with contextlib.suppress(*ERRORS):
+                connection = self.url.database.connect(
+                    self.url, containers[name].address, min(ports, default=1)
+                )
+                async with closing(connection), asyncio.timeout(ANSWER_S):
+                    return not (await connection.describe()).writable
+            return not ports or bool(_STARTING.search(self._problems[name]))
+        pids = await containers[name].processes()
+        # Sentinel and proxies may use the same script as the nodes, but they listen on other ports.
+        shared = [listening_ports(await containers[node].processes()) for node in self.ports]
+        if (ports := listening_ports(pids)) and all(map(ports.isdisjoint, shared)):
+            return False
+        return any(starts_server(script_of(pid), self.url.database.programs) for pid in pids)
 
     async def _is_proxy(self, container: Container) -> bool:
         if container.name == CLIENTS:  # no machine can have this name
@@ -293,12 +353,19 @@ class Deployment:
             try:
                 connection = self.url.database.connect(self.url, container.address, port)
                 async with closing(connection), asyncio.timeout(ANSWER_S):
-                    if (await connection.peek([_MARKER])).value[0]:
+                    if (await connection.peek([self._marker])).value[0]:
                         return port
                 self._problems[container.name] = "it does not have the data that was written through the URL"
             except Exception as error:  # a driver may raise anything if the port uses another protocol
                 self._problems[container.name] = describe_error(error)
         return None
+
+
+def starts_server(script: str, programs: Sequence[str]) -> bool:
+    """Return whether a shell script runs one of the server `programs`, as opposed to naming a user or a host."""
+    names = "|".join((*programs, *_WRAPPERS))
+    command = rf"""{_COMMAND_START}[ \t]*["']?([\w$/.{{}}-]*/)?({names})(\.py)?(?=["')\s;]|$)(?!.*sentinel)"""
+    return bool(re.search(command, re.sub(r"(?m)^\s*#.*|\\\n", "", script), re.MULTILINE))
 
 
 @contextlib.asynccontextmanager

@@ -162,7 +162,9 @@ class _MySQLConnection(mysql.GaleraClient):
         return state._replace(writable=False) if galera and galera[0]["Value"] == "non-Primary" else state
 
     async def create_table(self) -> None:
-        await self.execute(mysql.CREATE_TABLE.format(table=f"IF NOT EXISTS {self._table}"))
+        # The table gets the default engine, like those of the application. MyISAM limits keys to 1000 bytes.
+        columns = "name VARBINARY(1000) PRIMARY KEY, elements LONGTEXT NOT NULL"
+        await self.execute(f"CREATE TABLE IF NOT EXISTS {self._table} ({columns})")
 
     async def append(self, key: str, element: int) -> Reply:
         # MySQL has no RETURNING, but its reply contains the last argument of LAST_INSERT_ID().

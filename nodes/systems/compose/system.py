@@ -206,6 +206,9 @@ class ComposeSystem(DeployedSystem):
         options, lines = await self.deployment.discover(self.config.ready_s)
         return {"compose": options}, lines
 
+    async def caveats(self) -> Sequence[str]:
+        return (*self._cluster.caveats, *await self.deployment.describe_untested())
+
     async def primary_lags(self, primary: str) -> bool:
         keys = list(self.keys)
         for peer in self._primaries.peers - {primary}:

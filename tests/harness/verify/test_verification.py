@@ -3,6 +3,7 @@
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from harness.api.contract import Contract, Failover, Mode, contract_for
 from harness.report import junit, markdown
@@ -119,3 +120,30 @@ def test_a_scenario_that_does_not_apply_is_named_and_not_counted(
     assert result.verdict is verdict and headline in result.headline
     assert f'<skipped message="not applicable: {why}"' in junit.of_batch(result).decode()
     assert f"- sync-primary-paused: {why}" in markdown.of_batch(result).decode()
+
+
+@pytest.mark.parametrize(
+    ("modes", "nodes", "allow_skipped", "verdict"),
+    [
+        ((Mode.SYNC,), 3, False, Verdict.INCONCLUSIVE),
+        ((Mode.SYNC,), 3, True, Verdict.PASSED),
+        ((Mode.SYNC, Mode.ASYNC), 3, False, Verdict.PASSED),
+        ((Mode.ASYNC,), 1, False, Verdict.INCONCLUSIVE),
+    ],
+)
+def test_a_named_scenario_must_run_in_some_mode(
+    modes: tuple[Mode, ...], nodes: int, allow_skipped: bool, verdict: Verdict
+) -> None:
+    suite = Verification(
+        matrix.select_scenarios(Plan(modes=modes, nodes=nodes), ("primary-paused", "primary-restarts"))
+    )
+    ended = batch(
+        *(
+            entry(run.name, Verdict.INCONCLUSIVE, skipped=why, applies=False)
+            if (why := run.scenario.does_not_apply)
+            else entry(run.name)
+            for run in suite.runs
+        )
+    )
+    ended = replace(ended, record=replace(ended.record, allow_skipped=allow_skipped))
+    assert suite.conclude(ended).verdict is verdict

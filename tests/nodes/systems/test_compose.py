@@ -1,12 +1,14 @@
 """The parts of testing a Compose deployment that need no containers."""
 
+import asyncio
 import os
+import subprocess
 from unittest import mock
 
 import pytest
 
 from harness.analysis.step_preconditions import Observed, evaluate
-from harness.api import Guarantee, Injection, Mode, Operation, Outcome, Role, UsageError
+from harness.api import Compose, Guarantee, Injection, Mode, Operation, Outcome, Reply, Role, UsageError
 from harness.api.observer import StatusSample
 from harness.scenario import assembly, scenario_file
 from harness.scenario.builtin import matrix
@@ -14,8 +16,11 @@ from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
 from harness.scenario.generated import scenarios
 from harness.scenario.generated.scenarios import FuzzTarget
 from harness.scenario.scenario import Precondition, PreconditionKind
-from nodes.systems.compose.protocols import Url
+from nodes.backends.compose.container import Container, script_of
+from nodes.systems.compose.discovery import Deployment, starts_server
+from nodes.systems.compose.protocols import ServerState, Url
 from nodes.systems.compose.system import BALANCED_S, Primaries
+from tests.support.waiting import wait_until
 
 
 def deployment(nodes=("a", "b", "c"), **fields):
@@ -64,6 +69,65 @@ def test_the_urls_of_two_deployments_move_to_different_variables():
             ("", "ACKED_URL_2", "two"),
             ("", "ACKED_URL", "one"),
         ]
+
+
+@pytest.mark.parametrize(
+    ("command", "script", "expected"),
+    [
+        (["-c", "until read line; do pg_basebackup -R; done; exec postgres"], "", True),
+        (["start.sh"], "read line\ngosu postgres /usr/bin/pg_ctl start", True),
+        (["start.sh"], 'read line\ncmd=$(command -v postgres)\n"$cmd"', True),
+        (["start.sh"], "read line\nexec python3 /patroni.py db.yml", True),
+        (["entrypoint.sh", "postgres"], 'read line\nexec "$@"', True),
+        (["entrypoint.sh", "psql"], 'read line\nexec "$@"', False),
+        (["backup.sh", "postgres"], "read line\n# exec postgres\npg_basebackup -U \\\n  postgres", False),
+        (["-c", "while read line; do psql -h postgres postgres; done"], "", False),
+    ],
+)
+def test_a_container_that_will_start_a_server_differs_from_a_client(tmp_path, command, script, expected):
+    if script:
+        (tmp_path / command[0]).write_text(script)
+    with subprocess.Popen(["sh", *command], cwd=tmp_path, stdin=subprocess.PIPE) as shell:
+        wait_until(lambda: "read line" in script_of(shell.pid), "the shell")
+        text = script_of(shell.pid)
+        shell.kill()
+    assert starts_server(text, ("postgres",)) == expected
+
+
+def test_the_marker_is_written_again_only_on_a_server_that_lacks_it():
+    def server(name, keys):
+        connection = mock.AsyncMock()
+        connection.append.side_effect = lambda key, _: keys.append(key)
+        connection.peek.side_effect = lambda asked: Reply(value=[[1] * (asked[0] in keys)])
+        return connection, ServerState(name, True, "")
+
+    early, replicated = [], []
+    servers = [server("replica", early), *(server(name, replicated) for name in ("primary", "peer"))]
+    started = Deployment(Compose(files=("c.yaml",), url="redis://db"), mock.MagicMock())
+    for answer in servers:
+        with mock.patch.object(started, "connect", return_value=answer):
+            asyncio.run(started._refresh_marker())
+    assert len(early) == len(replicated) == 1 and early != replicated
+
+
+def test_a_mysql_table_gets_the_default_engine():
+    url = Url("mysql://app@db/app")
+    with mock.patch.object(connection := url.database.connect(url, "db", 3306), "execute") as execute:
+        asyncio.run(connection.create_table())
+    assert "ENGINE" not in execute.call_args[0][0].upper()
+
+
+def test_a_log_has_no_color_codes():
+    engine = mock.AsyncMock(**{"run.return_value": "\x1b[38;5;1mERROR\x1b[0m [1m\x1b[K"})
+    assert asyncio.run(Container(mock.MagicMock(), engine).log()) == "ERROR [1m"
+
+
+def test_recreating_the_containers_needs_no_replica():
+    scenario = matrix.scenario(deployment("a"), matrix.MatrixColumn("containers-recreated"), 1)
+    assert [step.options["method"] for step in scenario.faults] == [
+        "recreate"
+    ] and not scenario.does_not_apply
+    assert scenario_file.parse(scenario_file.dump(scenario), "saved") == scenario
 
 
 def test_a_promoted_node_gets_a_new_epoch_only_when_the_url_leads_to_it():

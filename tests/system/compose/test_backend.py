@@ -89,6 +89,43 @@ def test_a_durable_server_passes_under_every_fault_and_its_password_is_in_no_fil
     ] == []
 
 
+@pytest.mark.parametrize("storage", sample(STORAGE, {"anonymous", "bind"}))
+def test_recreating_the_containers_loses_the_data_that_is_in_no_named_volume(storage):
+    write_compose(db=redis(volumes=STORAGE[storage], labels={"unset": "$ABSENT"}))
+    loses = storage in ("layer", "anonymous")
+    options = ("--scenario=containers-recreated", "--db-node=db", "--set=compose.others=[]", "--time-limit=4")
+    output = verify(".", URL, *options, code=int(loses))
+    assert (result_of("containers-recreated")["lost"] > 0) == loses == ("without /var/lib/redis" in output)
+    assert '"ABSENT" variable is not set' in output and not Path("data").exists()
+    log = Path("runs/latest/test_cases/containers-recreated/logs/db/container.log").read_text()
+    assert log.count("Ready to accept connections") == 2
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("storage", "code"), [("layer", 1), ("named", 0)])
+def test_the_setup_command_is_repeated_only_if_its_account_went_with_the_data(storage, code):
+    command = (
+        "sh -c 'touch users.acl; exec redis-server --appendonly yes --aclfile users.acl --protected-mode no'"
+    )
+    write_compose(db=redis(command=command, volumes=STORAGE[storage]))
+    script = "redis-cli flushall && redis-cli acl setuser app on nopass allkeys +@all && redis-cli acl save"
+    setup = f"--setup=docker compose exec db sh -c '{script}'"
+    verify(".", f"redis://app:{PASSWORD}@db", setup, "--scenario=containers-recreated", code=code)
+
+
+@pytest.mark.long
+def test_a_replica_that_never_starts_is_an_error_and_a_client_is_not():
+    waiting = "until false; do sleep 1; done; exec "
+    write_compose(
+        db=redis(),
+        client=redis(command=["sh", "-c", f"{waiting} redis-cli"]),
+        replica=redis(command=["sh", "-c", f"{waiting} redis-server --replicaof db 6379"]),
+    )
+    assert "the database server in replica never became ready" in verify(".", URL, code=3)
+    output = verify(".", URL, "--db-node=db", "--scenario=primary-restarts", code=0)
+    assert "replica has a database server, but is not tested" in output and "client has" not in output
+
+
 def test_a_deployment_that_does_not_fail_over_is_inconclusive():
     write_compose(db=redis(), replica=redis())
     setup = f"--setup=docker compose exec replica redis-cli -e -a {PASSWORD} replicaof db 6379"

@@ -37,7 +37,9 @@ def bind(source, target="/data", **options):
 )
 def test_a_service_that_could_affect_the_host_is_refused(options, named):
     safe = {"privileged": False, "cap_add": ["IPC_LOCK"], "volumes": [bind("/srv/dev")]}
-    with pytest.raises(UsageError, match=f"^c.yaml: Acked refuses `{named}` in the service bad, because .*$"):
+    with pytest.raises(
+        UsageError, match=f"^c.yaml: Acked refuses `{named}` in the service bad, because .*\nTo"
+    ):
         project.refuse_unsafe(config(good=safe, bad=options), "c.yaml")
 
 
@@ -90,14 +92,14 @@ def test_an_external_network_gets_a_subnet_that_contains_its_fixed_addresses(add
 
 
 def relocate(directory, image_volumes=(), **mounts):
-    """Return the notes, and the new host paths of each service. All services except `init` have a disk."""
+    """Return the `Storage`, and the new host paths of each service. All services except `init` have a disk."""
     document = config(**{name: {"volumes": each} for name, each in mounts.items()})
     for name in (*mounts, "shared"):
         (directory / name).mkdir()
     disks = {name: directory / name for name in mounts if name != "init"}
-    notes = storage.relocate(document, dict.fromkeys(mounts, image_volumes), disks, directory / "shared")
+    relocated = storage.relocate(document, dict.fromkeys(mounts, image_volumes), disks, directory / "shared")
     devices = {name: each["driver_opts"]["device"] for name, each in document["volumes"].items()}
-    return notes, {
+    return relocated, {
         name: [Path(devices.get(one["source"], one["source"])) for one in each]
         for name, each in mounts.items()
     }
@@ -134,18 +136,62 @@ def test_bind_mounts_are_copied_without_data_and_without_following_links(tmp_pat
     (home / "redis/link").symlink_to(home / "pg")
     os.mkfifo(home / "redis/pipe")
     sources = [home / name for name in ("pg", "redis", "sentinel.conf", "absent")]
-    notes, paths = relocate(
+    relocated, paths = relocate(
         tmp_path, a=[bind(each, f"/{each.name}") for each in sources], b=[bind(sources[2])]
     )
     data, mixed, file, _ = paths["a"]
     assert not any(data.iterdir()) and not sources[3].exists()
     assert {each.name: each.is_symlink() for each in mixed.iterdir()} == {"redis.conf": False, "link": True}
     assert file.read_text() == "sentinel.conf" and (file.parent.name, paths["b"][0].parent.name) == ("a", "b")
-    assert notes == [
-        f"a starts with an empty volume in place of {home}/pg.",
-        f"a gets a copy of {home}/redis without the data in it.",
-        f"a starts with an empty volume in place of {home}/absent.",
+    assert [caveat.partition(" without the database")[0] for caveat in relocated.caveats] == [
+        f"a gets {home}/pg",
+        f"a gets {home}/redis",
     ]
+
+
+def test_a_volume_that_is_backed_by_a_directory_is_copied_like_a_bind_mount(tmp_path):
+    (tmp_path / "conf").mkdir()
+    (tmp_path / "conf/db.conf").write_text("fsync on")
+    mounts = [{"type": "volume", "source": name, "target": f"/{name}"} for name in ("conf", "absent")]
+    volumes = {name: {"driver_opts": {"o": "bind", "device": f"./{name}"}} for name in ("conf", "absent")}
+    given = config(db={"volumes": mounts}) | {"volumes": volumes}
+    (caveat,) = storage.resolve_mounts(given, tmp_path)
+    assert caveat.startswith(f"{tmp_path}/absent does not exist") and not list(
+        project.describe_changes(given)
+    )
+    copy = relocate(tmp_path, db=mounts)[1]["db"][0]
+    assert copy.parent.name == "db" and (copy / "db.conf").read_text() == "fsync on"
+
+
+def test_only_named_volumes_and_bind_mounts_outlast_their_containers(tmp_path):
+    mounts = [{"type": "volume", "source": "data", "target": "/db"}, bind(tmp_path / "absent", "/wal")]
+    relocated, paths = relocate(tmp_path, ["/db/data"], db=mounts)
+    for place in paths["db"]:
+        (place / "file").touch()
+    relocated.discard_temporary()
+    assert [any(place.iterdir()) for place in paths["db"]] == [True, True, False]
+    asked = ("/db/other", "/wal", "/db/data/base", "/db2")
+    assert [relocated.is_lasting("db", Path(path)) for path in asked] == [True, True, False, False]
+
+
+@pytest.mark.parametrize(
+    ("service", "top_level", "named"),
+    [
+        ({"runtime": "runsc", "ports": [{}]}, {}, "ignores `runtime` in"),
+        ({"pull_policy": "always", "network_mode": "bridge"}, {}, "`pull_policy`, `network_mode`"),
+        ({"extra_hosts": ["host=host-gateway"]}, {}, "extra_hosts"),
+        ({"environment": {"FSYNC": None, "EMPTY": ""}}, {}, "takes FSYNC from"),
+        ({}, {"volumes": {"data": {"external": True}}}, "volume data"),
+        ({}, {"volumes": {"data": {"driver_opts": {"type": "nfs"}}}}, "volume data"),
+        ({}, {"volumes": {"data": {"driver": "rbd"}}}, "volume data"),
+        ({}, {"networks": {"lan": {"driver": "macvlan"}, "own": {"driver": "bridge"}}}, "network lan"),
+    ],
+)
+def test_a_change_that_could_affect_the_verdict_is_described(service, top_level, named):
+    usual = {"volumes": [{"type": "volume", "source": "data", "target": "/db"}], "pull_policy": "missing"}
+    given = config(db=usual | service) | {"volumes": {"data": {"driver": "local"}}} | top_level
+    (change,) = project.describe_changes(given)
+    assert named in change
 
 
 def test_a_large_bind_mount_is_refused(tmp_path):
@@ -177,7 +223,14 @@ def test_secrets_from_every_source_are_masked(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("name", "shown"), [("PGPASSWORD_STANDBY", "***"), ("DB_PW", "***"), ("DB_PASSWORD_FILE", "value")]
+    ("name", "shown"),
+    [
+        *(
+            (name, "***")
+            for name in ("PGPASSWORD_STANDBY", "DB_PW", "SECRET_KEY_BASE", "APP_KEY", "HASH_SALT")
+        ),
+        *((name, "value") for name in ("DB_PASSWORD_FILE", "KEYSPACE", "BYPASS", "TOKEN_TYPE")),
+    ],
 )
 def test_a_password_is_masked_although_its_variable_does_not_end_in_that_word(tmp_path, name, shown):
     deployment = Compose(files=(str(tmp_path / "c.yaml"),), url="redis://db")

@@ -192,7 +192,7 @@ class Scratch:
 
     def close(self) -> None:
         """Remove the directory and its contents."""
-        shutil.rmtree(self.path, ignore_errors=True)
+        _remove_scratch(self.path)
         os.close(self._lock)
 
 
@@ -228,7 +228,7 @@ def remove_abandoned(home: Path) -> None:
                 continue
             with lock_if_unused(path) as free:
                 if free:
-                    shutil.rmtree(path, ignore_errors=True)
+                    _remove_scratch(path)
 
 
 def hold(directory: Path) -> int:
@@ -252,6 +252,15 @@ def lock_if_unused(directory: Path) -> Iterator[bool]:
             yield True
     finally:
         os.close(descriptor)
+
+
+def _remove_scratch(directory: Path) -> None:
+    """Remove the marker last, so that a later run continues if this process is killed meanwhile."""
+    for path in [path for path in directory.glob("*") if path != _marker(directory)]:
+        shutil.rmtree(path, ignore_errors=True)
+        with contextlib.suppress(OSError):  # it was a directory
+            path.unlink()
+    shutil.rmtree(directory, ignore_errors=True)
 
 
 def _marker(directory: Path) -> Path:

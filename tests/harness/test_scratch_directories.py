@@ -6,6 +6,9 @@ import signal
 import subprocess
 import sys
 from pathlib import Path
+from unittest import mock
+
+import pytest
 
 from harness.files import Scratch, hold, lock_if_unused, remove_abandoned
 
@@ -77,3 +80,18 @@ def test_a_new_directory_is_not_taken_for_abandoned_before_it_is_locked(tmp_path
     monkeypatch.setattr("harness.files.hold", lambda directory: remove_abandoned(tmp_path) or hold(directory))
     with Scratch(tmp_path) as directory:
         assert directory.is_dir()
+
+
+def test_an_interrupted_removal_is_completed_later(tmp_path: Path) -> None:
+    def remove_files_and_stop(directory: Path, **_: object) -> None:
+        for path in filter(Path.is_file, directory.glob("*")):
+            path.unlink()
+        raise KeyboardInterrupt
+
+    scratch = Scratch(tmp_path)
+    (scratch.path / "deep/deeper").mkdir(parents=True)
+    with mock.patch("shutil.rmtree", remove_files_and_stop), pytest.raises(KeyboardInterrupt):
+        scratch.close()
+    os.close(scratch._lock)
+    remove_abandoned(tmp_path)
+    assert list(tmp_path.iterdir()) == []

@@ -158,7 +158,8 @@ class Engine:
             with (self.directory / "engine.log").open("ab") as log:
                 options: Any = {
                     "cwd": self.directory,
-                    "env": {"PATH": search_path()},
+                    # runc saves the variables of each health check in a temporary file. This /run is private.
+                    "env": {"PATH": search_path(), "TMPDIR": "/run"},
                     "stdout": log,
                     "stderr": log,
                 }

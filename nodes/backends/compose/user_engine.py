@@ -85,10 +85,7 @@ def mask_for(deployment: Compose, config: Document) -> Mask:
     """Return a mask for the secrets in the URL, in the Compose files, and in the files that they refer to."""
     mounts = (mount for service in config["services"].values() for mount in service.get("volumes", ()))
     dotenv = find_files(deployment)[0].with_name(".env")
-    texts = [
-        _read_text(dotenv),
-        *(_read_text(mount["source"]) for mount in mounts if mount["type"] == "bind"),
-    ]
+    texts = map(_read_text, (dotenv, *(mount["source"] for mount in mounts if mount["type"] == "bind")))
     variables = _read_variables(dotenv) | os.environ
     secrets = [
         _read_text(secret["file"]) if "file" in secret else variables.get(secret.get("environment", ""), "")
@@ -97,11 +94,9 @@ def mask_for(deployment: Compose, config: Document) -> Mask:
     services = json.loads(json.dumps(config["services"]).replace("$$", "$"))
     environment = (item for service in services.values() for item in service.get("environment", {}).items())
     named = (*environment, *_read_variables(dotenv).items())
-    # A short number is more likely a limit, as in TOKEN_TTL=3600.
+    limit = re.compile(r"\d{,5}")  # as in TOKEN_TTL=3600
     secrets += [
-        value
-        for name, value in named
-        if _SECRET_NAME.match(name) and not re.fullmatch(r"\d{,5}", value or "")
+        value for name, value in named if _SECRET_NAME.match(name) and not limit.fullmatch(value or "")
     ]
     return Mask(deployment.read_url(), services, config.get("configs"), {"secrets": secrets}, *texts)
 
@@ -129,9 +124,8 @@ def export_images(
         archive = directory / f"image-{len(done)}.tar"
         steps = [partial(_call, docker, "save", f"--output={archive}", "--", _with_tag(image))]
         if _call(docker, "image", "inspect", "--", image).returncode != 0:
-            steps.insert(
-                0, partial(_compose, program, deployment, "build" if "build" in service else "pull", name)
-            )
+            action = "build" if "build" in service else "pull"
+            steps.insert(0, partial(_compose, program, deployment, action, name))
         for step in steps:
             if (answer := step()).returncode != 0:
                 raise MissingError(f"{missing}: {Mask(config).text(last_line(answer.stderr))}")
@@ -161,20 +155,16 @@ def _unused_files(deployment: Compose, files: Sequence[Path]) -> Iterator[str]:
     if (first := Path(deployment.files[0])).is_file():
         for file in _listed_files(first.parent) or _existing(first.parent, _OVERRIDES):
             if file.is_file() and not any(map(file.samefile, files)):
-                yield (
-                    f"{file} was not read, although `docker compose up` reads it. "
-                    "To include it, give --compose the directory instead of the file."
-                )
+                yield f"{file} was not read, although `docker compose up` reads it. Add it with --compose."
 
 
 def _warnings(errors: str) -> Iterator[str]:
-    """Yield each warning that Compose has printed once, except that about the attribute `version`."""
+    """Yield Compose's warnings without duplicates, except the one about the attribute `version`."""
+    sudo = " If sudo removed it, set it in .env or use sudo --preserve-env."
     for line in dict.fromkeys(re.sub(r'^time=.*? msg="?|"$', "", line) for line in errors.splitlines()):
         if line and "is obsolete" not in line:
-            advice = " sudo removes variables; set it in .env, or use sudo --preserve-env." * (
-                "is not set" in line
-            )
-            yield "Compose warns: " + line.replace('\\"', '"').rstrip(".") + f".{advice}"
+            warning = line.replace('\\"', '"').rstrip(".")
+            yield f"Compose warns: {warning}." + sudo * ("is not set" in line)
 
 
 def _read_variables(dotenv: Path) -> dict[str, str]:

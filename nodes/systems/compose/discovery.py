@@ -32,6 +32,7 @@ _POLL_S = 0.5
 _COMMAND_START = (
     r"(?:^|[;&|({]|\b(?:exec|then|else|do|gosu \S+|su-exec \S+|command -v|python\S*|entrypoint\S*))"
 )
+"""Matches what may precede the name of a program in a shell script."""
 _WRAPPERS = ("pg_ctl", "pg_ctlcluster", "pg_autoctl", "patroni", "mysqld_safe", "mariadbd-safe")
 _STARTING = re.compile("starting up|not (yet )?accepting connections|shutting down|in recovery mode|LOADING")
 
@@ -316,14 +317,13 @@ class Deployment:
         """Return whether a container without the marker has a server that is unstarted, starting or a replica."""
         containers = self._cluster.containers
         if servers := await self.servers(name):
-            ports = listening_ports(servers)
+            if not (ports := listening_ports(servers)):
+                return True
             with contextlib.suppress(*ERRORS):
-                connection = self.url.database.connect(
-                    self.url, containers[name].address, min(ports, default=1)
-                )
+                connection = self.url.database.connect(self.url, containers[name].address, min(ports))
                 async with closing(connection), asyncio.timeout(ANSWER_S):
                     return not (await connection.describe()).writable
-            return not ports or bool(_STARTING.search(self._problems[name]))
+            return bool(_STARTING.search(self._problems[name]))
         pids = await containers[name].processes()
         # Sentinel and proxies may use the same script as the nodes, but they listen on other ports.
         shared = [listening_ports(await containers[node].processes()) for node in self.ports]

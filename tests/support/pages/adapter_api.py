@@ -33,6 +33,7 @@ SPECIAL = {
     "`--config`": "ConfigurableSystem Configuration ConfigLine Deployment Risk Copy Fix Procedure",
     "`--compose`": "DeployedSystem Compose CLIENTS",
     "`choose_checkers`": "Guarantee",
+    "`operations`": "Evidence",
     "`report`": "NodeEvent Started Stored Applied Truncated Elected SteppedDown Waiting Degraded Restored Damaged",
     "`origin` and `inspect`": "ServerOrigin Inspection",
     "`fault_scenarios` and `known_bad_configurations`": "CustomFaultScenario InjectionSpec KnownBadConfiguration",

@@ -69,7 +69,7 @@ def read_config(program: str, deployment: Compose) -> tuple[Document, Sequence[s
             raise UsageError(f"{file}: no such file")
     done = _compose(program, deployment, "config", "--format=json")
     if done.returncode != 0:
-        raise UsageError(f"{deployment.files[0]}: {Mask().broken_line(last_line(done.stderr))}")
+        raise UsageError(f"{deployment.files[0]}: {_describe_error(done.stderr)}")
     config: Document = json.loads(done.stdout)
     if not config.get("services"):
         raise UsageError(
@@ -156,6 +156,13 @@ def _unused_files(deployment: Compose, files: Sequence[Path]) -> Iterator[str]:
         for file in _listed_files(first.parent) or _existing(first.parent, _OVERRIDES):
             if file.is_file() and not any(map(file.samefile, files)):
                 yield f"{file} was not read, although `docker compose up` reads it. Add it with --compose."
+
+
+def _describe_error(errors: bytes) -> str:
+    """Return Compose's error without the value that it could not parse, which is often a password."""
+    errors = re.sub(rb"(?s)(invalid interpolation .*?)\.\n.*", rb"write $$ for a literal $: \1", errors)
+    errors = re.sub(rb"(?s)(unterminated quoted value|Invalid template|in variable name).*", rb"\1", errors)
+    return Mask().broken_line(last_line(errors))
 
 
 def _warnings(errors: str) -> Iterator[str]:

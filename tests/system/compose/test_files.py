@@ -59,6 +59,23 @@ def test_an_unused_override_file_and_an_unset_variable_get_a_warning_each(monkey
     assert read(".")[1] == ()
 
 
+@pytest.mark.parametrize(
+    ("value", "dotenv", "place"),
+    [
+        ("hunter2${!", "", "services.db.environment.DB_PASSWORD"),
+        ("", 'A="hunter2', ".env: line 1"),
+        ("", "A=hunter2${!", ".env"),
+        ("", "A=1\nhunter2+=", ".env: line 2"),
+    ],
+)
+def test_a_syntax_error_is_located_but_not_quoted(value, dotenv, place):
+    write("compose.yaml", db={"image": "db", "environment": {"DB_PASSWORD": value}})
+    Path(".env").write_text(dotenv)
+    with pytest.raises(UsageError, match=place) as error:
+        read(".")
+    assert "hunter2" not in str(error.value)
+
+
 def test_the_suggested_file_excludes_a_refused_service():
     write(
         "compose.yaml",

@@ -205,15 +205,19 @@ def _tags_in(archive: str) -> Iterator[str]:
 
 def _compose(program: str, deployment: Compose, *arguments: str) -> subprocess.CompletedProcess[bytes]:
     """Run Compose on the user's files. In a single directory, it finds the files and each `.env` by itself."""
-    first = Path(deployment.files[0])
-    files = [] if first.is_dir() and not deployment.files[1:] else find_files(deployment)
-    options = (f"--file={file}" for file in files)
-    return _call(program, "--ansi=never", *options, *arguments, cwd=first if first.is_dir() else None)
+    first, files = Path(deployment.files[0]), list(map(str, find_files(deployment)))
+    if not first.is_dir():
+        return _call(program, "--ansi=never", *(f"--file={file}" for file in files), *arguments)
+    # With --file, Compose would ignore the directory's `.env` if the first file is in another directory.
+    listed = (
+        {"COMPOSE_FILE": "\n".join(files), "COMPOSE_PATH_SEPARATOR": "\n"} if deployment.files[1:] else {}
+    )
+    return _call(program, "--ansi=never", *arguments, cwd=first, **listed)
 
 
-def _call(*argv: str, cwd: Path | None = None) -> subprocess.CompletedProcess[bytes]:
+def _call(*argv: str, cwd: Path | None = None, **added: str) -> subprocess.CompletedProcess[bytes]:
     # Many Compose files use $PWD, which every shell sets and sudo removes.
-    variables = {**os.environ, "PWD": str(cwd or Path.cwd())}
+    variables = {**os.environ, **added, "PWD": str(cwd or Path.cwd())}
     return subprocess.run(
         argv, stdin=subprocess.DEVNULL, capture_output=True, check=False, cwd=cwd, env=variables
     )

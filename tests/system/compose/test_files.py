@@ -46,6 +46,13 @@ def test_a_directory_stands_for_the_files_that_compose_finds_there(used, unused,
     assert set(read("app", "extra.yaml")[0]["services"]["db"]["labels"]) == {*used, "extra.yaml"}
 
 
+def test_a_further_file_does_not_hide_the_variables_of_the_directory():
+    write("docker/db.yaml", db={"image": "db", "command": "fsync=${FSYNC:-on}"})
+    write("extra.yaml", db={"user": "db"})
+    Path(".env").write_text("COMPOSE_FILE=docker/db.yaml\nFSYNC=off")
+    assert read(".", "extra.yaml")[0]["services"]["db"] == read(".")[0]["services"]["db"] | {"user": "db"}
+
+
 def test_an_unused_override_file_and_an_unset_variable_get_a_warning_each(monkeypatch):
     monkeypatch.delenv("PWD", raising=False)
     Path("compose.yaml").write_text(

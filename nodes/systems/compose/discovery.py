@@ -30,9 +30,12 @@ _CLONE_PROGRAMS = ("pg_basebackup", "mariabackup", "mariadb-backup", "xtrabackup
 _POLL_S = 0.5
 
 _COMMAND_START = (
-    r"(?:^|[;&|({]|\b(?:exec|then|else|do|gosu \S+|su-exec \S+|command -v|python\S*|entrypoint\S*))"
+    r"(?:^|[;&|(]|\{(?=\s|\S*(?i:bin))"
+    r"|\b(?:exec|then|else|do|gosu \S+|su-exec \S+|command -v|python\S*|entrypoint\S*))"
 )
 """Matches what may precede the name of a program in a shell script."""
+_NOT_COMMANDS = re.compile(r"""(?m)^\s*#.*|\\\n|^[ \t]*[\w"'*-]+( *\| *[\w"'*-]+)*\)""")
+"""Matches comments, line continuations and the labels of a `case` statement."""
 _WRAPPERS = ("pg_ctl", "pg_ctlcluster", "pg_autoctl", "patroni", "mysqld_safe", "mariadbd-safe")
 _STARTING = re.compile("starting up|not (yet )?accepting connections|shutting down|in recovery mode|LOADING")
 
@@ -365,7 +368,7 @@ def starts_server(script: str, programs: Sequence[str]) -> bool:
     """Return whether a shell script runs one of the server `programs`, as opposed to naming a user or a host."""
     names = "|".join((*programs, *_WRAPPERS))
     command = rf"""{_COMMAND_START}[ \t]*["']?([\w$/.{{}}-]*/)?({names})(\.py)?(?=["')\s;]|$)(?!.*sentinel)"""
-    return bool(re.search(command, re.sub(r"(?m)^\s*#.*|\\\n", "", script), re.MULTILINE))
+    return bool(re.search(command, _NOT_COMMANDS.sub("", script), re.MULTILINE))
 
 
 @contextlib.asynccontextmanager

@@ -63,7 +63,7 @@ def resolve_mounts(config: Document, directory: Path) -> list[str]:
         for mount in service.get("volumes", ()):
             options = config.get("volumes", {}).get(mount.get("source"), {}).get("driver_opts", {})
             if "device" in options and {"bind", "rbind"} & set(options.get("o", "").split(",")):
-                device = f"{options['device']}/{mount.pop('volume', {}).get('subpath', '')}"
+                device = f"{options['device']}/{mount.setdefault('volume', {}).pop('subpath', '')}"
                 mount.update(type="bind", source=device, bind={"create_host_path": False})
             if mount["type"] == "bind":
                 source = Path(os.path.realpath(directory / _host_path(mount["source"])))
@@ -102,12 +102,14 @@ def relocate(
             place.mkdir()
             storage.temporary.extend(() if lasting else [place])
         # Docker gives an empty volume the contents and the owner that its path has in the image.
-        as_volume = _is_empty(place) and not place.stat().st_uid
+        as_volume = _is_empty(place) and ("volume" in first or not place.stat().st_uid)
         if as_volume:
             options = {"type": "none", "o": "bind", "device": _escape(place)}
             document["volumes"][place.name] = {"driver_opts": options}
         for _, mount in users:
             mount.pop("bind", None)
+            if not as_volume:
+                mount.pop("volume", None)
             mount.update(
                 type="volume" if as_volume else "bind", source=place.name if as_volume else _escape(place)
             )

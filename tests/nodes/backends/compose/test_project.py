@@ -163,6 +163,17 @@ def test_a_volume_that_is_backed_by_a_directory_is_copied_like_a_bind_mount(tmp_
     assert copy.parent.name == "db" and (copy / "db.conf").read_text() == "fsync on"
 
 
+def test_an_empty_directory_behind_a_volume_still_gets_the_contents_and_owner_from_the_image(tmp_path):
+    for name in ("behind", "bound"):
+        (tmp_path / name).mkdir()
+        os.chown(tmp_path / name, os.geteuid() or 1000, -1)
+    mounts = [{"type": "volume", "source": "data", "target": "/db"}, bind(tmp_path / "bound")]
+    volumes = {"data": {"driver_opts": {"o": "bind", "device": "./behind"}}}
+    storage.resolve_mounts(config(db={"volumes": mounts}) | {"volumes": volumes}, tmp_path)
+    relocate(tmp_path, db=mounts)
+    assert [mount["type"] for mount in mounts] == ["volume", "bind"]
+
+
 def test_only_named_volumes_and_bind_mounts_outlast_their_containers(tmp_path):
     mounts = [{"type": "volume", "source": "data", "target": "/db"}, bind(tmp_path / "absent", "/wal")]
     relocated, paths = relocate(tmp_path, ["/db/data"], db=mounts)

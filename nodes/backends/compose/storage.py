@@ -68,7 +68,8 @@ def resolve_mounts(config: Document, directory: Path) -> list[str]:
             if mount["type"] == "bind":
                 source = Path(os.path.realpath(directory / _host_path(mount["source"])))
                 mount["source"] = _escape(source)
-                if mount.get("bind", {}).get("create_host_path") is False and not source.exists():
+                expected = mount.get("read_only") or mount.get("bind", {}).get("create_host_path") is False
+                if expected and not source.exists():
                     caveats.append(f"{source} does not exist, so the service {name} gets an empty directory.")
     return caveats
 

@@ -77,7 +77,7 @@ def read_config(program: str, deployment: Compose) -> tuple[Document, Sequence[s
         )
     missing = storage.resolve_mounts(config, files[0].parent)
     project.refuse_unsafe(config, deployment.files[0])
-    warnings = (*_unused_files(deployment, files), *_warnings(done.stderr.decode(errors="replace")))
+    warnings = (*_unused_files(deployment, files), *_warnings(done.stderr.decode(errors="replace"), files))
     return config, (*warnings, *missing, *project.describe_changes(config))
 
 
@@ -165,8 +165,13 @@ def _describe_error(errors: bytes) -> str:
     return Mask().broken_line(last_line(errors))
 
 
-def _warnings(errors: str) -> Iterator[str]:
+def _warnings(errors: str, files: Sequence[Path]) -> Iterator[str]:
     """Yield Compose's warnings without duplicates, except the one about the attribute `version`."""
+    # Compose takes the end of a password such as ab$cdef for the name of a variable.
+    text = "\n".join(map(_read_text, (*files, files[0].with_name(".env"))))
+    for setting, variable in re.findall(r"""(\w+)["']?[ \t]*[:=][ \t]*["']?[^\s"'$]+\$(\w+)""", text):
+        if _SECRET_NAME.match(setting):
+            errors = errors.replace(f'\\"{variable}\\" variable', f"variable after the $ in {setting}")
     sudo = " If sudo removed it, set it in .env or use sudo --preserve-env."
     for line in dict.fromkeys(re.sub(r'^time=.*? msg="?|"$', "", line) for line in errors.splitlines()):
         if line and "is obsolete" not in line:

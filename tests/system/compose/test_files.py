@@ -111,3 +111,11 @@ def test_a_path_is_resolved_before_it_is_checked(source):
 def test_an_archive_supplies_an_image_under_any_of_its_names(image):
     config = {"name": "shop", "services": {"db": {"image": image}}}
     assert list(user_engine.export_images(PROGRAM, deployment("."), config, Path())) == [(IMAGE, "")]
+
+
+def test_the_warning_about_a_dollar_sign_in_a_password_does_not_show_the_rest_of_it():
+    write(
+        "compose.yaml", db={"image": "db", "environment": {"DB_PASSWORD": "ab$hunter2", "TZ": "UTC$OFFSET"}}
+    )
+    warnings = " ".join(read(".")[1])
+    assert "hunter2" not in warnings and "$ in DB_PASSWORD is not set" in warnings and '"OFFSET"' in warnings

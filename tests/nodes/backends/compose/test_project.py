@@ -163,6 +163,12 @@ def test_a_volume_that_is_backed_by_a_directory_is_copied_like_a_bind_mount(tmp_
     assert copy.parent.name == "db" and (copy / "db.conf").read_text() == "fsync on"
 
 
+def test_a_missing_directory_of_configuration_files_is_named(tmp_path):
+    mounts = [bind(tmp_path / "conf.d") | {"read_only": True}, bind(tmp_path / "data", "/data")]
+    (caveat,) = storage.resolve_mounts(config(db={"volumes": mounts}), tmp_path)
+    assert caveat.startswith(f"{tmp_path}/conf.d does not exist")
+
+
 def test_an_empty_directory_behind_a_volume_still_gets_the_contents_and_owner_from_the_image(tmp_path):
     for name in ("behind", "bound"):
         (tmp_path / name).mkdir()

@@ -5,10 +5,12 @@ probes the disk by writing and flushing a small file.
 """
 
 import asyncio
+import time
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Annotated, Any
 
 from msgspec import Meta
+from msgspec.structs import replace
 
 from faults.base import NodeFault, T, as_capability, ensure_running, is_off
 from harness.api import (
@@ -22,6 +24,7 @@ from harness.api import (
     HasSimulatedTime,
     NodeError,
     Options,
+    ReleasesEarlierFlushes,
     RepairableDisk,
     RottingDisk,
     StallsFlushes,
@@ -323,6 +326,22 @@ def _draw_stall(draws: Draws, nodes: int) -> InjectionSpec:
     return InjectionSpec(target=draws.choice(targets))
 
 
+_RELEASED_SHARE = 0.2
+"""After a flush was released, a stall continues for this share of its duration, so that replies can arrive. In
+the probe, that is longer than the usual latency of a write."""
+
+
+class _StallOptions(Options, frozen=True):
+    release_flush: Annotated[
+        int,
+        Meta(
+            ge=0,
+            description="on the local backend, stall only from the disk's n-th flush on, and let that flush "
+            "finish shortly before the heal; 0 stalls all flushes",
+        ),
+    ] = 0
+
+
 class FlushStall(NodeFault):
     """Blocks all flushes on the targets until the fault is healed.
 
@@ -333,21 +352,55 @@ class FlushStall(NodeFault):
 
     needs = (StallsFlushes,)
     effects = (Effect.SLOWED, Effect.FLUSHES_STALLED)
+    internal_options = (*NodeFault.internal_options, "release_flush")
     in_fuzzing = FuzzSpec(injection=_draw_stall)
     in_matrix = Column()
 
+    def __init__(self, options: Mapping[str, Any]) -> None:
+        self._release_flush = _StallOptions.read(options).release_flush
+        self._began_ns = self._injected_ns = 0
+        self._let_through: set[str] = set()
+        """The nodes whose first flushes were not stalled."""
+
+    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
+        self._began_ns = time.monotonic_ns()
+        evidence_items = await super().inject(world, targets)
+        self._injected_ns = time.monotonic_ns()
+        return evidence_items
+
     async def _inject_on(self, world: World, name: str) -> tuple[Evidence, ...]:
         await as_capability(world.machine(name), StallsFlushes).stall_flushes(self.key)
+        if self._release_flush > 1 and await self._release(world, name, self._release_flush - 1) is not None:
+            self._let_through.add(name)
         return ()
+
+    async def _release(self, world: World, name: str, more: int) -> int | None:
+        machine = world.machine(name)
+        if self._release_flush and isinstance(machine, ReleasesEarlierFlushes):
+            return await machine.release_earlier_flushes(self.key, more=more)
+        return None
 
     async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         return await together(self._collect_evidence(world, name) for name in targets)
 
     async def _collect_evidence(self, world: World, name: str) -> Evidence:
+        lasted_ns = time.monotonic_ns() - self._began_ns
+        if (written_ns := await self._release(world, name, 0)) is not None:
+            await asyncio.sleep(_RELEASED_SHARE * lasted_ns / 1e9)
         stall = await as_capability(world.machine(name), StallsFlushes).flushes_stalled(self.key)
-        if not stall.for_ns:
+        if not stall.for_ns or (name in self._let_through and written_ns is None):
             return idle(f"{name}: another fault prevented the flush stall", name)
         what = f"{name}: no flush could finish for {stall.for_ns / _MS:,.0f} ms"
+        if written_ns is not None:
+            what += f", except those up to flush {self._release_flush}"
+            stall = replace(
+                stall,
+                for_ns=0 if name in self._let_through else min(lasted_ns, stall.for_ns),
+                later_from_ns=max(0, written_ns - self._injected_ns),
+                later_for_ns=stall.for_ns,
+            )
+        elif self._release_flush:
+            what += ", and none could be released separately"
         what += f". {stall.caveat}" if stall.caveat else ""
         return Evidence(what=what, shown=True, node=name, stall=stall)
 

@@ -7,7 +7,8 @@ node events, in which each node reports what it has stored:
 - An unreported copy did not exist, provided that none of the node's events are missing. A process emits events in
   order, so none are missing if Acked received an event that the process emitted after the acknowledgement.
 - A node had no copy if it was down, paused or isolated from the write's invocation until its acknowledgement.
-- A node had no copy on disk if its flushes were stalled for that whole time, whatever it reports.
+- A node had no copy on disk if its flushes were stalled for that whole time, whatever it reports. The same
+  is true if the only flushes that could finish covered data from before the write's invocation.
 - In any other case, a copy may or may not have existed. If the verdict depends on it, the result is inconclusive.
 - While a fault makes a disk fake its flushes, the disk counts as storing every write, as the node cannot tell.
 - Some systems may *degrade*, that is, continue with fewer copies. A write that is acknowledged as degraded must be
@@ -28,7 +29,7 @@ from checkers.evidence.arrays import Mask
 from checkers.evidence.copy_holders import Copies, Holders, count_copies
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.ledger import LedgerRow
-from checkers.evidence.missing_copies import group_missing_copies, late_copies
+from checkers.evidence.missing_copies import describe_stall, group_missing_copies, late_copies
 from checkers.evidence.text import at, names, summarize_remaining
 from harness.api import (
     Checker,
@@ -127,7 +128,7 @@ def _explanation(facts: RunFacts, write: LedgerRow, holders: Holders) -> Iterato
     else:
         yield f"guaranteed: {contract.guarantee}"
     if holders.unflushed:
-        yield f"since {at(write.call_ns)}, no flush could finish on {names(holders.unflushed)}"
+        yield f"since {at(write.call_ns)}, {describe_stall(facts, write, holders)}"
     if not facts.run.reports:
         if len(holders.unknown) < len(contract.nodes):
             yield f"since {at(write.call_ns)}, only {names(holders.unknown)} could store and confirm the write"

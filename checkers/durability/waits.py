@@ -9,10 +9,14 @@ a set of nodes, by blocking either their flushes or their network links. For eac
 - In any other case, there is no measurement.
 
 Each stall is one sample, however many writes it blocks, because later writes may be queued behind the first.
+
+A stall may release one flush before it ends. A write that was invoked after the data of that flush had reached the
+disk still counts as stalled. The stall is a sample of group commit if such a write kept waiting although an
+earlier write was acknowledged.
 """
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 import msgspec
 import numpy as np
@@ -78,6 +82,8 @@ class _StalledSet(Struct, frozen=True, kw_only=True):
     stalls: int
     blocked: int
     """The number of stalls that blocked a write, and during which no write was acknowledged."""
+    overlapped: int
+    """The number of stalls that are samples of group commit."""
     passed: int
     """The number of stalls during which a write was both invoked and acknowledged."""
     waits: bool
@@ -122,14 +128,16 @@ def _measure_copy(unmeasured: MeasuredCopy, sets: Sequence[_StalledSet], contrac
     if copy is Copy.REPLICA_MEMORY and contract.copies.replica_storage is Medium.DISK:
         of_copy += [stall for stall in sets if stall.copy is Copy.REPLICA_DISK]
     waiting = [stall for stall in of_copy if stall.waits]
-    samples = min(
-        max((part.blocked for part in waiting if part.nodes <= stall.nodes), default=0)
-        for stall in must_block or waiting
-    )
+    tested = [[part for part in waiting if part.nodes <= stall.nodes] for stall in must_block or waiting]
+    samples = min(max((part.blocked for part in parts), default=0) for parts in tested)
     if not samples:
         return replace(unmeasured, evidence=_TOO_FEW)
     evidence = f"0 of {samples} stalls; would detect a miss rate above {detectable_percent(samples)}%"
-    return replace(result, samples=samples, evidence=evidence)
+    if copy is Copy.REPLICA_MEMORY:
+        return replace(result, samples=samples, evidence=evidence)
+    overlapped = min(max(part.overlapped for part in parts) for parts in tested)
+    evidence += f" (group commit: {f'{detectable_percent(overlapped)}%' if overlapped else 'not tested'})"
+    return replace(result, samples=samples, group_commit_samples=overlapped, evidence=evidence)
 
 
 def _must_block(stalled: _StalledSet, copy: MeasuredCopy, contract: Contract) -> bool:
@@ -174,39 +182,45 @@ def _describe_replicas(count: int, replicas: int, named: Sequence[str]) -> str:
 def _stalled_sets(facts: RunFacts) -> Iterator[_StalledSet]:
     ledger, short = facts.ledger, count_copies(facts).short
     acknowledged = ledger.acknowledged()
-    fault_free, stalls = (
-        acknowledged.copy(),
-        dict[tuple[Copy, str | None], list[tuple[Injection, int, int]]](),
-    )
+    fault_free, stalls = acknowledged.copy(), dict[tuple[Copy, str | None], list[Injection]]()
     for injection in facts.run.injections:
         fault_free &= (ledger.return_ns < injection.from_ns) | (
             ledger.call_ns > (injection.healing_ns or FOREVER)
         )
-        if stall := _stall(injection):
-            stalls.setdefault((stall[0], injection.aim), []).append((injection, *stall[1:]))
+        if copy := _stalled_copy(injection):
+            stalls.setdefault((copy, injection.aim), []).append(injection)
     # The time that a write spends in a queue behind other writes does not count as its usual latency.
     order = np.argsort(ledger.call_ns, kind="stable")
     fault_free[order[1:]] &= ledger.call_ns[order[1:]] >= np.maximum.accumulate(ledger.return_ns[order])[:-1]
     if not fault_free.any():
         return
-    long_ns = SLOWER * np.median((ledger.return_ns - ledger.call_ns)[fault_free])
+    usual_ns = np.median((ledger.return_ns - ledger.call_ns)[fault_free])
     for (copy, _), alike in stalls.items():
         passed, late, ignored = (np.zeros_like(fault_free) for _ in range(3))
-        long_stalls = passed_stalls = 0
-        for injection, from_ns, until_ns in alike:
-            within = (ledger.call_ns >= from_ns) & (ledger.call_ns < until_ns) & facts.changed
-            ended = within & (ledger.return_ns >= 0) & (ledger.return_ns < until_ns)
+        long_stalls = passed_stalls = overlapped = 0
+        for injection in alike:
+            from_ns, until_ns = _shared(injection.flushes_stalled, injection)
+            if copy is Copy.REPLICA_MEMORY:
+                from_ns, until_ns = proven_interval(injection) or (0, 0)
+            later_from_ns, later_until_ns = _shared(injection.later_flushes_stalled, injection)
+            within, ended = _writes_during(facts, from_ns, until_ns)
+            later, later_ended = _writes_during(facts, later_from_ns, later_until_ns)
+            ended |= later_ended
+            released = acknowledged & (ledger.call_ns < later_from_ns) & (ledger.return_ns < later_until_ns)
+            released_ns = ledger.return_ns[released].max(initial=0)
+            overlapped += bool((later & ~ended & (ledger.call_ns + usual_ns <= released_ns)).any())
             unblocked = ended & acknowledged & (short | _is_regular(facts, injection, copy))
-            waited = within & ~ended & (until_ns - ledger.call_ns >= long_ns)
+            waited = within & ~ended & (until_ns - ledger.call_ns >= SLOWER * usual_ns)
             passed, passed_stalls = passed | unblocked, passed_stalls + bool(unblocked.any())
             ignored |= ended & acknowledged & ~unblocked
             if waited.any() and not (ended & acknowledged).any():
                 late, long_stalls = late | (waited & acknowledged), long_stalls + 1
         yield _StalledSet(
             copy=copy,
-            nodes=frozenset(alike[0][0].targets),
+            nodes=frozenset(alike[0].targets),
             stalls=len(alike),
             blocked=long_stalls,
+            overlapped=overlapped,
             passed=passed_stalls,
             waits=bool(long_stalls >= STALLS and late.any() and not passed.any()),
             short=bool((passed & short).any()),
@@ -214,14 +228,26 @@ def _stalled_sets(facts: RunFacts) -> Iterator[_StalledSet]:
         )
 
 
-def _stall(injection: Injection) -> tuple[Copy, int, int] | None:
-    """Return the type of copy that an injection stalled, and the interval in which all targets were stalled."""
-    if not (during := proven_interval(injection)) or injection.spared or not injection.primary:
+def _stalled_copy(injection: Injection) -> Copy | None:
+    """Return the type of copy that an injection stalled on all its targets."""
+    if not proven_interval(injection) or injection.spared or not injection.primary:
         return None
-    if spans := injection.flushes_stalled.values():
-        copy = Copy.PRIMARY_DISK if injection.primary in injection.targets else Copy.REPLICA_DISK
-        return copy, max(span[0] for span in spans), min(span[1] for span in spans)
-    return (Copy.REPLICA_MEMORY, *during) if any(evidence.cut for evidence in injection.injected) else None
+    if injection.flushes_stalled or injection.later_flushes_stalled:
+        return Copy.PRIMARY_DISK if injection.primary in injection.targets else Copy.REPLICA_DISK
+    return Copy.REPLICA_MEMORY if any(evidence.cut for evidence in injection.injected) else None
+
+
+def _shared(intervals: Mapping[str, tuple[int, int]], injection: Injection) -> tuple[int, int]:
+    """Return the intersection of the intervals of all targets. It may be empty."""
+    starts_ns, ends_ns = zip(*(intervals.get(node, (0, 0)) for node in injection.targets), strict=True)
+    return max(starts_ns), min(ends_ns)
+
+
+def _writes_during(facts: RunFacts, from_ns: int, until_ns: int) -> tuple[Mask, Mask]:
+    """Return the writes that were invoked in an interval, and those of them that also ended in it."""
+    ledger = facts.ledger
+    invoked = (ledger.call_ns >= from_ns) & (ledger.call_ns < until_ns) & facts.changed
+    return invoked, invoked & (ledger.return_ns >= 0) & (ledger.return_ns < until_ns)
 
 
 def _is_regular(facts: RunFacts, injection: Injection, copy: Copy) -> Mask:

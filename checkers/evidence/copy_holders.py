@@ -316,7 +316,12 @@ def _state(facts: RunFacts, rows: Ints, node: str, traced: Mask, reached: Mask) 
 
 def _unflushed(facts: RunFacts, rows: Ints, node: str) -> Mask:
     """Return the writes that were invoked and acknowledged within one stall of a node's flushes."""
-    spans = sorted(span for fault in facts.run.injections if (span := fault.flushes_stalled.get(node)))
+    spans = sorted(
+        stalled[node]
+        for injection in facts.run.injections
+        for stalled in (injection.flushes_stalled, injection.later_flushes_stalled)
+        if node in stalled
+    )
     if not spans:
         return np.zeros(len(rows), np.bool_)
     from_ns, until_ns = np.array([(-1, -1), *spans]).T

@@ -78,8 +78,9 @@ class RunFacts:
             lasted_s = (end_ns - injection.from_ns) / 1e9
             # After a partition heals, traffic resumes only when TCP retransmits. TCP's delay doubles from 0.2 s.
             brief = (1.5 * (2 * lasted_s + 0.2) if cut else 2 * lasted_s) < self.run.shortest_timeout_s
+            stalled = injection.flushes_stalled or injection.later_flushes_stalled
             overlaps_next = following and following.from_ns <= end_ns
-            if not (cut or injection.flushes_stalled) or not brief or overlaps_next:
+            if not (cut or stalled) or not brief or overlaps_next:
                 return injection.from_ns
         return FOREVER
 

@@ -57,6 +57,19 @@ def late_copies(facts: RunFacts, write: LedgerRow, holders: Holders) -> list[tup
     return sorted(flush for flush in stored if flush[0] > write.end_ns)
 
 
+def describe_stall(facts: RunFacts, write: LedgerRow, holders: Holders) -> str:
+    """Return a clause that says why the nodes in `holders.unflushed` cannot have flushed a write."""
+    nodes = listed(holders.unflushed)
+    if holders.unflushed <= {
+        node
+        for injection in facts.run.injections
+        for node, (from_ns, until_ns) in injection.flushes_stalled.items()
+        if from_ns <= write.call_ns and write.end_ns < until_ns
+    }:
+        return f"no flush could finish on {nodes}"
+    return f"only a flush that began before the write could finish on {nodes}"
+
+
 def _situations(facts: RunFacts, copies: Copies) -> Iterator[tuple[ExplanationStep, Mask]]:
     """Yield an explanation step for each situation, with a mask of the writes acknowledged during it."""
     ledger = facts.ledger
@@ -104,7 +117,7 @@ def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: Explanati
     guarantee = "on the primary and on every node in sync" if holders.in_sync_sets else contract.guarantee
     if stalled := _is_shown_by_stall(facts, holders):
         kind = "primary-not-flushed" if holders.primary in holders.unflushed else "replica-copy-missing"
-        state = f"while no flush could finish on {listed(holders.unflushed)}"
+        state = f"while {describe_stall(facts, write, holders)}"
     elif not facts.run.reports:
         away = set(contract.nodes) - holders.unknown
         kind, state = "acknowledged-while-cut-off", f"although {listed(away)} could not have confirmed a copy"

@@ -25,6 +25,7 @@ from harness.api.capabilities import (
     Pausable,
     Point,
     PowerControl,
+    ReleasesEarlierFlushes,
     RepairableDisk,
     ResetsConnections,
     RottingDisk,

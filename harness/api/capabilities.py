@@ -235,6 +235,19 @@ class StallsFlushes(Protocol):
 
 
 @runtime_checkable
+class ReleasesEarlierFlushes(Protocol):
+    """A `StallsFlushes` machine that can let some flushes finish while the later ones stay stalled."""
+
+    async def release_earlier_flushes(self, key: str, *, more: int = 0) -> int | None:
+        """Let the flushes of the data that has already reached the disk finish, and `more` flushes after those.
+
+        Return when the last of that data reached the disk, by the harness's `time.monotonic_ns`. If `more` is 0,
+        nothing that was written later becomes durable until the stall ends. Do nothing and return None unless
+        `key` is the only active stall.
+        """
+
+
+@runtime_checkable
 class RepairableDisk(Protocol):
     """A machine whose file system may turn read-only after a disk error, as ext4 does."""
 

@@ -46,6 +46,9 @@ class MeasuredCopy(Struct, frozen=True, kw_only=True):
     """The stall counts that support the measurement, or the reason why nothing was measured."""
     samples: int = 0
     """If acknowledgements waited, the number of stalls that showed this for the least tested set of nodes."""
+    group_commit_samples: int = 0
+    """Like `samples`, for writes that arrived during a flush and still waited after it had ended. It is 0 for
+    copies in memory, and if the backend cannot release a single flush."""
 
 
 def detectable_percent(samples: int) -> int:

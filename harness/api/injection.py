@@ -36,7 +36,7 @@ class Effect(enum.StrEnum):
     SLOWED = "slowed"
     """The processes, the disk or the network are slow."""
     FLUSHES_STALLED = "flushes-stalled"
-    """No flush finishes until the heal."""
+    """No flush finishes until the heal, except as recorded in `Evidence.stall`."""
     NETWORK_CUT = "network-cut"
     """Packets or connections are dropped. This can also affect nodes that are not targets."""
     CLOCK_CHANGED = "clock-changed"
@@ -73,6 +73,11 @@ class Stall(Struct, frozen=True, kw_only=True):
 
     for_ns: Int64
     caveat: str = ""
+    later_from_ns: Int64 = 0
+    """If some flushes were released, they covered only data written up to this long after `inject` returned."""
+    later_for_ns: Int64 = 0
+    """Later data could not become durable for at least this long after the injection began. It is 0 if no flush
+    was released."""
 
 
 class Evidence(Struct, frozen=True, kw_only=True):
@@ -155,6 +160,16 @@ class Injection(Struct, frozen=True, kw_only=True):
             for evidence in self.injected
             if evidence.shown and evidence.node and evidence.stall and self.injected_ns is not None
             if (until_ns := self.from_ns + evidence.stall.for_ns) > self.injected_ns
+        }
+
+    @property
+    def later_flushes_stalled(self) -> dict[str, tuple[int, int]]:
+        """For each node, the interval in which only flushes of data from before the interval could finish."""
+        return {
+            evidence.node: (self.injected_ns + stall.later_from_ns, self.from_ns + stall.later_for_ns)
+            for evidence in self.injected
+            if evidence.shown and evidence.node and self.injected_ns is not None
+            if (stall := evidence.stall) and stall.later_for_ns
         }
 
     @property

@@ -73,11 +73,18 @@ def waits_for(probes: Sequence[ProbeAnswer]) -> Table:
         (str(copy.copy), probe.title): _wait(copy) for probe in probes for copy in probe.measurement.copies
     }
     table = _table("An acknowledgement waits for", entries)
-    copies = (copy for probe in probes for copy in probe.measurement.copies)
-    if not (samples := min((copy.samples for copy in copies if copy.guaranteed and copy.samples), default=0)):
+    copies = [
+        copy for probe in probes for copy in probe.measurement.copies if copy.guaranteed and copy.samples
+    ]
+    if not (samples := min((copy.samples for copy in copies), default=0)):
         return table
     percent = detectable_percent(samples)
     note = f"At least {samples} stalls per guarantee (would detect a miss rate above {percent}%)"
+    counts = [copy.group_commit_samples for copy in copies if copy.copy is not Copy.REPLICA_MEMORY]
+    if fewest := min(counts, default=0):
+        note += f", and {fewest} for group commit ({detectable_percent(fewest)}%)"
+    else:
+        note += f", but group commit was {'only partly' if any(counts) else 'not'} tested"
     return table._replace(notes=(note,))
 
 

@@ -77,9 +77,10 @@ class Traffic:
         finally:
             self._rests -= 1
             self._wrote.clear()
-            # The first write gets a head start, so that only the fault can delay it.
+            # The first write gets a head start, so that only the fault can delay it. The next writes then arrive
+            # after its flush has begun, even if the server flushes on a timer.
             self._resume(1)
-            loop.call_later(self._usual_s, self._resume, math.inf)
+            loop.call_later(2 * self._usual_s, self._resume, math.inf)
 
     async def wait_until_overdue(self, at_most_s: float) -> None:
         """Wait for the first write after the last pause, and then until that write is overdue."""

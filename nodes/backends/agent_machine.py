@@ -201,11 +201,10 @@ class AgentMachine:
         await run_to_completion(stall())
 
     async def flushes_stalled(self, key: str) -> Stall:
-        for_ns = min(self._stalls.lasted_ns(key), LONGEST_STALL_S * 10**9)
         async with self._changing_stalls:
             if key in self._stalls.active and await self.service.flush_completes():
                 raise NodeError(f"a flush completed on {self.name} although its flushes were stalled")
-        return Stall(for_ns=for_ns, caveat=self._caveat)
+        return Stall(for_ns=min(self._stalls.lasted_ns(key), LONGEST_STALL_S * 10**9), caveat=self._caveat)
 
     async def release_flushes(self, key: str) -> bool:
         async with self._changing_stalls:

@@ -14,6 +14,17 @@ These policies acknowledge too early:
 - `timer` flushes only every 5 ms, while it holds the write lock.
 - `skips-replicas` does not wait for replicas on every tenth write.
 - `counts-twice` counts the confirmation of the third node twice.
+
+A policy `group:DESIGN:WHERE` uses group commit. On the nodes that WHERE names (`primary`, `replicas` or
+`nowhere`), the end of a flush also acknowledges the writes that arrived during it. These are the designs:
+
+- `append` appends each write at once, and runs one fdatasync at a time.
+- `delay` waits 10 ms for more writes, calls fsync, and waits another 30 ms.
+- `timer` calls fsync every 20 ms, whether or not anything was written.
+- `dsync` collects writes in memory, and writes them with O_DSYNC.
+- `preallocated` overwrites a file of zeros, so that a flush needs no commit of the file system's journal.
+- `concurrent` starts an fdatasync for each write, even if another one is running.
+- `two-files` flushes the log, and then writes and flushes the log's length in a second file.
 """
 
 import asyncio
@@ -96,6 +107,72 @@ class Server:
             writer.write(json.dumps(await getattr(self, name)(*args)).encode() + b"\n")
 
 
+class GroupCommitServer(Server):
+    """A server that sends each write to the replicas without waiting for the earlier ones. It cannot restart."""
+
+    def __init__(self, policy, directory, *args):
+        super().__init__(policy, directory, *args)
+        _, self.design, where = policy.split(":")
+        self.is_faulty = where == ("primary" if self.is_primary else "replicas")
+        self.log = os.open(Path(directory, "log"), os.O_WRONLY | os.O_DSYNC * (self.design == "dsync"))
+        self.length_file = os.open(Path(directory, "length"), os.O_WRONLY | os.O_CREAT | os.O_APPEND)
+        if self.design == "preallocated":
+            os.pwrite(self.log, bytes(2**20), 0)
+        os.fsync(self.log)
+        self.changed, self.tasks = asyncio.Condition(), asyncio.TaskGroup()
+        self.unwritten, self.flushed = b"", 0
+
+    async def append(self, key, element, position=None):
+        await self._wait_until(lambda: position in (None, len(self.entries)))
+        position, confirmations = len(self.entries), asyncio.Semaphore(0)
+        self.entries.append((key, element))
+        line = json.dumps([key, element]).encode() + b"\n"
+        if self.design == "dsync":
+            self.unwritten += line
+        else:
+            os.write(self.log, line)
+        if self.design == "concurrent":
+            self.tasks.create_task(self._flush())
+        for replica in self.queues:
+            sending = self.tasks.create_task(ask(replica, "append", key, element, position))
+            sending.add_done_callback(lambda _: confirmations.release())
+        await self._notify()
+        await self._wait_until(lambda: self.flushed > position)
+        for _ in range(self.k):
+            await confirmations.acquire()
+
+    async def run(self):
+        server = await asyncio.start_server(self._serve, self.address, PORT)
+        async with self.tasks:
+            self.tasks.create_task(server.serve_forever())
+            while self.design != "concurrent":
+                await self._wait_until(lambda: self.design == "timer" or self.flushed < len(self.entries))
+                await asyncio.sleep({"delay": 0.01, "timer": 0.02}.get(self.design, 0))
+                await self._flush()
+
+    async def _flush(self):
+        covered, batch, self.unwritten = len(self.entries), self.unwritten, b""
+        if self.design == "dsync":
+            await asyncio.to_thread(os.write, self.log, batch)
+        else:
+            await asyncio.to_thread(os.fsync if self.design in ("delay", "timer") else os.fdatasync, self.log)
+        if self.design == "two-files":
+            os.write(self.length_file, b"%d\n" % covered)
+            await asyncio.to_thread(os.fdatasync, self.length_file)
+        if self.design == "delay":
+            await asyncio.sleep(0.03)
+        self.flushed = max(self.flushed, len(self.entries) if self.is_faulty else covered)
+        await self._notify()
+
+    async def _wait_until(self, predicate):
+        async with self.changed:
+            await self.changed.wait_for(predicate)
+
+    async def _notify(self):
+        async with self.changed:
+            self.changed.notify_all()
+
+
 async def client(policy):
     in_order, servers = asyncio.Lock(), []
 
@@ -124,4 +201,5 @@ async def client(policy):
 
 
 if __name__ == "__main__":
-    asyncio.run(Server(*sys.argv[1:]).run() if sys.argv[2:] else client(sys.argv[1]))
+    server_class = GroupCommitServer if sys.argv[1].startswith("group:") else Server
+    asyncio.run(server_class(*sys.argv[1:]).run() if sys.argv[2:] else client(sys.argv[1]))

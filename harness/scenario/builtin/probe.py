@@ -4,13 +4,16 @@ The probe stalls flushes on one set of nodes at a time, and then isolates one se
 long stalls. A *critical* set is a smallest set without which a write cannot get its guaranteed copies. It gets
 many short stalls too, to detect a system that only sometimes fails to wait. The `waits` checker analyzes the run.
 
+A short stall also tests group commit, if the backend can release a single flush. The first write starts a
+flush, and further writes arrive during it. That flush is then released, which must not acknowledge those writes.
+
 Each stall ends before any server timeout expires. It begins while the disks are idle, because a replica that is
 stuck flushing an earlier write can delay its confirmations even if it normally confirms writes from memory.
 """
 
 import math
 from collections.abc import Iterator, Sequence
-from itertools import combinations
+from itertools import combinations, product
 
 from msgspec.structs import replace
 
@@ -40,8 +43,12 @@ LEAST_TIMEOUT_S = 2.0
 CLIENTS = 4
 """The number of clients. It is low because all blocked writes must finish before the next stall."""
 
-SHORT_STALLS = 105
+SHORT_STALLS = 100
 """The number of short stalls of a critical set. They detect a miss rate of 1 in 20 in over 99% of all runs."""
+
+_LATER_FLUSHES, _LATER_STALLS = (2, 3, 4), 4
+"""A commit may take several flushes, and only the end of the last one acknowledges writes. So each of these
+flushes is released too, in this many further stalls of a critical set."""
 
 _SHORT_STALL_S = 0.02
 _SAMPLING_S, _SLOW_SAMPLING_S = 30.0, 5.0
@@ -110,9 +117,14 @@ def steps(timing: ScenarioTiming) -> Iterator[FaultStep]:
     ):
         # TCP must retransmit between two partitions, or a connection could starve until a timeout expires.
         pause_s = _RESEND_S if step is cut else 0.0
-        for target in targets:
-            repeat = Repeat(times=SHORT_STALLS - 1, within_s=within_s / len(targets), pause_s=pause_s)
-            yield replace(step, target=target, at_s=at_s, for_s=_SHORT_STALL_S, repeat=repeat, optional=True)
+        series = [(cut, SHORT_STALLS)]
+        if step is stall:
+            counts = {1: SHORT_STALLS} | dict.fromkeys(_LATER_FLUSHES, _LATER_STALLS)
+            series = [(replace(stall, options={"release_flush": flush}), counts[flush]) for flush in counts]
+        total = len(targets) * sum(count for _, count in series)
+        for target, (short, count) in product(targets, series):
+            repeat = Repeat(times=count - 1, within_s=within_s * count / total, pause_s=pause_s)
+            yield replace(short, target=target, at_s=at_s, for_s=_SHORT_STALL_S, repeat=repeat, optional=True)
             at_s += _FLOW_S + pause_s
 
 

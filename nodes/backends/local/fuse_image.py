@@ -44,6 +44,8 @@ _ANY_DIRECT_S = 1.7
 commit of ext4's journal. A failed commit would make the file system read-only."""
 _TAIL_BYTES = 16
 """A write is taken to fill a block if it changes any of this many bytes at the end of the block."""
+_COMMIT_HEADER = struct.pack(">II", 0xC03B3998, 2)
+"""The first bytes of a commit block in ext4's journal."""
 
 
 class FlushErrorState(Enum):
@@ -178,6 +180,10 @@ class FaultyImage:
         self._refusals = 0
         self._init_pid = 0
         self._extents: list[tuple[int, int, int]] = []
+        self._written_ns = 0
+        self._released = False
+        """Whether flushes finish despite a stall, because nothing was written since `release_earlier`."""
+        self._free_flushes = 0
 
     # Called by the harness
 
@@ -209,7 +215,19 @@ class FaultyImage:
             self._effect_counts[fault] += self._calls.flushing
         if fault == _ERROR:
             self._flush_error.arm(time.monotonic())
+        if fault == STALLED:
+            self._released, self._free_flushes = False, 0
         self._active[key] = fault, amount
+
+    def release_earlier(self, more: int) -> int:
+        """During a stall, let the flushes of what has been written finish, and `more` flushes after those.
+
+        Return the time of the last write, from `time.monotonic_ns`. One fsync may need two flushes, between which
+        ext4 writes a commit block. That block does not count as a write, because it holds no data or metadata.
+        """
+        self._released, self._free_flushes = True, more
+        self.lock.notify_all()
+        return self._written_ns
 
     def end(self, key: str) -> str | None:
         """End the fault with this key, and return the fault's name."""
@@ -267,6 +285,8 @@ class FaultyImage:
         blocks = range(offset - offset % BLOCK, offset + len(data), BLOCK)
         if self._must_fail(data[:BLOCK], offset):
             self._refuse(blocks)
+        if not (offset in self._journal and len(data) == BLOCK and data.startswith(_COMMIT_HEADER)):
+            self._written_ns, self._released = time.monotonic_ns(), False
         self._refused.difference_update(blocks)
         self._old_blocks |= {at: self.read(BLOCK, at) for at in blocks if at not in self._old_blocks}
         return os.pwrite(self._image, data, offset)
@@ -278,7 +298,9 @@ class FaultyImage:
             begun_s = time.monotonic()
             while (left_s := begun_s + sum(self.amounts(_SLOW)) / 1e9 - time.monotonic()) > 0:
                 self.lock.wait(left_s)
-        self.lock.wait_for(lambda: not self.amounts(STALLED))
+        self.lock.wait_for(lambda: not self.amounts(STALLED) or self._released or self._free_flushes)
+        if self._free_flushes and not self._released:
+            self._free_flushes -= 1
         if (lost := self._lost_by_flush()) is not None:
             for offset in lost:
                 os.pwrite(self._image, self._old_blocks.pop(offset), offset)

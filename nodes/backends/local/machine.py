@@ -57,6 +57,12 @@ class LocalMachine(AgentMachine, FuseFaults):
             await (self.cut_power() if power else self.kill())
         return victims
 
+    async def release_earlier_flushes(self, key: str, *, more: int = 0) -> int | None:
+        async with self._changing_stalls:
+            if list(self._stalls.active) != [key]:
+                return None
+            return int(await self._fuse.ask("release_earlier", more))
+
     @property
     def _mount_point(self) -> Path | None:
         boot = self.service.hardware.boot

@@ -30,6 +30,7 @@ FOUND = [
 @pytest.fixture
 def few_stalls(monkeypatch):
     monkeypatch.setattr("harness.scenario.builtin.probe.SHORT_STALLS", 3)
+    monkeypatch.setattr("harness.scenario.builtin.probe._LATER_FLUSHES", ())
 
 
 def probe(mode, nodes=3, **settings):
@@ -124,7 +125,7 @@ def test_the_cost_of_a_large_cluster_grows_with_the_nodes_and_not_with_their_sub
     ],
 )
 def test_every_smallest_set_that_must_block_writes_gets_many_stalls(mode, nodes, fault, sets):
-    repeated = (step for step in probe(mode, nodes).faults if step.repeat)
+    repeated = (step for step in probe(mode, nodes).faults if step.repeat and step.repeat.times > 90)
     found = [(step.fault, step.target.replace("replica-", "")) for step in repeated]
     assert found == [("flush-stall", "primary"), *((fault, each) for each in sets)]
 
@@ -143,7 +144,8 @@ def one_write_at_a_time(monkeypatch, seconds):
 def test_the_stalls_do_not_stay_in_phase_with_a_server_that_skips_every_nth_flush(monkeypatch):
     one_write_at_a_time(monkeypatch, 0.008)  # without a rate limit, each stall then blocks all clients
     run = simulate(replace(probe("async", 1), rate=0))
-    assert measure(run).copies[0].evidence == "0 of 108 stalls; would detect a miss rate above 3%"
+    (own,) = measure(run).copies
+    assert (own.samples, own.group_commit_samples) == (115, 0)  # the simulator cannot release a single flush
     calls_ns = RunFacts(run).ledger.call_ns
     tested = [int((calls_ns < each.injected_ns).sum()) for each in run.injections]
     for period in range(2, 21):

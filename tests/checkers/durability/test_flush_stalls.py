@@ -14,11 +14,16 @@ from harness.api.observer import StatusSample
 from tests.support.checkers.recorded_runs import Script, ms, result_text
 
 
-def stall(script, *nodes, at=1_000, lasted=299):
-    """Add a stall of 300 ms, of which the evidence shows the time that it `lasted`."""
+def stall(script, *nodes, at=1_000, lasted=299, written=None):
+    """Add a stall of 300 ms, of which the evidence shows the time that it `lasted`.
+
+    If `written` is given, the flush of the data from that many first milliseconds was then released.
+    """
+    later = {} if written is None else {"later_from_ns": ms(written), "later_for_ns": ms(299)}
     injection = script.injection("flush-stall", *nodes, at=at, until=at + 300, aim="+".join(nodes))
     evidence_items = (
-        Evidence(what="stalled", shown=True, node=node, stall=Stall(for_ns=ms(lasted))) for node in nodes
+        Evidence(what="stalled", shown=True, node=node, stall=Stall(for_ns=ms(lasted), **later))
+        for node in nodes
     )
     script.injections[-1] = replace(injection, injected=tuple(evidence_items), primary="n1")
 
@@ -191,7 +196,51 @@ def test_a_stall_is_one_sample_however_many_writes_it_blocks():
         stall(script, "n1", at=at)
         for client in range(8):
             script.append(at + client, at=at + 10 + client, returned=at + 310)
-    assert measure(script.run()).copies[0].evidence == "0 of 3 stalls; would detect a miss rate above 64%"
+    evidence = measure(script.run()).copies[0].evidence
+    assert evidence == "0 of 3 stalls; would detect a miss rate above 64% (group commit: not tested)"
+
+
+@pytest.mark.parametrize("lasted", [200, 0], ids=["first flush", "later flush"])
+@pytest.mark.parametrize(("mode", "stalled", "copy"), [(Mode.ASYNC, "n1", 0), (Mode.SEMI_SYNC, "n2 n3", 2)])
+@pytest.mark.parametrize(
+    ("at", "returned", "short"), [(1_060, 1_250, True), (1_040, 1_250, False), (1_060, 1_310, False)]
+)
+def test_a_released_flush_covers_only_the_writes_invoked_before_its_data_reached_the_disk(
+    *, lasted, mode, stalled, copy, at, returned, short
+):
+    script = Script(mode, reports=False)
+    script.append(0, at=0)
+    stall(script, *stalled.split(), lasted=lasted, written=50)
+    script.append(1, at=at, returned=returned)
+    assert reports_violation(script) is short
+    assert (measure(script.run()).copies[copy].state == "broken") is short
+    assert ("a flush that began before the write" in result_text(CopiesAtAck().check(script.run()))) is short
+
+
+def test_the_released_flush_of_one_replica_may_cover_a_write_that_another_one_missed():
+    script = Script(Mode.SEMI_SYNC, reports=False)
+    stall(script, "n2", lasted=200, written=50)
+    stall(script, "n3", lasted=200, written=70)
+    script.append(1, at=1_060, returned=1_250)
+    assert not reports_violation(script)
+
+
+@pytest.mark.parametrize(
+    ("first_reply", "second_call", "samples"),
+    [(210, 60, 3), (310, 60, 0), (210, 40, 0), (210, 209, 0)],
+    ids=["waits for the next flush", "commit not finished", "called before the flush", "called too late"],
+)
+def test_a_sample_of_group_commit_needs_a_write_that_outlasts_the_released_commit(
+    first_reply, second_call, samples
+):
+    script = Script(Mode.ASYNC, ("n1",), reports=False)
+    script.append(0, at=0, returned=5)
+    for at in (1_000, 2_000, 3_000):
+        stall(script, "n1", at=at, lasted=200, written=50)
+        script.append(at, at=at + 10, returned=at + first_reply)
+        script.append(at + 1, at=at + second_call, returned=at + 310)
+    (own,) = measure(script.run()).copies
+    assert (own.state, own.samples, own.group_commit_samples) == ("kept", 3, samples)
 
 
 @pytest.mark.parametrize(

@@ -70,9 +70,25 @@ def show(result: BatchResult) -> list[str]:
 def test_a_passing_default_matrix_fits_40_lines_of_80_columns() -> None:
     lines = ["the header", *show(conclude(Plan(), {}))]
     assert len(lines) <= 40 and max(map(len, lines)) <= 80
-    assert "At least 100 stalls per guarantee (would detect a miss rate above 3%)" in map(str.strip, lines)
     assert ["primary-destroyed", "111*", *"00000"] in map(str.split, lines)
     assert re.fullmatch(r"\d+ passed in 3m 43s", lines[-1])
+
+
+@pytest.mark.parametrize(
+    ("primary", "replica", "text"),
+    [
+        (90, 30, "and 30 for group commit (10%)"),
+        (90, 0, "but group commit was only partly tested"),
+        (0, 0, "but group commit was not tested"),
+    ],
+)
+def test_the_miss_rate_of_group_commit_is_stated_separately(primary: int, replica: int, text: str) -> None:
+    counts = zip(Copy, (primary, 0, replica), strict=True)
+    copies = tuple(replace(WAITS, copy=copy, group_commit_samples=count) for copy, count in counts)
+    result = conclude(Plan(modes=(Mode.SYNC,)), {})
+    probe = replace(result.probes[0], measurement=Measurement(copies=copies, behaves_as=Mode.SYNC))
+    output = " ".join(" ".join(show(replace(result, probes=(probe,)))).split())
+    assert f"At least 100 stalls per guarantee (would detect a miss rate above 3%), {text}" in output
 
 
 def test_the_output_names_the_version_that_was_tested() -> None:

@@ -7,13 +7,15 @@ import sys
 
 import pytest
 
+from harness.api.configuration import Copy
+from harness.scenario.builtin.probe import SHORT_STALLS
 from tests.support import small_store
 from tests.support.effort import sample
 
 pytestmark = pytest.mark.needs("power cuts", "FUSE")
 
 
-def probe(directory, policy, mode, nodes, **contract):
+def probe(directory, policy, mode, nodes, *, stalls=SHORT_STALLS, **contract):
     """Return the verdict and the measured copies. A semi-synchronous primary needs half of the nodes."""
     shutil.copy(small_store.__file__, directory)
     program, k = [sys.executable, "./small_store.py", policy], nodes // 2
@@ -34,7 +36,8 @@ def probe(directory, policy, mode, nodes, **contract):
         "--no-shrink",
         "--json",
     )
-    argv = [sys.executable, "-m", "harness", "verify", *options]
+    shorten = f"from harness.scenario.builtin import probe; probe.SHORT_STALLS = {stalls}"
+    argv = [sys.executable, "-c", f"{shorten}; from harness.__main__ import main; main()", "verify", *options]
     result = json.loads(subprocess.run(argv, cwd=directory, stdout=subprocess.PIPE, check=False).stdout)
     return result["verdict"], result["probes"][0]["measurement"]["copies"]
 
@@ -54,6 +57,24 @@ def test_the_probe_measures_the_fewest_copies_that_a_server_waits_for(tmp_path, 
     found, copies = probe(tmp_path, policy, mode, nodes)
     assert (found, [each["measured"] for each in copies[: len(counts)]]) == (verdict, counts)
     assert not any("any" in each["behaviour"] for each in copies)
+
+
+DESIGNS = ("append", "delay", "timer", "dsync", "preallocated", "concurrent", "two-files")
+GROUP_COMMITS = [(design, where) for design in DESIGNS for where in ("primary", "replicas", "nowhere")]
+
+
+@pytest.mark.parametrize(
+    ("design", "where"), sample(GROUP_COMMITS, [("append", "replicas"), ("concurrent", "nowhere")])
+)
+def test_a_write_must_not_be_acknowledged_by_a_flush_that_began_before_it(tmp_path, design, where):
+    mode, nodes = ("sync", 2) if where == "replicas" else ("async", 1)
+    verdict, copies = probe(tmp_path, f"group:{design}:{where}", mode, nodes, stalls=10)
+    broken = [copy["copy"] for copy in copies if copy["state"] == "broken"]
+    if where == "nowhere":
+        assert (verdict, broken) == ("passed", [])
+        assert copies[0]["group_commit_samples"] > 0
+    else:
+        assert (verdict, broken) == ("failed", [Copy.PRIMARY_DISK if nodes == 1 else Copy.REPLICA_DISK])
 
 
 def test_a_client_that_replicates_is_measured_if_the_contract_says_so(tmp_path):

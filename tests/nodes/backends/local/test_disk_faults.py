@@ -44,6 +44,33 @@ def test_local_disk_faults_behave_as_on_virtual_machines(tmp_path: Path) -> None
     on_cluster(conforms, tmp_path, machines=1, faulty=True)
 
 
+async def releases(cluster: LocalCluster) -> None:
+    machine = cluster.machines["n1"]
+    for way in ("fsync", "fdatasync", "dsync", "direct-dsync"):
+        await say(machine, NO_OWN_FLUSH)
+        writer = await Writer(machine).start()
+        await machine.stall_flushes("k")
+        await writer.begin(way, letter="b")
+        async with asyncio.timeout(60):
+            while writer.lines.empty():
+                await machine.release_earlier_flushes("k")
+        assert await writer.answer() == "done"
+        await writer.begin(way, letter="c")
+        await machine.flushes_stalled("k")  # raises if a new flush finishes
+        await machine.stall_flushes("other")
+        assert await machine.release_earlier_flushes("k") is None
+        assert writer.lines.empty(), way
+        await machine.cut_power()
+        await machine.restore_power()
+        assert await durable(machine, blocks=1) == "b", way
+        for key in ("k", "other"):
+            await machine.release_flushes(key)
+
+
+def test_a_power_cut_spares_a_released_flush_and_takes_the_next_one(tmp_path: Path) -> None:
+    on_cluster(releases, tmp_path, machines=1, faulty=True)
+
+
 async def lies(cluster: LocalCluster) -> None:
     machine = cluster.machines["n1"]
     for letter, healed in (("b", True), ("c", False)):

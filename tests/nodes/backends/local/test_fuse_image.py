@@ -1,4 +1,4 @@
-"""Which writes a flush error affects, without a kernel."""
+"""Which writes a flush error and a released flush affect, without a kernel."""
 
 from pathlib import Path
 from unittest import mock
@@ -94,3 +94,32 @@ def test_the_next_flush_does_not_repair_the_block_that_a_flush_error_lost(tmp_pa
     assert disk.write(b"y" * BLOCK, BLOCK) == BLOCK
     calls.return_value = Calls(ended=2, begun=3, io_errors=2)
     assert disk.write(full, BLOCK) == BLOCK
+
+
+def test_a_released_flush_includes_its_commit_block_but_no_later_write(tmp_path: Path) -> None:
+    (tmp_path / "image").write_bytes(bytes(4 * BLOCK))
+    disk = fuse_image.FaultyImage()
+    disk.load(str(tmp_path / "image"), 2 * BLOCK, 2 * BLOCK)
+    commit, descriptor = (bytes.fromhex(f"c03b3998 0000000{kind}").ljust(BLOCK, b"\0") for kind in (2, 1))
+
+    def flush_finishes() -> bool:
+        outcomes = []
+        with mock.patch.object(disk, "lock") as lock:
+            lock.wait_for.side_effect = lambda predicate: outcomes.append(bool(predicate()))
+            disk.flush()
+        return outcomes == [True]
+
+    with disk.lock:
+        disk.begin("key", fuse_image.STALLED, 0)
+        for block, offset in ((descriptor, 2 * BLOCK), (commit, BLOCK), (commit + descriptor, 2 * BLOCK)):
+            written_ns = disk.release_earlier(0)
+            disk.write(commit, 3 * BLOCK)
+            assert flush_finishes() and disk.release_earlier(0) == written_ns
+            disk.write(block, offset)
+            assert not flush_finishes() and disk.release_earlier(0) > written_ns
+        disk.release_earlier(2)
+        disk.write(descriptor, 2 * BLOCK)
+        assert [flush_finishes() for _ in range(3)] == [True, True, False]
+        disk.release_earlier(2)
+        disk.begin("other", fuse_image.STALLED, 0)
+        assert not flush_finishes()

@@ -39,7 +39,7 @@ _LATER = r"\b.{0,500}?[\s\0]"
 _PLACES = {
     "@": (
         r"://[^\s\0:/]{0,200}:(?!\d+[/?,])(?P<value>(?:(?!://)[^\s\0]){1,500})@",
-        r"\b(?:nats|tls|https?)://(?P<value>[^\s\0:/@]+)@",
+        r"\b(?:nats|tls|https?|redis|valkey|sentinel)://(?P<value>[^\s\0:/@]+)@",
     ),
     "pass|pwd|auth|secret|token|credential|filekey|(?:access|account|api|encryption|private).?key": (
         rf"\0(?:--set=)?(?:--|[\w-]+\.)[\w.-]*?{_NAME}=(?P<value>[^\0]+)",

@@ -3,6 +3,7 @@
 from msgspec import Struct
 
 from harness import masking
+from harness.api.contract import Failover
 from harness.errors import UsageError
 
 COMPOSE = "compose"
@@ -17,13 +18,17 @@ class Compose(Struct, frozen=True, kw_only=True, omit_defaults=True):
     files: tuple[str, ...]
     """The absolute paths of Compose files, or of directories that contain them. Later files take precedence."""
     url: str = ""
-    """The URL with which the application connects. Its hosts are service names."""
+    """The URL with which the application connects. Its hosts are service names, or published ports."""
     url_env: str = URL_VARIABLE
     """The environment variable that holds the URL, if `url` is empty."""
     images: tuple[str, ...] = ()
     """The absolute paths of image archives, in the format of `docker save`."""
     setup: str = ""
     """A command that configures the deployment after its containers have started."""
+    failover: Failover = Failover.AUTOMATIC
+    """Whether the deployment replaces a failed primary by itself, or Acked does it as an operator would."""
+    settle_s: float = 10.0
+    """How long replication must have been stable before the clients start. A retry waits three times as long."""
     failover_timeout_s: float = 90.0
     """How long the deployment may take to replace its primary."""
     primary_query: str = ""

@@ -511,6 +511,14 @@ class DeployedSystem(System):
     async def caveats(self) -> Sequence[str]:
         """Return sentences about what was changed or left untested in the deployment, which is running."""
 
+    @abstractmethod
+    async def describe_wait(self) -> str:
+        """Return a clause that says why `setup` or `discover` has not returned yet. Secrets must be masked."""
+
+    @abstractmethod
+    def fields_for_retry(self) -> Mapping[str, Any]:
+        """Return the scenario fields that give the deployment more time to settle when a run is retried."""
+
 
 async def set_up(system: System, cluster: Cluster) -> None:
     """Give a system its machines, and let it prepare them."""

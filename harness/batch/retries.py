@@ -56,7 +56,8 @@ class Retries:
                 return entry
             self._note(f"{planned.name} will be retried, because its verdict was {first.verdict}")
             again = directory.with_name(directory.name + AGAIN)
-            return combine(entry, first, await self._executor.make(planned, again, self._budget.left_s))
+            retry = replace(planned, scenario=assembly.for_retry(planned.scenario))
+            return combine(entry, first, await self._executor.make(retry, again, self._budget.left_s))
 
 
 def first_attempt(entry: JournalEntry, directory: Path) -> FirstAttempt | None:
@@ -75,6 +76,7 @@ def first_attempt(entry: JournalEntry, directory: Path) -> FirstAttempt | None:
         verdict=run.verdict,
         why=run.headline,
         lost=run.lost,
+        failovers=run.failovers,
         starved=None
         if shortage is None
         else f"the harness ran up to {shortage.late_s:.2f} s late, and processes waited for a CPU "

@@ -125,8 +125,14 @@ class ListedRuns(Generic[RunT]):
 
     def next(self, left_s: float, busy: Collection[str]) -> RunT | None:
         """Return the first run whose backend is not busy."""
-        at = next((at for at, run in enumerate(self._waiting) if run.scenario.backend not in busy), None)
-        return None if at is None else self._waiting.pop(at)
+        for at, run in enumerate(self._waiting):
+            if run.scenario.backend not in busy and self.may_start(run):
+                return self._waiting.pop(at)
+        return None
+
+    def may_start(self, run: RunT) -> bool:
+        """Return whether a run may start now. A subclass can make it wait for a run that is in progress."""
+        return True
 
     def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
         """Accept the result of a run."""

@@ -6,7 +6,8 @@ A batch is a set of runs with one combined verdict. A `Suite` is an object that 
 import asyncio
 import math
 import shlex
-from collections.abc import Collection, Sequence
+import time
+from collections.abc import Callable, Collection, Sequence
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
@@ -155,10 +156,22 @@ def _inspect_deployment(scenario: Scenario, chosen: BatchOptions) -> tuple[Overr
     if system.undiscovered:
         say(f"Starting {short_path(system.undiscovered)} once, to find its database nodes.", err=True)
         with trial_directory(chosen.results) as directory:
-            scenario, lines = server_settings.discover(scenario, directory)
+            scenario, lines = server_settings.discover(scenario, directory, _wait_reporter())
         for line in lines:
             Display(stderr=chosen.as_json).paragraph("", line)
     return scenario_file.deployment_overrides(scenario)
+
+
+def _wait_reporter() -> Callable[[str], None]:
+    """Return a function that prints why Acked waits. It repeats an unchanged reason every 15 seconds."""
+    began_s, printed_s = time.monotonic(), dict[str, float]()
+
+    def report(reason: str) -> None:
+        if (waited_s := time.monotonic() - began_s) >= printed_s.get(reason, -math.inf) + 15:
+            printed_s[reason] = waited_s
+            say(f"  {waited_s:3.0f} s  waiting, because {reason}", err=True)
+
+    return report
 
 
 def with_server_settings(chosen: BatchOptions, **fields: str | int) -> tuple[BatchOptions, Scenario | None]:

@@ -97,7 +97,14 @@ def deployment(command: Callable[..., int]) -> Callable[..., int]:
             "--url",
             "compose_url",
             metavar="URL",
-            help="The application's database URL, with service names as hosts. [default: $ACKED_URL]",
+            help="The application's database URL. [default: $ACKED_URL]",
+        ),
+        click.option(
+            "--failover",
+            "compose_failover",
+            metavar="KIND",
+            help="Choose manual if the deployment has no failover manager, so that Acked promotes a replica. "
+            "[default: automatic]",
         ),
         click.option(
             "--failover-timeout",

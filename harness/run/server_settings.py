@@ -10,7 +10,8 @@ import re
 import signal
 import subprocess
 import sys
-from collections.abc import Sequence
+import tempfile
+from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 
 import msgspec
@@ -33,9 +34,10 @@ from harness.history.record.run_directory import LOGS
 from harness.masking import Mask
 from harness.scenario import assembly
 from harness.scenario.scenario import Scenario, node_names
-from harness.tasks import run_to_completion
+from harness.tasks import cancel_and_wait, run_to_completion
 
 _POLL_S = 0.1
+_PROGRESS_S = 5.0
 _ERRORS = {error.__name__: error for error in (UsageError, MissingError)}
 
 
@@ -51,6 +53,8 @@ class _Reply(Struct):
     error: str = ""
     kind: str = ""
     notes: tuple[str, ...] = ()
+    waiting_for: str = ""
+    """If set, this line only reports progress, and the actual reply follows."""
 
 
 def ask(scenario: Scenario, hosts: Hosts | None, directory: Path) -> Configuration:
@@ -71,9 +75,14 @@ def ask(scenario: Scenario, hosts: Hosts | None, directory: Path) -> Configurati
     raise NodeError(mask.text(f"{scenario.system} did not come up with this configuration: {reply.error}"))
 
 
-def discover(scenario: Scenario, directory: Path) -> tuple[Scenario, Sequence[str]]:
-    """Start a deployment. Return the scenario with its roles, and lines for the user. Raises an AckedError."""
-    reply = _call_child(_Request(scenario, None, str(directory)))
+def discover(
+    scenario: Scenario, directory: Path, on_wait: Callable[[str], None]
+) -> tuple[Scenario, Sequence[str]]:
+    """Start a deployment. Return the scenario with its roles, and lines for the user. Raises an AckedError.
+
+    Every few seconds, `on_wait` is called with a clause that says why this has not finished yet.
+    """
+    reply = _call_child(_Request(scenario, None, str(directory)), on_wait)
     if reply.discovered is None:
         raise _ERRORS.get(reply.kind, NodeError)(Mask(scenario).text(reply.error))
     return reply.discovered, reply.notes
@@ -94,32 +103,59 @@ def describe_refusal(config: Configuration, pattern: str, output: str) -> str | 
     return f"{where}: the server rejects this configuration: {reason}"
 
 
-def _call_child(request: _Request) -> _Reply:
+def _call_child(request: _Request, on_wait: Callable[[str], None] = lambda reason: None) -> _Reply:
     argv, pipe = ("setpriv", "--pdeathsig=KILL", *interpreter.command("-m", __name__)), subprocess.PIPE
-    with subprocess.Popen(argv, stdin=pipe, stdout=pipe, stderr=pipe, start_new_session=True) as child:
+    with (
+        tempfile.TemporaryFile() as log,
+        subprocess.Popen(argv, stdin=pipe, stdout=pipe, stderr=log, start_new_session=True) as child,
+    ):
+        assert child.stdin and child.stdout, "both are pipes"
         try:
-            output, errors = child.communicate(msgspec.json.encode(request))
+            with contextlib.suppress(BrokenPipeError), child.stdin:
+                child.stdin.write(msgspec.json.encode(request))
+            for line in child.stdout:
+                if (reply := msgspec.json.decode(line, type=_Reply)).waiting_for:
+                    on_wait(reply.waiting_for)
+            child.wait()
         except BaseException:
             os.killpg(child.pid, signal.SIGINT)  # the child removes what it has created
             child.wait()
             raise
+        log.seek(0)
+        errors = log.read()
     if child.returncode != 0:
         reason = " | ".join(errors.decode(errors="replace").splitlines()[-3:])
         raise HarnessError(
             Mask(request.scenario).text(f"could not start a server to test the configuration: {reason}")
         )
-    return msgspec.json.decode(output, type=_Reply)
+    return reply
+
+
+def _send(reply: _Reply) -> None:
+    sys.stdout.buffer.write(msgspec.json.encode(reply) + b"\n")
+    sys.stdout.buffer.flush()
+
+
+async def _report_waits(describe: Callable[[], Awaitable[str]]) -> None:
+    while True:
+        await asyncio.sleep(_PROGRESS_S)
+        with contextlib.suppress(NodeError):
+            _send(_Reply(waiting_for=await describe()))
 
 
 async def _start_and_discover(scenario: Scenario, backend: Backend, directory: Path) -> _Reply:
     system, cluster = assembly.system(scenario), backend.cluster(ClusterConfig(names=(), directory=directory))
     assert isinstance(system, DeployedSystem), "only a deployment is discovered"
+    progress = asyncio.create_task(_report_waits(lambda: asyncio.sleep(0, "the images are being loaded")))
     try:
         await cluster.up()
+        await cancel_and_wait(progress)
+        progress = asyncio.create_task(_report_waits(system.describe_wait))
         with masking.withhold():
             await set_up(system, cluster)
             fields, lines = await system.discover()
     finally:
+        await cancel_and_wait(progress)
         await run_to_completion(cluster.down())
     return _Reply(discovered=replace(scenario, **fields), notes=tuple(lines))
 
@@ -165,13 +201,14 @@ def _serve() -> None:
     request = msgspec.json.decode(sys.stdin.buffer.read(), type=_Request)
     try:
         backend = assembly.backend(request.scenario, request.hosts)
+        _send(_Reply(waiting_for="the images are being pulled, built or exported"))
         backend.enter()
         start = _start_and_ask if request.scenario.config else _start_and_discover
         reply = asyncio.run(start(request.scenario, backend, Path(request.directory)))
     except AckedError as error:
         notes = tuple(getattr(error, "__notes__", ()))
         reply = _Reply(error=str(error), kind=type(error).__name__, notes=notes)
-    sys.stdout.buffer.write(msgspec.json.encode(reply))
+    _send(reply)
 
 
 if __name__ == "__main__":

@@ -9,7 +9,9 @@ import functools
 from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
+
+from msgspec.structs import replace
 
 from harness import plugins
 from harness.api.backend import Backend, Hosts
@@ -79,6 +81,13 @@ def is_endpoints(backend: str) -> bool:
 def is_deployment(system: str) -> bool:
     """Return whether a system is the user's own deployment, whose machines Acked must discover."""
     return issubclass(plugins.load_installed(System, system), DeployedSystem)
+
+
+def for_retry(scenario: Scenario) -> Scenario:
+    """Return the scenario of a run's second attempt."""
+    if not is_deployment(scenario.system):
+        return scenario
+    return replace(scenario, **cast(DeployedSystem, system(scenario)).fields_for_retry())
 
 
 def runs_on_hosts(backend: str) -> bool:

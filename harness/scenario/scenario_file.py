@@ -23,7 +23,7 @@ from harness.api import Backend, ConfigurableSystem
 from harness.api.checker import OfInjection
 from harness.api.compose import COMPOSE, Compose
 from harness.api.configuration import Configuration
-from harness.api.contract import Guarantee, Mode
+from harness.api.contract import Failover, Guarantee, Mode
 from harness.api.system import System
 from harness.api.workload import Workload
 from harness.errors import UsageError
@@ -224,6 +224,8 @@ def _with_deployment(values: Mapping[str, Any], root: YamlNode, validator: Valid
         **dict.fromkeys(("files", "images"), paths),
         **dict.fromkeys(("url", "url_env", "setup", "primary_query"), fields.text),
         **dict.fromkeys(("nodes", "proxies", "others"), names),
+        "failover": fields.choice(Failover.AUTOMATIC, Failover.MANUAL),
+        "settle_s": fields.number(least=0, most=600),
         "failover_timeout_s": fields.number(least=1, most=1800),
     }
     compose = Compose(**{"files": (), **validator.table(root[COMPOSE], readers)})

@@ -36,6 +36,7 @@ from harness.scenario.yaml_document import ScenarioError
 from harness.verdict import Verdict
 from harness.verify import comparison, explanation
 from harness.verify.explanation import Explainer
+from harness.verify.failover_watch import FailoverWatch
 from harness.verify.losses import count_losses, headline, losses_by_mode, probes
 from harness.verify.verify_run import VerifyRun
 
@@ -94,6 +95,7 @@ class Verification(ListedRuns[VerifyRun]):
                 "; ".join(f"{name} cannot run: {why}" for name, why in self._not_applicable.items())
             )
         super().__init__(runs)
+        self._watch = FailoverWatch(self._tests)
 
     def protocol_runs(self, *, any_size: bool, shrink: bool) -> list[PlannedRun]:
         """Return a run of the protocol simulator for each mode. With `any_size`, it varies the number of nodes."""
@@ -109,10 +111,17 @@ class Verification(ListedRuns[VerifyRun]):
         """Return the next planned run. After all planned runs have ended, return the runs that test the fix."""
         if self._explainer and not self._trials and len(self._ended) == len(self.runs):
             self._trials = ListedRuns(self._plan_trials(self._explainer))
-        return self._trials.next(left_s, busy) if self._trials else super().next(left_s, busy)
+        if self._trials:
+            return self._trials.next(left_s, busy)
+        return (run := super().next(left_s, busy)) and self._watch.start(run)
+
+    def may_start(self, run: VerifyRun) -> bool:
+        """Return False while the run must wait to see whether the deployment fails over at all."""
+        return self._watch.may_start(run)
 
     def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
         """Record the result of a finished run."""
+        entry = replace(entry, summary=self._watch.end(entry.summary))
         self._ended[planned.name] = entry.summary
         return super().take(planned, entry)
 
@@ -140,6 +149,7 @@ class Verification(ListedRuns[VerifyRun]):
             if run.fault in fault_scenarios.of_system(plan.system)
         }
         if gaps := (
+            *filter(None, [self._watch.advice]),
             *conclusion.gaps_if_nothing_tested(named, result.test_cases),
             *(() if batch.record.allow_skipped else self._gaps_if_not_applicable(result.test_cases)),
             *(lines if plan.expect_no_loss else ()),

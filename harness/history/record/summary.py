@@ -57,6 +57,7 @@ class FirstAttempt(Struct, frozen=True, kw_only=True):
     verdict: Verdict
     why: str
     lost: int | None = None
+    failovers: int = 0
     starved: str | None = None
     directory: str
 

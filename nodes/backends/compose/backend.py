@@ -9,6 +9,7 @@ import contextlib
 import hashlib
 import json
 import os
+import re
 import resource
 import shlex
 import shutil
@@ -45,6 +46,8 @@ from nodes.backends.process_output import find_exit_reason
 _LOG_LINES = 4
 """How many lines of each container's log an error message quotes."""
 
+_THIS_HOST = re.compile(r"localhost|127(\.\d+){3}|0\.0\.0\.0|\[::1\]|host\.docker\.internal", re.IGNORECASE)
+
 
 class _Inputs(NamedTuple):
     """What a run takes from the host before it enters its own namespaces."""
@@ -58,6 +61,7 @@ class _Inputs(NamedTuple):
     program: str
     images: Path
     archives: Sequence[tuple[Path, str]]
+    published: Mapping[int, tuple[str, int]]
 
 
 class ComposeBackend(Backend):
@@ -102,7 +106,16 @@ class ComposeBackend(Backend):
             )
             engine = Engine(directory, os.getpid())
             ComposeBackend._inputs = _Inputs(
-                deployment, paths, caveats, project.rewrite(config), mask, engine, program, images, archives
+                deployment,
+                paths,
+                caveats,
+                project.rewrite(config),
+                mask,
+                engine,
+                program,
+                images,
+                archives,
+                project.published_ports(config),
             )
         _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
         resource.setrlimit(
@@ -199,6 +212,22 @@ class ComposeCluster(AddressSwitch):
             return sorted(matches, key=lambda match: match.name != host)
         file = self._inputs.deployment.files[0]
         raise UsageError(f'{file} has no service "{host}". Its services are {", ".join(self.containers)}.')
+
+    def resolve_endpoint(self, host: str, port: int) -> list[tuple[Container, int]]:
+        """Return the containers and ports behind an address, which may be a published port. Raises UsageError."""
+        if _THIS_HOST.fullmatch(host):
+            if port not in (published := self._inputs.published):
+                ports = ", ".join(f"{number} ({service})" for number, (service, _) in published.items())
+                raise UsageError(
+                    f"the URL names {host}:{port}, but no service publishes that port. Use the name of a service"
+                    + (f", or one of the ports {ports}." if ports else ".")
+                )
+            host, port = published[port]
+        return [(container, port) for container in self.resolve(host)]
+
+    def mask(self, text: str) -> str:
+        """Mask the secrets of the URL and of the Compose files."""
+        return self._inputs.mask.text(text)
 
     async def explain(self, problem: str) -> NodeError:
         """Return an error that adds each container's state and last log lines, and the caveats, to `problem`."""

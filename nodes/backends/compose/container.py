@@ -44,6 +44,10 @@ class Container:
         health = state.get("Health", {}).get("Status", "healthy")
         return str(health if state["Status"] == "running" and health != "healthy" else state["Status"])
 
+    async def restarts(self) -> int:
+        """Return how often Docker has restarted the container after it exited."""
+        return int((await self._engine.inspect("container", self.service.container))["RestartCount"])
+
     async def log(self, *options: str) -> str:
         """Return the output of `docker logs` without color codes. Secrets are not masked."""
         text = await self._engine.run("docker", "logs", *options, self.service.container, merged=True)

@@ -15,6 +15,7 @@ from typing import Any
 from msgspec import Struct
 
 from harness.errors import UsageError
+from harness.masking import MASKED, Mask
 
 Document = dict[str, Any]
 """A Compose file or a part of it."""
@@ -47,6 +48,8 @@ _DEFAULT_POOLS = (
     *IPv4Network("192.168.0.0/16").subnets(new_prefix=20),
 )
 """The subnets that Docker assigns by default, in order. Its default bridge has 172.17.0.0/16."""
+
+_DATABASE_URL = re.compile(r"(jdbc:)?\b(postg|mysql|mariadb|trilogy|redis|valkey|sentinel)[\w+:-]*://.*")
 
 
 class Service(Struct, frozen=True, kw_only=True):
@@ -120,6 +123,26 @@ def describe_changes(config: Document) -> Iterator[str]:
             or network.get("enable_ipv6")
         ):
             yield f"The network {name} is replaced by a private IPv4 bridge that has only these services."
+
+
+def published_ports(config: Document) -> dict[int, tuple[str, int]]:
+    """Return the service and the container's port behind each TCP port that is published on the host."""
+    published: dict[int, tuple[str, int]] = {}
+    for name, service in config["services"].items():
+        for port in service.get("ports", ()):
+            if port.get("published") and port.get("protocol", "tcp") == "tcp":
+                first, _, last = str(port["published"]).partition("-")
+                published |= dict.fromkeys(range(int(first), int(last or first) + 1), (name, port["target"]))
+    return published
+
+
+def database_urls(config: Document) -> Iterator[str]:
+    """Yield a line for each database URL in the environment of a service. Passwords are masked."""
+    for name, service in config["services"].items():
+        for variable, value in service.get("environment", {}).items():
+            if url := _DATABASE_URL.search(value or ""):
+                masked = re.sub(r"(://(?:[^:/?@]*:)?).*@", rf"\1{MASKED}@", Mask().text(url[0]))
+                yield f"{name}: {variable}={masked}"
 
 
 def image_of(config: Document, service: str) -> str:

@@ -98,7 +98,12 @@ def mask_for(deployment: Compose, config: Document) -> Mask:
     secrets += [
         value for name, value in named if _SECRET_NAME.match(name) and not limit.fullmatch(value or "")
     ]
-    return Mask(deployment.read_url(), services, config.get("configs"), {"secrets": secrets}, *texts)
+    try:
+        url = deployment.read_url()
+    except UsageError as error:
+        urls = "".join(f"\n  {line}" for line in project.database_urls(config))
+        raise UsageError(f"{error} The services use these URLs:{urls}" if urls else str(error)) from None
+    return Mask(url, services, config.get("configs"), {"secrets": secrets}, *texts)
 
 
 def export_images(

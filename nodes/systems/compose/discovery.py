@@ -27,6 +27,9 @@ SETTLE_S = 45.0
 """How long to wait for an account that may not exist yet, and for a container that may still become a node."""
 
 _CLONE_PROGRAMS = ("pg_basebackup", "mariabackup", "mariadb-backup", "xtrabackup", "mbstream", "xbstream")
+_MOST_RESTARTS = 8
+"""Docker doubles its pause before each restart, so this many take at least 13 seconds."""
+
 _POLL_S = 0.5
 
 _COMMAND_START = (
@@ -46,7 +49,9 @@ class Deployment:
     def __init__(self, options: Compose, cluster: ComposeCluster) -> None:
         self._options, self._cluster = options, cluster
         self.url = Url(options.read_url(), options.primary_query)
-        self._hosts = [(each, port) for host, port in self.url.hosts for each in cluster.resolve(host)]
+        self._hosts = [
+            endpoint for address in self.url.hosts for endpoint in cluster.resolve_endpoint(*address)
+        ]
         self._named = [container.name for name in options.nodes for container in cluster.resolve(name)]
         self.ports: dict[str, int] = {}
         """The server's port on each node that has been found."""
@@ -59,11 +64,13 @@ class Deployment:
         try:
             async with asyncio.timeout(within_s):
                 await self._cluster.start_containers()
+                self._waiting_for = "no write through the URL has been acknowledged"
                 await self._write_marker()
                 while missing := [name for name in self._named if not await self.is_node(name)]:
                     self._waiting_for = (
                         f"a write did not appear on {missing[0]}: {self._problems[missing[0]]}"
                     )
+                    await self._refuse_crashed([self._cluster.containers[name] for name in missing])
                     await asyncio.sleep(_POLL_S)
                     await self._refresh_marker()
                 await self._wait_for_jobs()
@@ -81,10 +88,11 @@ class Deployment:
         """
         containers = self._cluster.containers
         await self._wait_for_replicas(clone_s)
+        self._waiting_for = "Acked has not identified the primary and the proxies yet"
         connection, state = await self._retry_connect()
         await connection.close()
         nodes = [name for name in containers if name in self.ports]
-        if not (primaries := [name for name in nodes if await self._identity(name) == state.identity]):
+        if not (primaries := [name for name in nodes if await self.identity(name) == state.identity]):
             reasons = "".join(f" {name}: {problem}." for name, problem in self._problems.items())
             raise await self._cluster.explain(
                 "Acked cannot find the container of the primary. The URL's account must be able to log in to "
@@ -171,8 +179,38 @@ class Deployment:
                 problems.append(f"{container.name}:{port}: {describe_error(error)}")
         raise OperationFailed("; ".join(problems))
 
+    def redirect(self, node: str) -> None:
+        """Make the URL lead straight to a node that Acked has promoted."""
+        container = self._cluster.containers[node]
+        self._hosts, self.url.promoted_address = [(container, self.ports[node])], container.address
+
+    async def wait_until_settled(self) -> bool:
+        """Wait until replication has not changed for `settle_s`. Return False after five times as long.
+
+        A manager may refuse to fail over until it has seen a healthy replica for some seconds.
+        """
+        settle_s, before = self._options.settle_s, None
+        began_s = changed_s = time.monotonic()
+        while len(self.ports) > 1 and time.monotonic() < changed_s + settle_s:
+            if time.monotonic() > began_s + 5 * settle_s:
+                return False
+            await asyncio.sleep(_POLL_S)
+            if (now := await together(map(self._describe_replication, self.ports))) != before or None in now:
+                before, changed_s = now, time.monotonic()
+        return True
+
+    async def describe_wait(self) -> str:
+        """Return why `start` or `discover` has not returned yet, and which containers keep crashing."""
+        reasons = [self._waiting_for]
+        for name, container in self._cluster.containers.items():
+            if (restarts := await container.restarts()) > 1:
+                reasons.append(
+                    f"{name} has exited {restarts} times: {(await container.log('--tail=1')).strip()}"
+                )
+        return self._cluster.mask("; ".join(reasons))
+
     def connect_directly(self, node: str) -> Connection:
-        """Return a connection that bypasses the proxies. It must be used only to read."""
+        """Return a connection that bypasses the proxies. Clients must not write through it."""
         if node not in self.ports:
             raise NodeError(f"{node} has not started")
         return self.url.database.connect(self.url, self._cluster.containers[node].address, self.ports[node])
@@ -244,11 +282,7 @@ class Deployment:
                 refused_since_s = refused_since_s or time.monotonic()
                 if time.monotonic() > refused_since_s + SETTLE_S:
                     raise NodeError(f"the URL's user name or password is wrong, and {self._waiting_for}")
-            for container, _ in self._hosts:
-                if not await container.processes() and (state := await container.state()).startswith(
-                    "exited"
-                ):
-                    raise NodeError(f"the container {container.name} {state}")
+            await self._refuse_crashed([container for container, _ in self._hosts])
             await asyncio.sleep(_POLL_S)
 
     async def _mark(self) -> None:
@@ -272,6 +306,27 @@ class Deployment:
         with contextlib.suppress(*ERRORS):
             await self._mark()
 
+    async def _refuse_crashed(self, needed: Sequence[Container]) -> None:
+        """Raise NodeError if a container has exited for good, or if it crashes at every start.
+
+        A container may crash until the server that it depends on is ready, so this is tolerated while one starts.
+        """
+        for container in needed:
+            if await container.processes():
+                continue
+            if (state := await container.state()).startswith("exited"):
+                raise NodeError(f"the container {container.name} {state}")
+            if (restarts := await container.restarts()) >= _MOST_RESTARTS:
+                others = await together(map(self.servers, self._cluster.containers.keys() - {container.name}))
+                if all(listening_ports(pids) for pids in others if pids):
+                    raise NodeError(f"the container {container.name} has exited at each of {restarts} starts")
+
+    async def _describe_replication(self, node: str) -> object:
+        with contextlib.suppress(*ERRORS):
+            async with closing(self.connect_directly(node)) as connection, asyncio.timeout(5 * ANSWER_S):
+                return await connection.describe(), await connection.describe_replication()
+        return None
+
     async def _wait_for_jobs(self) -> None:
         """Wait for the containers that had finished during discovery, because they may configure the servers."""
         if (others := self._options.others) is None:
@@ -290,7 +345,7 @@ class Deployment:
             for name in () if self._named else self._cluster.containers.keys() - self.ports.keys():
                 pids = await self._cluster.containers[name].processes()
                 if any(program_of(pid)[0] in _CLONE_PROGRAMS for pid in pids):
-                    active_s = time.monotonic()
+                    active_s, self._waiting_for = time.monotonic(), f"{name} is copying the data"
                 if active_s > started_s + clone_s:
                     raise await self._cluster.explain(
                         f"{name} was still copying data after {clone_s:g} s (--set ready_s=N). "
@@ -313,6 +368,7 @@ class Deployment:
                 and await containers[name].state() != "finished"
                 and not await self._is_proxy(containers[name])
             ):
+                self._waiting_for = f"{name} may still become a replica, which can take {SETTLE_S:g} s"
                 return True
         return False
 
@@ -343,7 +399,8 @@ class Deployment:
             return False
         return bool(await self._find_marker(container, listening_ports(await container.processes())))
 
-    async def _identity(self, node: str) -> str | None:
+    async def identity(self, node: str) -> str | None:
+        """Return the identity of a node's server, or None if it does not answer."""
         with contextlib.suppress(*ERRORS):
             async with closing(self.connect_directly(node)) as connection, asyncio.timeout(5 * ANSWER_S):
                 return (await connection.describe()).identity

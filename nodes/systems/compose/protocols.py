@@ -5,17 +5,18 @@ in its reply to every write, because a proxy may send each statement to a differ
 """
 
 import contextlib
+import itertools
 import re
+import ssl
 from collections.abc import Callable, Sequence
-from typing import NamedTuple, Protocol
-from urllib.parse import unquote
+from typing import Any, NamedTuple, Protocol
+from urllib.parse import unquote, unquote_plus
 
 import aiomysql
 import psycopg
 import psycopg.conninfo
 
 from harness.api import NodeError, OperationFailed, Reply, UsageError
-from nodes.systems import managed
 from nodes.systems.mysql import client as mysql
 from nodes.systems.postgresql import client as postgresql
 from nodes.systems.redis.client import ErrorReply, RedisClient, RedisConnection
@@ -27,8 +28,19 @@ LOGIN_REFUSED = re.compile(
     "authentication failed|no password supplied|Access denied|WRONGPASS|NOAUTH|invalid password"
 )
 
-_SENTINEL = "redis+sentinel"
-_URL = re.compile(r"(?P<scheme>[\w+]+)://(?P<login>[^@/?#]*@)?(?P<hosts>[\w.,:-]+)(?P<rest>[/?][^@]*)?")
+_URL = re.compile(
+    r"(?:jdbc:)?(?P<scheme>[a-z0-9]+)(?P<driver>[+:-][\w+-]+)?://(?:(?P<login>[^@/?#]*)@)?(?P<hosts>[\w.,:\[\]-]*)"
+    r"(?:/(?P<path>[^@?#]*))?(?:\?(?P<query>(?:[\w.\[\]-]+=[^&#]*(?:&|(?=#|$)))*))?(?:#(?P<master>[\w.-]+))?"
+)
+_MALFORMED = (
+    "the URL is malformed. It must look like postgresql://app@db1:5432,db2:5432/app?name=value. "
+    "Percent-encode @ / ? # % in the password."
+)
+_HOST = re.compile(r"([\w.-]*|\[::1\])(?::(\d{1,5}))?")
+_LIBPQ_PARAMETERS = {option.keyword.decode() for option in psycopg.pq.Conninfo.get_defaults()} - {
+    *("hostaddr", "service", "target_session_attrs", "load_balance_hosts", "client_encoding", "replication")
+}
+"""The parameters that Acked passes to libpq. The others would choose another server, or break Acked's client."""
 
 
 class ServerState(NamedTuple):
@@ -45,6 +57,9 @@ class Connection(Protocol):
     async def describe(self) -> ServerState:
         """Return the state of the server to which a write would go."""
 
+    async def describe_replication(self) -> object:
+        """Return a value that changes when a replica connects, or when the replicas that a write needs change."""
+
     async def create_table(self) -> None:
         """Create the table for the workload's lists, unless it exists."""
 
@@ -59,47 +74,80 @@ class Connection(Protocol):
 
 
 class Database(NamedTuple):
-    """A kind of database. `programs` are the process names of its servers."""
+    """A kind of database. `programs` are the process names of its servers.
+
+    `read_parameters` removes the parameters that it honors from a URL, and returns the arguments of the driver.
+    """
 
     title: str
     port: int
     programs: tuple[str, ...]
     connect: Callable[["Url", str, int], Connection]
+    read_parameters: Callable[["Url"], dict[str, Any]]
 
 
 class Url:
-    """The URL of a deployment, which may have several hosts. Raises UsageError without quoting the URL."""
+    """An application's URL, as libpq, SQLAlchemy, Rails, Prisma, JDBC or a Redis client spells it.
+
+    Raises UsageError without quoting the URL.
+    """
 
     def __init__(self, text: str, primary_query: str = "") -> None:
-        parts = _URL.fullmatch(text)
-        hosts = (
-            [re.fullmatch(r"([\w.-]+)(?::(\d{1,5}))?", host) for host in parts["hosts"].split(",")]
-            if parts
-            else []
-        )
-        if (
-            not parts
-            or parts["scheme"] not in _DATABASES
-            or not all(host and int(host[2] or 0) < 1 << 16 for host in hosts)
-        ):
+        # Celery repeats the whole URL for each Sentinel.
+        if not (parts := _URL.fullmatch(re.sub(r"(/\d+)?;sentinel://([^@;]*@)?", ",", text))):
+            raise UsageError(_MALFORMED)
+        if parts["scheme"] not in _DATABASES:
             raise UsageError(
-                f"the URL is malformed. It must start with one of {', '.join(_DATABASES)}, and look like "
-                "postgresql://app@db1:5432,db2:5432/app. Percent-encode @ / ? # % in the password."
+                f"the URL must start with one of {', '.join(_DATABASES)}, not {parts['scheme']}."
             )
-        self._start, self._rest = f"{parts['scheme']}://{parts['login'] or ''}", parts["rest"] or ""
-        self.database, self.sentinel = _DATABASES[parts["scheme"]], parts["scheme"] == _SENTINEL
-        self.user, _, self.password = map(unquote, (parts["login"] or "@")[:-1].partition(":"))
-        self.primary_query = primary_query.strip().rstrip(";")
-        default_port = 26379 if self.sentinel else self.database.port
-        self.hosts = [(host[1], int(host[2] or default_port)) for host in hosts if host]
-        if self.database is not _REDIS:
-            managed.check_url(self.with_host(*self.hosts[0]))
-        elif primary_query or "?" in self._rest:
-            raise UsageError("Redis accepts neither --primary-query nor parameters in its URL.")
+        self.database = _DATABASES[parts["scheme"]]
+        self.sentinel = "sentinel" in f"{parts['scheme']}{parts['driver']}"
+        if parts["master"] and not self.sentinel:
+            raise UsageError(_MALFORMED)
+        self.primary_query, self.path = primary_query.strip().rstrip(";"), unquote(parts["path"] or "")
+        pairs = [pair.partition("=")[::2] for pair in (parts["query"] or "").split("&") if pair]
+        self.parameters = {
+            name: unquote(value) if name == "password" else unquote_plus(value) for name, value in pairs
+        }
+        """After construction, only the parameters that Acked does not honor remain."""
+        hosts = ",".join(unquote(value) for name, value in pairs if name == "host") or parts["hosts"]
+        self.parameters.pop("host", None)
+        self.hosts = self._read_hosts(hosts.split(","))
+        user, colon, password = (parts["login"] or "").partition(":")
+        if self.database is REDIS and not colon:
+            user, password = "", user
+        self.user = self.take("user", "username") or unquote(user)
+        self.password = self.take("password") or unquote(password)
+        if not self.user and self.database is not REDIS:
+            raise UsageError(
+                "the URL names no account. Add the parameters user=NAME&password=PASSWORD to it."
+            )
+        self.promoted_address = ""
+        """The address of a replica that Acked has promoted. `primary_query` may never be true there."""
+        self.master, self.schema = parts["master"] or "", ""
+        self.arguments = self.database.read_parameters(self)
 
-    def with_host(self, host: str, port: int) -> str:
-        """Return the URL with its hosts replaced by one host."""
-        return f"{self._start}{host}:{port}{self._rest}"
+    def take(self, *names: str, allowed: str = ".*") -> str:
+        """Remove the first of these parameters whose value matches `allowed`, and return the value or ""."""
+        given = (name for name in names if name in self.parameters)
+        return self.parameters.pop(
+            next((name for name in given if re.fullmatch(allowed, self.parameters[name])), ""), ""
+        )
+
+    def query_for(self, address: str) -> str:
+        """Return the user's query that identifies a primary, or "" if none applies to this server."""
+        return "" if address == self.promoted_address else self.primary_query
+
+    def _read_hosts(self, hosts: Sequence[str]) -> list[tuple[str, int]]:
+        ports = self.take("port", allowed=r"\d+(,\d+)*") or str(
+            26379 if self.sentinel else self.database.port
+        )
+        endpoints = []
+        for host, port in zip(hosts, itertools.cycle(ports.split(","))):
+            if not (match := _HOST.fullmatch(host)) or int(match[2] or port) >= 1 << 16:
+                raise UsageError(_MALFORMED)
+            endpoints.append((match[1] or "localhost", int(match[2] or port)))
+        return endpoints
 
     async def ask_sentinel(self, address: str, port: int) -> tuple[str, int]:
         """Return the host and port of the master that the URL's path names. Raises one of ERRORS."""
@@ -107,13 +155,57 @@ class Url:
             with contextlib.suppress(ErrorReply):  # a Sentinel often needs no password
                 await sentinel.exchange("AUTH", *filter(None, (self.user, self.password)))
             names = [master[1] for master in await sentinel.exchange("SENTINEL", "MASTERS")]
-            path = [unquote(part) for part in self._rest.split("/") if part and not part.isdecimal()] or names
-            if len(path) != 1 or path[0] not in names:
+            chosen = [self.master] if self.master else names
+            if len(chosen) != 1 or chosen[0] not in names:
                 raise NodeError(
                     f"the URL must end with the name of one of Sentinel's masters: {', '.join(names)}"
                 )
-            host, master_port = await sentinel.exchange("SENTINEL", "GET-MASTER-ADDR-BY-NAME", path[0])
+            host, master_port = await sentinel.exchange("SENTINEL", "GET-MASTER-ADDR-BY-NAME", chosen[0])
         return host, int(master_port)
+
+
+def _postgresql_arguments(url: Url) -> dict[str, Any]:
+    url.take("target_session_attrs", "targetServerType", allowed="read-write|primary|master")
+    schemas = url.take("schema", "currentSchema", "schema_search_path", "search_path", allowed=r"[\w,-]+")
+    url.schema = schemas.partition(",")[0]
+    arguments = {"user": url.user, "password": url.password, "dbname": url.path}
+    arguments |= {name: url.take(name) for name in _LIBPQ_PARAMETERS & url.parameters.keys()}
+    if level := url.take("synchronous_commit", allowed=r"\w+"):  # Go's drivers accept the server's parameters
+        arguments["options"] = f"{arguments.get('options', '')} -c synchronous_commit={level}"
+    return arguments
+
+
+def _mysql_arguments(url: Url) -> dict[str, Any]:
+    variables, authority = url.take("sessionVariables"), url.take("ssl-ca", "ssl_ca")
+    try:
+        context = ssl.create_default_context(cafile=authority) if authority else None
+    except OSError as error:
+        raise UsageError(f"the URL's ssl-ca cannot be read: {error.strerror}") from None
+    return {
+        "user": url.user,
+        "password": url.password,
+        "db": url.path,
+        "ssl": context,
+        "charset": url.take("charset", "encoding", "characterEncoding", allowed="utf8(mb4)?|latin1|ascii"),
+        "init_command": f"SET {variables}" if variables else url.take("init_command", "initSql") or None,
+    }
+
+
+def _redis_arguments(url: Url) -> dict[str, Any]:
+    if url.primary_query:
+        raise UsageError("Redis does not accept --primary-query.")
+    number = ""
+    for part in filter(None, url.path.split("/")):
+        if part.isdecimal():
+            number = part
+        elif url.sentinel:
+            url.master = part
+        else:
+            raise UsageError(_MALFORMED)
+    if url.sentinel:
+        url.master = url.take("sentinelMasterId", "service", "master_name") or url.master
+    number = url.take("db", "database", allowed=r"\d+") or number
+    return {"user": url.user, "password": url.password, "database": int(number or 0)}
 
 
 def _state_query(identity: str, writable: str, version: str) -> str:
@@ -126,16 +218,31 @@ class _PostgresConnection(postgresql.PostgresClient):
     _WRITABLE = "current_setting('transaction_read_only') = 'off'"
 
     def __init__(self, url: Url, address: str, port: int) -> None:
+        # A pooler may refuse to set `search_path`, so the table's name includes the schema.
+        self._schema = f'"{url.schema}"' if url.schema else ""
         super().__init__(
-            psycopg.conninfo.make_conninfo(url.with_host(address, port), target_session_attrs="any")
+            psycopg.conninfo.make_conninfo(**url.arguments, host=address, port=port),
+            table=".".join(filter(None, (self._schema, postgresql.TABLE))),
         )
-        writable = url.primary_query or self._WRITABLE
-        self._query = _state_query(self._IDENTITY, writable, "current_setting('server_version')")
+        self._url, self._address = url, address
 
     async def describe(self) -> ServerState:
-        return ServerState(**(await self.execute(self._query))[0])
+        writable = self._url.query_for(self._address) or self._WRITABLE
+        query = _state_query(self._IDENTITY, writable, "current_setting('server_version')")
+        return ServerState(**(await self.execute(query))[0])
+
+    async def describe_replication(self) -> object:
+        return await self.execute(
+            "SELECT current_setting('synchronous_standby_names') AS names,"
+            " ARRAY(SELECT concat(pid, state, sync_state) FROM pg_stat_replication ORDER BY pid) AS senders"
+        )
 
     async def create_table(self) -> None:
+        if (
+            self._schema
+            and not (await self.execute("SELECT to_regnamespace(%s) AS id", self._schema))[0]["id"]
+        ):
+            await self.execute(f"CREATE SCHEMA {self._schema}")  # as the application's migrations would
         await self.execute(postgresql.CREATE_TABLE.format(table=f"IF NOT EXISTS {self._table}"))
 
     async def append(self, key: str, element: int) -> Reply:
@@ -150,13 +257,19 @@ class _MySQLConnection(mysql.GaleraClient):
     _WRITABLE = "CONCAT(@@read_only) IN ('0', 'OFF')"
 
     def __init__(self, url: Url, address: str, port: int) -> None:
-        super().__init__(managed.mysql_parameters(url.with_host(address, port)))
-        self._query = _state_query(
-            f"CONCAT({self._IDENTITY})", url.primary_query or self._WRITABLE, "@@version"
+        super().__init__(url.arguments | {"host": address, "port": port})
+        self._url, self._address = url, address
+
+    async def describe_replication(self) -> object:
+        return await self.execute(
+            "SHOW STATUS WHERE variable_name REGEXP"
+            " '^(rpl_semi_sync_.*_(status|clients)|slaves_(connected|running)|wsrep_(cluster_size|local_state))$'"
         )
 
     async def describe(self) -> ServerState:
-        state = ServerState(**(await self.execute(self._query))[0])
+        writable = self._url.query_for(self._address) or self._WRITABLE
+        query = _state_query(f"CONCAT({self._IDENTITY})", writable, "@@version")
+        state = ServerState(**(await self.execute(query))[0])
         # A Galera node without a quorum refuses writes, although it is not read-only.
         galera = await self.execute("SHOW STATUS LIKE 'wsrep_cluster_status'")
         return state._replace(writable=False) if galera and galera[0]["Value"] == "non-Primary" else state
@@ -177,19 +290,24 @@ class _MySQLConnection(mysql.GaleraClient):
 
 class _RedisConnection(RedisClient):
     def __init__(self, url: Url, address: str, port: int) -> None:
-        super().__init__(address, address, port, password=url.password, user=url.user)
+        super().__init__(address, address, port, **url.arguments)
         self._identity = ""
 
     async def describe(self) -> ServerState:
-        info = dict(line.partition(":")[::2] for line in (await self._execute("INFO")).splitlines())
+        info = dict(line.partition(":")[::2] for line in (await self.execute("INFO")).splitlines())
         if info.get("cluster_enabled") == "1":
             raise UsageError("Acked cannot test Redis Cluster. It supports one primary with replicas.")
         if "role" not in info:
-            raise NodeError(f"the server has no role. If it is a Sentinel, start the URL with {_SENTINEL}://")
+            raise NodeError(
+                "the server has no role. If it is a Sentinel, start the URL with redis+sentinel://"
+            )
         self._identity = info["run_id"]
         return ServerState(
             self._identity, info["role"] == "master", info.get("valkey_version", info["redis_version"])
         )
+
+    async def describe_replication(self) -> object:
+        return re.findall(r"(?:master_link_status:|state=)\w+", await self.execute("INFO", "replication"))
 
     async def create_table(self) -> None:
         """Do nothing, because Redis creates each list at its first write."""
@@ -199,11 +317,15 @@ class _RedisConnection(RedisClient):
         return Reply(node=self._identity)
 
 
-_POSTGRESQL = Database("PostgreSQL", 5432, ("postgres", "postmaster"), _PostgresConnection)
-_MYSQL = Database("MySQL/MariaDB", 3306, ("mysqld", "mariadbd"), _MySQLConnection)
-_REDIS = Database("Redis", 6379, ("redis-server", "valkey-server", "keydb-server"), _RedisConnection)
+POSTGRESQL = Database(
+    "PostgreSQL", 5432, ("postgres", "postmaster"), _PostgresConnection, _postgresql_arguments
+)
+MYSQL = Database("MySQL/MariaDB", 3306, ("mysqld", "mariadbd"), _MySQLConnection, _mysql_arguments)
+REDIS = Database(
+    "Redis", 6379, ("redis-server", "valkey-server", "keydb-server"), _RedisConnection, _redis_arguments
+)
 _DATABASES = {
-    **dict.fromkeys(("postgresql", "postgres"), _POSTGRESQL),
-    **dict.fromkeys(("mysql", "mariadb"), _MYSQL),
-    **dict.fromkeys(("redis", "valkey", _SENTINEL), _REDIS),
+    **dict.fromkeys(("postgresql", "postgres", "postgis"), POSTGRESQL),
+    **dict.fromkeys(("mysql", "mariadb", "mysql2", "trilogy"), MYSQL),
+    **dict.fromkeys(("redis", "valkey", "sentinel"), REDIS),
 }

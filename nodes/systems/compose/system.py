@@ -1,7 +1,8 @@
-"""Tests a user's deployment as a black box. The deployment does its own failovers, and must lose no write.
+"""Tests a user's deployment as a black box. The deployment must lose no write.
 
 Every write goes through the URL, because a proxy or Sentinel may be what keeps clients away from an old primary.
-Acked connects to a node directly only to ask for its role and to read its data.
+Acked connects to a node directly only to ask for its role and to read its data. The exception is
+`--failover manual`, which is described in the module `operator`.
 
 The *current primary* is the writable node to which the URL leads. Acked starts a new epoch whenever that changes.
 """
@@ -16,6 +17,7 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -25,6 +27,7 @@ from harness.api import (
     DeployedSystem,
     Effect,
     Evidence,
+    Failover,
     Guarantee,
     Mode,
     NodeError,
@@ -39,6 +42,7 @@ from harness.api.servers import asking, until
 from nodes.backends.compose.backend import ComposeCluster
 from nodes.backends.compose.container import data_paths
 from nodes.systems.compose.discovery import Deployment, closing
+from nodes.systems.compose.operator import Operator
 from nodes.systems.compose.protocols import ERRORS, Connection, ServerState
 
 RECONNECT_S = 2.0
@@ -52,9 +56,13 @@ BALANCED_S = 20.0
 
 _NOT_APPLICABLE = {
     "probe": "a deployment does not declare which copies a write waits for",
-    "switchover": "Acked never promotes a node of a deployment",
+    "switchover": "Acked does not know how a deployment performs a switchover",
     "replica-rebuilt": "Acked cannot observe the rebuild of a replica in a deployment",
 }
+_NOT_WITH_OPERATOR = dict.fromkeys(
+    ("primary-paused", "logs-diverge", "stale-node-returns"),
+    "with --failover manual, Acked fences the old primary, so it never returns",
+)
 
 _RECREATE = api.InjectionSpec(target="primary", options={"method": "recreate", "within_s": 600}, for_s=0.1)
 _FAULT_SCENARIOS = {
@@ -174,10 +182,17 @@ class ComposeSystem(DeployedSystem):
         self._direct = defaultdict[str, list[Connection]](list)
         self._idle = defaultdict[str | None, list[Connection]](list)
         self._follower: asyncio.Task[None] | None = None
+        self._operator: Operator | None = None
+        self._settled = self._recreated = False
+        self._manual = self._options.failover is Failover.MANUAL
+        if self._manual:
+            vars(self).update(promote=self._promote, compare=self._compare)
 
     def contract(self) -> api.Contract:
         # The mode is unknown, so this is the weakest contract. The scenario's guarantee forbids every loss.
-        contract = api.contract_for(Mode.ASYNC, self._options.nodes or self.config.nodes)
+        contract = api.contract_for(
+            Mode.ASYNC, self._options.nodes or self.config.nodes, failover=self._options.failover
+        )
         return replace(contract.with_reads(stale_reads=True), guarantee="never lost")
 
     def choose_checkers(self, guarantee: Guarantee | None) -> Sequence[str]:
@@ -185,7 +200,15 @@ class ComposeSystem(DeployedSystem):
 
     def why_not_applicable(self, scenario: str, nodes: int) -> str:
         too_few = len(self.contract().nodes) < nodes
-        return f"it needs {nodes} database nodes" if too_few else _NOT_APPLICABLE.get(scenario, "")
+        reasons = _NOT_APPLICABLE | (_NOT_WITH_OPERATOR if self._manual else {})
+        return f"it needs {nodes} database nodes" if too_few else reasons.get(scenario, "")
+
+    def fields_for_retry(self) -> Mapping[str, Any]:
+        settle_s = 3 * self._options.settle_s
+        return {
+            "compose": replace(self._options, settle_s=settle_s),
+            "ready_s": self.config.ready_s + settle_s,
+        }
 
     def export_secrets(self) -> Mapping[str, Compose]:
         url, name = self._options.url, self._options.url_env
@@ -204,10 +227,21 @@ class ComposeSystem(DeployedSystem):
 
     async def discover(self) -> tuple[Mapping[str, Compose], Sequence[str]]:
         options, lines = await self.deployment.discover(self.config.ready_s)
+        await self._prepare_operator()
         return {"compose": options}, lines
 
     async def caveats(self) -> Sequence[str]:
-        return (*self._cluster.caveats, *await self.deployment.describe_untested())
+        caveats = [*self._cluster.caveats, *await self.deployment.describe_untested()]
+        if ignored := ", ".join(self.deployment.url.parameters):
+            caveats.append(f"Acked's clients ignore these parameters of the URL: {ignored}.")
+        if not self._settled:
+            caveats.append("Replication was still changing when the clients started.")
+        if self._manual:
+            caveats.append("Your own failover procedure was not tested, because of --failover manual.")
+        return caveats
+
+    async def describe_wait(self) -> str:
+        return await self.deployment.describe_wait()
 
     async def primary_lags(self, primary: str) -> bool:
         keys = list(self.keys)
@@ -220,10 +254,14 @@ class ComposeSystem(DeployedSystem):
 
     async def start(self, machine: api.Machine) -> None:
         await self._cluster.machines[machine.name].boot()
+        if self._operator:
+            await self._operator.restore_role(machine.name)
 
     async def form(self) -> None:
         self._cluster.report_exits()
+        self._settled = await self.deployment.wait_until_settled()
         await self._ask_all()
+        await self._prepare_operator()
         if len(writable := {node for node, accepts in self._primaries.writable.items() if accepts}) > 1:
             self._primaries.peers = writable
         for node in self._options.nodes:
@@ -242,6 +280,7 @@ class ComposeSystem(DeployedSystem):
             stored = (path for path in paths if not path.startswith("/dev/") and "(deleted)" not in path)
             if path := next((path for path in stored if not storage.is_lasting(node, Path(path))), None):
                 remarks[node] = f"recreated without {path}, which is in no named volume"
+        self._recreated = True
         await self.deployment.recreate(data_discarded=len(remarks) == len(self._options.nodes))
         return tuple(
             [
@@ -256,8 +295,14 @@ class ComposeSystem(DeployedSystem):
         )
 
     async def status(self, node: str) -> NodeStatus:
+        if self._operator and node == self._operator.fenced:
+            return NodeStatus(role=Role.UNKNOWN, note="Acked has fenced it")
         if node in self._options.nodes:
-            await self._ask(node)
+            state = await self._ask(node)
+            if self._operator and not self._recreated:  # a recreated replica may have forgotten its role
+                await self._operator.watch(node, writable=state.writable, current=self._primaries.current)
+                if node != self._operator.primary:
+                    return NodeStatus(role=Role.REPLICA)
             return self._primaries.status(node)
         if self._cluster.containers[node].held_down:
             raise NodeError(f"{node} is stopped")
@@ -298,8 +343,29 @@ class ComposeSystem(DeployedSystem):
         await together(
             client.close() for pool in (*self._direct.values(), *self._idle.values()) for client in pool
         )
+        if self._operator:
+            await self._operator.close()
         if failure:
             raise failure
+
+    async def _prepare_operator(self) -> None:
+        if self._manual:
+            patience_s = min(10.0, self.failover_deadline_s / 3)
+            operator = Operator(self.deployment, self._cluster, self.keys, patience_s)
+            await operator.prepare()
+            self._operator = operator
+
+    async def _promote(self, node: str, *, force: bool = False) -> None:
+        """Fail over to `node`. Even with `force`, it must be the most advanced replica."""
+        assert self._operator, "the deployment has been formed"
+        await self._operator.fail_over(node)
+        self._primaries.peers.discard(self._operator.fenced)
+        self._primaries.writable.pop(self._operator.fenced, None)
+        self._primaries.reached(node, time.monotonic())
+
+    async def _compare(self, one: str, other: str) -> int | None:
+        assert self._operator, "the deployment has been formed"
+        return await self._operator.compare(one, other)
 
     async def _connect(self, wanted: str | None = None) -> Connection:
         """Return a connection that was opened through the URL, and that leads to the node `wanted` if given."""

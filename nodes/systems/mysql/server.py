@@ -190,11 +190,7 @@ class BinlogServer(BaseServer[BinlogSettings], SqlServer):
 
     async def link(self) -> dict[str, Any]:
         """Return SHOW REPLICA STATUS with MySQL's column names. It is empty if the server is not a replica."""
-        return {
-            name.replace("Master", "Source").replace("Slave", "Replica"): value
-            for row in await self.admin.execute("SHOW REPLICA STATUS")
-            for name, value in row.items()
-        }
+        return await read_link(self.admin, "SHOW REPLICA STATUS")
 
     async def is_receiving(self) -> bool:
         """Return whether this replica is connected to the primary. Raises NodeError if connecting has failed."""
@@ -223,3 +219,12 @@ class BinlogServer(BaseServer[BinlogSettings], SqlServer):
     @abc.abstractmethod
     def _change_source(self, source: dict[str, Any]) -> str:
         """Return the statement with which a replica follows `source` by GTID."""
+
+
+async def read_link(admin: AdminPool, statement: str) -> dict[str, Any]:
+    """Run SHOW REPLICA STATUS or its older spelling, and return the row with MySQL's current column names."""
+    return {
+        name.replace("Master", "Source").replace("Slave", "Replica"): value
+        for row in await admin.execute(statement)
+        for name, value in row.items()
+    }

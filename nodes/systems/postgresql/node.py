@@ -4,8 +4,10 @@ import re
 from collections.abc import Iterable
 
 import psycopg
+from psycopg import sql
 
 from harness.api import Machine, MissingError, NodeStatus, OperationFailed, Role
+from harness.api.servers import WAIT_S
 from nodes.systems.postgresql.client import CREATE_TABLE, TABLE, PostgresClient
 from nodes.systems.postgresql.settings import PostgresSettings
 from nodes.systems.sql.account import ServiceAccount
@@ -132,6 +134,19 @@ class PostgresNode:
 
     def _address_of(self, machine: Machine) -> str:
         return address_of(machine, self._settings.ports["server"])
+
+
+async def promote_standby(admin: AdminPool) -> None:
+    """Promote a server unless it is a primary, and wait until it has left recovery. Raises NodeError."""
+    await admin.execute("SELECT pg_promote(wait => false) WHERE pg_is_in_recovery()")
+    await admin.wait_for("the promotion", "SELECT NOT pg_is_in_recovery()")
+
+
+async def alter_system(admin: AdminPool, name: str, value: str) -> None:
+    """Change a parameter, and tell the server to reload its configuration. Raises NodeError."""
+    change = sql.SQL("ALTER SYSTEM SET {} = {}").format(sql.Identifier(name), value)
+    await admin.execute(change.as_string(), timeout_s=WAIT_S)
+    await admin.execute("SELECT pg_reload_conf()")
 
 
 def address_of(machine: Machine, port: int) -> str:

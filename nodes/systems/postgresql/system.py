@@ -11,7 +11,6 @@ from functools import partial
 from itertools import starmap
 
 import psycopg
-from psycopg import sql
 
 from harness.api import (
     Deployment,
@@ -45,7 +44,14 @@ from nodes.systems.postgresql.configuration import (
     standby_risks,
 )
 from nodes.systems.postgresql.fixes import postgresql_procedure
-from nodes.systems.postgresql.node import PostgresNode, initdb, packaged_program, prepare_cluster
+from nodes.systems.postgresql.node import (
+    PostgresNode,
+    alter_system,
+    initdb,
+    packaged_program,
+    prepare_cluster,
+    promote_standby,
+)
 from nodes.systems.postgresql.settings import PostgresOptions, PostgresSettings
 from nodes.systems.sql.account import DataDirectoryCache
 from nodes.systems.sql.connections import AdminPool
@@ -133,8 +139,7 @@ class PostgresServer(PostgresNode, BackedUpServer):
         await self.admin.wait_for("the WAL receiver to end", "SELECT count(*) = 0 FROM pg_stat_wal_receiver")
 
     async def promote(self) -> None:
-        await self.admin.execute("SELECT pg_promote(wait => false) WHERE pg_is_in_recovery()")
-        await self.admin.wait_for("the promotion", "SELECT NOT pg_is_in_recovery()")
+        await promote_standby(self.admin)
 
     async def follow(self, primary: Machine) -> None:
         if DELAY in self._settings.parameters.written:
@@ -165,9 +170,7 @@ class PostgresServer(PostgresNode, BackedUpServer):
 
     async def set_parameter(self, name: str, value: str) -> None:
         """Change a parameter of the running server, and wait until the server shows the new value."""
-        change = sql.SQL("ALTER SYSTEM SET {} = {}").format(sql.Identifier(name), value)
-        await self.admin.execute(change.as_string(), timeout_s=WAIT_S)
-        await self.admin.execute("SELECT pg_reload_conf()")
+        await alter_system(self.admin, name, value)
         await self.admin.wait_for(f"the new {name}", "SELECT current_setting(%s) = %s", name, value)
 
 

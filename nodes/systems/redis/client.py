@@ -35,7 +35,9 @@ class RedisClient:
         wait: ReplicaWait | None = None,
         password: str = "",
         user: str = "",
+        database: int = 0,
     ) -> None:
+        self._greeting = ("SELECT", str(database)) if database else ("PING",)
         self._login = password, user
         self._address = address
         self._port = port
@@ -45,7 +47,7 @@ class RedisClient:
 
     async def append(self, key: str, element: int) -> Reply:
         """Append an element. If too few replicas confirm it, the outcome is unknown: the write is not undone."""
-        await self._execute("RPUSH", key, element)
+        await self.execute("RPUSH", key, element)
         if wait := self._wait:
             assert self._connection is not None, "WAIT must use the same connection as the write"
             count = await self._connection.exchange("WAIT", wait.replicas, wait.timeout_ms)
@@ -54,7 +56,7 @@ class RedisClient:
         return Reply(node=self._node)
 
     async def get(self, key: str) -> Reply:
-        elements = await self._execute("LRANGE", key, 0, -1)
+        elements = await self.execute("LRANGE", key, 0, -1)
         return Reply(value=[int(element) for element in elements], node=self._node)
 
     async def peek(self, keys: Sequence[str]) -> Reply:
@@ -64,11 +66,12 @@ class RedisClient:
         if self._connection is not None:
             self._connection.close()
 
-    async def _execute(self, *command: str | int) -> Any:
+    async def execute(self, *command: str | int) -> Any:
+        """Send a command and return its answer. Raises OperationFailed if it certainly had no effect."""
         if self._connection is None or self._connection.closed:
             try:
                 self._connection = await RedisConnection.open(self._address, self._port, *self._login)
-                await self._connection.exchange("PING")
+                await self._connection.exchange(*self._greeting)
             except (NodeError, OSError, ErrorReply) as error:
                 await self.close()
                 raise OperationFailed(f"cannot connect: {error}") from error

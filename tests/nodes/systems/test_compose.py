@@ -1,21 +1,31 @@
 """The parts of testing a Compose deployment that need no containers."""
 
 import asyncio
+import math
 import os
 import subprocess
+from pathlib import Path
 from unittest import mock
 
 import pytest
+from msgspec.structs import replace
 
 from harness.analysis.step_preconditions import Observed, evaluate
 from harness.api import Compose, Guarantee, Injection, Mode, Operation, Outcome, Reply, Role, UsageError
 from harness.api.observer import StatusSample
+from harness.batch.attempts import entry_of
+from harness.batch.records import state_of
+from harness.batch.simulation import unchecked_result
+from harness.history.record.result import PreconditionResult
+from harness.history.record.summary import FirstAttempt, summarize
 from harness.scenario import assembly, scenario_file
 from harness.scenario.builtin import matrix
 from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
 from harness.scenario.generated import scenarios
 from harness.scenario.generated.scenarios import FuzzTarget
 from harness.scenario.scenario import Precondition, PreconditionKind
+from harness.verdict import Verdict
+from harness.verify.verification import Verification
 from nodes.backends.compose.container import Container, script_of
 from nodes.systems.compose.discovery import Deployment, starts_server
 from nodes.systems.compose.protocols import ServerState, Url
@@ -23,39 +33,88 @@ from nodes.systems.compose.system import BALANCED_S, Primaries
 from tests.support.waiting import wait_until
 
 
-def deployment(nodes=("a", "b", "c"), **fields):
-    compose = {"files": "compose.yaml", "nodes": list(nodes), "others": ["etcd"]}
+def deployment(nodes=("a", "b", "c"), failover="automatic", **fields):
+    compose = {"files": "compose.yaml", "nodes": list(nodes), "others": ["etcd"], "failover": failover}
     return scenario_file.parse({"name": "x", "compose": compose, **fields}, "s.yaml")
 
 
 @pytest.mark.parametrize(
-    ("text", "hosts", "password"),
+    ("text", "hosts", "arguments", "ignored"),
     [
         (
             "postgresql://app:a%40b@pg_1,pg-2:6432/app?target_session_attrs=primary",
             [("pg_1", 5432), ("pg-2", 6432)],
-            "a@b",
+            {"password": "a@b", "dbname": "app"},
+            "",
         ),
-        ("mysql://app@db/app", [("db", 3306)], ""),
-        ("redis+sentinel://:x:y@s/main/0", [("s", 26379)], "x:y"),
+        (
+            "postgresql+psycopg://app@/app?host=a:5433&host=b&options=-c+synchronous_commit%3Doff",
+            [("a", 5433), ("b", 5432)],
+            {"options": "-c synchronous_commit=off"},
+            "",
+        ),
+        (
+            "postgres://app@db?synchronous_commit=off&sslmode=disable&hostaddr=192.0.2.1",
+            [("db", 5432)],
+            {"options": " -c synchronous_commit=off", "sslmode": "disable"},
+            "hostaddr",
+        ),
+        ("postgresql://app@db/app?schema=public&connection_limit=5", [("db", 5432)], {}, "connection_limit"),
+        ("postgis://app@/app?host=a,b&port=1,2&pool=5", [("a", 1), ("b", 2)], {}, "pool"),
+        (
+            "jdbc:postgresql://[::1]:5740/app?user=app&password=p@s+s&targetServerType=secondary",
+            [("[::1]", 5740)],
+            {"user": "app", "password": "p@s+s"},
+            "targetServerType",
+        ),
+        ("mysql+pymysql://app@db/app?charset=utf8mb4", [("db", 3306)], {"charset": "utf8mb4"}, ""),
+        ("mysql2://app@/app?encoding=utf8&reconnect=true", [("localhost", 3306)], {"db": "app"}, "reconnect"),
+        (
+            "jdbc:mariadb:sequential://a,b:3307/app?user=app&sessionVariables=sql_log_bin=0&useSSL=false&",
+            [("a", 3306), ("b", 3307)],
+            {"init_command": "SET sql_log_bin=0"},
+            "useSSL",
+        ),
+        (
+            "redis://word@cache/2?timeout=5s",
+            [("cache", 6379)],
+            {"password": "word", "database": 2},
+            "timeout",
+        ),
+        ("valkey://cache?db=3&password=word", [("cache", 6379)], {"password": "word", "database": 3}, ""),
+        ("sentinel://:x@s:1/2;sentinel://:x@t/2", [("s", 1), ("t", 26379)], {"database": 2}, ""),
+        ("redis+sentinel://:x:y@s/main/0", [("s", 26379)], {"password": "x:y"}, ""),
     ],
 )
-def test_a_url_may_have_several_hosts(text, hosts, password):
-    assert (Url(text).hosts, Url(text).password) == (hosts, password)
+def test_each_parameter_of_a_url_is_honored_or_reported(text, hosts, arguments, ignored):
+    url = Url(text)
+    assert (url.hosts, list(url.parameters)) == (hosts, ignored.split())
+    assert arguments.items() <= url.arguments.items()
 
 
 @pytest.mark.parametrize(
-    "text",
+    "text", ["redis+sentinel://s/main/1", "redis-sentinel://s/1#main", "sentinel://s?sentinelMasterId=main"]
+)
+def test_the_url_of_a_sentinel_names_the_master(text):
+    assert (Url(text).sentinel, Url(text).master) == (True, "main")
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
     [
-        "mongodb://a:hunter2@db",
-        "mysql://a:hunter2@x@db",
-        "mysql://a:hunter2/x@db",
-        "redis://:hunter2@db:99999",
-        "postgres://a:hunter2@db?nonsense=1",
+        ("mongodb://a:hunter2@db", "must start with"),
+        ("rediss://a:hunter2@db", "must start with"),
+        ("mysql://a:hunter2@x@db", "malformed"),
+        ("mysql://a:hunter2/x@db", "malformed"),
+        ("mysql://a:1?hunter2@db", "malformed"),
+        ("redis://:hunter2@db:99999", "malformed"),
+        ("postgres://a:hunter2@db?nonsense", "malformed"),
+        ("postgres://a:hunter2@/app?host=/run/postgresql", "malformed"),
+        ("jdbc:mysql://db/app?password=hunter2", "names no account"),
     ],
 )
-def test_a_malformed_url_is_refused_without_its_password(text):
-    with pytest.raises(UsageError, match="malformed") as error:
+def test_a_wrong_url_is_refused_without_its_password(text, message):
+    with pytest.raises(UsageError, match=message) as error:
         Url(text)
     assert "hunter2" not in str(error.value)
 
@@ -188,6 +247,64 @@ def test_no_scenario_promotes_a_node_or_passes_without_the_failover_that_it_need
     assert bool(required & {"replaced", "successor"}) == (kind.failover and not scenario.does_not_apply)
 
 
+@pytest.mark.parametrize("name", FAULT_SCENARIOS)
+def test_with_manual_failover_each_scenario_that_needs_one_promotes_the_most_advanced_replica(name):
+    scenario = matrix.scenario(deployment(failover="manual"), matrix.MatrixColumn(name), 1)
+    assert scenario_file.parse(scenario_file.dump(scenario), "saved") == scenario
+    needed = FAULT_SCENARIOS[name].failover and not scenario.does_not_apply
+    assert [step.target for step in scenario.faults if step.fault == "promote"] == ["most-advanced"] * needed
+
+
+def test_a_retry_waits_longer_for_the_deployment_to_settle():
+    first = deployment()
+    retry = assembly.for_retry(first)
+    assert retry.compose.settle_s > first.compose.settle_s > 0 and retry.ready_s > first.ready_s
+
+
+def matrix_of(**options):
+    plan = matrix.Plan(system="compose", backends=("compose",), modes=(Mode.ASYNC,))
+    return Verification(plan, scenario_file.deployment_overrides(deployment(**options)))
+
+
+def finish(suite, run, *, replaced, retried=False):
+    """End a run in which a failover happened or not, and return the state of its test case."""
+    summary = summarize(unchecked_result(run.scenario, skipped=run.skipped), directory=None)
+    if not run.skipped:
+        summary = replace(
+            summary,
+            preconditions=(PreconditionResult(that="replaced", met=replaced, text=""),),
+            first_attempt=FirstAttempt(verdict=Verdict.INCONCLUSIVE, why="", directory="")
+            if retried
+            else None,
+        )
+    return state_of([suite.take(run, entry_of(run, summary, Path("none"), 0))], ())
+
+
+def startable(suite):
+    """Start all runs that may start, and return those that need a failover."""
+    runs = iter(lambda: suite.next(math.inf, ()), None)
+    failovers = [name for name, kind in FAULT_SCENARIOS.items() if kind.failover]
+    return [run for run in runs if run.fault in failovers and not run.scenario.does_not_apply]
+
+
+def test_after_two_attempts_without_a_failover_the_other_scenarios_are_inconclusive_at_once():
+    suite, states = matrix_of(), []
+    (first,) = startable(suite)
+    finish(suite, first, replaced=False, retried=True)
+    while runs := startable(suite):
+        assert "--failover manual" in runs[0].skipped
+        states.append(finish(suite, runs[0], replaced=False))
+    assert [state.name for state in states] == ["INCONCLUSIVE"] * 8
+
+
+def test_after_one_failover_all_other_scenarios_may_start():
+    suite = matrix_of()
+    (first,) = startable(suite)
+    finish(suite, first, replaced=True, retried=True)
+    assert [run.skipped for run in startable(suite)] == [None] * 8
+    assert len(startable(matrix_of(failover="manual"))) == 6
+
+
 @pytest.mark.parametrize(
     ("guarantee", "checkers"),
     [(Guarantee.NO_LOSS, ("durability",)), (Guarantee.READS_LAST, ("durability", "dirty-read"))],
@@ -202,6 +319,7 @@ def test_a_deployment_is_checked_only_for_its_guarantee(guarantee, checkers):
         ({"mode": "sync"}, "mode: the Compose file determines this"),
         ({"backend": "sim"}, "backend: the Compose file determines this"),
         ({"compose": {"file": "c.yaml"}}, "compose.file: unknown field.*files"),
+        ({"failover": "witness"}, "compose.failover: .*automatic, manual"),
         ({"compose": {}}, "compose.files: missing"),
         ({"faults": [{"kill": {}, "target": "etdc", "at_s": 1}]}, "neither a role nor a node.*etcd"),
     ],

@@ -16,6 +16,12 @@ SENTINEL = EXAMPLES / "sentinel/compose.yaml", "redis+sentinel://:secret@sentine
 MARIADB = EXAMPLES / "mariadb/compose.yaml", "mariadb://app:secret@db/app"
 REPMGR = HERE / "repmgr/compose.yaml", "postgresql://app:secret@pg1,pg2,pg3/app"
 PAIR = HERE / "mariadb-pair/compose.yaml", "mariadb://app:secret@proxy/app"
+REDIS = HERE / "no-manager/redis.yaml", "redis://:secret@localhost:16379/1?timeout=5"
+POSTGRESQL = (
+    HERE / "no-manager/postgresql.yaml",
+    "jdbc:postgresql://pg1/postgres?user=postgres&currentSchema=app",
+)
+MANUAL = ("--failover=manual", "--failover-timeout=15", "--set=compose.settle_s=1")
 
 
 def test_sentinel_loses_the_writes_of_an_isolated_primary():
@@ -99,3 +105,42 @@ def test_clients_leave_a_galera_node_that_has_lost_its_quorum():
         code=0,
     )
     assert any("stepped down" in each["text"] for each in result_of("primary-isolated")["preconditions"])
+
+
+def test_without_a_manager_acked_promotes_the_most_advanced_replica():
+    output = verify(*REDIS, *MANUAL, "--scenario=primary-isolated", "--time-limit=4", code=1)
+    assert "ignore these parameters of the URL: timeout" in output
+    assert "Your own failover procedure was not tested" in output
+    logs = Path("runs/latest/test_cases/primary-isolated/logs").glob("redis[23]/container.log")
+    assert sorted("MASTER MODE enabled" in log.read_text() for log in logs) == [False, True]
+    assert 0 < result_of("primary-isolated")["lost"] < result_of("primary-isolated")["acknowledged"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("standbys", ["1", "2"])
+def test_synchronous_postgresql_survives_a_manual_failover(standbys, monkeypatch):
+    monkeypatch.setenv("SYNCHRONOUS", standbys)
+    verify(*POSTGRESQL, *MANUAL, "--scenario=replica-lags", code=0)
+
+
+@pytest.mark.long
+def test_a_manual_failover_of_mariadb_needs_an_administrator():
+    options = (*MANUAL, f"--compose={PAIR[0].with_name('spare.yaml')}", "--scenario=primary-isolated")
+    assert "needs the URL of an administrator" in verify(*PAIR, *options, code=3)
+    verify(PAIR[0], "mysql2://admin:admin-secret@localhost/app?encoding=utf8mb4", *options, code=1)
+    assert 0 < result_of("primary-isolated")["lost"] < result_of("primary-isolated")["acknowledged"]
+
+
+@pytest.mark.long
+def test_without_a_manager_acked_gives_up_and_suggests_a_manual_failover():
+    scenarios = ("--scenario=primary-destroyed", "--scenario=primary-isolated")
+    assert "add --failover manual" in verify(*REDIS, *MANUAL[1:], *scenarios, code=2)
+    assert not Path("runs/latest/test_cases/primary-isolated").exists()
+
+
+@pytest.mark.long
+def test_a_container_that_crashes_at_every_start_is_reported_early():
+    service = {"image": "acked-example", "restart": "always", "command": "redis-server --nonsense"}
+    Path("compose.yaml").write_text(json.dumps({"services": {"db": service}}))
+    output = verify("compose.yaml", "redis://db", code=3)
+    assert re.search(r"waiting, because .* db has exited \d times.* db has exited at each of", output)

@@ -253,3 +253,32 @@ def test_a_password_is_masked_although_its_variable_does_not_end_in_that_word(tm
     deployment = Compose(files=(str(tmp_path / "c.yaml"),), url="redis://db")
     given = config(db={"environment": {name: "value", "UNSET_PW": None}})
     assert user_engine.mask_for(deployment, given).text("value") == shown
+
+
+def test_a_published_port_leads_to_its_service():
+    ports = [
+        {"published": "15432-15433", "target": 5432, "protocol": "tcp"},
+        {"published": "53", "target": 53, "protocol": "udp"},
+        {"target": 8008},
+    ]
+    published = project.published_ports({"services": {"db": {"ports": ports}, "app": {}}})
+    assert published == {15432: ("db", 5432), 15433: ("db", 5432)}
+
+
+@pytest.mark.parametrize(
+    ("value", "shown"),
+    [
+        ("postgresql+psycopg://app:hunter2@db/app", ["postgresql+psycopg://app:***@db/app"]),
+        ("db+mysql://app:12/hunter2 @x@db/app", ["mysql://app:***@db/app"]),
+        (
+            "jdbc:mysql://db:3306/app?password=hunter2&user=app",
+            ["jdbc:mysql://db:3306/app?password=***&user=app"],
+        ),
+        ("redis://hunter2@cache:6379/0", ["redis://***@cache:6379/0"]),
+        ("amqp://guest:hunter2@queue", []),
+        (None, []),
+    ],
+)
+def test_the_database_urls_of_the_services_are_listed_without_passwords(value, shown):
+    lines = project.database_urls({"services": {"web": {"environment": {"URL": value}}}})
+    assert list(lines) == [f"web: URL={url}" for url in shown]

@@ -1,0 +1,63 @@
+"""Stops testing failovers if the user's deployment does not fail over, because each attempt takes minutes."""
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from harness.api.contract import Failover
+from harness.history.record.summary import RunSummary
+from harness.scenario import assembly
+from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
+from harness.scenario.scenario import PreconditionKind
+from harness.verdict import Verdict
+from harness.verify.verify_run import VerifyRun
+
+_FAILOVER = (PreconditionKind.REPLACED, PreconditionKind.SUCCESSOR)
+
+
+class FailoverWatch:
+    """Lets the runs that need a deployment's own failover start one at a time, until a failover has happened.
+
+    If a run and its retry see no failover, the remaining runs are inconclusive without being started.
+    """
+
+    def __init__(self, runs: Iterable[VerifyRun]) -> None:
+        self._waiting = {run.name for run in runs if _needs_manager(run)}
+        self._running = ""
+        self.advice = ""
+        """Once Acked has given up, the reason and what the user can do."""
+
+    def may_start(self, run: VerifyRun) -> bool:
+        """Return False if the run must wait for the result of another run."""
+        return not (self._running and run.name in self._waiting)
+
+    def start(self, run: VerifyRun) -> VerifyRun:
+        """Return the run to execute, which is marked as skipped if Acked has given up."""
+        if run.name not in self._waiting:
+            return run
+        self._running = run.name
+        return replace(run, skipped=self.advice or None)
+
+    def end(self, run: RunSummary) -> RunSummary:
+        """Record the result of a run, and return the result to report."""
+        if run.name != self._running:
+            return run
+        self._running, first = "", run.first_attempt
+        replaced = [fact.met for fact in run.preconditions if fact.that in _FAILOVER and fact.applies]
+        if self.advice:
+            return replace(run, skipped=None, headline=self.advice)
+        if any(replaced) or run.failovers or (first and first.failovers):
+            self._waiting.clear()
+        elif replaced and first and first.verdict is run.verdict is Verdict.INCONCLUSIVE:
+            self.advice = (
+                f"no failover happened in {run.name} or its retry. "
+                "If the deployment has no failover manager, add --failover manual"
+            )
+        return run
+
+
+def _needs_manager(run: VerifyRun) -> bool:
+    scenario, kind = run.scenario, FAULT_SCENARIOS.get(run.fault or "")
+    if not (kind and kind.failover and assembly.is_deployment(scenario.system)) or scenario.does_not_apply:
+        return False
+    return assembly.system(scenario).contract().failover.kind is Failover.AUTOMATIC

@@ -88,25 +88,15 @@ class Operator:
         return await self._servers[one].position() - await self._servers[other].position()
 
     async def fail_over(self, node: str) -> None:
-        """Replace the primary with `node`. Raises OperationFailed if nothing was changed, and else NodeError."""
-        if self.fenced or node == self.primary:
-            raise OperationFailed("Acked's operator promotes only a replica, and only once in each run")
-        await asyncio.sleep(self._patience_s)
-        self._refuse_usurper()
-        old, others = self.primary, [name for name in self._servers if name not in (node, self.primary)]
-        places = {*self._cluster.machines, CLIENTS} - {old}
-        await self._cluster.cut(_FENCE, [link for place in places for link in ((old, place), (place, old))])
-        try:
-            if ahead := [other for other in others if await self.compare(other, node) > 0]:
-                raise NodeError(f"{ahead[0]} has more data")
-        except NodeError as error:
-            await self._cluster.restore_links(_FENCE)
-            raise OperationFailed(f"{node} may not be the most advanced replica: {error}") from error
-        self.fenced, self.primary = old, node
+        """Replace the primary with `node`. Raises OperationFailed to refuse. After a NodeError, call it again."""
+        if not self.fenced and node != self.primary:
+            await self._fence_for(node)
+        if not self.fenced or node != self.primary:
+            raise OperationFailed("Acked's operator promotes only a replica, and only one in each run")
         await self._servers[node].promote()
         self._deployment.redirect(node)
         address, port = self._cluster.containers[node].address, self._deployment.ports[node]
-        await together(self._servers[other].follow(address, port) for other in others)
+        await together(self._servers[other].follow(address, port) for other in self._replicas())
 
     async def restore_role(self, node: str) -> None:
         """Promote the new primary again after a restart, because its container starts it as a replica."""
@@ -117,6 +107,23 @@ class Operator:
     async def close(self) -> None:
         """Close the connections to the servers."""
         await together(server.admin.close() for server in self._servers.values())
+
+    async def _fence_for(self, successor: str) -> None:
+        await asyncio.sleep(self._patience_s)
+        self._refuse_usurper()
+        old, places = self.primary, {*self._cluster.machines, CLIENTS} - {self.primary}
+        await self._cluster.cut(_FENCE, [link for place in places for link in ((old, place), (place, old))])
+        try:
+            for other in self._replicas() - {successor}:
+                if await self.compare(other, successor) > 0:
+                    raise NodeError(f"{other} has more data")
+        except NodeError as error:
+            await self._cluster.restore_links(_FENCE)
+            raise OperationFailed(f"{successor} may not be the most advanced replica: {error}") from error
+        self.fenced, self.primary = old, successor
+
+    def _replicas(self) -> set[str]:
+        return self._servers.keys() - {self.primary, self.fenced}
 
     def _refuse_usurper(self) -> None:
         if self._usurper:

@@ -296,6 +296,8 @@ class ComposeSystem(DeployedSystem):
 
     async def status(self, node: str) -> NodeStatus:
         if self._operator and node == self._operator.fenced:
+            self._primaries.peers.discard(node)
+            self._primaries.writable.pop(node, None)
             return NodeStatus(role=Role.UNKNOWN, note="Acked has fenced it")
         if node in self._options.nodes:
             state = await self._ask(node)
@@ -359,8 +361,6 @@ class ComposeSystem(DeployedSystem):
         """Fail over to `node`. Even with `force`, it must be the most advanced replica."""
         assert self._operator, "the deployment has been formed"
         await self._operator.fail_over(node)
-        self._primaries.peers.discard(self._operator.fenced)
-        self._primaries.writable.pop(self._operator.fenced, None)
         self._primaries.reached(node, time.monotonic())
 
     async def _compare(self, one: str, other: str) -> int | None:

@@ -111,6 +111,7 @@ class Operator:
     async def _fence_for(self, successor: str) -> None:
         await asyncio.sleep(self._patience_s)
         self._refuse_usurper()
+        await self.close()  # a replica may have restarted since these connections were opened
         old, places = self.primary, {*self._cluster.machines, CLIENTS} - {self.primary}
         await self._cluster.cut(_FENCE, [link for place in places for link in ((old, place), (place, old))])
         try:

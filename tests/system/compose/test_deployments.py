@@ -117,16 +117,16 @@ def test_without_a_manager_acked_promotes_the_most_advanced_replica():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("standbys", ["1", "2"])
-def test_synchronous_postgresql_survives_a_manual_failover(standbys, monkeypatch):
+@pytest.mark.parametrize(("standbys", "scenario"), [("1", "replica-lags"), ("2", "replicas-down")])
+def test_synchronous_postgresql_survives_a_manual_failover(standbys, scenario, monkeypatch):
     monkeypatch.setenv("SYNCHRONOUS", standbys)
-    verify(*POSTGRESQL, *MANUAL, "--scenario=replica-lags", code=0)
+    verify(*POSTGRESQL, *MANUAL, f"--scenario={scenario}", code=0)
 
 
 @pytest.mark.long
 def test_a_manual_failover_of_mariadb_needs_an_administrator():
     options = (*MANUAL, f"--compose={PAIR[0].with_name('spare.yaml')}", "--scenario=primary-isolated")
-    assert "needs the URL of an administrator" in verify(*PAIR, *options, code=3)
+    assert "needs the URL of an administrator" in verify(*PAIR, *options, code=64)
     verify(PAIR[0], "mysql2://admin:admin-secret@localhost/app?encoding=utf8mb4", *options, code=1)
     assert 0 < result_of("primary-isolated")["lost"] < result_of("primary-isolated")["acknowledged"]
 
@@ -144,3 +144,20 @@ def test_a_container_that_crashes_at_every_start_is_reported_early():
     Path("compose.yaml").write_text(json.dumps({"services": {"db": service}}))
     output = verify("compose.yaml", "redis://db", code=3)
     assert re.search(r"waiting, because .* db has exited \d times.* db has exited at each of", output)
+
+
+@pytest.mark.long
+def test_a_manual_failover_is_refused_if_a_manager_acts():
+    watch = (
+        "until redis-cli -h redis1 ping; do sleep 1; done;"
+        "while timeout 1 redis-cli -h redis1 ping; do sleep 1; done;"
+        "redis-cli -h redis2 replicaof no one; sleep infinity"
+    )
+    service = {
+        "image": "acked-example",
+        "environment": {"REDISCLI_AUTH": "secret"},
+        "command": ["sh", "-c", watch],
+    }
+    Path("manager.yaml").write_text(json.dumps({"services": {"manager": service}}))
+    output = verify(*REDIS, *MANUAL, "--compose=manager.yaml", "--scenario=primary-destroyed", code=3)
+    assert "redis2 became a primary, although Acked had not promoted it" in output

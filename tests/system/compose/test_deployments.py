@@ -21,11 +21,12 @@ POSTGRESQL = (
     HERE / "no-manager/postgresql.yaml",
     "jdbc:postgresql://pg1/postgres?user=postgres&currentSchema=app",
 )
+NO_SETTLING = "--set=compose.settle_s=0"
 MANUAL = ("--failover=manual", "--failover-timeout=15", "--set=compose.settle_s=1")
 
 
 def test_sentinel_loses_the_writes_of_an_isolated_primary():
-    output = verify(*SENTINEL, "--scenario=primary-isolated", code=1)
+    output = verify(*SENTINEL, "--scenario=primary-isolated", NO_SETTLING, code=1)
     assert "Redis nodes: redis1 (primary), redis2, redis3 Other containers: sentinel-1, sentinel-2," in output
     assert "redis1 acknowledged one of these writes" in output
     run = Path("runs/latest/test_cases/primary-isolated")
@@ -35,7 +36,7 @@ def test_sentinel_loses_the_writes_of_an_isolated_primary():
 
 
 def test_asynchronous_patroni_loses_the_writes_of_an_isolated_primary():
-    output = verify(*PATRONI, "--scenario=primary-isolated", code=1)
+    output = verify(*PATRONI, "--scenario=primary-isolated", NO_SETTLING, code=1)
     assert "Proxies: proxy Other containers: etcd" in output
     assert re.search(r"pg\d acknowledged one of these writes", output)
 

@@ -135,9 +135,10 @@ def test_a_deployment_that_does_not_fail_over_is_inconclusive():
         setup,
         "--scenario=primary-destroyed",
         "--failover-timeout=3",
+        "--set=compose.settle_s=0",
         code=2,
     )
-    assert "Redis nodes: db (primary), replica" in output and "no failover happened" in output
+    assert "Redis nodes: db (primary), replica" in output and "add --failover manual" in output
 
 
 def test_a_setup_command_must_not_recreate_a_container():

@@ -186,8 +186,8 @@ def _successor(window: _Window) -> PreconditionResult:
 def _replaced(window: _Window) -> PreconditionResult:
     """Check that another node has become the primary, in a later epoch than the old primary ever had.
 
-    If `count` is 0, a failover is required only if the old primary acknowledged a write in the window. Otherwise
-    the system may be correct to wait for that primary, and the scenario is not applicable.
+    If `count` is 0, the system may be correct to wait for the old primary, because the replicas were down and
+    may lack writes. Without a failover, the scenario is then not applicable.
     """
     earlier = (sample for sample in window.observed.samples if sample.at_ns <= window.until_ns)
     last_epoch = max((sample.epoch for sample in earlier if sample.node in window.nodes), default=0)
@@ -195,8 +195,14 @@ def _replaced(window: _Window) -> PreconditionResult:
     if new := next((later for later in primaries if later.epoch > last_epoch), None):
         after_s = window.seconds(new.at_ns)
         return window.fact(f"{new.node} replaced {window.who} {after_s:.1f} s {window.when}", met=True)
-    if not window.precondition.count and not window.acknowledged():
-        text = "the primary acknowledged no write without its replicas, and no replica replaced it"
+    if not window.precondition.count:
+        count = len(window.acknowledged())
+        writes = (
+            f"{plural(count, 'write')} that only its own disk has"
+            if count
+            else "no write without its replicas"
+        )
+        text = f"the primary acknowledged {writes}, and no replica replaced it"
         return replace(window.fact(text, met=False), applies=False)
     waited = f"in the {window.seconds(window.until_ns):.0f} s {window.when}"
     return window.fact(f"no failover happened {waited}; --failover-timeout sets the wait", met=False)

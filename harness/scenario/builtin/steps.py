@@ -151,7 +151,7 @@ def destroy_primary(
     `destroyed_at_s(at_s)`. If failover is manual, a replica is promoted shortly after that time.
 
     A user's deployment keeps the disk unless it fails over, because an empty primary would always lose writes.
-    With `replicas_down`, it may refuse to fail over if it acknowledged nothing since the step named `alone`.
+    With `replicas_down`, its manager may refuse to promote a replica that the step named `alone` took down.
     """
     cut = FaultStep(
         fault="power-cut",
@@ -171,7 +171,7 @@ def destroy_primary(
     )
     if timing.failover_timeout_s:
         replaced = Precondition(PreconditionKind.REPLACED, of="lost")
-        if replicas_down:
+        if replicas_down and not timing.manual:
             replaced = replace(replaced, since="alone", count=0)
         cut = replace(cut, otherwise=None, for_s=3 * LAG_S, during=(replaced,))
         wipe = replace(wipe, at_s=at_s + LAG_S, when=Condition.NEW_PRIMARY, optional=True)

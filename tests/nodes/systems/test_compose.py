@@ -218,7 +218,7 @@ def test_load_balancing_between_writable_nodes_is_not_a_failover():
 
 @pytest.mark.parametrize(
     ("new_epoch", "count", "writes", "expected"),
-    [(2, 1, 0, (True, True)), (0, 1, 0, (False, True)), (0, 0, 1, (False, True)), (0, 0, 0, (False, False))],
+    [(2, 1, 0, (True, True)), (0, 1, 0, (False, True)), (0, 0, 1, (False, False)), (0, 0, 0, (False, False))],
 )
 def test_a_run_without_a_failover_does_not_meet_its_precondition(new_epoch, count, writes, expected):
     cut = Injection(

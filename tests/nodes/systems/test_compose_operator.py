@@ -8,6 +8,7 @@ from unittest import mock
 import pytest
 
 from harness.api import CLIENTS, Compose, NodeError, OperationFailed, UsageError
+from nodes.backends.compose.backend import ComposeCluster
 from nodes.systems.compose import discovery, operator
 from nodes.systems.compose.protocols import REDIS
 
@@ -106,3 +107,33 @@ def test_each_change_of_replication_restarts_the_wait_until_it_has_settled(monke
     assert clock.now_s == states.index("sync") + 2
     deployment._describe_replication.side_effect = lambda node: clock.now_s
     assert not asyncio.run(deployment.wait_until_settled())
+
+
+@pytest.mark.parametrize(
+    ("restarts", "other_ports", "gives_up"), [(2, {6379}, False), (9, set(), False), (9, {6379}, True)]
+)
+def test_a_crashing_container_is_named_and_is_tolerated_while_a_server_starts(
+    restarts, other_ports, gives_up, monkeypatch
+):
+    crashing, other = mock.AsyncMock(), mock.AsyncMock()
+    crashing.configure_mock(
+        **{"processes.return_value": [], "state.return_value": "restarting", "log.return_value": "no disk"}
+    )
+    crashing.restarts.return_value, other.restarts.return_value = restarts, 0
+    cluster = mock.MagicMock(containers={"a": crashing, "b": other}, mask=str)
+    deployment = discovery.Deployment(Compose(files=(), url="redis://a"), cluster)
+    deployment.servers = mock.AsyncMock(return_value=[1])
+    monkeypatch.setattr(discovery, "listening_ports", lambda pids: other_ports)
+    assert asyncio.run(deployment.describe_wait()).endswith(f"; a has exited {restarts} times: no disk")
+    with pytest.raises(NodeError) if gives_up else contextlib.nullcontext():
+        asyncio.run(deployment._refuse_crashed([crashing]))
+
+
+@pytest.mark.parametrize("host", ["localhost", "127.0.0.1", "[::1]"])
+def test_a_port_of_this_host_leads_to_the_service_that_publishes_it_and_nowhere_else(host):
+    cluster = SimpleNamespace(
+        _inputs=SimpleNamespace(published={15432: ("db", 5432)}), resolve=lambda name: [name]
+    )
+    assert ComposeCluster.resolve_endpoint(cluster, host, 15432) == [("db", 5432)]
+    with pytest.raises(UsageError, match="15432"):
+        ComposeCluster.resolve_endpoint(cluster, host, 5432)

@@ -110,7 +110,7 @@ def test_clients_leave_a_galera_node_that_has_lost_its_quorum():
 
 def test_without_a_manager_acked_promotes_the_most_advanced_replica():
     output = verify(*REDIS, *MANUAL, "--scenario=primary-isolated", "--time-limit=4", code=1)
-    assert "ignore these parameters of the URL: timeout" in output
+    assert "waiting, because" in output and "ignore these parameters of the URL: timeout" in output
     assert "Your own failover procedure was not tested" in output
     logs = Path("runs/latest/test_cases/primary-isolated/logs").glob("redis[23]/container.log")
     assert sorted("MASTER MODE enabled" in log.read_text() for log in logs) == [False, True]

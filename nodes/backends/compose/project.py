@@ -49,7 +49,7 @@ _DEFAULT_POOLS = (
 )
 """The subnets that Docker assigns by default, in order. Its default bridge has 172.17.0.0/16."""
 
-_DATABASE_URL = re.compile(r"(jdbc:)?\b(postg|mysql|mariadb|trilogy|redis|valkey|sentinel)[\w+:-]*://.*")
+_DATABASE_URL = re.compile(r"(jdbc:)?\b(postg|mysql|mariadb|trilogy|redis|valkey|sentinel)[\w+:-]*://(?s:.*)")
 
 
 class Service(Struct, frozen=True, kw_only=True):
@@ -141,8 +141,9 @@ def database_urls(config: Document) -> Iterator[str]:
     for name, service in config["services"].items():
         for variable, value in service.get("environment", {}).items():
             if url := _DATABASE_URL.search(value or ""):
-                masked = re.sub(r"(://(?:[^:/?@]*:)?).*@", rf"\1{MASKED}@", Mask().text(url[0]))
-                yield f"{name}: {variable}={masked}"
+                masked = re.sub(r"(?s)(://(?:[^:/?@]*:)?).*@", rf"\1{MASKED}@", Mask().text(url[0]))
+                # Other secrets may follow the URL, as in JAVA_OPTS or in JSON.
+                yield f"{name}: {variable}=" + re.split(r"""[\s"']""", masked)[0]
 
 
 def image_of(config: Document, service: str) -> str:

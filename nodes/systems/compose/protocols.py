@@ -38,7 +38,8 @@ _MALFORMED = (
 )
 _HOST = re.compile(r"([\w.-]*|\[::1\])(?::(\d{1,5}))?")
 _LIBPQ_PARAMETERS = {option.keyword.decode() for option in psycopg.pq.Conninfo.get_defaults()} - {
-    *("hostaddr", "service", "target_session_attrs", "load_balance_hosts", "client_encoding", "replication")
+    *("hostaddr", "port", "service", "target_session_attrs", "load_balance_hosts"),
+    *("client_encoding", "replication"),
 }
 """The parameters that Acked passes to libpq. The others would choose another server, or break Acked's client."""
 

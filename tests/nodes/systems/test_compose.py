@@ -60,6 +60,7 @@ def deployment(nodes=("a", "b", "c"), failover="automatic", **fields):
             "hostaddr",
         ),
         ("postgresql://app@db/app?schema=public&connection_limit=5", [("db", 5432)], {}, "connection_limit"),
+        ("postgresql://app@db/app?port=", [("db", 5432)], {}, "port"),
         ("postgis://app@/app?host=a,b&port=1,2&pool=5", [("a", 1), ("b", 2)], {}, "pool"),
         (
             "jdbc:postgresql://[::1]:5740/app?user=app&password=p@s+s&targetServerType=secondary",

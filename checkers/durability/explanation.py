@@ -219,7 +219,7 @@ def _describe_required_copy(facts: RunFacts, loss: Attribution) -> str:
     copy = f"a copy {place} {listed(loss.required).replace(' and ', ' or ')}"
     if len(loss.required) > 1 and not destroyed:
         copy = f"copies {contract.guarantee}"
-    text = f" The mode required {copy}"
+    text = f" The guarantee required {copy}"
     if loss.destroyer is None:
         text += ", and no fault caused a crash there"
     elif loss.destroyer.has_effect(Effect.MEMORY_LOST):

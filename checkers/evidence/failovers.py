@@ -218,7 +218,12 @@ def _objection(facts: RunFacts, former: _Term, term: _Term, until_ns: int) -> Ob
         if active_injections(facts.switchovers, since_ns=term.vacant_ns or term.at_ns, until_ns=term.at_ns):
             return Objection.HANDED_OVER
         causes = [fault for fault in disruptive if former.node in fault.targets]
-        if not (_elected_without(term.election, former.node) or _replaced_in_recovery(run, term, causes)):
+        crashed = _crashed_after(run, former.node, term, causes)
+        if not (
+            crashed
+            or _elected_without(term.election, former.node)
+            or _replaced_in_recovery(run, term, causes)
+        ):
             return Objection.STILL_AVAILABLE
     fault_ns = max((fault.from_ns for fault in causes), default=term.at_ns)
     first_ns = min((fault.from_ns for fault in causes), default=fault_ns)
@@ -237,6 +242,14 @@ def _replaced_in_recovery(run: RecordedRun, term: _Term, faults: Iterable[Inject
     proven = (fault for fault in faults if fault.injection_proven)
     return term.at_ns >= run.stopped_ns and any(
         promoted or fault.has_effect(Effect.DISK_LOST) for fault in proven
+    )
+
+
+def _crashed_after(run: RecordedRun, former: str, term: _Term, faults: Iterable[Injection]) -> bool:
+    """Return whether the former primary was killed by a fault, and crashed again before the new term began."""
+    killed_ns = min((fault.from_ns for fault in faults if fault.has_effect(Effect.KILLED)), default=FOREVER)
+    return any(
+        crash.node == former and killed_ns <= crash.at_ns <= term.at_ns for crash in run.unexpected_exits
     )
 
 

@@ -126,13 +126,18 @@ def describe_changes(config: Document) -> Iterator[str]:
 
 
 def published_ports(config: Document) -> dict[int, tuple[str, int]]:
-    """Return the service and the container's port behind each TCP port that is published on the host."""
+    """Return the service and the container's port behind each TCP port that is published on the host.
+
+    If services publish one port on different addresses, the one that `localhost` reaches takes precedence.
+    """
     published: dict[int, tuple[str, int]] = {}
     for name, service in config["services"].items():
         for port in service.get("ports", ()):
             if port.get("published") and port.get("protocol", "tcp") == "tcp":
                 first, _, last = str(port["published"]).partition("-")
-                published |= dict.fromkeys(range(int(first), int(last or first) + 1), (name, port["target"]))
+                ports = dict.fromkeys(range(int(first), int(last or first) + 1), (name, port["target"]))
+                on_localhost = port.get("host_ip", "::") in ("::", "::1", "0.0.0.0", "127.0.0.1")  # noqa: S104
+                published = published | ports if on_localhost else ports | published
     return published
 
 

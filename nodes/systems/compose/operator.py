@@ -27,6 +27,7 @@ from nodes.systems.redis.client import RedisClient
 from nodes.systems.sql.connections import AdminPool, SqlClient
 
 _FENCE = "fence"
+_IDLE_S = 0.5
 _MANAGER = re.compile(
     r"(?:^|bin/|python\S* \S*/)(patroni|repmgrd|pg_autoctl|stolon-keeper)\b|[ :][\[-]+(sentinel)\b"
 )
@@ -221,8 +222,12 @@ class _MySQL(_Server):
         return await super().position()
 
     async def promote(self) -> None:
-        if await self.is_replica():
+        # RESET discards the relay log, so a single sample of idle threads is not enough evidence.
+        executed = None
+        while (link := await self._link()) and link["Exec_Source_Log_Pos"] != executed:
+            executed = link["Exec_Source_Log_Pos"]
             await self._apply_relay_log()
+            await asyncio.sleep(_IDLE_S)
         waits = await self.admin.execute(
             "SHOW VARIABLES WHERE variable_name REGEXP 'sync_(master|source)_enabled'"
         )

@@ -84,8 +84,8 @@ def test_a_loss_after_a_disk_error_is_not_left_to_the_probe_to_explain(fault):
 def test_the_explanation_names_the_required_copy_and_not_the_tolerated_fault():
     assert diagnosis_of(lossy_run(*FLUSH_PENDING)).sentence == (
         "At 0.201 s n1 acknowledged the write; after the fault 'power-cut' on n3 at 0.300 s, n2 had taken over by "
-        "0.901 s, and the write was lost. The mode required a copy on the disk of n3, which had to survive that "
-        "power cut. Losing the data of n1 does not permit the loss."
+        "0.901 s, and the write was lost. The guarantee required a copy on the disk of n3, which had to survive "
+        "that power cut. Losing the data of n1 does not permit the loss."
     )
 
 

@@ -7,6 +7,7 @@ from checkers.evidence.failovers import Objection, failovers
 from harness.api.contract import Mode
 from harness.api.events import Cause
 from harness.api.injection import Evidence
+from harness.api.machine import UnexpectedExit
 from harness.api.observer import StatusSample
 from harness.api.system import Role
 from harness.history.history import Outcome
@@ -289,3 +290,12 @@ def test_a_delayed_disk_loss_does_not_hide_that_writes_were_blocked_until_the_cr
     script.final("n2", {"list-0": [0, 1]})
     (takeover,) = failovers(script.run("n2"))
     assert takeover.objection is (None if counts else Objection.NO_WRITE_BEFORE)
+
+
+@pytest.mark.parametrize(
+    ("node", "at", "counts"), [("n1", 700, True), ("n1", 9500, False), ("n3", 700, False)]
+)
+def test_a_primary_that_crashes_at_its_restart_is_still_unavailable(node, at, counts):
+    run = unreported_run((390, "n1"), (9000, "n2"), until=600)
+    crash = UnexpectedExit(node=node, process="server", at_ns=ms(at), status=1, last_line="", log="")
+    assert failover_pairs(replace(run, unexpected_exits=(crash,))) == [("n1", "n2")] * counts

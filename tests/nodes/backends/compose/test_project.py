@@ -285,3 +285,9 @@ def test_a_published_port_leads_to_its_service():
 def test_the_database_urls_of_the_services_are_listed_without_passwords(value, shown):
     lines = project.database_urls({"services": {"web": {"environment": {"URL": value}}}})
     assert list(lines) == [f"web: URL={url}" for url in shown]
+
+
+@pytest.mark.parametrize("addresses", [("127.0.0.1", "127.0.0.2"), ("10.0.0.1", "127.0.0.1")])
+def test_a_port_that_two_services_publish_leads_to_the_one_on_localhost(addresses):
+    services = {ip: {"ports": [{"host_ip": ip, "published": "5432", "target": 5432}]} for ip in addresses}
+    assert project.published_ports({"services": services}) == {5432: ("127.0.0.1", 5432)}

@@ -194,9 +194,11 @@ def _slow_starters(run: RecordedRun) -> set[str]:
     kills = (fault for fault in run.injections if fault.has_effect(Effect.KILLED))
     started_ns = dict(sorted((node, kill.until_ns or 0) for kill in kills for node in kill.targets))
     late_ns = max((run.stopped_ns, *started_ns.values())) + run.recovery_s / 2 * 1e9
-    samples = [one for one in run.statuses if started_ns.get(one.node, late_ns) < one.at_ns < late_ns]
-    not_slow = {one.node for one in samples if one.role} | {crash.node for crash in run.unexpected_exits}
-    return {one.node for one in samples} - not_slow
+    early = [
+        sample for sample in run.statuses if started_ns.get(sample.node, late_ns) < sample.at_ns < late_ns
+    ]
+    answered = {sample.node for sample in early if sample.role}
+    return {sample.node for sample in early} - answered - {crash.node for crash in run.unexpected_exits}
 
 
 def _has_primary(run: RecordedRun) -> bool:

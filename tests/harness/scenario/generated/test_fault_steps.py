@@ -29,6 +29,7 @@ NOT_VARIED = {
     ("disk-full", "within_s"): "it only waits for the server to need room",
     ("partition", "brief"): "it changes only when the cut is proved",
     ("power-cut", "volatile_cache"): "simulated disks have no direct writes",
+    ("flush-stall", "release_flush"): "simulated disks cannot release a single flush",
 }
 
 CRASHES = FuzzTarget(modes=(Mode.QUORUM,), nodes=3, faults=("kill",), settings={"failover": "automatic"})

@@ -5,6 +5,8 @@ from msgspec.structs import replace
 
 from faults.process import Kill
 from harness.api import Failover, Mode, Role, StatusSample
+from harness.scenario.scenario import Scenario
+from tests.support.campaigns import black_box
 from tests.support.checkers.durability import classify_loss
 from tests.support.checkers.recorded_runs import NODES, Script, ms
 
@@ -324,3 +326,9 @@ def test_the_only_server_cannot_fail_over_although_its_replies_do_not_name_it(fa
         rule = classify_loss(script.run("n1", only_server="n1", statuses=statuses)).rule
         assert rule == ("primary-disk-destroyed" if fault == "disk-loss" else "no-failover")
     assert classify_loss(script.run("n1")).rule == "fault-may-hide-failover", "an endpoint may fail over"
+
+
+@pytest.mark.parametrize(("nodes", "only_server"), [(1, "n1"), (2, None)])
+def test_a_recorded_run_names_its_server_only_if_there_is_no_other(nodes, only_server):
+    scenario = Scenario(name="short", mode=Mode.ASYNC, nodes=nodes, backend="sim", time_limit_s=0.2)
+    assert black_box.simulate(scenario).only_server == only_server

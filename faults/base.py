@@ -24,11 +24,13 @@ from harness.api import (
     SettingError,
     StopsAtTriggers,
     System,
+    TracesFiles,
     Trigger,
     World,
     database_pids,
     together,
 )
+from harness.api.capabilities import BASIC_POINTS, FILE_OPERATIONS
 from harness.api.planning import MANY, ONE, SOON_S, InjectionSpec
 from harness.text import first_few
 
@@ -155,11 +157,23 @@ class StepOptions(Options, frozen=True):
         str | None,
         Meta(
             description="the step at which the fault begins: a trigger such as before-send-append (sim backend), "
-            f"or for a crash also one of {', '.join(Point)} (local and sim backends)"
+            f"or for a crash also one of {', '.join(BASIC_POINTS)} (local and sim backends), "
+            f"or {', '.join(point for point in Point if point not in BASIC_POINTS)} (local backend)"
         ),
     ] = None
     count: Annotated[int, Meta(ge=1, description="begin when the step occurs for the Nth time")] = 1
     within_s: Annotated[float, Meta(gt=0, lt=30, description="how long to wait for the step")] = 2.0
+
+
+class CrashOptions(StepOptions, frozen=True):
+    """The options of a fault that can crash a node at a crash point."""
+
+    file: Annotated[
+        str, Meta(description="count only operations on files that match this pattern, such as `*.snap`")
+    ] = "*"
+    after: Annotated[
+        Point | None, Meta(description="count only the first `at` after each occurrence of this crash point")
+    ] = None
 
     async def crash(self, world: World, name: str, *, power: bool) -> Collection[int]:
         """Crash a machine at the crash point. Return the killed pids, or none if the point was not reached."""
@@ -167,7 +181,12 @@ class StepOptions(Options, frozen=True):
         target = as_capability(world.machine(name), CrashPoints)
         async with world.alone(name, "steps"):  # `crash_at` traces the server, which allows only one tracer
             return await target.crash_at(
-                Point(self.at), count=self.count, power=power, within_s=self.within_s
+                Point(self.at),
+                count=self.count,
+                power=power,
+                within_s=self.within_s,
+                file=self.file,
+                after=self.after,
             )
 
     def missed(self, name: str) -> str:
@@ -180,22 +199,30 @@ class TriggeredFault(Fault):
 
     _crash_points: tuple[Point, ...] = ()
     """The crash points that `at` accepts in addition to the system's triggers."""
-    _point: StepOptions | None = None
+    _point: CrashOptions | None = None
     """The options, if they select a crash point."""
 
     def _read_step(self, options: Mapping[str, Any], checked: StepOptions) -> None:
         """Set `trigger` or `_point`, and extend `needs`. `checked` is the parsed form of `options`.
 
-        Raises SettingError if `count` or `within_s` is given without `at`.
+        Raises SettingError if another of these options is given without a suitable `at`.
         """
+        narrowing = sorted(options.keys() & {"file", "after"})
         if checked.at is None:
-            for name in sorted(options.keys() & {"count", "within_s"}):
+            for name in sorted(options.keys() & {"count", "within_s", *narrowing}):
                 raise SettingError(
                     name, f"{name} needs the option `at`, which names the step", self._crash_points
                 )
-        elif checked.at in self._crash_points:
+        elif isinstance(checked, CrashOptions) and checked.at in self._crash_points:
+            on_files = (*FILE_OPERATIONS, *FILE_OPERATIONS.values())
+            if "file" in options and checked.at not in on_files and checked.after not in on_files:
+                raise SettingError("file", "file needs a file operation in `at` or `after`", on_files)
             self._point = checked
-            self.needs += (CrashPoints,)
+            self.needs += (
+                (CrashPoints, TracesFiles) if narrowing or checked.at not in BASIC_POINTS else (CrashPoints,)
+            )
+        elif narrowing:
+            raise SettingError("at", f"{narrowing[0]} needs a crash point in `at`", self._crash_points)
         else:
             self.trigger = Trigger(checked.at, checked.count, checked.within_s)
             self.needs += (StopsAtTriggers,)

@@ -27,7 +27,7 @@ from harness.api import (
 from harness.api.planning import Column, FuzzSpec, variants_for
 
 
-class _PowerOptions(base.StepOptions, frozen=True):
+class _PowerOptions(base.CrashOptions, frozen=True):
     volatile_cache: Annotated[
         bool, Meta(description="also lose direct writes (O_DIRECT) that have not been flushed")
     ] = False

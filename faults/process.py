@@ -53,7 +53,7 @@ class _ProcessFault(Fault):
         return bool(pids)
 
 
-class _KillOptions(base.StepOptions, frozen=True):
+class _KillOptions(base.CrashOptions, frozen=True):
     process: Annotated[str, Meta(description="kill only the processes with this name")] = ""
     keep_coordinator: Annotated[
         bool, Meta(description="do not kill a coordinator, such as Patroni's etcd")

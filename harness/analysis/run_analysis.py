@@ -92,6 +92,7 @@ def unchecked_result(scenario: Scenario, state: RunState, verdict: Verdict) -> R
         caveats=state.caveats,
         unexpected_exits=state.unexpected_exits,
         saturation=state.saturation,
+        crash_points=state.crash_points,
         seconds=state.seconds,
     )
 

@@ -6,9 +6,9 @@ separately. A `Link` is one direction of traffic. Packet counts never include Ac
 """
 
 import enum
-from collections.abc import Collection, Mapping
+from collections.abc import Awaitable, Collection, Mapping, Sequence
 from contextlib import AbstractContextManager
-from typing import Protocol, runtime_checkable
+from typing import NamedTuple, Protocol, runtime_checkable
 
 from msgspec import Struct
 
@@ -59,12 +59,12 @@ class Pausable(Protocol):
 
 
 class Point(enum.StrEnum):
-    """A crash point: an externally visible step that a process takes before it acknowledges a write."""
+    """The moment just before or just after an externally visible step of a process."""
 
     WRITE = "write"
     """Before the process writes to a file."""
     FLUSH = "flush"
-    """Before a flush begins."""
+    """Before a flush of a file or a directory begins."""
     FLUSHED = "flushed"
     """After a flush has finished, but before the call returns to the process."""
     SEND = "send"
@@ -72,18 +72,100 @@ class Point(enum.StrEnum):
     REPLY = "reply"
     """Before the process answers a client."""
     ANY = "any"
-    """At any of the other points."""
+    """At any of the points above. The points below need the capability `TracesFiles`."""
+    WRITTEN = "written"
+    SENT = "sent"
+    CREATE = "create"
+    CREATED = "created"
+    RENAME = "rename"
+    RENAMED = "renamed"
+    DELETE = "delete"
+    DELETED = "deleted"
+    TRUNCATE = "truncate"
+    TRUNCATED = "truncated"
+
+
+BASIC_POINTS = (Point.WRITE, Point.FLUSH, Point.FLUSHED, Point.SEND, Point.REPLY, Point.ANY)
+"""The points that every machine with `CrashPoints` supports."""
+
+FILE_OPERATIONS = {
+    Point.WRITE: Point.WRITTEN,
+    Point.FLUSH: Point.FLUSHED,
+    Point.CREATE: Point.CREATED,
+    Point.RENAME: Point.RENAMED,
+    Point.DELETE: Point.DELETED,
+    Point.TRUNCATE: Point.TRUNCATED,
+}
+"""Maps the point before each file operation to the point after it."""
 
 
 @runtime_checkable
 class CrashPoints(Protocol):
     """A machine that can crash its processes at a chosen step."""
 
-    async def crash_at(self, point: Point, *, count: int, power: bool, within_s: float) -> Collection[int]:
+    async def crash_at(
+        self,
+        point: Point,
+        *,
+        count: int,
+        power: bool,
+        within_s: float,
+        file: str = "*",
+        after: Point | None = None,
+    ) -> Collection[int]:
         """Kill all processes when one of them reaches `point` for the `count`th time from now.
 
         With `power`, cut the power instead. Returns the ids of the killed processes. The result is empty if no
         process reached the point within `within_s` seconds.
+
+        The last two arguments need `TracesFiles`. Only files that match the shell pattern `file` count. With
+        `after`, only the first `point` that follows each occurrence of `after` counts.
+        """
+
+
+SETUP, STARTING = "setup", "starting"
+"""The roles of a node that has not yet reported its status since its first start, and since a later start."""
+
+
+class CrashPoint(Struct, frozen=True, kw_only=True):
+    """A file operation that nodes performed `count` times. `at` and `file` are valid options of a crash."""
+
+    at: Point
+    """A key of `FILE_OPERATIONS`. Of the writes, only those at a given offset (pwrite) are recorded."""
+    file: str
+    """The path on the node's disk, with `#` for numbers and random parts. That of a directory ends with a slash.
+    For a rename, it is the new path."""
+    role: str
+    """The `Role` that the node had last reported, or `SETUP` or `STARTING`."""
+    count: int
+    suspicion: str = ""
+    """Why the order of operations may be unsafe. This alone is never a violation."""
+    tested: tuple[Point, ...] = ()
+    """An entry for each crash just before or just after the operation."""
+
+
+class Moment(NamedTuple):
+    """The moment `at` which a node in `role` operates on `file`. The last two are shell patterns."""
+
+    at: Point
+    file: str = "*"
+    role: str = "*"
+
+
+@runtime_checkable
+class TracesFiles(Protocol):
+    """A machine that records the file operations of its processes, if this is among `ClusterConfig.needs`."""
+
+    def set_role(self, role: str) -> None:
+        """Attribute the following operations to `role`."""
+
+    async def crash_points(self) -> Sequence[CrashPoint]:
+        """Return what has been recorded. Raises HarnessError if the tracer has failed."""
+
+    async def freeze_at(self, moments: Sequence[Moment]) -> Awaitable[Moment]:
+        """Replace the trap, which also ends a freeze. The result completes when the processes are frozen.
+
+        The trap remains set while the machine restarts.
         """
 
 

@@ -24,6 +24,7 @@ BUILT_IN: Mapping[Capability, str] = {
     capabilities.PowerControl: "machines that can lose power",
     capabilities.WipeableDisk: "machines that can lose their disk",
     capabilities.CrashPoints: "machines whose processes can be crashed at a chosen step",
+    capabilities.TracesFiles: "machines whose file operations can be traced",
     capabilities.StopsAtTriggers: "simulated machines, which can stop at a trigger",
     capabilities.FaultyDisk: "machines whose disks can be made to fail",
     capabilities.StallsFlushes: "machines whose disks can stall their flushes",
@@ -75,13 +76,15 @@ def left_out(steps: Iterable[FaultStep], *, cluster: Cluster, system: System) ->
 
 def lacking(plan: Iterable[tuple[FaultStep, Fault]], *, cluster: Cluster, system: System) -> str | None:
     """Return one line that explains which faults are unsupported and why, or None if all are supported."""
-    reasons: dict[str, None] = {}
-    for step, fault in plan:
-        for capability in fault.needs:
-            if not is_supported(capability, cluster, system):
-                needed = describe(capability)
-                reasons[f"{step.fault} needs {needed}, but {_why(capability, cluster, system)}"] = None
-    return "; ".join(reasons) or None
+    reasons = (why_lacking(step.fault, need, cluster, system) for step, fault in plan for need in fault.needs)
+    return "; ".join(dict.fromkeys(filter(None, reasons))) or None
+
+
+def why_lacking(user: str, capability: Capability, cluster: Cluster, system: System) -> str | None:
+    """Explain why the fault or the field `user` cannot have a capability, or return None if it can."""
+    if is_supported(capability, cluster, system):
+        return None
+    return f"{user} needs {describe(capability)}, but {_why(capability, cluster, system)}"
 
 
 def describe(capability: Capability) -> str:

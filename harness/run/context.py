@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from harness import files, plugins
 from harness.api import (
+    Capability,
     Cluster,
     ClusterConfig,
     Fault,
@@ -22,6 +23,7 @@ from harness.api import (
     Invocation,
     Operation,
     System,
+    TracesFiles,
     UnexpectedExit,
 )
 from harness.api.observer import Observer, StatusSample
@@ -95,7 +97,7 @@ class RunContext:
                 seed=self.scenario.seed,
                 log_limit_mb=self.scenario.log_limit_mb,
                 disk_mb=assembly.disk_mb(self.scenario, self.system),
-                needs=None if steering else capabilities.needed(self.plan + self.final_plan, self.system),
+                needs=None if steering else self._needs(),
                 ports=self.system.ports,
                 on_port_conflict=self._on_port_conflict,
                 on_line=self._on_line if plugins.implements(self.system, System.report) else None,
@@ -149,6 +151,12 @@ class RunContext:
     def loop_watchdog(self) -> LoopWatchdog:
         """Detects that the adapter blocks the event loop. It is not used in a simulation."""
         return LoopWatchdog(self.system.ports.values())
+
+    @cached_property
+    def traced(self) -> dict[str, TracesFiles]:
+        """The machines that can record their file operations."""
+        machines = self.cluster.machines.items()
+        return {name: machine for name, machine in machines if isinstance(machine, TracesFiles)}
 
     @property
     def observed(self) -> bool:
@@ -216,6 +224,10 @@ class RunContext:
                 file.write(self.mask.text("".join(traceback.format_exception(error))))
         except OSError as failure:
             self.warn(f"{ERROR_FILE}: {failure.strerror or failure}")
+
+    def _needs(self) -> frozenset[Capability]:
+        needs = capabilities.needed(self.plan + self.final_plan, self.system)
+        return needs | {TracesFiles} if self.scenario.trace_files else needs
 
     def _on_line(self, node: str, monotonic_ns: int, line: bytes) -> None:
         self.evidence.take(node, monotonic_ns, line)

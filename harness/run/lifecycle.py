@@ -29,7 +29,7 @@ from harness.history.record.recording import Recording
 from harness.history.record.result import RunResult
 from harness.history.record.run_directory import RESULTS_FILE, SCENARIO_FILE, STATUS_FILE
 from harness.history.recorder import Spool
-from harness.run import capabilities, final_reads, phases, progress, recovery
+from harness.run import capabilities, crash_points, final_reads, phases, progress, recovery
 from harness.run.context import RunContext
 from harness.run.interrupts import Interrupted, Interrupts, unless
 from harness.scenario import assembly
@@ -170,6 +170,9 @@ async def _recorded_phases(run: RunContext, stack: contextlib.ExitStack) -> None
             elif run.final_plan and run.interrupts.stop.is_set():
                 run.state.interrupted = True
     if "start" in run.state.seconds:
+        if run.traced:
+            with _recording_errors(run):
+                run.state.crash_points = await crash_points.collect(run)
         with _recording_errors(run):
             await phases.fetch_logs(run)
         if not run.simulated and not run.interrupts.abort.is_set():

@@ -7,7 +7,7 @@ from functools import partial
 from pathlib import Path
 
 from harness import files, host, plugins
-from harness.api import ConfigurableSystem, Generator, Machine, System, runbook, wait_for_roles
+from harness.api import ConfigurableSystem, Generator, Machine, System, TracesFiles, runbook, wait_for_roles
 from harness.api.generator import by_turns, rate, time_limit
 from harness.api.machine import LOG_CUT
 from harness.api.system import STATUS_S, DeployedSystem, find_unready, primary_of, set_up
@@ -41,6 +41,8 @@ def check_capabilities(run: RunContext) -> bool:
     run.state.skipped = run.scenario.does_not_apply or capabilities.lacking(
         run.plan + run.final_plan, cluster=run.cluster, system=run.system
     )
+    if run.scenario.trace_files and not run.state.skipped:
+        run.state.skipped = capabilities.why_lacking("trace_files", TracesFiles, run.cluster, run.system)
     if run.final_plan and plugins.implements(run.system, System.open_copy):
         run.state.skipped = (
             f"final_power_cut needs reads from running replicas, which {run.system.name} does not support"

@@ -241,6 +241,9 @@ async def sample(run: RunContext, file: LineFile) -> None:
             await asyncio.wait(asked.values(), timeout=EVERY_S)
             answers = {node: asked.pop(node).result() for node in run.cluster.machines if asked[node].done()}
             run.sampled |= answers
+            for node, status in answers.items():
+                if status and node in run.traced:
+                    run.traced[node].set_role(status.role)
             samples = tuple(meter.samples(began_ns, answers))
             run.observer.on_status(samples)
             run.samples += samples if run.has_preconditions else ()

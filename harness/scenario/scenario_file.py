@@ -72,6 +72,7 @@ FIELDS: Readers = {
     "seed": fields.integer(0, 2**63 - 1),
     "faults": None,
     "final_power_cut": fields.flag,
+    "trace_files": fields.flag,
     "does_not_apply": fields.text,
     "generated": fields.flag,
     "checkers": None,

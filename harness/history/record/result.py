@@ -8,6 +8,7 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
+from harness.api.capabilities import CrashPoint
 from harness.api.checker import CheckResult, ExplanationStep
 from harness.api.configuration import Copy, Measurement, ServerSetting
 from harness.api.contract import Guarantee
@@ -235,6 +236,8 @@ class RunResult(Struct, frozen=True, kw_only=True):
     caveats: tuple[str, ...] = ()
     """Those `warnings` that say what Acked ignored or changed in the user's configuration."""
     unexpected_exits: tuple[UnexpectedExit, ...] = ()
+    crash_points: tuple[CrashPoint, ...] = ()
+    """The file operations of the servers. Empty unless `trace_files` or a fault made Acked trace them."""
     seconds: Mapping[str, float] = {}
     """How long each phase of the run took."""
 

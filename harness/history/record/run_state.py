@@ -11,6 +11,7 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
+from harness.api.capabilities import CrashPoint
 from harness.api.configuration import ServerSetting
 from harness.api.machine import UnexpectedExit
 from harness.api.observer import StatusSample
@@ -60,6 +61,7 @@ class RunState(Struct, kw_only=True):
     unexpected_exits: tuple[UnexpectedExit, ...] = ()
     restarted: tuple[str, ...] = ()
     saturation: Saturation | None = None
+    crash_points: tuple[CrashPoint, ...] = ()
     sealed: bool = False
     installed: tuple[str, ...] = ()
     """The third-party checkers that were installed at the time of the run."""

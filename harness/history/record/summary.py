@@ -7,6 +7,7 @@ from typing import Self
 from msgspec import Struct
 from msgspec.structs import replace
 
+from harness.api.capabilities import CrashPoint
 from harness.api.checker import CheckResult
 from harness.api.configuration import Measurement, ServerSetting
 from harness.api.injection import Effect, only_maintenance
@@ -126,6 +127,7 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     warnings: tuple[str, ...]
     caveats: tuple[str, ...] = ()
     unexpected_exits: tuple[UnexpectedExit, ...] = ()
+    crash_points: tuple[CrashPoint, ...] = ()
     seconds: float
     directory: str | None
     first_attempt: FirstAttempt | None = None

@@ -90,6 +90,10 @@ class Boot:
         """Call kill(2) on the machine. `to` may be `init.SYSTEM`, or -1 for every process except PID 1."""
         await self._request(next(self._ids), {"to": to, "signal": int(number)})
 
+    async def install_filter(self, program: bytes) -> None:
+        """Apply a seccomp program to PID 1 and to all processes that it starts from now on."""
+        await self._request(next(self._ids), {"filter": program.hex()})
+
     async def end(self) -> None:
         """Kill PID 1 and wait until every process of the machine is gone. Idempotent; raises NodeError."""
         self.ending = True

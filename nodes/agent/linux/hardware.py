@@ -52,6 +52,8 @@ class Hardware:
         on_loss: Callable[[str], None],
     ) -> None:
         self.name = name
+        self.on_boot: Callable[[Boot], Awaitable[None]] | None = None
+        """Awaited at the end of each boot, before any process of the system starts."""
         self._on_loss = on_loss
         self._disk = disk
         self._cable = cable
@@ -138,6 +140,8 @@ class Hardware:
             await asyncio.to_thread(self._disk.watch, boot.pid)
         if self._cable:
             await self._cable.plug(boot)
+        if self.on_boot:
+            await self.on_boot(boot)
         self._on = True
         self._watch = asyncio.create_task(self._report_loss(boot))
 

@@ -8,6 +8,7 @@ Requests arrive on the socket CONTROL_FD. Each request and each reply is one JSO
     {"id", "argv", "env", "supervised"}            start a process -> {"id", "pid"} or {"id", "error"},
         with three descriptors                     and later {"id", "exit"}
     {"id", "signal", "to"}                         kill(to, signal) -> {"id", "done"}, even if the process is gone
+    {"id", "filter"}                               install a seccomp program, in hexadecimal -> {"id", "done"}
 
 At startup, this program sends {"init": PID}, where PID is its id in the host's PID namespace. All other pids are
 those of the machine's PID namespace. The machine shuts down when the socket closes.
@@ -83,6 +84,9 @@ class Init:
         try:
             if "argv" in request:
                 self._spawn(request["id"], request["argv"], request["env"], request["supervised"], fds)
+            elif "filter" in request:
+                _install_filter(bytes.fromhex(request["filter"]))
+                self.send(id=request["id"], done=True)
             else:
                 _signal(request["to"], request["signal"])
                 self.send(id=request["id"], done=True)
@@ -118,6 +122,17 @@ class Init:
             while (ended := os.waitpid(-1, os.WNOHANG))[0]:
                 if (identity := self._children.pop(ended[0], None)) is not None:
                     self.send(id=identity, exit=os.waitstatus_to_exitcode(ended[1]))
+
+
+def _install_filter(program: bytes) -> None:
+    """Install a seccomp filter that all later processes inherit. Setuid programs keep working."""
+    import ctypes
+    import struct
+
+    code, set_seccomp, filter_mode = ctypes.create_string_buffer(program), 22, ctypes.c_ulong(2)
+    header = struct.pack("HP", len(program) // 8, ctypes.addressof(code))
+    if ctypes.CDLL(None, use_errno=True).prctl(set_seccomp, filter_mode, header):
+        raise OSError(ctypes.get_errno(), "the seccomp filter was refused")
 
 
 def _become_command() -> None:

@@ -75,6 +75,19 @@ def is_mount_point(path: Path) -> bool:
     return False
 
 
+def mode_below(directory: Path, path: str) -> int:
+    """Return the mode of a file below a directory, or 0 if it does not exist. This enters no other file system."""
+    with opened(directory, os.O_PATH) as parent:
+        try:
+            fd = _open_path(parent, path, _RESOLVE_NO_XDEV)
+        except FileNotFoundError:
+            return 0
+    try:
+        return os.fstat(fd).st_mode
+    finally:
+        os.close(fd)
+
+
 def open_in_root(root: int, path: str, *, links: bool) -> int:
     """Open `path` with O_PATH, treating `root` as the root directory. Refuse symlinks unless `links` is true."""
     return _open_path(root, path, _RESOLVE_IN_ROOT | (0 if links else _RESOLVE_NO_SYMLINKS))

@@ -12,12 +12,13 @@ from pathlib import Path
 
 from harness import files, host, interpreter
 from harness.api.backend import Backend
-from harness.api.capabilities import Clocks, FaultyDisk, ResetsConnections, StallsFlushes
+from harness.api.capabilities import Clocks, FaultyDisk, ResetsConnections, StallsFlushes, TracesFiles
 from harness.api.machine import CLIENTS, Check, Cluster, ClusterConfig, MissingCapability, require
 from harness.errors import HarnessError, MissingError, UsageError
 from harness.files import temporary_directory
 from harness.randomness import Draws, derive
 from harness.tasks import together
+from nodes.agent.linux import crash_tracer
 from nodes.agent.linux.disk import DirectoryDisk, Ext4Disk, why_no_ext4
 from nodes.agent.linux.probe import connects
 from nodes.agent.linux.programs import feed, find, last_line
@@ -103,6 +104,8 @@ class LocalCluster(BridgeShaper):
         self.missing: dict[str, str | MissingCapability] = {**ELSEWHERE, **missing_capabilities(no_ext4)}
         if no_fuse := no_ext4 or why_no_fuse():
             self.missing |= {capability.__name__: no_fuse for capability in _ON_FUSE}
+        if no_tracer := crash_tracer.why_unavailable():
+            self.missing[TracesFiles.__name__] = no_tracer
         faulty = not no_fuse and (config.needs is None or any(need in config.needs for need in _ON_FUSE))
         ext4 = FuseDisk if faulty else Ext4Disk
         self.machines: dict[str, LocalMachine] = {}
@@ -121,6 +124,7 @@ class LocalCluster(BridgeShaper):
         self._undo.push_async_callback(self._delete_table)
         await self._create_table()
         self._undo.push_async_callback(self._stop_relay)
+        self._undo.push_async_callback(lambda: together(machine.tracer.close() for machine in machines))
         self._undo.push_async_callback(lambda: together(machine.cut_power() for machine in machines))
         await together(machine.service.hardware.install() for machine in machines)
 

@@ -1,28 +1,30 @@
 """A machine of the backend `local`. It can inject disk faults, and crash its processes at a chosen system call."""
 
 import asyncio
-from collections.abc import AsyncIterator, Collection
+from collections.abc import AsyncIterator, Awaitable, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
-from harness import interpreter
-from harness.api.capabilities import Point
-from harness.api.machine import CLIENTS, ClusterConfig
+import msgspec
+
+from harness.api.capabilities import SETUP, STARTING, CrashPoint, Moment, Point, TracesFiles
+from harness.api.machine import CLIENTS, ClusterConfig, OnLine
 from harness.errors import HarnessError
-from harness.interpreter import Imports
+from harness.tasks import run_to_completion
+from nodes.agent.linux import crash_tracer, files
+from nodes.agent.linux.boot import Boot
 from nodes.agent.linux.disk import DataDisk
-from nodes.agent.linux.programs import last_line
 from nodes.agent.service import MachineService
 from nodes.backends.agent_machine import AgentMachine
-from nodes.backends.local import crash_tracer
 from nodes.backends.local.fuse_disk import FuseFaults
 from nodes.backends.local.shaper import BridgeShaper
-from nodes.backends.process_output import ProcessTable
+from nodes.backends.local.tracer_process import TracerProcess
+from nodes.backends.process_output import ProcessHandle, ProcessTable
 
 _NAMESPACES = ("--net", "--uts")
 _MOUNTS = ("mount -t tmpfs -o mode=755 tmpfs /run",)
-_ATTACH_S = 20.0
-"""How long `crash_tracer` may take to attach. It must wait for any process that is in the middle of a flush."""
+_UNFILTERED = {Point.WRITE, Point.WRITTEN, Point.SEND, Point.SENT, Point.REPLY, Point.ANY}
+"""The points that can be reached by a call at which the tracer's filter does not stop."""
 
 
 class LocalMachine(AgentMachine, FuseFaults):
@@ -40,22 +42,86 @@ class LocalMachine(AgentMachine, FuseFaults):
         super().__init__(config, service, table)
         self.address = ports[name].address(config.ip)
         self.disk, self.directory = disk, str(disk.directory)
-        self._nodes = ",".join(ports[node].address(config.ip) for node in config.names)
-        self._clients = ports[CLIENTS].address(config.ip)
+        nodes = ",".join(ports[node].address(config.ip) for node in config.names)
+        self.tracer = TracerProcess(
+            self.directory, files.MOUNT_POINT, nodes, ports[CLIENTS].address(config.ip)
+        )
+        self._role = SETUP
+        self._always_traced = TracesFiles in (config.needs or ())
+        if self._always_traced:
+            service.hardware.on_boot = self._trace
 
-    async def crash_at(self, point: Point, *, count: int, power: bool, within_s: float) -> Collection[int]:
-        """Trace all processes, and kill them all when one reaches `point`. Tracing slows the processes down.
-
-        The process that reaches the point is frozen there. The other processes run until their next system call.
-        """
-        if not (victims := await self.alive()):
+    async def crash_at(
+        self,
+        point: Point,
+        *,
+        count: int,
+        power: bool,
+        within_s: float,
+        file: str = "*",
+        after: Point | None = None,
+    ) -> Collection[int]:
+        """Trace all processes, and kill them all when one reaches `point`. Tracing slows the processes down."""
+        if not (victims := await self.alive()) or not (boot := self.service.hardware.boot):
             return frozenset()
-        arguments = [point, str(count), self._nodes, self._clients, *map(str, victims)]
-        async with self._without_stalls(), _run_tracer(arguments, within_s) as frozen:
-            if not frozen:
-                return frozenset()
-            await (self.cut_power() if power else self.kill())
-        return victims
+        every_call = not (self._always_traced and _UNFILTERED.isdisjoint((point, after)))
+        async with self._without_stalls():
+            try:
+                if not self._always_traced:
+                    await self.tracer.ask("attach", boot.pid, list(victims))
+                earlier = Moment(after, file) if after else None
+                frozen = await self.tracer.set_trap(
+                    [Moment(point, file)], count, earlier, every_call=every_call
+                )
+                if not (await asyncio.wait([frozen], timeout=within_s))[0]:
+                    await self.freeze_at(())  # this raises an error if the tracer has failed
+                    return frozenset()
+                await (self.cut_power() if power else self.kill())
+                return victims
+            finally:
+                await (self.freeze_at(()) if self._always_traced else self.tracer.close())
+
+    async def freeze_at(self, moments: Sequence[Moment]) -> Awaitable[Moment]:
+        return await self.tracer.set_trap(moments)
+
+    def set_role(self, role: str) -> None:
+        if self._always_traced and role != self._role:
+            self._role = role
+            self.tracer.tell("set_role", role)
+
+    async def crash_points(self) -> Sequence[CrashPoint]:
+        if not self._always_traced:
+            return ()
+        return msgspec.convert(await self.tracer.ask("crash_points"), list[CrashPoint])
+
+    async def start(
+        self,
+        name: str,
+        argv: Sequence[str],
+        *,
+        env: Mapping[str, str] | None = None,
+        on_line: OnLine | None = None,
+    ) -> ProcessHandle:
+        if self._role != SETUP:
+            self.set_role(STARTING)
+        return await super().start(name, argv, env=env, on_line=on_line)
+
+    async def cut_power(self) -> None:
+        if self._always_traced and self.service.hardware.boot:
+            await run_to_completion(self._freeze_and_cut_power())
+        else:
+            await super().cut_power()
+
+    async def _freeze_and_cut_power(self) -> None:
+        """A traced process obeys SIGSTOP only after a delay, in which it could otherwise see its disk fail."""
+        with suppress(HarnessError):  # a tracer that has failed has taken the processes with it
+            await self.tracer.ask("freeze")
+        await super().cut_power()
+
+    async def _trace(self, boot: Boot) -> None:
+        await self.tracer.ask("attach", boot.pid, [boot.pid])
+        self.tracer.tell("set_role", self._role)
+        await boot.install_filter(crash_tracer.file_filter())
 
     async def release_earlier_flushes(self, key: str, *, more: int = 0) -> int | None:
         async with self._changing_stalls:
@@ -72,31 +138,3 @@ class LocalMachine(AgentMachine, FuseFaults):
     async def _using_disk(self) -> AsyncIterator[None]:
         async with self._without_stalls(), self.service.injecting:
             yield
-
-
-@asynccontextmanager
-async def _run_tracer(arguments: list[str], within_s: float) -> AsyncIterator[bool]:
-    """Run `crash_tracer`, and yield whether it has frozen the processes. They stay frozen until the block ends."""
-    process = await asyncio.create_subprocess_exec(
-        *interpreter.command(crash_tracer.__file__, *arguments, imports=Imports.NOTHING),
-        stdin=asyncio.subprocess.DEVNULL,
-        stdout=asyncio.subprocess.PIPE,
-        stderr=asyncio.subprocess.PIPE,
-    )
-    assert process.stdout is not None and process.stderr is not None, "both are pipes"
-    output = b""
-    try:
-        with suppress(TimeoutError):
-            async with asyncio.timeout(_ATTACH_S):
-                output = await process.stdout.readline()
-            if output != b"attached\n":
-                raise HarnessError(
-                    f"processes cannot be traced here: {last_line(await process.stderr.read())}"
-                )
-            async with asyncio.timeout(within_s):
-                output = await process.stdout.readline()
-        yield output == b"frozen\n"
-    finally:
-        with suppress(ProcessLookupError):
-            process.terminate()
-        await process.wait()

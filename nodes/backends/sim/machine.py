@@ -132,7 +132,17 @@ class SimulatedMachine(SimulatedDiskFaults):
         self._kernel.lose_power()
         await self._wait_for_last_callbacks()
 
-    async def crash_at(self, point: Point, *, count: int, power: bool, within_s: float) -> Collection[int]:
+    async def crash_at(
+        self,
+        point: Point,
+        *,
+        count: int,
+        power: bool,
+        within_s: float,
+        file: str = "*",
+        after: Point | None = None,
+    ) -> Collection[int]:
+        assert file == "*" and after is None, "these arguments need TracesFiles"
         victims, crashed = list[int](), asyncio.Event()
 
         def crash(kernel: SimulatedKernel) -> None:

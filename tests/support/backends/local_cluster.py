@@ -17,6 +17,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from types import ModuleType
 
+from harness.api import Capability, FaultyDisk, TracesFiles
 from harness.api.machine import ClusterConfig, UnexpectedExit
 from nodes.backends.local.backend import LocalBackend, LocalCluster
 
@@ -31,13 +32,15 @@ def on_cluster(
     machines: int = 3,
     ip: int = 4,
     faulty: bool = False,
+    traced: bool = False,
     timeout_s: float = 120.0,
     command: Sequence[str] = (sys.executable,),
     env: Mapping[str, str] | None = None,
 ) -> None:
     """Run `function`, of the top level of its module, with a cluster that is up in `directory`.
 
-    With `faulty`, its disks can fail. `command` is what starts Python there. Raises AssertionError with all that
+    With `faulty`, its disks can fail, and with `traced`, its file operations are recorded.
+    `command` is what starts Python there. Raises AssertionError with all that
     it printed when it fails.
     """
     source = inspect.getsourcefile(function)
@@ -47,7 +50,8 @@ def on_cluster(
     done = subprocess.run(
         [
             *(*command, script),
-            *(source, function.__name__, str(directory), str(machines), str(ip), str(int(faulty))),
+            *(source, function.__name__, str(directory), str(machines), str(ip)),
+            *(str(int(faulty)), str(int(traced))),
         ],
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
@@ -96,10 +100,12 @@ def _load(source: Path) -> ModuleType:
     return module
 
 
-async def _run(function: OnCluster, directory: Path, machines: int, ip: int, *, faulty: bool) -> None:
+async def _run(
+    function: OnCluster, directory: Path, machines: int, ip: int, *, faulty: bool, traced: bool
+) -> None:
     names = tuple(f"n{index}" for index in range(1, machines + 1))
     unexpected_exits: list[UnexpectedExit] = []
-    needs = None if faulty else frozenset[type]()
+    needs = frozenset[Capability]([FaultyDisk] * faulty + [TracesFiles] * traced)
     cluster = LocalCluster(
         ClusterConfig(
             names=names, directory=directory, ip=ip, needs=needs, on_unexpected_exit=unexpected_exits.append
@@ -115,10 +121,17 @@ async def _run(function: OnCluster, directory: Path, machines: int, ip: int, *, 
 
 def main(source: str, function: str, directory: str, *numbers: str) -> None:
     """Enter new namespaces and run `function` of the module `source` there."""
-    machines, ip, faulty = map(int, numbers)
+    machines, ip, faulty, traced = map(int, numbers)
     LocalBackend.enter()
     asyncio.run(
-        _run(getattr(_load(Path(source)), function), Path(directory), machines, ip, faulty=bool(faulty))
+        _run(
+            getattr(_load(Path(source)), function),
+            Path(directory),
+            machines,
+            ip,
+            faulty=bool(faulty),
+            traced=bool(traced),
+        )
     )
 
 

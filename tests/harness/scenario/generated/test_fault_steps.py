@@ -29,6 +29,11 @@ NOT_VARIED = {
     ("disk-full", "within_s"): "it only waits for the server to need room",
     ("partition", "brief"): "it changes only when the cut is proved",
     ("power-cut", "volatile_cache"): "simulated disks have no direct writes",
+    **{
+        (fault, option): "simulated machines do not trace file operations"
+        for fault in ("kill", "power-cut")
+        for option in ("file", "after")
+    },
     ("flush-stall", "release_flush"): "simulated disks cannot release a single flush",
 }
 

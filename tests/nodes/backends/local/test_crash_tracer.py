@@ -1,16 +1,19 @@
 """Crashes at a step: the step is not taken, all that came before it is there, and who is not hit goes on."""
 
 import asyncio
+import os
+import signal
 from collections.abc import Mapping
 from pathlib import Path
 
 import pytest
 
-from harness.api.capabilities import Point
-from harness.api.machine import UnexpectedExit
+from harness.api.capabilities import Moment, Point
+from harness.api.machine import MACHINE, UnexpectedExit
+from harness.errors import HarnessError
 from nodes.backends.local import LocalCluster
 from nodes.backends.local.machine import LocalMachine
-from tests.support.backends.local_cluster import Lines, on_cluster
+from tests.support.backends.local_cluster import Lines, on_cluster, until
 
 pytestmark = pytest.mark.needs("power cuts")
 
@@ -111,8 +114,9 @@ async def each_point(cluster: LocalCluster, unexpected_exits: list[UnexpectedExi
     assert unexpected_exits == [], unexpected_exits
 
 
-def test_processes_crash_exactly_at_the_crash_point(tmp_path: Path) -> None:
-    on_cluster(each_point, tmp_path, machines=2)
+@pytest.mark.parametrize("traced", [False, True])
+def test_processes_crash_exactly_at_the_crash_point(tmp_path: Path, traced: bool) -> None:
+    on_cluster(each_point, tmp_path, machines=2, traced=traced)
 
 
 async def miss_the_step(cluster: LocalCluster, unexpected_exits: list[UnexpectedExit]) -> None:
@@ -142,8 +146,9 @@ async def _wait_for_unexpected_exit(unexpected_exits: list[UnexpectedExit]) -> N
         await asyncio.sleep(0.005)
 
 
-def test_a_process_that_never_reaches_the_crash_point_keeps_running(tmp_path: Path) -> None:
-    on_cluster(miss_the_step, tmp_path, machines=2)
+@pytest.mark.parametrize("traced", [False, True])
+def test_a_process_that_never_reaches_the_crash_point_keeps_running(tmp_path: Path, traced: bool) -> None:
+    on_cluster(miss_the_step, tmp_path, machines=2, traced=traced)
 
 
 async def cut_power_silently(cluster: LocalCluster) -> None:
@@ -160,3 +165,116 @@ async def cut_power_silently(cluster: LocalCluster) -> None:
 
 def test_peers_hear_nothing_of_a_power_cut_at_a_step(tmp_path: Path) -> None:
     on_cluster(cut_power_silently, tmp_path, machines=2)
+
+
+async def crash_after_a_send(cluster: LocalCluster) -> None:
+    pair = Pair(cluster)
+    await pair.start()
+    client = asyncio.create_task(pair.ask_on_and_on())
+    for file, after in (("other", Point.FLUSHED), ("log", Point.RENAMED)):
+        assert not await pair.n1.crash_at(
+            Point.SENT, count=1, power=False, within_s=0.1, file=file, after=after
+        )
+    assert await pair.n1.crash_at(
+        Point.SENT, count=2, power=False, within_s=20, file="l*", after=Point.FLUSHED
+    )
+    await client
+    said, number = pair.said.seen[-1].split()
+    assert said == b"flushed"
+    await pair.got.wait_for(b"got " + number)
+
+
+def test_a_crash_can_follow_the_first_send_after_a_file_operation(tmp_path: Path) -> None:
+    on_cluster(crash_after_a_send, tmp_path, machines=2, traced=True)
+
+
+FILES = """
+import mmap, os, signal
+os.chdir(os.environ["HOME"])
+os.mkdir("wal")
+directory = os.open("wal", os.O_RDONLY)
+file = os.open("0001.tmp", os.O_RDWR | os.O_CREAT, dir_fd=directory)
+os.pwrite(file, b"data", 0)
+os.fsync(file)
+mmap.mmap(file, 4).flush()
+os.rename("wal/0001.tmp", os.path.abspath("wal/0001.log"))
+os.fsync(directory)
+open("wal/0001.log", "a").close()
+open("/dev/shm/elsewhere", "w").close()
+os.ftruncate(file, 2)
+os.link("wal/0001.log", "copy")
+open("copy", "w").close()
+os.unlink("copy")
+with open("state.tmp", "w") as state:
+    state.write("unflushed")
+os.rename("state.tmp", "state")
+try:
+    os.unlink("missing")
+except FileNotFoundError:
+    print("done", flush=True)
+signal.pause()
+"""
+
+
+async def record_operations(cluster: LocalCluster) -> None:
+    n1, said = cluster.machines["n1"], Lines()
+    await n1.run(["touch", f"{n1.directory}/by-a-command"])
+    n1.set_role("primary")
+    await n1.start("files", ["python3", "-c", FILES], on_line=said)
+    await said.wait_for(b"done")
+    points = await n1.crash_points()
+    assert [(point.at, point.file, point.count) for point in points] == [
+        ("create", "wal/", 1),
+        ("create", "wal/#.tmp", 1),
+        ("write", "wal/#.tmp", 1),
+        ("flush", "wal/#.tmp", 2),
+        ("rename", "wal/#.log", 1),
+        ("flush", "wal/", 1),
+        ("truncate", "wal/#.log", 1),
+        ("create", "copy", 1),
+        ("truncate", "copy", 1),
+        ("delete", "copy", 1),
+        ("create", "state.tmp", 1),
+        ("rename", "state", 1),
+    ]
+    assert {point.role for point in points} == {"starting"}
+    assert points[-1].suspicion and not any(point.tested for point in points)
+    status = await n1.run(["grep", "NoNewPrivs", "/proc/self/status"])
+    assert status.stdout.split()[1] == b"0", "setuid programs keep their privileges"
+
+
+def test_file_operations_of_the_system_on_its_disk_are_recorded(tmp_path: Path) -> None:
+    on_cluster(record_operations, tmp_path, machines=1, traced=True)
+
+
+async def cut_around_a_rename(cluster: LocalCluster) -> None:
+    n1 = cluster.machines["n1"]
+    for point, sizes in ((Point.RENAME, b""), (Point.RENAMED, b"0\n")):
+        frozen = await n1.freeze_at([Moment(Point.CREATE, role="primary"), Moment(point, "state")])
+        await n1.wipe()
+        await n1.start("files", ["python3", "-c", FILES])
+        assert await asyncio.wait_for(frozen, 20) == (point, "state", "setup")
+        await n1.cut_power()
+        await n1.restore_power()
+        assert (await n1.run(["stat", "-c", "%s", f"{n1.directory}/state"])).stdout == sizes
+    tested = {(point.at, point.file): point.tested for point in await n1.crash_points() if point.tested}
+    assert tested == {("rename", "state"): ("rename", "renamed")}
+
+
+def test_a_power_cut_after_a_rename_keeps_the_name_but_not_the_unflushed_data(tmp_path: Path) -> None:
+    on_cluster(cut_around_a_rename, tmp_path, machines=1, traced=True)
+
+
+async def lose_the_tracer(cluster: LocalCluster, unexpected_exits: list[UnexpectedExit]) -> None:
+    n1 = cluster.machines["n1"]
+    await n1.start("sleep", ["sleep", "1000"])
+    (pid,) = await n1.alive()
+    status = await asyncio.to_thread(Path(f"/proc/{pid}/status").read_text)
+    os.kill(int(status.partition("TracerPid:")[2].split()[0]), signal.SIGKILL)
+    await until(lambda: MACHINE in [crash.process for crash in unexpected_exits], "the machine's end")
+    with pytest.raises(HarnessError, match="tracer"):
+        await n1.crash_points()
+
+
+def test_the_loss_of_the_tracer_ends_the_machine_and_is_a_harness_error(tmp_path: Path) -> None:
+    on_cluster(lose_the_tracer, tmp_path, machines=1, traced=True)

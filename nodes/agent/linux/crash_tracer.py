@@ -1,0 +1,427 @@
+"""A program that uses ptrace(2) to record a machine's file operations, and to freeze it at a crash point.
+
+    python -m nodes.agent.linux.crash_tracer DIRECTORY MOUNT_POINT NODES CLIENTS
+
+The machine's disk is mounted on both DIRECTORY and MOUNT_POINT. NODES and CLIENTS are comma-separated IP
+addresses. Each line of standard input is a JSON array with the name of a method of `CrashTracer` and its
+arguments. The answer is a line {"result": ...}. At a trap, it prints {"trap": number, "frozen": point}.
+
+Stopping a server at every system call makes it several times slower. A machine that is traced for a whole run
+therefore has the seccomp filter `file_filter`, which stops it only at file operations. The filter cannot tell a
+file from a socket, so write(2) and the calls that send data are seen only while a trap needs them.
+
+The tracer does not kill the processes, because the caller may want to simulate a power cut instead. It is a
+separate program because ptrace requires all tracing to be done by one thread.
+"""
+
+import ctypes
+import errno
+import fcntl
+import json
+import os
+import signal
+import socket
+import stat
+import struct
+import sys
+import time
+from contextlib import suppress
+from fnmatch import fnmatchcase
+from pathlib import Path
+from typing import NamedTuple
+
+from nodes.agent.linux import kernel
+from nodes.agent.linux.file_operations import FileOperations, Key, pattern_of
+from nodes.agent.linux.init import is_system_process
+
+_CONTINUE, _SYSCALL, _SEIZE, _INTERRUPT, _LISTEN, _GET_SYSCALL_INFO = 7, 24, 0x4206, 0x4207, 0x4208, 0x420E
+_OPTIONS = 0x1 | 0x2 | 0x4 | 0x8  # PTRACE_O_TRACESYSGOOD, TRACEFORK, TRACEVFORK, TRACECLONE
+_FILTER_OPTIONS = 0x80 | 0x10_0000  # PTRACE_O_TRACESECCOMP, EXITKILL
+_MARKED_TRAP = signal.SIGTRAP | 0x80
+_EVENT_SECCOMP, _EVENT_STOP = 7, 128
+_WALL = 0x4000_0000
+_EXIT, _SECCOMP = 2, 3
+_INFO = struct.Struct("=B23xq6Q")
+"""The kind of stop, the call's number or result, and its arguments, from struct ptrace_syscall_info."""
+_AT_FDCWD, _AT_STATX_DONT_SYNC, _STATX_TYPE_AND_INO = -100, 0x4000, 0x101
+_STATX = struct.Struct("=28xH2xQ216x")
+_PATH_MAX = 4096
+
+_AFTER = {"write": "written", "flush": "flushed", "send": "sent"}
+_AFTER |= {operation: f"{operation}d" for operation in ("create", "rename", "delete", "truncate")}
+_ANY = ("write", "flush", "flushed", "send", "reply")
+_AFTER_CHANGES = ("created", "renamed", "deleted", "truncated")
+
+_ARCHITECTURES = {"x86_64": (0, 0xC000_003E), "aarch64": (1, 0xC000_00B7)}
+"""The position of each architecture's numbers in `_NUMBERS`, and its AUDIT_ARCH constant."""
+_COLUMN, _AUDIT_ARCH = _ARCHITECTURES.get(os.uname().machine, (0, 0))
+_NUMBERS = {
+    # What the calls do and which arguments name the file: their numbers on x86_64 and on aarch64.
+    ("output", "fd"): ((1, 20, 44, 46, 307), (64, 66, 206, 211, 269)),  # write(v), sendto, send(m)msg
+    ("write", "fd"): ((18, 296, 328), (68, 70, 287)),  # pwrite64, pwritev, pwritev2
+    ("flush", "fd"): ((74, 75, 277), (82, 83, 84)),  # fsync, fdatasync, sync_file_range
+    ("flush", "address"): ((26,), (227,)),  # msync
+    ("truncate", "fd"): ((77,), (46,)),
+    ("truncate", "path"): ((76,), ()),
+    ("open", "path"): ((2,), ()),
+    ("open", "at"): ((257,), (56,)),
+    ("creat", "path"): ((85,), ()),
+    ("mkdir", "path"): ((83,), ()),
+    ("mkdir", "at"): ((258,), (34,)),
+    ("link", "path"): ((86,), ()),
+    ("link", "at"): ((265,), (37,)),
+    ("rename", "path"): ((82,), ()),
+    ("rename", "at"): ((264, 316), (38, 276)),
+    ("delete", "path"): ((84, 87), ()),  # rmdir, unlink
+    ("delete", "at"): ((263,), (35,)),
+}
+_CALLS = {number: call for call, numbers in _NUMBERS.items() for number in numbers[_COLUMN]}
+
+
+def why_unavailable() -> str | None:
+    """Return why this host cannot trace file operations, or None."""
+    if not _AUDIT_ARCH:
+        return f"the tracer supports only {' and '.join(_ARCHITECTURES)} processors"
+    if not Path("/proc/sys/kernel/seccomp/actions_avail").exists():
+        return "this kernel has no seccomp filters: use one with CONFIG_SECCOMP_FILTER"
+    with suppress(FileNotFoundError):
+        if int(Path("/proc/sys/kernel/yama/ptrace_scope").read_text()) > 2:
+            return "this host forbids ptrace: boot it with kernel.yama.ptrace_scope below 3"
+    return None
+
+
+def file_filter() -> bytes:
+    """Return a seccomp program that stops at file operations. Without a tracer, those calls would fail."""
+    load, if_equal, if_any_bit, give = 0x20, 0x15, 0x45, 0x06
+    allow, trace = (give, 0, 0, 0x7FFF_0000), (give, 0, 0, 0x7FF0_0000)
+    program = [(load, 0, 0, 4), (if_equal, 1, 0, _AUDIT_ARCH), allow, (load, 0, 0, 0)]
+    for number, (action, form) in _CALLS.items():
+        if action == "open":
+            flags = (load, 0, 0, 32 if form == "at" else 24)
+            program += [
+                (if_equal, 0, 4, number),
+                flags,
+                (if_any_bit, 0, 1, os.O_CREAT | os.O_TRUNC),
+                trace,
+                allow,
+            ]
+        elif action != "output":
+            program += [(if_equal, 0, 1, number), trace]
+    return b"".join(struct.pack("=HBBI", *instruction) for instruction in (*program, allow))
+
+
+class _Step(NamedTuple):
+    """What a system call is about to do. `FileOperations.add` describes the fields."""
+
+    operation: str
+    name: str = ""
+    source: str = ""
+    flags: str = ""
+
+
+_libc = ctypes.CDLL(None, use_errno=True)
+_libc.ptrace.restype = ctypes.c_long
+_libc.ptrace.argtypes = (ctypes.c_long, ctypes.c_long, ctypes.c_void_p, ctypes.c_void_p)
+
+
+def _ptrace(request: int, thread: int, address: int = 0, data: int = 0) -> bool:
+    """Call ptrace(2); return False if the thread is gone or not stopped."""
+    if _libc.ptrace(request, thread, address, data) >= 0:
+        return True
+    code = ctypes.get_errno()
+    if code == errno.ESRCH:
+        return False
+    raise OSError(code, f"ptrace: {os.strerror(code)}")
+
+
+class CrashTracer:
+    """Traces the processes of one machine. It ignores Acked's own commands, and files on other disks."""
+
+    def __init__(self, directory: str, mount_point: str, nodes: str, clients: str) -> None:
+        self._disks = (f"{directory}/", f"{mount_point}/")
+        self._peers = {form: "send" for address in nodes.split(",") for form in _proc_forms(address)}
+        self._peers |= {form: "reply" for address in clients.split(",") for form in _proc_forms(address)}
+        self._operations = FileOperations()
+        self._tested: dict[Key, list[str]] = {}
+        self._threads: set[int] = set()
+        self._init, self._role = 0, ""
+        self._held: dict[int, int] = {}
+        """The wait status of each frozen thread."""
+        self.set_trap(0, [], 0, None, every_call=False)
+
+    def attach(self, init: int, pids: list[int]) -> None:
+        """Trace `pids` and their future children. If that includes `init`, the machine will get `file_filter`.
+
+        The kernel then kills the machine if the tracer exits, so that the server never sees a call fail.
+        """
+        self._init, self._frozen = init, False
+        self._operations.forget_files()
+        seized: set[int] = set()
+        while fresh := {thread for pid in pids for thread in _threads(pid)} - seized:
+            for thread in fresh:
+                try:
+                    _ptrace(_SEIZE, thread, 0, _OPTIONS | _FILTER_OPTIONS * (init in pids))
+                except PermissionError:
+                    if not seized:  # otherwise the thread is traced already, because its parent is
+                        raise
+            seized |= fresh
+        self._threads |= seized
+
+    def set_role(self, role: str) -> None:
+        """Attribute the following operations to `role`."""
+        self._role = role
+
+    def set_trap(
+        self, number: int, points: list[Key], count: int, after: Key | None, every_call: bool
+    ) -> None:
+        """Freeze the system when it reaches any of `points` for the `count`th time. This ends an earlier freeze.
+
+        The file and the role of a point are shell patterns. With `after`, only the first point that follows each
+        occurrence of `after` counts. Without `every_call`, only the calls of `file_filter` are seen.
+        """
+        self._trap, self._points, self._remaining = number, points, count
+        self._after, self._enabled, self._every_call = after, not after, every_call
+        names = {point[0] for point in (*points, after) if point}
+        self._sockets: dict[int, str | None] | None = {} if names & {"send", "sent", "reply", "any"} else None
+        self._entered: dict[int, _Step | None] = {}
+        """The threads that will stop again when their current call returns."""
+        self._frozen, self._hit = False, (0, "", ("", "", ""))
+        while self._held:
+            self._resume(*self._held.popitem())
+        if self._every_call:
+            self._interrupt()
+
+    def freeze(self) -> None:
+        """Stop every thread of the system before it executes another instruction."""
+        self._frozen = True
+        self._interrupt()
+
+    def crash_points(self) -> list[dict[str, object]]:
+        """Return the fields of a `harness.api.CrashPoint` for each point that has been reached."""
+        return [
+            dict(zip(("at", "file", "role"), key, strict=True))
+            | {"count": count, "suspicion": self._operations.suspicions.get(key, "")}
+            | {"tested": self._tested.get(key, [])}
+            for key, count in self._operations.counts.items()
+        ]
+
+    def on_status(self, thread: int, status: int) -> None:
+        """Handle a result of waitpid(2)."""
+        if not os.WIFSTOPPED(status):
+            self._threads.discard(thread)
+            self._entered.pop(thread, None)
+            if self._held.pop(thread, None) and thread == self._hit[0]:
+                self._tested.setdefault(self._hit[2], []).append(self._hit[1])
+            return
+        self._threads.add(thread)
+        in_call = os.WSTOPSIG(status) == _MARKED_TRAP or status >> 16 == _EVENT_SECCOMP
+        if in_call and not self._frozen:
+            self._on_call(thread)
+        if self._frozen and is_system_process(thread, self._init):
+            self._held[thread] = status
+        else:
+            self._resume(thread, status)
+
+    def _interrupt(self) -> None:
+        for thread in self._threads:
+            if is_system_process(thread, self._init):
+                _ptrace(_INTERRUPT, thread)
+
+    def _resume(self, thread: int, status: int) -> None:
+        number, event = os.WSTOPSIG(status), status >> 16
+        if event == _EVENT_STOP and number != signal.SIGTRAP:
+            _ptrace(_LISTEN, thread)  # a paused thread stays paused until SIGCONT
+        else:
+            request = _SYSCALL if self._every_call or thread in self._entered else _CONTINUE
+            _ptrace(request, thread, 0, 0 if event or number == _MARKED_TRAP else number)
+
+    def _on_call(self, thread: int) -> None:
+        info = ctypes.create_string_buffer(_INFO.size)
+        if not _ptrace(_GET_SYSCALL_INFO, thread, _INFO.size, ctypes.addressof(info)):
+            return
+        stop, number, *arguments = _INFO.unpack(info.raw)
+        if stop == _EXIT:
+            step, failed = self._entered.pop(thread, None), number < 0
+            if step and step.operation in _AFTER and (not failed or step.operation == "flush"):
+                self._reach(thread, _AFTER[step.operation], step)
+            return
+        step = None
+        if number in _CALLS and is_system_process(thread, self._init):
+            with suppress(OSError):  # the call will fail, or its file is on another file system
+                step = self._step(thread, *_CALLS[number], arguments)
+        if step and stop == _SECCOMP:
+            key = (step.operation, pattern_of(step.name), self._role)
+            self._operations.add(key, step.name, time.monotonic(), source=step.source, flags=step.flags)
+        if step and self._points and thread not in self._entered:  # a call can stop twice before it begins
+            self._reach(thread, step.operation, step)
+            if self._every_call or self._matches(_AFTER[step.operation], step, *self._points, self._after):
+                self._entered[thread] = step
+
+    def _reach(self, thread: int, point: str, step: _Step) -> None:
+        if self._enabled and self._matches(point, step, *self._points):
+            self._remaining, self._enabled = self._remaining - 1, not self._after
+            if not self._remaining:
+                self._hit = (thread, point, (step.operation, pattern_of(step.name), self._role))
+                self.freeze()
+                if point in _AFTER_CHANGES:
+                    self._commit_journal()
+                _print(trap=self._trap, frozen=(point, *self._hit[2][1:]))
+        elif self._matches(point, step, self._after):
+            self._enabled = True
+
+    @property
+    def _disk(self) -> Path:
+        return Path(f"/proc/{self._init}/root{self._disks[0]}")
+
+    def _commit_journal(self) -> None:
+        """Make all changes of names and sizes durable, but not the data, as ext4 may do at any time.
+
+        Otherwise a power cut just after an operation would leave the same disk as a power cut just before it.
+        """
+        with (
+            suppress(OSError),
+            kernel.opened(self._disk) as directory,
+        ):  # another fault may have broken the disk
+            os.utime(directory)
+            os.fsync(directory)
+
+    def _matches(self, point: str, step: _Step, *wanted: Key | None) -> bool:
+        return any(
+            (point == at or (at == "any" and point in _ANY))
+            and (not step.name or fnmatchcase(step.name, file) or fnmatchcase(pattern_of(step.name), file))
+            and fnmatchcase(self._role, role)
+            for at, file, role in filter(None, wanted)
+        )
+
+    def _step(self, thread: int, action: str, form: str, arguments: list[int]) -> _Step | None:
+        """Describe a system call, or return None if it is not a crash point. Raises OSError."""
+        if form == "address":
+            return _Step(action, self._relative(_mapped_file(thread, arguments[0])))
+        if form == "fd":
+            link = f"/proc/{thread}/fd/{ctypes.c_int(arguments[0]).value}"
+            mode, inode = _mode_and_inode(link)
+            if stat.S_ISSOCK(mode):
+                return _Step(peer) if (peer := self._peer(thread, inode)) else None
+            name = self._relative(os.readlink(link).removesuffix(" (deleted)"))  # noqa: PTH115 - this is faster
+            return _Step("write" if action == "output" else action, name + "/" * stat.S_ISDIR(mode))
+        if form == "path":
+            arguments = [
+                _AT_FDCWD,
+                arguments[0],
+                *[_AT_FDCWD] * (action in ("rename", "link")),
+                *arguments[1:],
+            ]
+        name = self._relative(_path(thread, *arguments[2:4] if action == "link" else arguments[:2]))
+        mode = kernel.mode_below(self._disk, name)
+        slash = "/" * (stat.S_ISDIR(mode) or action == "mkdir")
+        if action == "rename" and mode:
+            return _Step(action, self._relative(_path(thread, *arguments[2:4])) + slash, name + slash)
+        if action in ("rename", "delete", "truncate"):
+            return _Step(action, name + slash) if mode else None
+        flags = {"open": arguments[2], "creat": os.O_CREAT | os.O_TRUNC}.get(action, os.O_CREAT | os.O_DSYNC)
+        if mode:
+            return _Step("truncate", name, flags="empty") if flags & os.O_TRUNC else None
+        return (
+            _Step("create", name + slash, flags="sync" * bool(flags & os.O_DSYNC))
+            if flags & os.O_CREAT
+            else None
+        )
+
+    def _relative(self, path: str) -> str:
+        """Return a path relative to the disk. Raises FileNotFoundError if it is elsewhere."""
+        for disk in self._disks:
+            if f"{path}/".startswith(disk):
+                return path[len(disk) :].encode(errors="replace").decode() or "."
+        raise FileNotFoundError(path)
+
+    def _peer(self, thread: int, inode: int) -> str | None:
+        """Return `send` if the socket is connected to a node, and `reply` if it is connected to a client."""
+        if self._sockets is None:
+            return None
+        for table in ("tcp", "tcp6"):
+            if inode not in self._sockets:
+                with suppress(FileNotFoundError), Path(f"/proc/{thread}/net/{table}").open() as lines:
+                    rows = (line.split() for line in lines if "inode" not in line)
+                    self._sockets |= {int(row[9]): self._peers.get(row[2].partition(":")[0]) for row in rows}
+        return self._sockets.setdefault(inode, None)
+
+
+def _path(thread: int, directory_fd: int, address: int) -> str:
+    """Return the absolute form of the path that a thread passes to a system call."""
+    with kernel.opened(Path(f"/proc/{thread}/mem")) as memory:
+        path = os.fsdecode(os.pread(memory, _PATH_MAX, address % 2**56).partition(b"\0")[0])
+    if not path.startswith("/"):
+        fd = ctypes.c_int(directory_fd).value
+        path = f"{Path(f'/proc/{thread}', 'cwd' if fd == _AT_FDCWD else f'fd/{fd}').readlink()}/{path}"
+    return os.path.normpath(path)
+
+
+def _mapped_file(thread: int, address: int) -> str:
+    for line in os.fsdecode(Path(f"/proc/{thread}/maps").read_bytes()).splitlines():
+        if address < int(line.split()[0].partition("-")[2], 16):
+            return line.split(maxsplit=5)[-1]
+    return ""
+
+
+def _mode_and_inode(path: str) -> tuple[int, int]:
+    """Return a file's cached mode and inode. `stat` could block on a FUSE server that this tracer has stopped."""
+    buffer = ctypes.create_string_buffer(_STATX.size)
+    if _libc.statx(_AT_FDCWD, path.encode(), _AT_STATX_DONT_SYNC, _STATX_TYPE_AND_INO, buffer):
+        raise OSError(ctypes.get_errno(), "statx")
+    mode, inode = _STATX.unpack(buffer.raw)
+    return mode, inode
+
+
+def _proc_forms(address: str) -> tuple[str, ...]:
+    """Return an address as /proc/net/tcp and tcp6 print it, which is as 32-bit words in host byte order."""
+    if ":" in address:
+        return (_hex(socket.inet_pton(socket.AF_INET6, address)),)
+    plain = socket.inet_pton(socket.AF_INET, address)
+    return _hex(plain), _hex(b"\0" * 10 + b"\xff\xff" + plain)
+
+
+def _hex(packed: bytes) -> str:
+    words = (packed[at : at + 4] for at in range(0, len(packed), 4))
+    return "".join(f"{int.from_bytes(word, sys.byteorder):08X}" for word in words)
+
+
+def _threads(pid: int) -> list[int]:
+    try:
+        return [int(task.name) for task in Path(f"/proc/{pid}/task").iterdir()]
+    except (FileNotFoundError, ProcessLookupError):
+        return []
+
+
+def _print(**message: object) -> None:
+    sys.stdout.write(json.dumps(message) + "\n")
+    sys.stdout.flush()
+
+
+def main(*arguments: str) -> None:
+    """Trace, and answer requests, until standard input ends."""
+    tracer, pending = CrashTracer(*arguments), b""
+    # Input raises SIGUSR1, so that one call can wait for both requests and traced threads.
+    signal.pthread_sigmask(signal.SIG_BLOCK, awaited := (signal.SIGUSR1, signal.SIGCHLD))
+    fcntl.fcntl(0, fcntl.F_SETOWN, os.getpid())
+    fcntl.fcntl(0, fcntl.F_SETSIG, signal.SIGUSR1)
+    fcntl.fcntl(0, fcntl.F_SETFL, os.O_ASYNC | os.O_NONBLOCK)
+    signal.raise_signal(signal.SIGUSR1)
+    while True:
+        if signal.sigwait(awaited) == signal.SIGUSR1:
+            with suppress(BlockingIOError):
+                while chunk := os.read(0, 1 << 16):
+                    *requests, pending = (pending + chunk).split(b"\n")
+                    for method, *values in map(json.loads, requests):
+                        _print(result=getattr(tracer, method)(*values))
+                return
+        # Collect all stops before resuming any thread, so that a busy thread cannot starve the others.
+        stops = []
+        with suppress(ChildProcessError):
+            while (stop := os.waitpid(-1, _WALL | os.WNOHANG))[0]:
+                stops.append(stop)
+        for stop in stops:
+            tracer.on_status(*stop)
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

@@ -1,0 +1,91 @@
+"""Groups the file operations of one machine into crash points, and notices orders that may be unsafe.
+
+File names are relative to the machine's disk, and the name of a directory ends with a slash. An unsafe order is
+only a suspicion, because a server may not need the file after a crash, or may repair it.
+"""
+
+import posixpath
+import re
+from collections import Counter
+from functools import lru_cache
+
+Key = tuple[str, str, str]
+"""A crash point: the operation (a value of `harness.api.Point`), the pattern of the file's name, and the role."""
+
+MOST_POINTS = 300
+"""Further points are not recorded. This limit matters only if `pattern_of` misses a random part of a name."""
+
+FLUSH_WITHIN_S = 1.0
+"""A new name is suspicious if its directory has not been flushed after this time."""
+
+UNFLUSHED_CONTENT = "the file was renamed before its content was flushed"
+UNFLUSHED_NAME = "the directory was not flushed afterwards"
+EARLY_REMOVAL = "data was removed before a renamed file was durable"
+REWRITTEN = "a flushed file was emptied in order to be rewritten"
+
+_VARYING = re.compile(
+    r"(?<=tmp)\w{6,}"  # as in Python's tempfile
+    r"|(?<![^\W_])(?:[a-f]*\d[\da-f]*|[a-f]{8,}|(?=.?.?.?.?[a-z][A-Z\d]+[a-zA-Z])[^\W_]{6})(?![^\W_])"
+    r"|\d[\da-f]{5,}|\d+"
+)
+
+
+@lru_cache(maxsize=1024)
+def pattern_of(name: str) -> str:
+    """Replace the numbers and the random parts of a file's name with `#`."""
+    return re.sub(r"#[#_-]*#", "#", _VARYING.sub("#", name))
+
+
+class FileOperations:
+    """`counts` says how often each crash point was reached, and `suspicions` why it may be unsafe."""
+
+    def __init__(self) -> None:
+        self.counts: Counter[Key] = Counter()
+        self.suspicions: dict[Key, str] = {}
+        self._flushed: dict[str, bool] = {}
+        """Whether the content of each file is flushed, as far as the traced calls show."""
+        self._new_names: dict[str, tuple[Key, float]] = {}
+        """The names whose directory has not been flushed, each with the point and the time of its creation."""
+
+    def forget_files(self) -> None:
+        """Forget the state of the files, because the machine has lost its page cache."""
+        self._flushed.clear()
+        self._new_names.clear()
+
+    def add(self, key: Key, name: str, now_s: float, *, source: str = "", flags: str = "") -> None:
+        """Record an operation on the file `name`. For a rename, `source` is the previous name.
+
+        `flags` is `sync` if the file is opened for synchronous writes, and `empty` if opening it truncates it.
+        """
+        if key in self.counts or len(self.counts) < MOST_POINTS:
+            self.counts[key] += 1
+        for new_name, (origin, since_s) in list(self._new_names.items()):
+            if now_s - since_s > FLUSH_WITHIN_S:
+                del self._new_names[new_name]
+                if origin[0] == "rename" or self._flushed.get(new_name):
+                    self.suspicions.setdefault(origin, UNFLUSHED_NAME)
+        match key[0]:
+            case "flush" if name.endswith("/"):
+                for new_name in list(self._new_names):
+                    if (posixpath.dirname(new_name.rstrip("/")) or ".") == name[:-1]:
+                        del self._new_names[new_name]
+            case "flush":
+                self._flushed[name] = True
+            case "create":
+                self._flushed[name] = flags == "sync" or name.endswith("/")
+                self._new_names[name] = key, now_s
+            case "rename":
+                self._flushed[name] = self._flushed.pop(source, True)
+                self._new_names.pop(source, None)
+                self._new_names.setdefault(name, (key, now_s))
+                if not self._flushed[name]:
+                    self.suspicions[key] = UNFLUSHED_CONTENT
+            case "delete" | "truncate":
+                self._new_names.pop(name, None)
+                was_flushed = self._flushed.pop(name, None)
+                if flags == "empty":
+                    self._flushed[name] = False
+                if flags == "empty" and was_flushed:
+                    self.suspicions[key] = REWRITTEN
+                elif was_flushed and any(origin[0] == "rename" for origin, _ in self._new_names.values()):
+                    self.suspicions[key] = EARLY_REMOVAL

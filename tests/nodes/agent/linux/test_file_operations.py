@@ -1,0 +1,46 @@
+"""File names become patterns, and only unsafe orders of operations are suspicious."""
+
+import pytest
+
+from nodes.agent.linux import file_operations
+from nodes.agent.linux.file_operations import FileOperations, pattern_of
+
+
+@pytest.mark.parametrize(
+    ("name", "pattern"),
+    [
+        ("member/wal/0000000000000001-00000000000a3f2c.wal", "member/wal/#.wal"),
+        ("version-2/log.1000000ab", "version-#/log.#"),
+        ("snap17.db", "snap#.db"),
+        ("segment00000a3f", "segment#"),
+        ("tmpk_x9qzab", "tmp#"),
+        ("meta.aB3xQz", "meta.#"),
+        ("3f2a1b4c-aaaa1-4bcd-8123-abcdefabcdef.sst", "#.sst"),
+        ("currentEpoch.tmp", "currentEpoch.tmp"),
+        ("data/db", "data/db"),
+    ],
+)
+def test_numbers_and_random_parts_are_generalized(name: str, pattern: str) -> None:
+    assert pattern_of(name) == pattern
+
+
+@pytest.mark.parametrize(
+    ("steps", "suspicions"),
+    [
+        ("flush log, create tmp, flush tmp, rename new tmp, flush ./, delete log", {}),
+        ("create pid", {}),
+        ("create tmp, rename new tmp, flush ./", {"rename": file_operations.UNFLUSHED_CONTENT}),
+        ("create tmp, flush tmp, rename new tmp, flush d/", {"rename": file_operations.UNFLUSHED_NAME}),
+        ("create d/log, flush d/log, flush ./", {"create": file_operations.UNFLUSHED_NAME}),
+        ("create d/log, flush d/log, flush d/", {}),
+        ("flush log, rename new old, delete log, flush ./", {"delete": file_operations.EARLY_REMOVAL}),
+        ("flush meta, truncate meta", {"truncate": file_operations.REWRITTEN}),
+    ],
+)
+def test_suspicious_orders(steps: str, suspicions: dict[str, str]) -> None:
+    operations = FileOperations()
+    for operation, name, *source in map(str.split, steps.split(", ")):
+        flags = "empty" if operation == "truncate" else ""
+        operations.add((operation, name, "primary"), name, 0.0, source="".join(source), flags=flags)
+    operations.add(("flush", "later", "primary"), "later", 2 * file_operations.FLUSH_WITHIN_S)
+    assert {key[0]: why for key, why in operations.suspicions.items()} == suspicions

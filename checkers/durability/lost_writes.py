@@ -21,6 +21,7 @@ from checkers.durability.classification import LossStatus, LostElement
 from checkers.durability.classifier import LossClassifier
 from checkers.durability.explanation import VERDICTS, loss_diagnosis, loss_explanation
 from checkers.durability.integrity import integrity_violations
+from checkers.durability.sampled_epochs import CLAUSE, SampledEpochs
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import active_injections
 from checkers.evidence.ledger import Ledger
@@ -61,7 +62,8 @@ class Durability(Checker):
         ledger = facts.ledger
         rows = np.flatnonzero(ledger.lost()).tolist()
         totals = LossTotals(LossClassifier(facts).classify(rows))
-        rivals = tuple(_find_reused_epochs(facts))
+        sampled = SampledEpochs(facts)
+        rivals = (*_find_reused_epochs(facts), *sampled.violations())
         others = (*integrity_violations(facts), *_find_missing_evidence(facts))
         explanation, diagnose = partial(loss_explanation, facts), partial(loss_diagnosis, facts)
         findings = (*rivals, *totals.findings(explanation, diagnose, what="acknowledged and lost"), *others)
@@ -75,6 +77,7 @@ class Durability(Checker):
         summary = (
             _summary(run, statistics)
             + _missing_key_error(facts, rows)
+            + f"; {len(sampled.epochs)} epochs checked" * bool(sampled.epochs)
             + _summarize_other_violations((*rivals, *others))
         )
         applies = bool(findings or statistics["looked_for"])
@@ -118,7 +121,7 @@ def _diagnose_reused_epoch(
     faults, ledger = last_fault(facts.run.injections, second.heard, second.at_ns), facts.ledger
     unanswered = (ledger.epoch < 0) & (ledger.call_ns >= first.at_ns)
     diagnosis = Diagnosis(
-        clause="unique-epochs",
+        clause=CLAUSE,
         title=title,
         sentence=f"At {at(second.at_ns)} {second.node} became primary of epoch {second.epoch}, although "
         f"{first.node} had begun epoch {first.epoch} at {at(first.at_ns)}; epoch numbers must grow.",

@@ -145,6 +145,10 @@ class FailoverRules(Struct, frozen=True, kw_only=True):
     refuses_lagging_replicas: bool = False
     """The system does not promote a replica that is far behind the failed primary, and waits for an operator
     instead. An example is Patroni's `maximum_lag_on_failover`."""
+    election_terms: bool = False
+    """`NodeStatus.epoch` is an election term, as in Raft: an epoch has at most one primary, and a node's epoch
+    never decreases. `contract_for` sets this for `quorum` with automatic failover. Clear it if the epoch is
+    anything else, such as the term of the last log entry."""
     reconnect_s: float | None = 0.0
     """How many seconds the servers may need to detect and replace a broken connection. This is the sum of the
     timeouts involved, or None if they are unknown."""
@@ -371,7 +375,9 @@ def contract_for(
             any_majority=any_majority,
             degrades=degrades,
         ),
-        failover=FailoverRules(kind=failover),
+        failover=FailoverRules(
+            kind=failover, election_terms=mode is Mode.QUORUM and failover is Failover.AUTOMATIC
+        ),
         reads=ReadRules(visibility=visibility),
         permits=(*permits, Permit.OPERATOR_PROMOTED_NON_HOLDER),
         guarantee=guarantee,

@@ -78,7 +78,7 @@ class NodeStatus(Struct, frozen=True, kw_only=True):
 
     role: Role
     epoch: int = 0
-    """A number that increases with each new primary, like Raft's term."""
+    """A number that increases with each new primary, like Raft's term. 0 if unknown, as during a start."""
     flushed: int | None = None
     """The offset up to which the node's log is on disk."""
     applied: int | None = None

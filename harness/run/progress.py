@@ -24,7 +24,7 @@ from harness.history.record.result import P99_WRITES, Latency
 from harness.history.record.run_state import RunProgress
 from harness.history.recorder import LineFile, Spool
 from harness.run.context import RunContext
-from harness.run.status import applied_offset, ask_when_free
+from harness.run.status import applied_offset, ask, ask_when_free, listeners
 from harness.tasks import cancel_and_wait, together
 
 _WINDOW_NS = 10**9
@@ -139,6 +139,7 @@ class ProgressLog(Observer):
 
 
 EVERY_S = 0.25
+_ELECTION_EVERY_S = 0.05
 
 
 class LagMeter:
@@ -232,34 +233,105 @@ async def sample(run: RunContext, file: LineFile) -> None:
     meter, asked = LagMeter(), dict[str, asyncio.Task[NodeStatus | None]]()
     reported: set[type] = set()
     await run.started.wait()
+    elections = _ElectionWatch(run, file)
     try:
         while True:
             began_ns = run.clock.now_ns()
             for node in run.cluster.machines:
                 if node not in asked:
-                    asked[node] = asyncio.create_task(_answer(run, node, reported))
+                    asked[node] = asyncio.create_task(_answer(run, node, reported, elections))
             await asyncio.wait(asked.values(), timeout=EVERY_S)
             answers = {node: asked.pop(node).result() for node in run.cluster.machines if asked[node].done()}
             run.sampled |= answers
             for node, status in answers.items():
                 if status and node in run.traced:
                     run.traced[node].set_role(status.role)
-            samples = tuple(meter.samples(began_ns, answers))
+            samples = tuple(map(elections.put_in_order, meter.samples(began_ns, answers)))
             run.observer.on_status(samples)
-            run.samples += samples if run.has_preconditions else ()
-            with contextlib.suppress(DirectoryError):  # a full disk is reported when the history is written
-                for sample in samples:
-                    file.append(msgspec.json.encode(sample))
+            for sample in samples:
+                _record(run, file, sample)
+            elections.follow(answers)
             await asyncio.sleep(max(0.0, EVERY_S - (run.clock.now_ns() - began_ns) / 1e9))
     finally:
-        await together(cancel_and_wait(task) for task in asked.values())
+        listeners.pop(id(run.system), None)
+        await together(cancel_and_wait(task) for task in (*asked.values(), *elections.polling.values()))
 
 
-async def _answer(run: RunContext, node: str, reported: set[type]) -> NodeStatus | None:
+def _validated(status: NodeStatus) -> NodeStatus:
+    return msgspec.convert(msgspec.to_builtins(status), NodeStatus)
+
+
+def _record(run: RunContext, file: LineFile, sample: StatusSample) -> None:
+    if run.has_preconditions:
+        bisect.insort(run.samples, sample, key=lambda recorded: recorded.at_ns)
+    with contextlib.suppress(DirectoryError):  # a full disk is reported when the history is written
+        file.append(msgspec.json.encode(sample))
+
+
+class _ElectionWatch:
+    """Records the changes of role and epoch between two regular samples, because a term can be very short.
+
+    It sees the answers that the nemesis gets. It also polls the nodes that do not follow the latest primary.
+    """
+
+    def __init__(self, run: RunContext, file: LineFile) -> None:
+        self._run, self._file = run, file
+        self._shown: dict[str, tuple[Role, int]] = {}
+        self._changed_ns: dict[str, int] = {}
+        self._bounds_ns: dict[str, tuple[int, int]] = {}
+        self._unsettled: set[str] = set()
+        self.polling: dict[str, asyncio.Task[None]] = {}
+        terms = run.system.contract().failover.election_terms
+        self._enabled = terms and not plugins.implements(run.system, System.report)
+
+    def note(self, node: str, status: NodeStatus | None) -> NodeStatus | None:
+        """Remember the answer for a regular sample at the moment when it arrives, and return it."""
+        if status is not None:
+            self._shown[node] = (status.role, status.epoch)
+        if node in self._changed_ns:
+            self._bounds_ns[node] = (self._changed_ns[node] + 1, self._run.clock.now_ns())
+        return status
+
+    def put_in_order(self, sample: StatusSample) -> StatusSample:
+        """Move a regular sample, which has the time of its round, between the node's earlier and later changes."""
+        earliest_ns, latest_ns = self._bounds_ns.pop(sample.node, (sample.at_ns, sample.at_ns))
+        return replace(sample, at_ns=min(max(sample.at_ns, earliest_ns), latest_ns))
+
+    def follow(self, answers: Mapping[str, NodeStatus | None]) -> None:
+        """Choose the nodes to poll until the next round, given the answers of this round."""
+        statuses = {node: status for node, status in answers.items() if status is not None}
+        if not self._enabled or not any(epoch for _, epoch in self._shown.values()):
+            return
+        listeners[id(self._run.system)] = self._record_change
+        self._unsettled = set(self._run.nodes)
+        if primary := primary_of(statuses):
+            following = (Role.REPLICA, statuses[primary].epoch)
+            self._unsettled -= {primary, *(node for node in statuses if self._shown[node] == following)}
+        for node in self._unsettled:
+            if node not in self.polling or self.polling[node].done():
+                self.polling[node] = asyncio.create_task(self._poll(node))
+
+    async def _poll(self, node: str) -> None:
+        while node in self._unsettled:
+            await asyncio.sleep(_ELECTION_EVERY_S)
+            with contextlib.suppress(Exception):  # the regular samples warn of an error in the adapter
+                await ask(self._run.system, (node,))
+
+    def _record_change(self, node: str, status: NodeStatus) -> None:
+        with contextlib.suppress(Exception):  # the regular samples warn of a malformed status
+            if self._shown.get(node) != (status.role, status.epoch):
+                (sample,) = LagMeter().samples(self._run.clock.now_ns(), {node: _validated(status)})
+                self._shown[node], self._changed_ns[node] = (status.role, status.epoch), sample.at_ns
+                _record(self._run, self._file, sample)
+
+
+async def _answer(
+    run: RunContext, node: str, reported: set[type], elections: _ElectionWatch
+) -> NodeStatus | None:
     """Return a node's status. An adapter error gives only a warning, because sampling must not end a run."""
     try:
         status = await ask_when_free(run.system, node)
-        return None if status is None else msgspec.convert(msgspec.to_builtins(status), NodeStatus)
+        return elections.note(node, None if status is None else _validated(status))
     except Exception as error:  # the system's code may raise anything
         if type(error) not in reported:
             reported.add(type(error))

@@ -1,7 +1,7 @@
 """Queries the status of nodes, and finds the most or least advanced replicas."""
 
 import asyncio
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from itertools import combinations
 from weakref import WeakValueDictionary
@@ -25,6 +25,9 @@ class _OpenRequests:
 
 _open = WeakValueDictionary[tuple[int, str], _OpenRequests]()
 """The pending requests, keyed by the system's id and the node. An entry is removed when its requests end."""
+
+listeners: dict[int, Callable[[str, NodeStatus], None]] = {}
+"""Functions that receive each node's answer to `ask`, keyed by the system's id. They must not raise."""
 
 
 async def ask(
@@ -78,7 +81,10 @@ async def _after_sample(system: System, node: str) -> tuple[str, NodeStatus | No
     try:
         await requests.sampling.acquire()
         requests.sampling.release()
-        return node, await _status(system, node)
+        status = await _status(system, node)
+        if status is not None and (listener := listeners.get(id(system))):
+            listener(node, status)
+        return node, status
     finally:
         requests.asking -= 1
 

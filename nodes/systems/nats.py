@@ -215,7 +215,8 @@ class NatsSystem(SystemWithBuild):
     def contract(self) -> api.Contract:
         """Return the guarantees: a majority of servers flush each acknowledged write, and reads may be stale."""
         mode = api.Mode.QUORUM if len(self.config.nodes) > 1 else api.Mode.ASYNC
-        return api.contract_for(mode, self.config.nodes, any_majority=True).with_reads(stale_reads=True)
+        contract = api.contract_for(mode, self.config.nodes, any_majority=True)
+        return contract.with_failover(election_terms=False).with_reads(stale_reads=True)
 
     async def settings(self, node: str) -> Sequence[api.ServerSetting]:
         stream = {"num_replicas": len(self.config.nodes)}

@@ -51,6 +51,7 @@ class _Guarantees(api.Options, frozen=True):
 
     failover: Literal["automatic", "manual"]
     k: Annotated[int, Meta(ge=1)] = 1
+    election_terms: bool | None = None
     lossy_switchover: bool = False
     any_majority: bool = False
     client_replicates: bool = False
@@ -115,6 +116,8 @@ class ProgramSystem(api.System):
             raise api.SettingError(
                 "contract.k", f"k must be less than the number of nodes, {len(contract.nodes)}"
             )
+        if given.election_terms is not None:
+            contract = contract.with_failover(election_terms=given.election_terms)
         contract = contract.with_copies(client_replicates=given.client_replicates)
         return contract.with_failover(reconnect_s=given.reconnect_s).with_reads(
             stale_reads=given.stale_reads,

@@ -119,9 +119,8 @@ class ZooKeeperSystem(SystemWithBuild):
 
     def contract(self) -> api.Contract:
         """Return the guarantees: writes are on the disks of a majority. Reads may be stale, even after `sync`."""
-        return api.contract_for(api.Mode.QUORUM, self.config.nodes, any_majority=True).with_reads(
-            stale_reads=True
-        )
+        contract = api.contract_for(api.Mode.QUORUM, self.config.nodes, any_majority=True)
+        return contract.with_failover(election_terms=False).with_reads(stale_reads=True)
 
     async def settings(self, node: str) -> Sequence[api.ServerSetting]:
         return describe_given(self._parameters, presets=_PRESETS, defaults={"forceSync": "yes"})

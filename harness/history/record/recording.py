@@ -121,7 +121,8 @@ class Recording:
     def statuses(self) -> tuple[StatusSample, ...]:
         """The samples of the nodes' status, in time order. Most simulated runs have none."""
         path = self.directory / STATUS_FILE
-        return tuple(sample for _, sample in json_lines.read(path, StatusSample)) if path.exists() else ()
+        samples = (sample for _, sample in json_lines.read(path, StatusSample)) if path.exists() else ()
+        return tuple(sorted(samples, key=lambda sample: sample.at_ns))
 
     def refuse_code(self) -> None:
         """Raise UsageError if checking the run would execute custom code, such as a checker in a `.py` file."""

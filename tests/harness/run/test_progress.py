@@ -1,7 +1,18 @@
 """The live view shows only statistics that the replies of the system support."""
 
+import asyncio
+import itertools
+from collections import Counter
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+
 from harness.api import NodeStatus, Role
+from harness.run import progress, status
 from harness.run.progress import LagMeter
+from harness.tasks import cancel_and_wait
+from tests.support.fakes.store import FakeSystem
 
 
 def test_lag_is_the_age_of_the_oldest_data_that_a_replica_lacks() -> None:
@@ -23,3 +34,69 @@ def test_lag_counts_what_a_replica_has_stored_but_not_applied() -> None:
     }
     samples = [list(meter.samples(second * 10**9, answers))[1] for second in range(3)]
     assert [(sample.offset, sample.lag_s) for sample in samples] == [(30, 0), (30, 1), (30, 2)]
+
+
+class Campaigning(FakeSystem):
+    """n2 follows n1, and n3 is a candidate whose epoch increases with every answer."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.asked = Counter[str]()
+        self.n2_role = Role.REPLICA
+
+    def contract(self) -> Any:
+        return super().contract().with_failover(election_terms=True)
+
+    async def status(self, node: str) -> NodeStatus:
+        self.asked[node] += 1
+        role = {"n1": Role.PRIMARY, "n2": self.n2_role, "n3": Role.UNKNOWN}[node]
+        return NodeStatus(role=role, epoch=self.asked[node] if node == "n3" else 1)
+
+
+def test_changes_between_two_regular_samples_are_recorded() -> None:
+    system, nodes = Campaigning(), ("n1", "n2", "n3")
+    run = Mock(system=system, nodes=nodes, cluster=Mock(machines=nodes), samples=[], sampled={}, traced={})
+    run.clock.now_ns.return_value = 0
+
+    async def main() -> None:
+        run.started = asyncio.Event()
+        run.started.set()
+        sampling = asyncio.create_task(progress.sample(run, Mock()))
+        async with asyncio.timeout(60):
+            while sum(sample.node == "n3" for sample in run.samples) < 4:
+                await asyncio.sleep(0.01)
+        system.n2_role = Role.PRIMARY
+        await status.ask(system, ("n2",))  # as the nemesis does
+        assert await cancel_and_wait(sampling) is None
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(progress, "EVERY_S", 3600)
+        asyncio.run(main())
+    assert [sample.epoch for sample in run.samples if sample.node == "n3"][:4] == [1, 2, 3, 4]
+    assert [sample.role for sample in run.samples if sample.node == "n2"] == [Role.REPLICA, Role.PRIMARY]
+    assert (system.asked["n1"], system.asked["n2"], status.listeners) == (1, 2, {})
+
+
+def test_a_regular_sample_is_recorded_after_a_change_that_preceded_its_answer() -> None:
+    class Overtaken(Campaigning):
+        async def status(self, node: str) -> NodeStatus:
+            if node == "n3" and (listener := status.listeners.get(id(self))):
+                listener(node, await super().status(node))
+            return await super().status(node)
+
+    run = Mock(
+        system=Overtaken(), nodes=(), cluster=Mock(machines=("n3",)), samples=[], sampled={}, traced={}
+    )
+    run.clock.now_ns = itertools.count(step=10**9).__next__
+
+    async def main() -> None:
+        run.started = asyncio.Event()
+        run.started.set()
+        sampling = asyncio.create_task(progress.sample(run, Mock()))
+        async with asyncio.timeout(60):
+            while len(run.samples) < 3:
+                await asyncio.sleep(0)
+        await cancel_and_wait(sampling)
+
+    asyncio.run(main())
+    assert [sample.epoch for sample in run.samples][:3] == [1, 2, 3]

@@ -1,0 +1,189 @@
+"""Checks in the status samples that an epoch has at most one primary, and that a node's epoch never decreases.
+
+A status is weaker evidence than a node event, so these observations are not violations:
+
+- The epoch 0, which a node shows while it starts, and an epoch that is the same throughout the run.
+- What an epoch that is derived from the log can explain. Such an epoch lags: a new primary shows its predecessor's
+  epoch until it applies its first entry, and a restarted node shows old epochs until it catches up.
+- The old role with the new epoch, or the reverse, because a status may not read both at the same moment.
+- The loss of an epoch that the node may not have used. A server must save an epoch only before it acts on it.
+- Anything after an operator's promotion, or after a fault that may have erased a saved epoch or vote.
+"""
+
+from collections.abc import Iterator
+from itertools import combinations, groupby, pairwise
+from operator import attrgetter
+
+from msgspec import Struct
+
+from checkers.evidence.facts import RunFacts
+from checkers.evidence.fault_effects import active_injections, crashed_nodes, proven_interval
+from checkers.evidence.primaries import SAMPLE_NS
+from checkers.evidence.text import at, last_fault, with_explanation
+from harness.api import Diagnosis, Effect, ExplanationStep, Finding, Medium, Mode, Role, decisive, violation
+from harness.history.history import Outcome
+
+CLAUSE = "unique-epochs"
+
+_SAVED_NS = 1_000_000_000
+"""A replica that has applied entries in an epoch for this long has saved the epoch, unless its disk was slow."""
+_LOADED_NS = 100_000_000
+"""A node must show a lower epoch for this long, because it may answer while it is still loading its state."""
+
+
+class _Period(Struct, frozen=True):
+    """A series of samples in which a node showed the same role and epoch."""
+
+    node: str
+    role: Role | None
+    epoch: int
+    first_ns: int
+    last_ns: int
+    advanced: bool
+    """Whether the node's log offset increased during the period."""
+
+
+class SampledEpochs:
+    """The epochs in the status samples of a run. `epochs` is empty if they cannot be checked."""
+
+    def __init__(self, facts: RunFacts) -> None:
+        self._facts, self._run, self._contract = facts, facts.run, facts.contract
+        end_ns = min((facts.forced_ns, *(promotion.from_ns for promotion in facts.promotions)))
+        samples = [sample for sample in self._run.statuses if sample.role and sample.at_ns < end_ns]
+        epochs = {sample.epoch for sample in samples if sample.epoch > 0}
+        self.epochs = epochs if len(epochs) > 1 and self._contract.failover.election_terms else set()
+        samples = sorted(samples, key=attrgetter("node")) if self.epochs else []
+        # An epoch that increases while the log does not change is not derived from the log.
+        self._independent_of_log = any(
+            before.node == after.node and 0 < before.epoch < after.epoch and before.offset == after.offset
+            for before, after in pairwise(samples)
+            if before.offset is not None
+        )
+        self._periods: dict[str, list[_Period]] = {}
+        for (node, role, epoch), group in groupby(samples, attrgetter("node", "role", "epoch")):
+            series = list(group)
+            advanced = (series[-1].offset or 0) > (series[0].offset or 0)
+            period = _Period(node, role, epoch, series[0].at_ns, series[-1].at_ns, advanced)
+            self._periods.setdefault(node, []).append(period)
+        self._terms = sorted(self._certain_terms(), key=attrgetter("first_ns"))
+
+    def violations(self) -> Iterator[Finding]:
+        """Yield the first case of two primaries in one epoch, and the first decrease of each node's epoch."""
+        for first, second in combinations(self._terms, 2):
+            rivals = first.epoch == second.epoch and first.node != second.node
+            if rivals and self._is_current(second) and not self._may_have_forgotten(second.first_ns):
+                title = f"epoch {first.epoch} had two primaries, {first.node} and {second.node}"
+                cause = "A node probably voted twice, because it had not saved its vote or its epoch."
+                yield self._violation(title, "two-primaries", first, second, cause)
+                break
+        yield from filter(None, map(self._find_decrease, self._periods))
+
+    def _certain_terms(self) -> Iterator[_Period]:
+        """Yield the periods as primary, except those that may combine a role and an epoch from two moments."""
+        for periods in self._periods.values():
+            doubtful = {
+                period
+                for before, after in pairwise(periods)
+                if before.role is after.role is Role.PRIMARY
+                and before.node not in crashed_nodes(self._run, before.last_ns, after.first_ns)
+                for period in (before, after)
+            }
+            for period in periods:
+                if period.role is Role.PRIMARY and period.epoch > 0:
+                    yield from [period] if period not in doubtful or self._acknowledged(period) else ()
+
+    def _acknowledged(self, period: _Period) -> bool:
+        """Return whether the node acknowledged a write that certainly began and ended in its period as primary."""
+        return period.role is Role.PRIMARY and any(
+            period.first_ns + SAMPLE_NS <= operation.call_ns <= (operation.return_ns or 0) <= period.last_ns
+            and self._run.workload.writes(operation)
+            for operation in self._run.history
+            if operation.node == period.node and operation.outcome is Outcome.OK
+        )
+
+    def _is_current(self, period: _Period) -> bool:
+        """Return whether the node really was in the epoch that it showed, and not in a later one."""
+        return self._independent_of_log or self._acknowledged(period)
+
+    def _may_have_forgotten(self, by_ns: int) -> set[str]:
+        """Return the nodes on which a fault may have erased an epoch or a vote without breaking a guarantee."""
+        flushes = (
+            self._contract.copies.replica_storage is Medium.DISK and self._contract.mode is not Mode.ASYNC
+        )
+        faults = active_injections(self._run.injections, since_ns=0, until_ns=by_ns + SAMPLE_NS)
+        return {
+            node for fault in faults if fault.has_effect(Effect.DISK_FAILED) for node in fault.targets
+        } | {
+            destruction.node
+            for destruction in self._facts.destructions
+            if destruction.from_ns <= by_ns + SAMPLE_NS and (destruction.disk or not flushes)
+        }
+
+    def _find_decrease(self, node: str) -> Finding | None:
+        for used, lower in combinations(self._periods[node], 2):
+            if not 0 < lower.epoch < used.epoch or node in self._may_have_forgotten(lower.first_ns):
+                continue
+            later = (period for period in self._periods[node] if period.first_ns >= lower.first_ns)
+            until_ns = max(period.last_ns for period in later if 0 < period.epoch < used.epoch)
+            lasted = until_ns >= max(lower.first_ns + _LOADED_NS, used.last_ns + SAMPLE_NS)
+            if lasted and (use := self._describe_use(used)) and self._is_current(lower):
+                title = f"the epoch of {node} decreased from {used.epoch} to {lower.epoch}"
+                cause = (
+                    f"{node} {use}, so it had to save epoch {used.epoch}. It can now vote twice in an epoch."
+                )
+                return self._violation(title, "forgotten", used, lower, cause)
+        return None
+
+    def _describe_use(self, period: _Period) -> str:
+        """Return the evidence that the node acted on the period's epoch, or "" if there is none."""
+        if period in self._terms:
+            return "was the primary"
+        faults = active_injections(self._run.injections, since_ns=period.first_ns, until_ns=period.last_ns)
+        slow = any(fault.has_effect(Effect.SLOWED, Effect.FLUSHES_STALLED, Effect.PAUSED) for fault in faults)
+        followed = period.role is Role.REPLICA and period.last_ns - period.first_ns >= _SAVED_NS
+        if followed and period.advanced and not slow:
+            return "applied writes as a replica"
+        for term in self._terms:
+            if term.epoch == period.epoch:
+                others = [node for node in self._contract.nodes if node != period.node]
+                if sum(self._may_have_voted(node, term) for node in others) <= len(self._contract.nodes) // 2:
+                    return f"must have voted for {term.node}, which had no majority without it"
+        return ""
+
+    def _may_have_voted(self, node: str, term: _Period) -> bool:
+        """Return false if the node was down throughout the election, or showed an earlier epoch after it."""
+        before = (period for period in self._periods[term.node] if period.last_ns < term.first_ns)
+        began_ns = max((period.last_ns for period in before if 0 < period.epoch < term.epoch), default=0)
+        kills = (fault for fault in self._run.injections if fault.has_effect(Effect.KILLED))
+        downtimes = filter(None, (proven_interval(kill) for kill in kills if node in kill.targets))
+        elected_ns = term.first_ns + SAMPLE_NS
+        if any(from_ns <= began_ns and elected_ns <= until_ns for from_ns, until_ns in downtimes):
+            return False
+        return not any(
+            0 < period.epoch < term.epoch
+            and period.last_ns > elected_ns
+            and node not in self._may_have_forgotten(period.first_ns)
+            for period in self._periods.get(node, ())
+        )
+
+    def _violation(self, title: str, kind: str, first: _Period, second: _Period, cause: str) -> Finding:
+        earlier, later = (
+            f"{period.node} reports epoch {period.epoch}" + " as the primary" * (period.role is Role.PRIMARY)
+            for period in (first, second)
+        )
+        sentence = f"At {at(first.first_ns)} {earlier}, but at {at(second.first_ns)} {later}. {cause}"
+        nodes = (first.node,) if first.node == second.node else self._contract.nodes
+        crashes = [fault for fault in self._run.injections if fault.has_effect(Effect.KILLED)]
+        faults = {
+            fault.id: fault for node in nodes for fault in last_fault(crashes, (node,), second.first_ns)
+        }
+        diagnosis = with_explanation(
+            Diagnosis(clause=CLAUSE, title=title, sentence=sentence),
+            ExplanationStep(first.first_ns, earlier),
+            *faults.values(),
+            decisive(second.first_ns, later, kind),
+        )
+        advice = (
+            "if the adapter's `epoch` is not an election term, set `election_terms` to false in its contract"
+        )
+        return violation(title, sentence, advice, diagnosis=diagnosis)

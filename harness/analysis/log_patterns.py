@@ -20,6 +20,17 @@ EXAMPLES = 5
 
 _LONGEST = 300
 
+_VARIABLE = re.compile(
+    r"(?<!\w)(?:/[\w.@-]+)+(?=/)|\b\w*\d\w*|\b[a-f]{8,}\b"
+    r"|\b(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun|Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec)\b"
+)
+
+
+def pattern_of(line: str) -> str:
+    """Return the start of a log line, with "#" in place of numbers, times, addresses, ids and directories."""
+    words = _VARIABLE.sub("#", " ".join(line[: 2 * _LONGEST].split()))
+    return re.sub(r"-?#(?:[ .,:/+#-]*#)?", "#", words)[: _LONGEST // 2]
+
 
 def search(logs: Mapping[str, Iterable[str]], patterns: Sequence[re.Pattern[str]], mask: Mask) -> CheckResult:
     """Search `logs`, which maps each log's name to its lines. Quote matching lines with their secrets masked.

@@ -1,6 +1,6 @@
 import pytest
 
-from harness.analysis.log_patterns import compile_patterns, logs_in, logs_of_run, search
+from harness.analysis.log_patterns import compile_patterns, logs_in, logs_of_run, pattern_of, search
 from harness.api.machine import LOG_CUT
 from harness.errors import UsageError
 from harness.masking import Mask
@@ -69,3 +69,17 @@ def test_only_the_first_matching_lines_are_shown():
 def test_an_invalid_regular_expression_is_a_usage_error():
     with pytest.raises(UsageError, match=r"--log-pattern \(: not a regular expression"):
         compile_patterns(["ok", "("])
+
+
+@pytest.mark.parametrize(
+    ("line", "pattern"),
+    [
+        ("1798632221.880 voted for 10.0.0.2:7001 in term 12\n", "# voted for # in term #"),
+        ("2026-01-05T10:00:00.123Z  peer 8e9e05c52164694d is at index -1", "# peer # is at index #"),
+        ("Mon Jan  5 10:00:00 2026 removed /tmp/runs/data/snap-0007.tmp", "# removed #/snap#.tmp"),
+        ("[fd00::2]:80 sent deadbeef " + "x" * 10**6, "[#]:# sent # " + "x" * 137),
+    ],
+    ids=["address", "id", "path", "long"],
+)
+def test_the_pattern_of_a_line_omits_what_varies_between_runs(line, pattern):
+    assert pattern_of(line) == pattern

@@ -1,22 +1,28 @@
-"""Searches the system's logs for patterns that the user forbids, such as a panic. Any match is a violation."""
+"""Searches the system's logs. A pattern that the user forbids is a violation. A sign of a crash is a warning."""
 
+import contextlib
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
-from harness.api.checker import CheckResult, inconclusive_finding, result_of, violation
+from harness.api.checker import CheckResult, RecordedRun, inconclusive_finding, result_of, violation
+from harness.api.injection import UNRELIABLE_DISK, Effect
 from harness.api.machine import LOG_CUT
+from harness.api.runbook import affected_nodes
 from harness.errors import DamagedError, UsageError
 from harness.history import json_lines
 from harness.history.record import node_events
 from harness.history.record.run_directory import LOGS
 from harness.masking import Mask
-from harness.text import plural
+from harness.text import escape_invisible, plural
 
 NAME = "log-patterns"
 
 EXAMPLES = 5
-"""The number of matching lines to show for each pattern."""
+"""The number of matching lines to show for each pattern, and of warnings for each run."""
+
+WARNING = "a server logged: "
+"""The start of each warning about a log."""
 
 _LONGEST = 300
 
@@ -24,12 +30,53 @@ _VARIABLE = re.compile(
     r"(?<!\w)(?:/[\w.@-]+)+(?=/)|\b\w*\d\w*|\b[a-f]{8,}\b"
     r"|\b(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun|Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec)\b"
 )
+_ALARMING = re.compile(
+    r"\b(FATAL(?!:  )|CRITICAL|PANIC|FTL)\b|level\W{1,4}(fatal|panic|critical)|^F\d{4} | C \| |\[[Ff]atal\]"
+    r"|\b(panic|[Ff]atal( error)?): |panicked at|[Aa]ssert(ion)?\b.* (?i:fail)|Check failed: |Exception in thread"
+    r"|Sanitizer: |runtime error: |DATA RACE|Segmentation fault|terminate called|(got|crashed by) signal:? \d"
+)
+"""PostgreSQL's `FATAL:`, which two spaces follow, is excluded because it ends only one session."""
+_STACK_TRACE = re.compile(r"Traceback \(most recent call last\)|\b(ERROR|SEVERE)\b")
+_EXCEPTION = re.compile(r"[\w.$]*(Error|Exception)\b")
+_ROUTINE = re.compile(
+    r"(?i:connect|socket|timeout|timed out|deadline|request failed|broken ?pipe|route ?to ?host|unreachable)"
+    r"|EOF|ClosedChannel|Interrupted|Cancell?ed"
+)
+"""The exceptions that partitions and kills cause in a correct server."""
 
 
 def pattern_of(line: str) -> str:
     """Return the start of a log line, with "#" in place of numbers, times, addresses, ids and directories."""
     words = _VARIABLE.sub("#", " ".join(line[: 2 * _LONGEST].split()))
     return re.sub(r"-?#(?:[ .,:/+#-]*#)?", "#", words)[: _LONGEST // 2]
+
+
+def find_warnings(run: RecordedRun, directory: Path, mask: Mask) -> list[str]:
+    """Return a warning for each of the first few patterns of alarming lines in the logs of a run's directory.
+
+    Nodes with a disk fault are expected to report errors. The last line of a crashed server is reported elsewhere.
+    """
+    broken = affected_nodes(run.injections, (Effect.DISK_FAILED, *UNRELIABLE_DISK))
+    seen, warnings = {pattern_of(crash.last_line) for crash in run.unexpected_exits}, list[str]()
+    for name, log in logs_in(directory / LOGS).items():
+        with contextlib.suppress(DamagedError):  # the verdict does not depend on the logs
+            for number, line in () if Path(name).parts[0] in broken else _alarming_lines(log):
+                if len(warnings) < EXAMPLES and (pattern := pattern_of(mask.text(line))) not in seen:
+                    seen.add(pattern)
+                    quote = mask.text(line.strip())[:_LONGEST]
+                    warnings.append(escape_invisible(f"{WARNING}{quote} ({LOGS}/{name}:{number})"))
+    return warnings
+
+
+def _alarming_lines(log: Iterable[str]) -> Iterator[tuple[int, str]]:
+    """Yield the number and the text of each alarming line. Of a stack trace, yield the line with the exception."""
+    heading = ""
+    for number, line in enumerate(log, start=1):
+        start = line[: 2 * _LONGEST]
+        exception = _EXCEPTION.match(start) and _STACK_TRACE.search(heading) and not _ROUTINE.search(start)
+        if exception or _ALARMING.search(start):
+            yield number, line
+        heading = heading if start[:1].isspace() else start
 
 
 def search(logs: Mapping[str, Iterable[str]], patterns: Sequence[re.Pattern[str]], mask: Mask) -> CheckResult:

@@ -13,7 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from harness import host, plugins
-from harness.analysis import checking, grouping, preconditions, statistics, step_preconditions
+from harness.analysis import checking, grouping, log_patterns, preconditions, statistics, step_preconditions
 from harness.analysis.checking import detect_damaged_history, out_of_memory, run_catching_errors
 from harness.analysis.grouping import steps_of
 from harness.api import System, checker, crash_loops
@@ -68,6 +68,9 @@ def analyze(recording: Recording, *, limits: Limits | None = None, live: bool = 
             return with_checks(unchecked_result(scenario, state, verdict), [check])
         with detect_damaged_history(run):
             result = _run_checks(run, recording, killed=killed)
+            if not assembly.is_simulator(scenario.backend):
+                alarms = log_patterns.find_warnings(run, recording.directory, recording.mask)
+                result = replace(result, warnings=(*result.warnings, *alarms))
             return replace(
                 result, system=name, version=state.version, server=state.server, settings=state.settings
             )

@@ -13,6 +13,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from harness import files
+from harness.analysis import log_patterns
 from harness.api.configuration import Measurement
 from harness.api.machine import describe_unexpected_exits
 from harness.batch import batch_directory
@@ -227,11 +228,15 @@ def _mixed_builds(batch: Batch) -> Iterator[str]:
 
 
 def _warnings(runs: Iterable[JournalEntry]) -> Iterator[str]:
-    test_cases = defaultdict(list)
+    test_cases, examples = defaultdict(list), dict[str, str]()
     for run in runs:
         exits = describe_unexpected_exits(run.summary.unexpected_exits)
-        for text in (*run.summary.warnings, *exits) if run.summary.directory else run.summary.caveats:
-            test_cases[text].append(run.test_case)
+        for text in (*run.summary.warnings, *exits):
+            if text.startswith(log_patterns.WARNING):  # one line stands for all lines with its pattern
+                pattern = log_patterns.pattern_of(text.rpartition(" (")[0])
+                test_cases[examples.setdefault(pattern, text)].append(run.test_case)
+            elif run.summary.directory or text in run.summary.caveats:
+                test_cases[text].append(run.test_case)
     for text, names in sorted(test_cases.items(), key=lambda item: -len(item[1])):
         where = names[0] if len(set(names)) == 1 else plural(len(set(names)), "test case")
         yield f"{plural(len(names), 'run')} in {where}: {text}"

@@ -1,10 +1,18 @@
 import pytest
 
-from harness.analysis.log_patterns import compile_patterns, logs_in, logs_of_run, pattern_of, search
-from harness.api.machine import LOG_CUT
+from harness.analysis.log_patterns import (
+    compile_patterns,
+    find_warnings,
+    logs_in,
+    logs_of_run,
+    pattern_of,
+    search,
+)
+from harness.api.machine import LOG_CUT, UnexpectedExit
 from harness.errors import UsageError
 from harness.masking import Mask
 from harness.verdict import Verdict
+from tests.support.checkers.recorded_runs import Script
 
 
 def test_a_log_line_that_matches_a_pattern_is_a_violation(tmp_path):
@@ -83,3 +91,59 @@ def test_an_invalid_regular_expression_is_a_usage_error():
 )
 def test_the_pattern_of_a_line_omits_what_varies_between_runs(line, pattern):
     assert pattern_of(line) == pattern
+
+
+def warnings(directory, text, script=None, **fields):
+    (directory / "logs/n1").mkdir(parents=True, exist_ok=True)
+    (directory / "logs/n1/server.log").write_text(f"started\n{text}\n")
+    return find_warnings((script or Script()).run(**fields), directory, Mask())
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "panic: tocommit(9) is out of range",
+        "fatal error: concurrent map writes",
+        "thread 'main' panicked at src/log.rs:7:5:",
+        "Traceback (most recent call last):\n  File 'a.py', line 1\n    f()\nKeyError: 7",
+        "12:00:00 ERROR [main] Unexpected state\njava.lang.IllegalStateException: gap in the log",
+        "server: log.c:7: append: Assertion `index > 0' failed.",
+        "==7==ERROR: AddressSanitizer: heap-use-after-free",
+        "2026-01-05 10:00:00,123 CRITICAL truncating applied entries",
+        '{"level":"fatal","msg":"the log has a gap"}',
+        "2026-01-05 10:00:00 UTC [7] PANIC:  could not locate a valid checkpoint record",
+    ],
+)
+def test_a_sign_of_a_crash_is_a_warning(tmp_path, text):
+    lines = text.splitlines()
+    assert warnings(tmp_path, text) == [f"a server logged: {lines[-1]} (logs/n1/server.log:{len(lines) + 1})"]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "2026-01-05 10:00:00 UTC [7] FATAL:  the database system is starting up",
+        "Traceback (most recent call last):\n  File 'a.py', line 1\nConnectionRefusedError: [Errno 111]",
+        "12:00:00 WARN [main] Cannot open a channel\njava.lang.IllegalStateException: closed",
+        "12:00:00 ERROR the error is not fatal",
+    ],
+)
+def test_routine_errors_give_no_warning(tmp_path, text):
+    assert warnings(tmp_path, text) == []
+
+
+def test_warnings_are_few_distinct_and_escaped(tmp_path):
+    first, *others = warnings(
+        tmp_path, "\n".join(f"FATAL \x1b[2J {word} {n}" for word in "abcdefgh" for n in (1, 2))
+    )
+    assert first == "a server logged: FATAL \\x1b[2J a 1 (logs/n1/server.log:2)"
+    assert [warning.split()[5] for warning in others] == list("bcde")
+
+
+def test_an_expected_or_already_reported_crash_gives_no_warning(tmp_path):
+    for node, count in (("n1", 0), ("n2", 1)):
+        script = Script()
+        script.injection("flush-error", node, at=1)
+        assert len(warnings(tmp_path, "panic: EIO", script)) == count
+    crash = UnexpectedExit(node="n1", process="server", at_ns=0, status=2, last_line="panic: EIO")
+    assert warnings(tmp_path, "panic: EIO", unexpected_exits=(crash,)) == []

@@ -59,3 +59,14 @@ def test_a_run_name_that_collides_with_a_retry_is_refused() -> None:
 
 def test_the_exit_codes_are_stable() -> None:
     assert [int(code) for code in ExitCode] == [0, 1, 2, 3, 64, 130]
+
+
+def test_log_warnings_are_grouped_by_pattern_even_if_their_runs_were_deleted() -> None:
+    texts = [
+        f"a server logged: CRITICAL gap at {index} (logs/n{index}/server.log:{index})" for index in (1, 2)
+    ]
+    runs = [
+        replace(PASSED, summary=replace(PASSED.summary, directory=None, warnings=(text, "something else")))
+        for text in texts
+    ]
+    assert TWICE.conclude(batch(*runs)).warnings == (f"2 runs in passed: {texts[0]}",)

@@ -300,6 +300,8 @@ async def _kill(subject: SystemUnderTest) -> str:
 async def _compare(subject: SystemUnderTest) -> str:
     system, others = subject.system, [node for node in subject.nodes if node != subject.killed]
     if not plugins.implements(system, System.compare):
+        if system.contract().failover.kind is not Failover.MANUAL:
+            return "`compare` is optional, because the system chooses its own primary"
         raise _Missing("without `compare`, Acked uses `status` to find the most advanced replica")
     if len(others) < 2:
         raise _Missing("comparing needs two replicas")
@@ -431,7 +433,7 @@ async def _order(subject: SystemUnderTest) -> str:
     manual = system.contract().failover.kind is Failover.MANUAL
     replicas = sorted((node for node in subject.nodes if node != subject.primary), key=subject.is_needed)
     if not (manual and plugins.implements(system, System.compare)) or len(replicas) < 2:
-        return "`compare` is not used to choose a replica for promotion"
+        return "Acked does not rank this system's replicas for a promotion"
     if not isinstance(cluster, api.Switch):
         raise StepUnsupportedError("this network cannot be partitioned")
     behind, ahead = replicas[:2]

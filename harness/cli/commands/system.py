@@ -54,6 +54,7 @@ def new(*, name: str) -> None:
     say(f"  acked system check ./{name}/system.py:{title}System")
     say(f"  acked run {name}/failover.yaml")
     say("Then change the places marked YOURS in system.py.")
+    say("If your system elects its own primary, as with Raft, start from docs/examples/raft instead.")
 
 
 @command.command()

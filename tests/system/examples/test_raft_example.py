@@ -1,0 +1,50 @@
+"""The Raft example, as the page prints it."""
+
+import json
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+DOCS = Path(__file__).parents[3] / "docs"
+SECTION = (
+    (DOCS / "how-to/write-an-adapter.md").read_text().split("## Test a Raft server")[1].split("\n## ")[0]
+)
+COMMANDS, *EXCERPTS = re.findall(r"```\w+\n(.*?)```", SECTION, re.DOTALL)
+CORRECT, WITH_BUG = COMMANDS.splitlines()
+
+
+def run(command: str, directory: Path, code: str = "") -> dict:
+    """Run a command of the page in a copy of the example, with `code` inserted into the server."""
+    example = shutil.copytree(DOCS / "examples/raft", directory / "raft")
+    server = example / "server.py"
+    server.write_text(server.read_text().replace("\nBUGS = ", f"\n{code}\nBUGS = "))
+    argv = [sys.executable, "-m", "harness", *shlex.split(command, comments=True)[1:], "--json"]
+    return json.loads(subprocess.run(argv, cwd=example, capture_output=True, timeout=300, check=False).stdout)
+
+
+def test_the_page_quotes_the_adapter() -> None:
+    adapter = (DOCS / "examples/raft/system.py").read_text()
+    assert EXCERPTS and [excerpt for excerpt in EXCERPTS if excerpt not in adapter] == []
+
+
+@pytest.mark.needs("machines")
+def test_the_correct_server_passes_and_a_critical_line_is_only_a_warning(tmp_path: Path) -> None:
+    result = run(CORRECT, tmp_path, 'print("CRITICAL for the test", flush=True)')
+    assert result["verdict"] == "passed"
+    assert "a server logged: CRITICAL for the test" in " ".join(result["warnings"])
+    assert (
+        "epochs checked"
+        in next(check for check in result["checks"] if check["checker"] == "durability")["summary"]
+    )
+
+
+@pytest.mark.needs("machines")
+def test_a_server_that_does_not_save_its_term_fails(tmp_path: Path) -> None:
+    result = run(WITH_BUG, tmp_path)
+    assert result["verdict"] == "failed"
+    assert "unique-epochs" in [cause["clause"] for cause in result["causes"]]

@@ -16,6 +16,7 @@ NAMED = {
     "harness/scenario/builtin/probe.py": "the probe is a plan of two faults",
     "harness/scenario/builtin/steps.py": "the steps that failures share",
     "harness/scenario/builtin/maintenance.py": "more failures",
+    "harness/scenario/builtin/elections.py": "it defines fault scenarios",
     "harness/verify/comparison.py": "the test cases of the comparison are scenarios, as the example scenarios are",
     "nodes/systems/mysql/system.py": "a system's own failures are explanations of several faults, too",
     "nodes/systems/compose/system.py": "it defines a fault scenario of its own",

@@ -62,11 +62,14 @@ def of_run(run: RecordedRun, recording: Recording) -> Iterator[PreconditionResul
     if due:
         writes = [op for op in run.history if op.process >= 0 and run.workload.writes(op)]
         observed = Observed(run.injections, writes, recording.statuses)
+        facts = []
         for precondition, injection, during, until_ns in sorted(due, key=lambda item: item[-1]):
             text = f"{_label(injection)} did not happen"
             never = PreconditionResult(that=precondition.that, met=False, text=text)
             fact = evaluate(precondition, injection, observed, min(until_ns, run.stopped_ns), during=during)
-            yield fact if fact and injection.injected_ns is not None else never
+            facts.append((precondition, fact if fact and injection.injected_ns is not None else never))
+        met = {precondition.that for precondition, fact in facts if precondition.by_chance and fact.met}
+        yield from (fact for _, fact in facts if fact.applies or fact.that not in met)
 
 
 def evaluate(
@@ -323,6 +326,31 @@ def _needed_room(window: _Window) -> PreconditionResult:
     return _took_effect(window)
 
 
+def _just_voted(window: _Window) -> PreconditionResult:
+    """Check that a fault took effect after the votes for a new primary, but before its first write."""
+    count = len(window.acknowledged())
+    text = f"the new primary had acknowledged {plural(count, 'write')} before {_label(window.injection)}"
+    return replace(window.fact(text, met=not count), applies=not count)
+
+
+def _longer_log(window: _Window) -> PreconditionResult:
+    """Check that an isolated primary has probably logged more writes than its successor.
+
+    Adapters report no log lengths. The estimate is the number of writes that were neither acknowledged nor refused
+    in the first `seconds`, when no successor can exist yet.
+    """
+    until_ns = window.from_ns + window.precondition.seconds * 1e9
+    sent = (
+        write for write in window.observed.writes if window.injection.from_ns <= write.call_ns <= until_ns
+    )
+    old = sum(write.outcome is Outcome.INFO or window.end_ns(write) > until_ns for write in sent)
+    new = len(window.acknowledged())
+    text = f"clients left {plural(old, 'write')} pending {window.when}, and a successor acknowledged {new}"
+    if new >= max(old, 1):
+        return replace(window.fact(f"{text}, so the old log was not longer", met=False), applies=False)
+    return window.fact(text, met=new > 0)
+
+
 def _label(injection: Injection) -> str:
     if injection.has_effect(Effect.SWITCHED_OVER):
         return f"the switchover to {', '.join(injection.targets)}"
@@ -341,4 +369,6 @@ _EVALUATORS: Mapping[PreconditionKind, Callable[[_Window], PreconditionResult]] 
     PreconditionKind.REBUILDING: _rebuilding,
     PreconditionKind.TOOK_EFFECT: _took_effect,
     PreconditionKind.NEEDED_ROOM: _needed_room,
+    PreconditionKind.JUST_VOTED: _just_voted,
+    PreconditionKind.LONGER_LOG: _longer_log,
 }

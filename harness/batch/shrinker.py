@@ -132,7 +132,7 @@ class _Shrinker:
     async def _fails_with(self, few: tuple[FaultStep, ...]) -> bool:
         """Run a subset of the fault steps, unless one of them refers to a step that was dropped."""
         dropped = {f"${step.bind}" for step in self.best.faults if step not in few}
-        valid = dropped.isdisjoint(step.target for step in few)
+        valid = all(dropped.isdisjoint(step.target_parts) for step in few)
         return valid and await self._fails(replace(self.best, faults=few))
 
     async def _cut_script(self) -> None:

@@ -157,7 +157,7 @@ def _describe_fault(group: str, name: str) -> _Draft:
         "effects": ", ".join(source.effects or ()),
         "example": f"faults: [{{{name}: {{{given}}}, at_s: 1, for_s: 2}}]",
     }
-    meaning = f"a node such as n2, $name, or one of {', '.join(ROLES)}; join several targets with +"
+    meaning = f"a node such as n2, $name, or one of {', '.join(ROLES)}; combine targets with + and -"
     target = OptionField("target", fault.target() if fault else "(the fault chooses)", meaning=meaning)
     own = (replace(field, name=f"{name}.{field.name}") for field in fields)
     return replace(entry, facts=facts, fields=[*own, target, *COMMON_STEP_FIELDS]), of_backend

@@ -24,6 +24,9 @@ async def wait_for(run: RunContext, targets: Targets, condition: Condition) -> N
             await run.writing.wait()
         case Condition.NEW_PRIMARY:
             await _new_primary(targets)
+        case Condition.VOTED:
+            targets.candidate = None
+            targets.candidate = await _candidate(run, targets)
         case Condition.CATCHING_UP | Condition.CAUGHT_UP:
             await _catch_up(run, targets, whole=condition is Condition.CAUGHT_UP)
         case Condition.OVERDUE:
@@ -59,6 +62,25 @@ async def _new_primary(targets: Targets) -> None:
             if status.role is Role.PRIMARY and newer:
                 return
         await asyncio.sleep(ASK_EVERY_S)
+
+
+async def _candidate(run: RunContext, targets: Targets) -> str:
+    """Wait until a majority has followed one node into a new epoch, and return that node.
+
+    Some systems show no epoch during an election. Wait for their new primary instead.
+    """
+    former, old_epoch, first = targets.primary, targets.epoch or 0, dict[int, str]()
+    while True:
+        statuses = {node: status for node, status in (await targets.statuses()).items() if node != former}
+        if primary := primary_of(statuses):
+            return primary
+        epoch = max((status.epoch for status in statuses.values()), default=0)
+        members = [node for node, status in statuses.items() if status.epoch == epoch > old_epoch]
+        if len(members) == 1:
+            first[epoch] = members[0]
+        elif epoch in first and run.system.contract().elects(members):
+            return first[epoch]
+        await asyncio.sleep(ASK_EVERY_S / 3)
 
 
 async def _catch_up(run: RunContext, targets: Targets, *, whole: bool) -> None:

@@ -50,6 +50,7 @@ repeated fault cannot stay in phase with something that the system does on every
 _MISSED = {
     Condition.ACKNOWLEDGED: "no write was acknowledged",
     Condition.NEW_PRIMARY: "no new primary took over",
+    Condition.VOTED: "no majority voted",
     Condition.CATCHING_UP: "the slowest replica did not start to catch up",
     Condition.OVERDUE: "no write became overdue",
     Condition.CAUGHT_UP: "not all replicas caught up",

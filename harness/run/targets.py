@@ -88,6 +88,8 @@ class Targets:
         """The last known primary."""
         self.epoch: int | None = None
         """The epoch of `primary`. It is unknown until `statuses` has seen a primary."""
+        self.candidate: str | None = None
+        """The node that was collecting votes when the condition `voted` last became true."""
         self._silent_s = silent_s
         self._runs = runs
         self._down = down
@@ -114,11 +116,19 @@ class Targets:
 
     async def resolve(self, target: str | None, draws: Draws, suits: Suits = _anyone) -> ResolvedTargets:
         """Return the nodes that `target` stands for. Raises NodeError if none is found within `PRIMARY_WAIT_S`."""
+        included, *exceptions = (target or "").split(" - ")
+        excluded = {node for part in exceptions for node in (await self.resolve(part, draws)).nodes}
+
+        async def qualifies(node: str) -> bool:
+            return node not in excluded and await suits(node)
+
         chosen: set[str] = set()
         resolved = ResolvedTargets(nodes=())
-        for part in target.split("+") if target else ():
-            resolved = await self._part(part.strip(), draws, suits, resolved)
-            chosen.update(resolved.nodes)
+        for part in included.split("+") if included else ():
+            resolved = await self._part(part.strip(), draws, qualifies, resolved)
+            chosen.update(set(resolved.nodes) - excluded)
+        if excluded and not chosen:
+            raise NodeError(f"{target} leaves no node to target")
         return replace(resolved, nodes=tuple(node for node in self._nodes if node in chosen))
 
     async def wait_until_suitable(self, nodes: Sequence[str], suits: Suits) -> None:
@@ -153,6 +163,10 @@ class Targets:
             nodes = (await self._unnamed())[: 1 if part == "next" else None]
         elif part == "new-primary":
             nodes = (await self._new_primary(),)
+        elif part == "candidate":
+            if self.candidate is None:
+                raise NodeError("there is no candidate, because no step has seen the condition `voted`")
+            nodes = (self.candidate,)
         elif part in ROLES or part in numbered_replicas(len(self._nodes)):
             return await self._role(part, draws, suits)
         else:

@@ -1,6 +1,7 @@
 """Defines `Scenario`, which contains everything that determines a run, and the steps of its fault plan."""
 
 import enum
+import re
 from collections.abc import Mapping
 from typing import Annotated, Any
 
@@ -23,6 +24,7 @@ ROLES = (
     "primary",
     "last-primary",
     "new-primary",
+    "candidate",
     "replica",
     "replicas",
     "spare",
@@ -59,6 +61,7 @@ class Condition(enum.StrEnum):
 
     ACKNOWLEDGED = "acknowledged"
     NEW_PRIMARY = "new-primary"
+    VOTED = "voted"
     CATCHING_UP = "catching-up"
     CAUGHT_UP = "caught-up"
     REPLICAS_RECOVERED = "replicas-recovered"
@@ -79,6 +82,8 @@ class PreconditionKind(enum.StrEnum):
     REBUILDING = "rebuilding"
     TOOK_EFFECT = "took-effect"
     NEEDED_ROOM = "needed-room"
+    JUST_VOTED = "just-voted"
+    LONGER_LOG = "longer-log"
 
 
 class Precondition(Struct, frozen=True, omit_defaults=True):
@@ -112,9 +117,14 @@ class Precondition(Struct, frozen=True, omit_defaults=True):
         )
 
     @property
+    def by_chance(self) -> bool:
+        """Whether the precondition depends on timing, so that a plan needs to meet it in only one of its steps."""
+        return self.that in (PreconditionKind.JUST_VOTED, PreconditionKind.LONGER_LOG)
+
+    @property
     def awaited(self) -> bool:
         """Whether a step can wait for the precondition. Some can be checked only after the fault is healed."""
-        return self.that not in (
+        return not self.by_chance and self.that not in (
             PreconditionKind.REPLACED,
             PreconditionKind.TOOK_EFFECT,
             PreconditionKind.NEEDED_ROOM,
@@ -143,7 +153,8 @@ class FaultStep(Struct, frozen=True, kw_only=True):
     otherwise: str | None = None
     """The fault to inject if the backend does not support `fault` (`or` in YAML). It gets no options."""
     target: str | None = None
-    """A role, a node, `$name` for the targets of an earlier step, or several of these joined by "+"."""
+    """A role, a node, `$name` for the targets of an earlier step, or several of these joined by "+".
+    Each target that follows " - " is left out."""
     at_s: float
     """The time of the injection, relative to the start of the clients."""
     for_s: float | None = None
@@ -166,6 +177,11 @@ class FaultStep(Struct, frozen=True, kw_only=True):
     bind: str | None = None
     """The name by which other steps refer to this step (`as` in YAML)."""
     options: Mapping[str, Any] = {}
+
+    @property
+    def target_parts(self) -> list[str]:
+        """The roles, nodes and names of steps that `target` mentions."""
+        return [part.strip() for part in re.split(r"\+| - ", self.target)] if self.target else []
 
     @property
     def longest_wait_s(self) -> float:

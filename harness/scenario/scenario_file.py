@@ -10,6 +10,7 @@ The field `faults` is a list of steps. Each step is one fault with its target an
 """
 
 import bisect
+import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
@@ -439,7 +440,7 @@ def _check_step(step: FaultStep, node: YamlNode, validator: Validator, scenario:
         validator.reject(node["or"], f"unknown fault{hint(step.otherwise, known)}")
     allowed = (*ROLES, *scenario.machine_names, "$name of an earlier step")
     undiscovered = scenario.compose and scenario.compose.others is None
-    for token in () if undiscovered else _tokens(step.target):
+    for token in () if undiscovered else step.target_parts:
         known_role = token in allowed or token in numbered_replicas(scenario.nodes)
         if not known_role and not token.startswith("$") and validator.valid("nodes"):
             validator.reject(node["target"], f"'{token}' is neither a role nor a node{hint(token, allowed)}")
@@ -457,7 +458,7 @@ def _check_names(steps: Sequence[FaultStep], nodes: Sequence[YamlNode], validato
                 message = f"a precondition refers to '{name}', but no step has that name"
                 validator.reject(nodes[index], message)
         target = nodes[index]["target"]
-        for token in _tokens(step.target):
+        for token in step.target_parts:
             if token.startswith("$") and token not in bound:
                 listing = hint(token, bound) or "; no step has a name (as: …)"
                 validator.reject(target, f"no step is called '{token}'{listing}")
@@ -477,6 +478,9 @@ def _repetitions(recurring: Sequence[tuple[FaultStep, Sequence[float]]]) -> list
         repeats = bisect.bisect_right(named.get(token, ()), at_s)
         return f"{token}.{repeats + 1}" if repeats else token
 
+    def retargeted(target: str, at_s: float) -> str:
+        return re.sub(r"\$[^\s+]+", lambda name: latest(name[0], at_s), target)
+
     def renamed(precondition: Precondition, at_s: float) -> Precondition:
         names = {"of": precondition.of, "since": precondition.since, "after": precondition.after}
         changes = {key: latest(f"${name}", at_s)[1:] for key, name in names.items() if name}
@@ -487,7 +491,7 @@ def _repetitions(recurring: Sequence[tuple[FaultStep, Sequence[float]]]) -> list
             step,
             at_s=at_s,
             bind=step.bind and f"{step.bind}.{number}",
-            target=step.target and "+".join(latest(token, at_s) for token in _tokens(step.target)),
+            target=step.target and retargeted(step.target, at_s),
             before=tuple(renamed(condition, at_s) for condition in step.before),
             during=tuple(renamed(condition, at_s) for condition in step.during),
         )
@@ -495,7 +499,3 @@ def _repetitions(recurring: Sequence[tuple[FaultStep, Sequence[float]]]) -> list
         for number, at_s in enumerate(times, start=2)
     ]
     return sorted(later, key=lambda step: step.at_s)
-
-
-def _tokens(target: str | None) -> list[str]:
-    return [token.strip() for token in target.split("+")] if target else []

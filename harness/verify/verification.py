@@ -257,7 +257,8 @@ class Verification(ListedRuns[VerifyRun]):
             if row.skipped:
                 yield test_case
             elif why := matrix.lacks(row.scenario, column):
-                self._not_applicable[column.name] = why
+                if why != matrix.NO_ELECTIONS or column.name in plan.named:  # that is not a gap in the test
+                    self._not_applicable[column.name] = why
             else:
                 # A `variant` is a fault of fixed duration. With longer timeouts, it might cause no failover.
                 cluster = row.scenario if column.variant else self._with_longer_timeouts(row.scenario)

@@ -19,6 +19,7 @@ from harness.api.planning import CustomFaultScenario
 from harness.api.runbook import PROMOTE
 from harness.api.system import SUCCESSOR, System
 from harness.scenario.builtin import probe
+from harness.scenario.builtin.elections import ELECTIONS
 from harness.scenario.builtin.maintenance import MAINTENANCE
 from harness.scenario.builtin.probe import PROBE
 from harness.scenario.builtin.steps import (
@@ -403,6 +404,7 @@ FAULT_SCENARIOS: Mapping[str, FaultScenario] = {
         steps=_disk_fills,
         small_files=True,
     ),
+    **ELECTIONS,
     **MAINTENANCE,
 }
 """The fault scenarios that are available for every system, by name."""

@@ -26,7 +26,7 @@ from harness.scenario import assembly, scenario_file
 from harness.scenario.assembly import in_matrix
 from harness.scenario.builtin import fault_scenarios, known_issues, probe, timeouts
 from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
-from harness.scenario.builtin.steps import FaultScenario, ScenarioTiming
+from harness.scenario.builtin.steps import FaultScenario, Group, ScenarioTiming
 from harness.scenario.overrides import Override
 from harness.scenario.scenario import (
     DEFAULT_BACKEND,
@@ -48,6 +48,8 @@ ENOUGH_WRITES = 50
 """How many writes must be acknowledged before the first fault, unless the user has chosen a low rate."""
 
 NO_FAILOVER = "the system needs an operator to fail over, but has no `promote` method"
+
+NO_ELECTIONS = "it needs a quorum of nodes that elect their primary"
 
 
 class Plan(Struct, frozen=True, kw_only=True):
@@ -237,9 +239,12 @@ def lacks(cluster: Scenario, column: MatrixColumn) -> str | None:
     if column.variant:
         return None
     fault_scenario, system = fault_scenarios.of_system(cluster.system)[column.name], assembly.system(cluster)
+    contract, operated = system.contract(), system.switchover_by == ReplicaGroup.OPERATOR
+    elects = Mode.QUORUM in system.modes and contract.failover.kind is Failover.AUTOMATIC and not operated
+    if fault_scenario.group is Group.ELECTIONS and not elects:
+        return NO_ELECTIONS
     if system.why_not_applicable(column.name, fault_scenario.nodes):  # `scenario` marks the test case
         return None
-    contract = system.contract()
     if len(contract.nodes) < fault_scenario.nodes:
         return f"it needs {fault_scenario.nodes} nodes with data"
     if (
@@ -324,7 +329,10 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: f
         workload_options={**cluster.workload_options, **_large_writes(cluster, fault_scenario)},
         recovery_s=max(cluster.recovery_s, 1.5 * (timing.contract.failover.reconnect_s or 0)),
         operation_timeout_s=max(cluster.operation_timeout_s, fault_scenario.operation_timeout_s),
-        clients=min(cluster.clients, fault_scenario.most_clients or cluster.clients),
+        rate=min(filter(None, (cluster.rate, fault_scenario.most_rate)), default=cluster.rate),
+        clients=max(
+            fault_scenario.least_clients, min(cluster.clients, fault_scenario.most_clients or cluster.clients)
+        ),
     )
 
 

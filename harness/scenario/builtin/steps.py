@@ -38,6 +38,7 @@ class Group(enum.StrEnum):
     CRASHES = "crashes"
     NETWORK = "network"
     DISKS = "disks"
+    ELECTIONS = "elections"
     MAINTENANCE = "maintenance"
 
 
@@ -100,7 +101,9 @@ class FaultScenario(Struct, frozen=True, kw_only=True):
     switchover: bool = False
     operation_timeout_s: float = 0.0
     """The minimum time for which clients wait for a reply."""
+    least_clients: int = 0
     most_clients: int | None = None
+    most_rate: float = 0.0
     small_files: bool = False
     """Whether to use small data files and long keys, so that the system soon needs more disk space."""
     ruled_out: Callable[[Contract], str] = lambda contract: ""

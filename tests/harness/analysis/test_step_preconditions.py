@@ -140,3 +140,23 @@ def test_a_wrong_precondition_is_refused(preconditions: str, message: str) -> No
         scenario_file.parse(
             f"name: x\nmode: sync\nfaults: [{{kill: {{}}, at_s: 1, before: {preconditions}}}]", "x"
         )
+
+
+@pytest.mark.parametrize(
+    ("seen", "met", "applies"),
+    [
+        pytest.param([in_vain(9, 10), ok(11, 70), ok(20, 21, "n2")], True, True, id="two against one"),
+        pytest.param([in_vain(10, 11), ok(20, 21, "n2")], False, False, id="equal lengths"),
+        pytest.param([in_vain(10, 11), in_vain(15, 16), ok(20, 21, "n2")], False, False, id="sent too late"),
+        pytest.param([in_vain(10, 11), ok(9, 9), ok(20, 21, "n2")], False, False, id="one was replicated"),
+        pytest.param(
+            [*[replace(ok(10, 11), outcome=Outcome.FAIL)] * 2, ok(20, 21, "n2")], False, False, id="refused"
+        ),
+        pytest.param([in_vain(10, 11)], False, True, id="no successor"),
+    ],
+)
+def test_a_log_is_longer_if_more_writes_were_pending_than_the_successor_acknowledged(
+    seen: list[Seen], met: bool, applies: bool
+) -> None:
+    result = fact(Precondition(PreconditionKind.LONGER_LOG, seconds=2), *seen)
+    assert (result.met, result.applies) == (met, applies)

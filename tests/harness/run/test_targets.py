@@ -85,6 +85,14 @@ def test_node_names_and_roles_resolve_to_nodes() -> None:
     assert resolve(system, "primary+n5 + n1") == ("n1", "n2", "n5")
 
 
+def test_nodes_can_be_left_out_of_a_target() -> None:
+    system = cluster()
+    assert resolve(system, "all - primary - n1+n5") == ("n3", "n4")
+    assert {resolve(system, "replica - n1+n3+n4", seed) for seed in range(5)} == {("n5",)}
+    with pytest.raises(NodeError, match="leaves no node"):
+        resolve(system, "n2 - primary")
+
+
 def test_a_replica_that_the_primary_waits_for_is_not_spare() -> None:
     system = cluster()
     assert resolve(system, "spare") == ("n1", "n3")

@@ -20,6 +20,7 @@ from harness.history.record.result import PreconditionResult
 from harness.history.record.summary import FirstAttempt, summarize
 from harness.scenario import assembly, scenario_file
 from harness.scenario.builtin import matrix
+from harness.scenario.builtin.elections import ELECTIONS
 from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
 from harness.scenario.generated import scenarios
 from harness.scenario.generated.scenarios import FuzzTarget
@@ -235,7 +236,10 @@ def test_a_run_without_a_failover_does_not_meet_its_precondition(new_epoch, coun
     assert (result.met, result.applies) == expected
 
 
-@pytest.mark.parametrize("name", FAULT_SCENARIOS)
+OFFERED = [name for name in FAULT_SCENARIOS if name not in ELECTIONS]
+
+
+@pytest.mark.parametrize("name", OFFERED)
 @pytest.mark.parametrize("nodes", ["a", "ab", "abc"])
 def test_no_scenario_promotes_a_node_or_passes_without_the_failover_that_it_needs(name, nodes):
     scenario, kind = matrix.scenario(deployment(nodes), matrix.MatrixColumn(name), 1), FAULT_SCENARIOS[name]
@@ -248,7 +252,7 @@ def test_no_scenario_promotes_a_node_or_passes_without_the_failover_that_it_need
     assert bool(required & {"replaced", "successor"}) == (kind.failover and not scenario.does_not_apply)
 
 
-@pytest.mark.parametrize("name", FAULT_SCENARIOS)
+@pytest.mark.parametrize("name", OFFERED)
 def test_with_manual_failover_each_scenario_that_needs_one_promotes_the_most_advanced_replica(name):
     scenario = matrix.scenario(deployment(failover="manual"), matrix.MatrixColumn(name), 1)
     assert scenario_file.parse(scenario_file.dump(scenario), "saved") == scenario

@@ -12,6 +12,7 @@ from harness.errors import UsageError
 from harness.scenario import overrides
 from harness.scenario.assembly import in_matrix
 from harness.scenario.builtin import matrix
+from harness.scenario.builtin.elections import ELECTIONS
 from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS, usual
 from harness.scenario.builtin.matrix import Plan
 from harness.scenario.scenario import Scenario
@@ -198,6 +199,7 @@ def test_each_test_case_is_the_same_on_each_backend() -> None:
             "automatic",
             "primary-destroyed primary-isolated replicas-down replica-lags flush-pending "
             "primary-paused logs-diverge"
+            " voter-crashes majority-restarts longer-log-returns"
             " switchover replicas-stopped stale-node-returns replica-rebuilt",
         ),
         (Mode.ASYNC, 2, "manual", "replica-lags"),
@@ -215,9 +217,16 @@ def test_a_fault_scenario_that_needs_more_nodes_with_data_is_not_applicable_and_
         f"{lacking}: it needs " if nodes > 1 else f"Acked left out {len(lacking.split())} "
     )
     assert {run.fault for run in suite.runs if not run.skipped} == set(usual(FAULT_SCENARIOS)).difference(
-        lacking.split()
+        lacking.split(), ELECTIONS
     )
     assert not any(run.skipped for run in suite.runs)
+
+
+def test_a_system_without_elections_is_told_about_their_scenarios_only_on_request() -> None:
+    plan = Plan(system="redis", modes=ASYNC)
+    assert not any("voter-crashes" in line for line in not_applicable(Verification(plan)))
+    with pytest.raises(UsageError, match="voter-crashes cannot run: it needs a quorum"):
+        Verification(matrix.select_scenarios(plan, ["voter-crashes"]))
 
 
 def test_only_a_full_disk_gets_long_keys_and_only_if_the_system_takes_them() -> None:
@@ -259,7 +268,8 @@ def test_a_named_mode_that_the_system_lacks_is_skipped_with_the_reason() -> None
 def test_a_system_adds_its_own_fault_scenarios_around_the_destruction_of_the_primary() -> None:
     runs = Verification(Plan(system="mariadb", modes=(Mode.SEMI_SYNC,))).runs
     faults = {run.fault: run.scenario.faults for run in runs if run.fault}
-    assert list(faults) == [*usual(FAULT_SCENARIOS), "late-replicas-restart", "late-replicas-lose-power"]
+    built_in = (name for name in usual(FAULT_SCENARIOS) if name not in ELECTIONS)
+    assert list(faults) == [*built_in, "late-replicas-restart", "late-replicas-lose-power"]
     late, *loss, restart, promotion = faults["late-replicas-restart"]
     assert [each.fault for each in (late, *loss, restart)] == ["operate", "power-cut", "disk-loss", "kill"]
     assert restart.at_s + (restart.for_s or 0) < promotion.at_s

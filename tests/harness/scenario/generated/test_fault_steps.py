@@ -92,6 +92,7 @@ def test_some_plans_are_chains_and_these_wait_for_every_condition(monkeypatch: p
     assert {step.when or step.until for plan in plans for step in plan} == {None, *Condition} - {
         Condition.REPLICAS_RECOVERED,
         Condition.OVERDUE,
+        Condition.VOTED,
     }
     assert any((step.target, step.when) == ("holder", "acknowledged") for plan in plans for step in plan)
 

@@ -1,0 +1,92 @@
+"""Tests that the election scenarios create their situations on the simulated store, and where they apply."""
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from harness.api import Injection, Mode
+from harness.api.events import Elected, Truncated
+from harness.history.record.recording import Recording
+from harness.run import lifecycle
+from harness.scenario import scenario_file
+from harness.scenario.builtin import matrix
+from harness.scenario.builtin.elections import ELECTIONS
+from harness.scenario.builtin.matrix import MatrixColumn
+from harness.scenario.scenario import FaultStep, Precondition, PreconditionKind, Scenario
+from harness.verdict import Verdict
+from tests.support.effort import size
+
+CLUSTER = Scenario(name="x", mode=Mode.QUORUM, backend="sim", rate=30, time_limit_s=4)
+
+
+def simulate(directory: Path, name: str, nodes: int) -> tuple[dict[str | None, Injection], list[Any]]:
+    """Run a scenario that must pass. Return its injections by name, and the events of the nodes."""
+    scenario = matrix.scenario(replace(CLUSTER, nodes=nodes), MatrixColumn(name), seed=1)
+    assert scenario_file.parse(scenario_file.dump(scenario), "saved") == scenario
+    result = lifecycle.perform(recording := Recording(directory, scenario))
+    assert result.verdict is Verdict.PASSED, result.headline
+    return {injection.name: injection for injection in result.injections}, list(recording.reports.events)
+
+
+@pytest.mark.parametrize("nodes", size([3], [3, 5]))
+def test_the_voters_crash_while_their_votes_are_on_the_way_to_the_winner(tmp_path: Path, nodes: int) -> None:
+    named, events = simulate(tmp_path, "voter-crashes", nodes)
+    old, voters, winner = named["old-1"], named["voters-1"], named["winner-1"]
+    election = [event for event in events if isinstance(event, Elected)][1]
+    assert len({*old.targets, *voters.targets, *winner.targets}) == nodes
+    assert winner.targets == (election.node,)
+    assert voters.injected_ns < election.at_ns < winner.injected_ns
+    assert old.until_ns < voters.healing_ns < winner.healing_ns
+
+
+@pytest.mark.parametrize("nodes", size([5], [3, 5]))
+def test_each_smallest_majority_includes_the_nodes_that_were_absent(tmp_path: Path, nodes: int) -> None:
+    named, _ = simulate(tmp_path, "majority-restarts", nodes)
+    assert {injection.fault for injection in named.values()} == {"kill"}, "the page cache must survive"
+    returning: tuple[str, ...] = ()
+    for number in range(1, 5):
+        absent, restarted = named[f"absent-{number}"], named[f"majority-{number}"]
+        assert absent.primary in absent.targets and len(absent.targets) == nodes // 2
+        assert len({*restarted.targets, *returning} - {*absent.targets}) == nodes // 2 + 1
+        returning = absent.targets
+
+
+@pytest.mark.parametrize("nodes", size([3], [3, 5]))
+def test_the_longer_log_is_needed_for_an_election_and_is_truncated(tmp_path: Path, nodes: int) -> None:
+    named, events = simulate(tmp_path, "longer-log-returns", nodes)
+    old, new = named["old-1"], named["new-1"]
+    assert len({*old.targets, *new.targets}) == 1 + nodes // 2
+    truncation = next(event for event in events if isinstance(event, Truncated))
+    assert old.targets == (truncation.node,) and old.healing_ns < truncation.at_ns < new.healing_ns
+
+
+@pytest.mark.parametrize(("attempts", "applies"), [(["n2"], False), (["n2", "all"], True)])
+def test_one_attempt_must_create_the_situation(tmp_path: Path, attempts: list[str], applies: bool) -> None:
+    no_write = (Precondition(PreconditionKind.JUST_VOTED),)
+    steps = (
+        FaultStep(fault="kill", target=target, at_s=at_s, for_s=0.5, during=no_write)
+        for at_s, target in enumerate(attempts, 1)
+    )
+    result = lifecycle.perform(Recording(tmp_path, replace(CLUSTER, faults=tuple(steps))))
+    assert (result.verdict is Verdict.PASSED, result.applies) == (applies, applies)
+
+
+@pytest.mark.parametrize("name", ELECTIONS)
+@pytest.mark.parametrize(
+    ("fields", "offered", "applies"),
+    [
+        ({"system": "etcd"}, True, True),
+        ({"mode": Mode.ASYNC}, True, False),
+        ({"settings": {"failover": "manual"}}, False, False),
+        ({"system": "postgresql", "settings": {"failover": "automatic"}}, False, False),
+        ({"system": "patroni", "mode": Mode.SEMI_SYNC}, False, False),
+    ],
+)
+def test_only_a_quorum_that_elects_its_primary_is_tested(
+    name: str, fields: dict[str, Any], offered: bool, applies: bool
+) -> None:
+    cluster, column = replace(CLUSTER, backend="local", **fields), MatrixColumn(name)
+    assert (matrix.lacks(cluster, column) is None) is offered
+    assert (offered and not matrix.scenario(cluster, column, seed=1).does_not_apply) is applies

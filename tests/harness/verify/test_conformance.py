@@ -38,3 +38,13 @@ def test_only_the_step_with_the_mistake_is_wrong(
     wrong = [each for each in json.loads(capsys.readouterr().out)["steps"] if each["state"] == "wrong"]
     assert (code, [each["step"] for each in wrong]) == ((1, [step]) if step else (0, []))
     assert all(words in each["detail"] for each in wrong)
+
+
+@pytest.mark.parametrize(("failover", "state"), [("automatic", "ok"), ("manual", "missing")])
+def test_compare_is_missing_only_if_an_operator_fails_over(
+    failover: str, state: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    options = ["--set", "backend=sim", "--set", f"settings.failover={failover}", "--results", str(tmp_path)]
+    command_line.main(["system", "check", f"{ADAPTERS}:WithoutCompare", "--json", *options])
+    steps = json.loads(capsys.readouterr().out)["steps"]
+    assert [step["state"] for step in steps if step["step"] == "compare"] == [state]

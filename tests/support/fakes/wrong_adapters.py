@@ -120,3 +120,7 @@ class RoutedByStatus(ReferenceSystem):
 class NeverHandsOver(ReferenceSystem):
     async def switch_over(self, node: str) -> None:
         """Report a success, and do nothing."""
+
+
+class WithoutCompare(ReferenceSystem):
+    compare = System.compare

@@ -6,6 +6,7 @@ recurs with the same root cause. Runs on real machines are slow and never repeat
 shrinker only removes faults and lowers the time limit.
 """
 
+import itertools
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Protocol, TypeVar
@@ -27,6 +28,9 @@ TAIL_S = 0.2
 
 REAL_TAILS_S = (1, 4, 16, 64)
 """To shorten a run on real machines, the shrinker tries ending it this many seconds after its last injection."""
+
+PAUSE_S = 0.05
+"""On real machines, the shrinker first drops whole groups of faults, which longer pauses than this separate."""
 
 SCRIPT = "script"
 
@@ -106,6 +110,9 @@ class _Shrinker:
     async def shrink_real(self) -> None:
         await self._cut_tail()  # Shorten the run first, because that makes all later runs faster.
         faults = self.best.faults
+        # There are too few tries to drop the steps of a long plan one by one.
+        if 1 < len(groups := group_steps(faults)) < len(faults):
+            await minimize(groups, lambda few: self._fails_with(tuple(itertools.chain(*few))), self._spend)
         await self._drop_faults()
         if self.best.faults != faults:
             await self._cut_tail()
@@ -153,6 +160,18 @@ class _Shrinker:
         changed = replace(self.best, **changes)
         if changed != self.best and self._spend():
             await self._fails(changed)
+
+
+def group_steps(steps: Sequence[FaultStep]) -> list[list[FaultStep]]:
+    """Split a plan at each pause in which no fault is active."""
+    groups: list[list[FaultStep]] = []
+    end_s = -1.0
+    for step in steps:
+        if step.at_s > end_s + PAUSE_S:
+            groups.append([])
+        groups[-1].append(step)
+        end_s = max(end_s, step.at_s + (step.for_s or 0))
+    return groups
 
 
 def as_script(scenario: Scenario, recording: Path) -> tuple[Scenario, ...]:

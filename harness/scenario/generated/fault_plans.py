@@ -10,7 +10,8 @@ that coincide with each other or with the expiry of a timeout. There are also th
 - For a real database, a plan may begin by isolating the primary, which is the likeliest way to lose writes.
 - A *chain* is a sequence of steps that wait for events, such as an election.
 
-In the simulator, `Planner.enrich` then adds steps for situations that these plans rarely produce.
+In the simulator, `Planner.enrich` then adds steps for situations that these plans rarely produce. Real servers
+with majority elections get the plans of the module `rounds` instead.
 """
 
 from collections.abc import Iterator, Sequence
@@ -80,7 +81,9 @@ class Planner:
             steps = self._timed(steps[-1].at_s + FAILOVER_S, steps)
         else:
             steps = self._extended(at_s, [])
-        while long and (at_s := max(map(ends_at_s, steps))) + sum(step.wait_s or 0 for step in steps) < end_s:
+        while long and steps:
+            if (at_s := max(map(ends_at_s, steps))) + sum(step.wait_s or 0 for step in steps) >= end_s:
+                break
             steps = self._extended(at_s, steps)
         if draws.chance(OVERLAPPED):
             self._add_overlap(steps)

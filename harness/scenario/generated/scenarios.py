@@ -8,6 +8,7 @@ from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from harness import plugins
+from harness.api.capabilities import TracesFiles
 from harness.api.contract import Failover, Mode
 from harness.api.injection import Effect
 from harness.api.planning import Setup, SetupConstraints
@@ -29,6 +30,7 @@ from harness.scenario.generated.fault_steps import (
     possible,
     usual,
 )
+from harness.scenario.generated.rounds import Rounds
 from harness.scenario.scenario import DEFAULT_SYSTEM, SIMULATOR, Scenario
 
 SPAN_S = 10.0
@@ -39,6 +41,14 @@ LAST_S = 2.0
 
 RATE = 40.0
 NODES = 3
+
+REAL_LOADS = ((2.0, 8, 0.0), (3.0, 16, 0.0), (3.0, 16, 0.0), (4.0, 8, 0.7), (8.0, 16, 0.0))
+"""The choices of `pace`, `clients` and `quiet_s` for real servers. They take snapshots only after many writes."""
+REAL_TIMEOUTS_S = (0.3, 1.0, 1.0)
+"""The choices of `operation_timeout_s`. Impatient clients send more writes to a primary that is isolated."""
+
+ROUNDS_SHARE = 0.9
+"""A plan of rounds fills only this share of the span, because its waits extend the run."""
 
 KEEP_CLIENTS = 0.4
 """The fraction of scenarios that reuse a client, if possible, after one of its operations ends as `info`."""
@@ -110,6 +120,7 @@ def scenario(seed: int, fuzz_target: FuzzTarget) -> Scenario:
         backend=fuzz_target.backend,
         seed=seed,
         keep_clients=draws.chance(KEEP_CLIENTS),
+        trace_files=not simulated and TracesFiles.__name__ not in fuzz_target.lacking,
         generated=True,
         **setup,
     )
@@ -122,9 +133,11 @@ def scenario(seed: int, fuzz_target: FuzzTarget) -> Scenario:
     span_s = round(fuzz_target.span_s * timing.scale * (LONG_FACTOR if long else 1), 3)
     generated = replace(generated, time_limit_s=span_s, final_power_cut=cut and timing.final_cut)
     generated = fuzz_target.applied_to(generated)
-    faults = _planner(draws, generated, timing, fuzz_target, kinds).plan(long=long)
+    if timing.majorities and not simulated and (dense := _with_rounds(draws, generated, timing, fuzz_target)):
+        return dense
+    faults = Planner(_steps(draws, generated, timing, fuzz_target, kinds)).plan(long=long or not simulated)
     if faults and simulated and not fuzz_target.faults:
-        faults = _planner(draws, generated, timing, fuzz_target).enrich(faults)
+        faults = Planner(_steps(draws, generated, timing, fuzz_target)).enrich(faults)
     if faults and (simulated or any(step.longest_wait_s for step in faults)):
         # End the run soon after its last fault, because the remaining time would test little.
         last_s = fuzz_target.last_s * timing.scale
@@ -148,6 +161,23 @@ def with_promotions(scenario: Scenario) -> Scenario:
     return replace(scenario, faults=(*scenario.faults, *in_time))
 
 
+def _with_rounds(
+    draws: Draws, scenario: Scenario, timing: Timing, fuzz_target: FuzzTarget
+) -> Scenario | None:
+    """Return the scenario with a plan of rounds, or None if none of the faults can make a node unavailable."""
+    kinds = usual(fuzz_target.lacking)
+    basic = [kind for kind in kinds if in_fuzzing()[kind].crash or in_fuzzing()[kind].isolating]
+    few = fuzz_target.faults or (*basic, *draws.shuffled(kinds)[: draws.below(4)])
+    scenario = fuzz_target.applied_to(replace(scenario, time_limit_s=ROUNDS_SHARE * fuzz_target.span_s))
+    steps = _steps(draws, scenario, replace(timing, scale=1.0), fuzz_target, few)
+    if not steps.removing:
+        return None
+    faults = Rounds(steps, named=bool(fuzz_target.faults)).plan()
+    end_s = round(max(map(ends_at_s, faults)) + fuzz_target.last_s / 2, 3)
+    scenario = fuzz_target.applied_to(replace(scenario, time_limit_s=end_s))
+    return replace(scenario, faults=tuple(step for step in faults if step.at_s < scenario.time_limit_s))
+
+
 def _few_kinds(draws: Draws, mode: Mode, kinds: Sequence[str]) -> Sequence[str]:
     """Choose the kinds of fault for one plan.
 
@@ -164,7 +194,11 @@ def _setup(draws: Draws, seed: int, mode: Mode, kinds: Sequence[str], fuzz_targe
     space = plugins.load(System, fuzz_target.system)
     if not plugins.implements(space, System.draw_setup):
         workload = fuzz_target.workload or "append"
-        return Setup(nodes=fuzz_target.nodes or NODES, settings=fuzz_target.settings, workload=workload)
+        setup = Setup(nodes=fuzz_target.nodes or NODES, settings=fuzz_target.settings, workload=workload)
+        if assembly.is_simulator(fuzz_target.backend):
+            return setup
+        (pace, clients, quiet_s), timeout_s = draws.choice(REAL_LOADS), draws.choice(REAL_TIMEOUTS_S)
+        return replace(setup, pace=pace, clients=clients, quiet_s=quiet_s, operation_timeout_s=timeout_s)
     wanted = SetupConstraints(
         seed=seed,
         mode=mode,
@@ -181,8 +215,7 @@ def _setup(draws: Draws, seed: int, mode: Mode, kinds: Sequence[str], fuzz_targe
 def _timing(scenario: Scenario, fuzz_target: FuzzTarget) -> Timing:
     try:
         system = assembly.system(scenario)
-        can_promote = plugins.implements(system, System.promote)
-        manual = system.contract().failover.kind is Failover.MANUAL and can_promote
+        contract = system.contract()
     except SettingError:  # the invalid setting is reported when the scenario runs
         return Timing(timeouts_s=TIMEOUTS_S, lacking=fuzz_target.lacking)
     timeouts_s = tuple(each.seconds for each in system.timeouts if each.seconds <= LONGEST_S) or TIMEOUTS_S
@@ -194,8 +227,11 @@ def _timing(scenario: Scenario, fuzz_target: FuzzTarget) -> Timing:
     return Timing(
         timeouts_s=timeouts_s,
         scale=scale,
-        manual=manual,
-        degrades=system.contract().copies.degrades,
+        manual=contract.failover.kind is Failover.MANUAL and plugins.implements(system, System.promote),
+        majorities=(contract.mode, contract.failover.kind) == (Mode.QUORUM, Failover.AUTOMATIC)
+        and contract.spare > 0
+        and not contract.copies.quorum_shrinks,
+        degrades=contract.copies.degrades,
         triggers=system.triggers,
         careful=not plugins.implements(system, System.report),
         final_cut=POWER_CUT in possible(fuzz_target.lacking)
@@ -204,10 +240,10 @@ def _timing(scenario: Scenario, fuzz_target: FuzzTarget) -> Timing:
     )
 
 
-def _planner(
+def _steps(
     draws: Draws, scenario: Scenario, timing: Timing, fuzz_target: FuzzTarget, few: Sequence[str] = ()
-) -> Planner:
-    """Return a planner for the faults in `few`. If none is supported, use all faults of the fuzz target."""
+) -> StepGenerator:
+    """Return a generator for the faults in `few`. If none is supported, use all faults of the fuzz target."""
     operates = timing.manual and (fuzz_target.faults or not timing.careful)
     candidates = fuzz_target.faults or usual(fuzz_target.lacking)
     kinds = [kind for kind in candidates if operates or not in_fuzzing()[kind].operated]
@@ -218,4 +254,4 @@ def _planner(
             f"with these options"
         )
     chosen = [kind for kind in kinds if kind in few] or kinds
-    return Planner(StepGenerator(draws, chosen, scenario, timing, fuzz_target.last_s))
+    return StepGenerator(draws, chosen, scenario, timing, fuzz_target.last_s)

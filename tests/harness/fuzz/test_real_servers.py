@@ -104,3 +104,20 @@ def test_a_real_finding_is_shrunk_and_repeated(repeated: int, tmp_path: Path) ->
     shrunk = scenario_file.load(tmp_path / finding.shortest.file)
     assert (shrunk.system, shrunk.backend, len(shrunk.faults)) == ("redis", "local", 1)
     assert shrunk.time_limit_s <= shrunk.faults[0].at_s + 1.001
+
+
+def test_a_plan_of_rounds_is_shrunk_to_the_steps_that_a_finding_needs(tmp_path: Path) -> None:
+    fuzz_target = replace(target.fuzz_target(system="etcd"), lacking=tuple(ELSEWHERE))
+    seed = next(seed for seed in range(100) if len(scenarios.scenario(seed, fuzz_target).faults) > 20)
+    faults = scenarios.scenario(seed, fuzz_target).faults
+    needed = next(step for step in faults[8:] if step.target.startswith("all - "))
+
+    def rule(planned: PlannedRun) -> dict[str, Any]:
+        return LOST if needed in planned.scenario.faults else {}
+
+    suite = Fuzzing(fuzz_target, first=seed, limit=1)
+    (finding,) = run_suite(suite, tmp_path, RuledRuns(rule), shrink=math.inf).findings
+    shrunk = scenario_file.load(tmp_path / finding.shortest.file)
+    assert shrunk.faults == tuple(
+        step for step in faults if step == needed or f"${step.bind}" in needed.target_parts
+    )

@@ -1,0 +1,200 @@
+"""Generates dense fault plans for real servers in which any majority of the nodes can elect a primary.
+
+A majority hides the mistakes of a single node. For example, it does not matter that a node forgets its vote in a
+crash, unless another candidate asks for that vote. Random faults rarely create such a situation, and real servers
+are too slow to wait for it. A plan therefore consists of *rounds*. Each round makes some nodes lag or crash, and
+then removes other nodes, so that the cluster depends on the ones that lagged or crashed. A round ends when a write
+has been acknowledged. The steps wait for events, so a plan suits both short and long timeouts.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from msgspec.structs import replace
+
+from harness.api.capabilities import FILE_OPERATIONS, CrashPoints, Point, TracesFiles
+from harness.api.injection import Effect
+from harness.scenario.assembly import in_fuzzing
+from harness.scenario.generated.fault_steps import StepGenerator, effects, ends_at_s, possible
+from harness.scenario.scenario import Condition, FaultStep, numbered_replicas
+
+DELAY = "flaky"
+"""The fault that delays packets."""
+
+GAP_S = 0.01
+"""The time between two actions that follow each other at once."""
+
+RANDOM_STEP = 0.4
+"""The fraction of rounds that begin with a random fault other than a crash."""
+
+SUCCESSION = 0.3
+"""The probability that the primary is removed once more, while the nodes that a round has removed return."""
+
+_FREQUENT = (Point.WRITE, Point.FLUSH, Point.FLUSHED, Point.SEND)
+_RARE = (Point.RENAME, Point.RENAME, Point.CREATE, Point.CREATE, Point.DELETE, Point.TRUNCATE)
+"""The operations with which servers save votes, write snapshots and shorten their logs."""
+
+
+class Rounds:
+    """Generates one plan. At least one of the faults must be able to make a node unavailable.
+
+    `named` says whether the user chose the faults. A correct server may forget its votes and acknowledgements when
+    it loses its disk, and a round would then make it lose writes. Unless the user asked for that, a disk is erased
+    only at the end of the plan, when all nodes have caught up.
+    """
+
+    def __init__(self, steps: StepGenerator, *, named: bool) -> None:
+        self._steps, self._draws, self._timeout_s = steps, steps.draws, max(steps.timeouts_s)
+        self._erasing = [kind for kind in steps.kinds if Effect.DISK_LOST in effects(kind) and not named]
+        kinds = [kind for kind in steps.kinds if kind not in self._erasing]
+        self._removing = [kind for kind in steps.removing if kind in kinds]
+        self._crashing = [kind for kind in kinds if in_fuzzing()[kind].crash] or self._removing
+        self._random = [kind for kind in kinds if kind not in self._crashing] or kinds
+        self._delays = DELAY in (kinds if named else possible(steps.lacking))
+        self._isolating = list(steps.isolating) or self._removing
+        self._plan: list[FaultStep] = []
+        self._now_s = 0.2
+
+    def plan(self) -> tuple[FaultStep, ...]:
+        """Return the steps of as many rounds as fit into the run, but of at least one."""
+        draws = self._draws
+        openings = (
+            *(self._isolate_primary, self._crash_voters, self._crash_voters, self._crash_holder),
+            *(self._crash_replicas, self._interrupt_catch_up, self._interrupt_catch_up, self._crash_all),
+        )
+        while not self._plan or self._now_s < self._steps.end_s:
+            if draws.chance(RANDOM_STEP):
+                step = self._steps.step_of(draws.choice(self._random), self._now_s, self._steps.duration_s())
+                self._plan.append(replace(step, for_s=min(2.0, step.for_s or GAP_S)))
+                self._pass(GAP_S, self._plan[-1].for_s or GAP_S)
+            absent = draws.choice(openings)()
+            while draws.chance(SUCCESSION):
+                absent = self._remove_successor(absent)
+            self._end(absent, until=Condition.ACKNOWLEDGED)
+            self._pass(0.1, 0.5, 1.0)
+        for kind in self._erasing:
+            self._now_s = max(self._now_s, *(round(ends_at_s(step) + GAP_S, 3) for step in self._plan))
+            erased = self._begin(kind, draws.choice(("primary", "replica")), when=Condition.CAUGHT_UP)
+            self._plan[erased] = replace(self._plan[erased], optional=True)
+            self._end(erased, until=Condition.ACKNOWLEDGED)
+        return tuple(self._plan)
+
+    # Each of the following methods returns the index of the only step that it leaves active.
+
+    def _isolate_primary(self) -> int:
+        """Let the primary collect writes that it cannot replicate, and bring it back when its successor fails."""
+        return self._remove_successor(self._remove(self._minority("last-primary"), self._isolating))
+
+    def _remove_successor(self, absent: int) -> int:
+        """Remove the primary soon after its election or its first write, and end the step `absent`."""
+        self._pass(0.1)
+        when = self._draws.choice((Condition.NEW_PRIMARY, Condition.ACKNOWLEDGED, Condition.ACKNOWLEDGED))
+        successor = self._remove("last-primary", when=when)
+        self._end(absent)
+        return successor
+
+    def _crash_voters(self) -> int:
+        """Crash the primary, and then nodes that take part in the election. These must then elect a primary.
+
+        A packet delay lets the voters crash after their votes, but before they hear from the winner.
+        """
+        if not self._delays or self._draws.chance(0.3):
+            primary = self._remove(self._minority("last-primary"), self._crashing)
+            return self._depend_on(primary, self._crash(self._except("minority", primary), at_point=1))
+        delay_ms = min(250, round(80 * self._timeout_s))
+        delay = self._begin(DELAY, "all", {"delay_ms": delay_ms})
+        primary = self._remove(self._minority("last-primary"), self._crashing[:1])
+        self._plan[primary] = replace(self._plan[primary], quiet=True)  # its log must be as recent as theirs
+        voters = self._remove(
+            f"{self._except('all', primary)} - candidate", self._crashing, when=Condition.VOTED
+        )
+        self._pass(2 * delay_ms / 1000)  # the votes must reach the candidate
+        winner = self._depend_on(primary, voters)
+        self._end(delay)
+        return winner
+
+    def _crash_holder(self) -> int:
+        """Make a minority lag, and crash some of the other nodes, on whose logs the cluster must then rely."""
+        lagging = self._remove(self._minority("replica"))
+        self._pass(0.1, 0.5, 1.5)
+        return self._depend_on(lagging, self._crash(self._except("minority", lagging), at_point=0.7))
+
+    def _crash_replicas(self) -> int:
+        """Crash all replicas at once, and let them continue without the primary."""
+        return self._depend_on(self._crash("replicas", at_point=0.2))
+
+    def _crash_all(self) -> int:
+        """Crash all nodes, either at once or each at its own crash point."""
+        return self._crash("all", at_point=0.6)
+
+    def _interrupt_catch_up(self) -> int:
+        """Crash a node while it catches up or discards entries, and then remove the primary."""
+        lagging = self._remove(self._draws.choice(("replica", "last-primary")))
+        self._pass(0.3, 1.0, 2.0)
+        self._end(lagging, until=Condition.ACKNOWLEDGED)
+        self._end(self._crash(self._name(lagging), at_point=0.8, when=Condition.CATCHING_UP))
+        self._pass(GAP_S, 0.3)
+        return self._remove("last-primary")
+
+    def _depend_on(self, *absent: int) -> int:
+        """Remove all nodes that the steps `absent` have spared, and then end those steps in the given order."""
+        # A node that is only isolated still reports its role and still answers clients.
+        kinds = self._isolating if self._draws.chance(0.75) else self._removing
+        others = self._remove(self._except("all", *absent), kinds)
+        lead_s = self._timeout_s * self._draws.choice(
+            (0.0, 0.2, 0.3)
+        )  # the first to return should time out first
+        for step in absent:
+            self._pass(lead_s * (step != absent[0]))
+            self._end(step)
+        return others
+
+    def _crash(self, target: str, *, at_point: float, when: Condition | None = None) -> int:
+        """Crash `target` at a crash point with the probability `at_point`, and otherwise when `when` is true."""
+        draws, lacking = self._draws, self._steps.lacking
+        kind = draws.choice(self._crashing)
+        if CrashPoints.__name__ in lacking or not (in_fuzzing()[kind].crash and draws.chance(at_point)):
+            return self._remove(target, [kind], when=when)
+        frequent, rare = draws.choice(_FREQUENT).value, draws.choice(_RARE)
+        points = [{"at": frequent}]
+        if TracesFiles.__name__ not in lacking:
+            done = FILE_OPERATIONS[rare].value
+            points += ({"at": rare.value}, {"at": done}, {"at": frequent, "after": done})
+        count, within_s = 1 + draws.below(draws.choice((2, 2, 6))), min(20.0, 1 + self._timeout_s)
+        return self._begin(kind, target, {**draws.choice(points), "count": count, "within_s": within_s})
+
+    def _remove(self, target: str, kinds: Sequence[str] = (), *, when: Condition | None = None) -> int:
+        """Make `target` unavailable with one of `kinds`, or by default with any fault that can do so."""
+        kind = self._draws.choice(kinds or self._removing)
+        options = dict(self._steps.isolating.get(kind, {}))
+        if "shape" in options:  # the next step must not wait for the pings that confirm the partition
+            options["brief"] = True
+        return self._begin(kind, target, options, when=when)
+
+    def _begin(
+        self, kind: str, target: str, options: Mapping[str, Any] = {}, when: Condition | None = None
+    ) -> int:
+        self._plan.append(FaultStep(fault=kind, target=target, at_s=self._now_s, when=when, options=options))
+        self._pass(GAP_S)
+        return len(self._plan) - 1
+
+    def _end(self, index: int, until: Condition | None = None) -> None:
+        if until:  # replies that were on their way when the last action was taken must not end the wait
+            self._pass(0.1)
+        step = replace(self._plan[index], for_s=round(self._now_s - self._plan[index].at_s, 3), until=until)
+        self._plan[index] = replace(step, wait_s=1 + 2 * self._timeout_s) if step.when or until else step
+        self._pass(GAP_S)
+
+    def _pass(self, *choices_s: float) -> None:
+        self._now_s = round(self._now_s + self._draws.choice(choices_s), 3)
+
+    def _name(self, index: int) -> str:
+        self._plan[index] = replace(self._plan[index], bind=f"f{index}")
+        return f"$f{index}"
+
+    def _except(self, role: str, *indexes: int) -> str:
+        return " - ".join((role, *map(self._name, indexes)))
+
+    def _minority(self, role: str) -> str:
+        """Return a target that consists of `role` and of as many replicas as the cluster can also spare."""
+        return "+".join((role, *numbered_replicas((self._steps.nodes - 1) // 2)))

@@ -1,0 +1,103 @@
+"""Real servers with majority elections get dense plans, which respect the user's choice of faults."""
+
+from collections import Counter
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from harness.api.capabilities import BASIC_POINTS, FILE_OPERATIONS
+from harness.batch.shrinker import group_steps
+from harness.scenario import overrides, scenario_file
+from harness.scenario.generated import scenarios, target
+from harness.scenario.generated.fault_steps import ends_at_s
+from harness.scenario.scenario import Condition, FaultStep, Scenario
+from nodes.backends.local.backend import ELSEWHERE
+
+
+def generate(
+    *assignments: str, system: str = "etcd", lacking: tuple[str, ...] = (), seeds: int = 30, **options: Any
+) -> list[Scenario]:
+    changes = [overrides.of_set(assignment) for assignment in assignments]
+    fuzz_target = target.fuzz_target(system=system, changes=changes, **options)
+    fuzz_target = replace(fuzz_target, lacking=(*ELSEWHERE, *lacking))
+    return [scenarios.scenario(seed, fuzz_target) for seed in range(seeds)]
+
+
+def steps_of(generated: list[Scenario]) -> list[FaultStep]:
+    return [step for scenario in generated for step in scenario.faults]
+
+
+@pytest.mark.parametrize("nodes", [3, 5])
+def test_a_plan_has_many_faults_and_can_be_saved(nodes: int) -> None:
+    generated = generate(nodes=nodes, seeds=15)
+    assert len(steps_of(generated)) > 15 * len(generated)
+    for scenario in generated:
+        assert scenario_file.parse(scenario_file.dump(scenario), "generated") == scenario
+        assert max(map(ends_at_s, scenario.faults)) < scenario.time_limit_s
+
+
+@pytest.mark.parametrize("limit_s", [0.5, 60])
+def test_a_plan_fills_the_time_limit_of_the_user(limit_s: float) -> None:
+    for scenario in generate(f"time_limit_s={limit_s}", seeds=3):
+        assert scenario_file.parse(scenario_file.dump(scenario), "generated") == scenario
+        assert scenario.time_limit_s == limit_s and max(map(ends_at_s, scenario.faults)) > 0.9 * limit_s - 0.3
+
+
+@pytest.mark.parametrize("faults", [("kill", "partition"), ("pause",), ("disk-loss",), ("slow-disk",)])
+def test_only_the_named_faults_are_generated(faults: tuple[str, ...]) -> None:
+    generated = generate(faults=faults, seeds=10)
+    assert {step.fault for step in steps_of(generated)} == set(faults)
+    assert not any(scenario.final_power_cut for scenario in generated)
+
+
+def test_the_nodes_that_lagged_or_crashed_must_acknowledge_a_write_without_the_others() -> None:
+    checked = 0
+    for scenario in generate(faults=("kill", "partition")):
+        named = {f"${step.bind}": step for step in scenario.faults}
+        for others in (step for step in scenario.faults if (step.target or "").startswith("all - ")):
+            for absent in map(named.get, others.target_parts[1:]):
+                assert absent.at_s < others.at_s < ends_at_s(absent) < ends_at_s(others)
+            checked += others.until is Condition.ACKNOWLEDGED
+    assert checked > 30
+
+
+def test_a_disk_is_erased_only_when_the_other_faults_have_ended_and_all_nodes_have_caught_up() -> None:
+    plans = [scenario.faults for scenario in generate(seeds=60)]
+    erasing = [plan for plan in plans if any(step.fault == "disk-loss" for step in plan)]
+    assert erasing
+    for *earlier, last in erasing:
+        assert (last.fault, last.when, last.optional) == ("disk-loss", Condition.CAUGHT_UP, True)
+        assert all(step.fault != "disk-loss" and ends_at_s(step) < last.at_s for step in earlier)
+
+
+def test_crashes_use_the_points_that_the_backend_supports() -> None:
+    def points(*lacking: str) -> set[str]:
+        generated = generate(lacking=lacking, seeds=60)
+        assert {scenario.trace_files for scenario in generated} == {not lacking}
+        return {
+            step.options[name]
+            for step in steps_of(generated)
+            for name in step.options.keys() & {"at", "after"}
+        }
+
+    assert points() >= {*FILE_OPERATIONS, *FILE_OPERATIONS.values()} - {"written"}
+    assert set() < points("TracesFiles") <= set(BASIC_POINTS)
+    assert not points("TracesFiles", "CrashPoints")
+
+
+def test_a_plan_consists_of_several_groups_that_the_shrinker_can_drop() -> None:
+    sizes = Counter(len(group_steps(scenario.faults)) > 2 for scenario in generate())
+    assert sizes[True] > 5 * sizes[False]
+
+
+@pytest.mark.parametrize("system", ["redis", "galera"])
+def test_a_system_that_needs_an_operator_gets_no_rounds(system: str) -> None:
+    assert not any(" - " in (step.target or "") for step in steps_of(generate(system=system, seeds=10)))
+
+
+def test_clients_of_real_servers_write_more_and_some_are_impatient_or_pause() -> None:
+    generated = generate()
+    assert min(scenario.rate for scenario in generated) >= 2 * scenarios.RATE
+    assert {scenario.operation_timeout_s < 1 for scenario in generated} == {False, True}
+    assert {scenario.quiet_s > 0 for scenario in generated} == {False, True}

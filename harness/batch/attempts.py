@@ -95,6 +95,7 @@ class Attempts:
         entry = entry_of(planned, summary, directory, time.monotonic() - began_s)
         if entry.summary.directory and entry.summary.verdict is not summary.verdict:
             await asyncio.to_thread(_revise_reports, directory, entry.summary)
+        reached = reached or planned.read_coverage(directory, entry)
         return replace(entry, hung=hung, reached=reached, digest=digest)
 
     async def record(self, scenario: Scenario, directory: Path, left_s: float) -> None:

@@ -64,7 +64,7 @@ class JournalEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
     known_bad_for: str = ""
     """If the run is expected to lose writes, the name of the fault scenario in which its mode is unsafe."""
     reached: tuple[str, ...] = ()
-    """The states of the protocol simulator that this run was the first to reach."""
+    """The states of the protocol simulator or of fuzzed servers that this run was the first to reach."""
     digest: str = ""
     """The hash of a simulation's recording."""
     summary: RunSummary

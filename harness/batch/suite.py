@@ -11,6 +11,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from enum import Enum, auto
+from pathlib import Path
 from typing import Generic, Protocol, TypeVar
 
 from msgspec import Struct
@@ -74,6 +75,10 @@ class PlannedRun(Struct, frozen=True, kw_only=True):
     def annotate(self, entry: JournalEntry) -> JournalEntry:
         """Return the run's journal entry. A subclass can override this method to add its own data."""
         return entry
+
+    def read_coverage(self, directory: Path, entry: JournalEntry) -> tuple[str, ...]:
+        """Return the states that the run recorded in `directory` has reached, if the suite counts them."""
+        return ()
 
     def announce(self) -> str:
         """Return the line to print when the run starts, or an empty string to print nothing."""

@@ -7,6 +7,7 @@ import itertools
 import re
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
+from pathlib import Path
 from typing import Final
 
 from msgspec.structs import asdict, replace
@@ -14,10 +15,12 @@ from msgspec.structs import asdict, replace
 from harness.batch import conclusion
 from harness.batch.records import Batch, JournalEntry, by_test_case
 from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy
+from harness.fuzz import coverage
 from harness.history.record.batch_result import BatchResult, Section
 from harness.history.record.result import qualify
 from harness.randomness import Draws, derive
 from harness.report import overview
+from harness.scenario import assembly
 from harness.scenario.generated import scenarios
 from harness.scenario.generated.scenarios import FuzzTarget
 from harness.text import brief, plural
@@ -37,6 +40,11 @@ class FuzzResult(BatchResult, frozen=True, kw_only=True):
     acknowledged: int
 
 
+class _GeneratedRun(PlannedRun, frozen=True, kw_only=True):
+    def read_coverage(self, directory: Path, entry: JournalEntry) -> tuple[str, ...]:
+        return () if assembly.is_simulator(self.scenario.backend) else coverage.read(directory, entry)
+
+
 class Fuzzing:
     """Supplies the runs for `limit` seeds, starting at `first`. If `limit` is None, there is no limit.
 
@@ -50,6 +58,7 @@ class Fuzzing:
         self._first, self._limit, self._modes = first, limit, modes
         self._runs = plan_runs(fuzz_target, first=first, limit=limit)
         self.scenarios = [scenarios.scenario(first, fuzz_target)]
+        self._reached: set[str] = set()
 
     def next(self, left_s: float, busy: Collection[str]) -> PlannedRun | None:
         """Return the run for the next seed."""
@@ -57,8 +66,10 @@ class Fuzzing:
         return replace(planned, test_case=planned.scenario.mode.value) if planned and self._modes else planned
 
     def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
-        """Accept the result of a run."""
-        return entry
+        """Accept the result of a run. The journal gets only the states that no earlier run has reached."""
+        new = tuple(state for state in entry.reached if state not in self._reached)
+        self._reached.update(new)
+        return replace(entry, reached=new)
 
     def conclude(self, batch: Batch) -> FuzzResult:
         """Return the result. A test case is inconclusive only if none of its seeds was conclusive."""
@@ -83,7 +94,7 @@ def plan_runs(fuzz_target: FuzzTarget, *, first: int, limit: int | None = None) 
     """Yield a run for each of `limit` seeds, starting at `first`. If `limit` is None, there is no limit."""
     for seed in itertools.count(first) if limit is None else range(first, first + limit):
         once = Draws(derive(seed, "search")).below(TWICE)
-        yield PlannedRun(
+        yield _GeneratedRun(
             name=f"seed-{seed}",
             test_case=ANY_MODE,
             scenario=scenarios.scenario(seed, fuzz_target),
@@ -94,7 +105,7 @@ def plan_runs(fuzz_target: FuzzTarget, *, first: int, limit: int | None = None) 
 
 
 def summarize_seeds(result: BatchResult, runs: Sequence[JournalEntry]) -> BatchResult:
-    """Return `result` with the number of runs for each verdict, and the causes of errors and inconclusive runs."""
+    """Return `result` with the count of each verdict, the causes of missing verdicts, and what was reached."""
     return replace(
         result,
         # Fuzzing keeps too little data to estimate the probability of write loss.
@@ -103,7 +114,9 @@ def summarize_seeds(result: BatchResult, runs: Sequence[JournalEntry]) -> BatchR
         sections=(
             Section("Seeds with an error", tuple(_reasons(runs, Verdict.ERROR))),
             Section("Inconclusive seeds", tuple(_reasons(runs, Verdict.INCONCLUSIVE))),
+            coverage.summarize(runs),
         ),
+        warnings=(*coverage.warnings(runs), *result.warnings),
     )
 
 

@@ -135,7 +135,9 @@ def scenario(seed: int, fuzz_target: FuzzTarget) -> Scenario:
     generated = fuzz_target.applied_to(generated)
     if timing.majorities and not simulated and (dense := _with_rounds(draws, generated, timing, fuzz_target)):
         return dense
-    faults = Planner(_steps(draws, generated, timing, fuzz_target, kinds)).plan(long=long or not simulated)
+    # A real run is costly to start, so its plan fills it. Many careless promotions would make it inconclusive.
+    long = long or (timing.careful and not simulated)
+    faults = Planner(_steps(draws, generated, timing, fuzz_target, kinds)).plan(long=long)
     if faults and simulated and not fuzz_target.faults:
         faults = Planner(_steps(draws, generated, timing, fuzz_target)).enrich(faults)
     if faults and (simulated or any(step.longest_wait_s for step in faults)):

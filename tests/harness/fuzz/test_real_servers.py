@@ -110,7 +110,7 @@ def test_a_plan_of_rounds_is_shrunk_to_the_steps_that_a_finding_needs(tmp_path: 
     fuzz_target = replace(target.fuzz_target(system="etcd"), lacking=tuple(ELSEWHERE))
     seed = next(seed for seed in range(100) if len(scenarios.scenario(seed, fuzz_target).faults) > 20)
     faults = scenarios.scenario(seed, fuzz_target).faults
-    needed = next(step for step in faults[8:] if step.target.startswith("all - "))
+    needed = next(step for step in faults[8:] if (step.target or "").startswith("all - "))
 
     def rule(planned: PlannedRun) -> dict[str, Any]:
         return LOST if needed in planned.scenario.faults else {}

@@ -103,7 +103,10 @@ class SampledEpochs:
 
     def _is_current(self, period: _Period) -> bool:
         """Return whether the node really was in the epoch that it showed, and not in a later one."""
-        return self._independent_of_log or self._acknowledged(period)
+        since_ns = min(shown.first_ns for shown in self._periods[period.node] if shown.epoch == period.epoch)
+        # A winner enters its epoch just before it wins. An epoch that it showed long before may be lagging.
+        lagging = period.role is Role.PRIMARY and period.first_ns - since_ns > 2 * SAMPLE_NS
+        return (self._independent_of_log and not lagging) or self._acknowledged(period)
 
     def _may_have_forgotten(self, by_ns: int) -> set[str]:
         """Return the nodes on which a fault may have erased an epoch or a vote without breaking a guarantee."""

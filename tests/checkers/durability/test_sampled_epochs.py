@@ -116,6 +116,7 @@ def test_an_epoch_that_is_derived_from_the_log_may_lag():
     [
         {"n1": "P1 P1 P2 r2", "n2": "r1 u2 P2 P2"},
         {"n1": "P1 P1 r2 r2", "n2": "r1 P1 P2 P2"},
+        {"n1": "r1 P2 P2 - - -", "n2": "r1 r2 r2 u2 P2 u2"},
         {"n1": "r1 P2 - u0 u0 r0 r2"},
         {"n1": "r1 P2 - u1 r2 r2"},
         {"n1": "r1 u2 u3 u3 u3 u3 u3 u3 - u2 u2"},
@@ -124,6 +125,7 @@ def test_an_epoch_that_is_derived_from_the_log_may_lag():
     ids=[
         "old role",
         "old epoch",
+        "lagging epoch",
         "zero at the start",
         "still loading",
         "only a candidate",

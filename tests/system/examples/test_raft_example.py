@@ -18,11 +18,13 @@ COMMANDS, *EXCERPTS = re.findall(r"```\w+\n(.*?)```", SECTION, re.DOTALL)
 CORRECT, WITH_BUG = COMMANDS.splitlines()
 
 
-def run(command: str, directory: Path, code: str = "") -> dict:
-    """Run a command of the page in a copy of the example, with `code` inserted into the server."""
+def run(command: str, directory: Path, code: str = "", fault: str = "") -> dict:
+    """Run a command of the page in a copy of the example, with more code in the server and another fault."""
     example = shutil.copytree(DOCS / "examples/raft", directory / "raft")
     server = example / "server.py"
     server.write_text(server.read_text().replace("\nBUGS = ", f"\n{code}\nBUGS = "))
+    with (example / "restarts.yaml").open("a") as scenario:
+        scenario.write(fault)
     argv = [sys.executable, "-m", "harness", *shlex.split(command, comments=True)[1:], "--json"]
     return json.loads(subprocess.run(argv, cwd=example, capture_output=True, timeout=300, check=False).stdout)
 
@@ -33,8 +35,9 @@ def test_the_page_quotes_the_adapter() -> None:
 
 
 @pytest.mark.needs("machines")
-def test_the_correct_server_passes_and_a_critical_line_is_only_a_warning(tmp_path: Path) -> None:
-    result = run(CORRECT, tmp_path, 'print("CRITICAL for the test", flush=True)')
+def test_the_correct_server_survives_an_erased_disk_and_a_critical_line_is_a_warning(tmp_path: Path) -> None:
+    erase = "  - {disk-loss: {}, target: n3, at_s: 6, for_s: 0.3}\n"
+    result = run(CORRECT, tmp_path, 'print("CRITICAL for the test", flush=True)', erase)
     assert result["verdict"] == "passed"
     assert "a server logged: CRITICAL for the test" in " ".join(result["warnings"])
     assert (

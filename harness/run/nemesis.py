@@ -168,8 +168,11 @@ class FaultSchedule:
                 blank = _note_miss(blank, step, step.when)
             aim = fault.target() if step.target is None else step.target
             draws = Draws(derive(self.seed, "targets", id_))
-            with refuse_stray_cancellation("the search for targets"):
-                resolved = await unless(self._ending.wait(), self._find(aim, fault, draws))
+            # Writes during the search could undo what the preconditions have established.
+            paused = step.quiet and step.before and not step.when
+            async with self.rest(0) if paused else contextlib.nullcontext():
+                with refuse_stray_cancellation("the search for targets"):
+                    resolved = await unless(self._ending.wait(), self._find(aim, fault, draws))
         except Interrupted:
             self.log.record(_never_injected(blank, "the run ended before its targets were found"))
             return

@@ -150,8 +150,8 @@ def _timeout_s(timing: ScenarioTiming) -> float:
 
 
 def _attempts(timing: ScenarioTiming, most: int) -> int:
-    """Return the number of attempts. The reference store gets the minimum, which keeps its matrix short."""
-    return max(2, min(most, int(_ATTEMPTS_TIMEOUT_S / _timeout_s(timing)))) if timing.real else 2
+    """Return the number of attempts. The reference store gets half as many, which keeps its matrix short."""
+    return max(2, min(most, int(_ATTEMPTS_TIMEOUT_S / _timeout_s(timing) / (1 if timing.real else 2))))
 
 
 def _minority(timing: ScenarioTiming, primary: str) -> str:

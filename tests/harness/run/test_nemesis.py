@@ -1,4 +1,5 @@
 import asyncio
+import contextlib
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
@@ -20,7 +21,7 @@ from harness.run import targets
 from harness.run.fault_coordinator import FaultCoordinator
 from harness.run.nemesis import FaultSchedule
 from harness.run.targets import ResolvedTargets, Suits, Targets
-from harness.scenario.scenario import Condition, FaultStep
+from harness.scenario.scenario import Condition, FaultStep, Precondition, PreconditionKind
 from tests.support.fakes.store import FakeCluster, FakeSystem, KillFault
 
 
@@ -107,6 +108,22 @@ def test_the_end_of_the_run_ends_every_wait_for_a_condition(tmp_path: Path) -> N
     waiting = step(at_s=0.01, when=Condition.CAUGHT_UP, wait_s=3600)
     first, second = run_schedule([(holding, KillFault()), (waiting, KillFault())], tmp_path, steer)
     assert first.injection_proven and first.heal_proven and second.idle
+
+
+def test_a_quiet_step_pauses_the_clients_as_soon_as_its_preconditions_are_met(tmp_path: Path) -> None:
+    targets_known = []
+
+    async def steer(fake: FakeSchedule) -> None:
+        def rest(single_writes: int) -> contextlib.nullcontext[None]:
+            targets_known.append(bool(fake.log.injections))
+            return contextlib.nullcontext()
+
+        fake.schedule.rest = rest
+        await to_the_end(fake)
+
+    quiet = step(for_s=0.001, quiet=True, before=(Precondition(PreconditionKind.ACKNOWLEDGED),))
+    run_schedule([(quiet, KillFault())], tmp_path, steer)
+    assert targets_known == [False, True]
 
 
 def test_a_promotion_ends_at_once(tmp_path: Path) -> None:

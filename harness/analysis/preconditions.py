@@ -10,6 +10,7 @@ A violation that a checker finds makes the run fail regardless of these conditio
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 
+from harness.api.capabilities import SETUP, STARTING, CrashPoint, Point
 from harness.api.checker import CheckResult, Finding, RecordedRun, inconclusive_finding, result_of
 from harness.api.injection import Effect, Evidence, Injection
 from harness.api.machine import describe_unexpected_exits
@@ -72,6 +73,25 @@ def check_preconditions(
         summary += f", and {len(findings) - 1} more"
     counts = {"injections": len(injections), "proved": healed, "idle": idle}
     return result_of(NAME, summary, findings, statistics={"acknowledged_by_clients": acknowledged, **counts})
+
+
+def of_crash_points(points: Sequence[CrashPoint]) -> PreconditionResult:
+    """Return whether a search has cut the power at a crash point of a server that had finished starting."""
+    later = [point for point in points if point.role != SETUP]
+    tested = [point.role for point in later for _ in set(point.tested)]
+    met = bool(set(tested) - {STARTING})
+    text = f"the power was cut at {len(tested)} of the {2 * len(later)} moments just before or after a crash point"
+    if not points:
+        text = "the servers made no traceable file operation on their disks"
+    elif not met:
+        text += ", and never after a server had started"
+    elif not any(
+        point.at in (Point.CREATE, Point.RENAME, Point.DELETE) and point.role != STARTING for point in later
+    ):
+        text += (
+            "; no running server created, renamed or deleted a file, so snapshots were probably not tested"
+        )
+    return PreconditionResult(that="crash-points", met=met, text=text, applies=bool(points))
 
 
 def describe_crash(run: RecordedRun, acknowledged: int) -> str:
@@ -148,7 +168,7 @@ def _plan_findings(
     if (generated or optional) and faults and all(each.idle or _is_late(each, stopped_ns) for each in faults):
         missed = (what for injection in faults for what in _missed(injection.injected))
         yield inconclusive_finding("no fault had any effect while the clients ran", *missed)
-    if missing := planned - sum(fault.repeats is None for fault in faults):
+    if (missing := planned - sum(fault.repeats is None for fault in faults)) > 0:
         yield inconclusive_finding(f"{missing} of {planned} faults were never injected")
 
 

@@ -88,7 +88,7 @@ def unchecked_result(scenario: Scenario, state: RunState, verdict: Verdict) -> R
         nodes=scenario.nodes,
         faults=preconditions.tally(scenario.faults if state.skipped else (), ()),
         skipped=state.skipped,
-        applies=not scenario.does_not_apply,
+        applies=not (scenario.does_not_apply or (state.skipped and scenario.crash_points_s)),
         interrupted=state.interrupted,
         error=state.error,
         warnings=state.warnings,
@@ -181,6 +181,8 @@ def _check_before_truncation(run: RecordedRun, recording: Recording) -> Mapping[
 def _run_checks(run: RecordedRun, recording: Recording, *, killed: bool) -> RunResult:
     scenario, state, early = recording.scenario, recording.state, _check_before_truncation(run, recording)
     facts = tuple(dict.fromkeys(step_preconditions.of_run(run, recording)))
+    if scenario.crash_points_s and state:
+        facts += (preconditions.of_crash_points(state.crash_points),)
     measured = statistics.measure(run.history, run.workload, run.injections, state)
     optional = {number for number, step in enumerate(recording.steps) if step.optional}
     precondition_check = preconditions.check_preconditions(

@@ -6,7 +6,8 @@ separately. A `Link` is one direction of traffic. Packet counts never include Ac
 """
 
 import enum
-from collections.abc import Awaitable, Collection, Mapping, Sequence
+from asyncio import Future
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import NamedTuple, Protocol, runtime_checkable
 
@@ -162,10 +163,10 @@ class TracesFiles(Protocol):
     async def crash_points(self) -> Sequence[CrashPoint]:
         """Return what has been recorded. Raises HarnessError if the tracer has failed."""
 
-    async def freeze_at(self, moments: Sequence[Moment]) -> Awaitable[Moment]:
+    async def freeze_at(self, moments: Sequence[Moment], after: Moment | None = None) -> Future[Moment]:
         """Replace the trap, which also ends a freeze. The result completes when the processes are frozen.
 
-        The trap remains set while the machine restarts.
+        The trap remains set while the machine restarts. With `after`, it waits for that moment first.
         """
 
 

@@ -416,6 +416,9 @@ class System(Plugin):
     planted_bugs: Mapping[str, Bug] = {}
     """The deliberate bugs that the setting `bug` can enable, to test that Acked finds them."""
 
+    snapshot_settings: Mapping[str, Any] = {}
+    """Settings for the scenario `crash-points`. They should cause a snapshot every few hundred writes."""
+
     crash_settings: Mapping[str, Any] = {}
     """Settings for the full-disk scenario. They should make the server allocate new disk space quickly."""
 

@@ -205,7 +205,7 @@ def _limit_s(scenario: Scenario) -> float:
     # A run may wait for recovery twice: before and after a manual promotion.
     bounds_s = scenario.ready_s + scenario.time_limit_s + 2 * scenario.recovery_s
     bounds_s += scenario.final_power_cut * (2 * scenario.recovery_s + CATCH_UP_S + GRACE_S)
-    bounds_s += sum(step.longest_wait_s for step in scenario.faults)
+    bounds_s += sum(step.longest_wait_s for step in scenario.faults) + scenario.crash_points_s
     phases = 5 + 2 * len(scenario.faults) + 4 * scenario.final_power_cut
     return bounds_s + phases * assembly.patience_s(scenario) + CATCH_UP_S + GRACE_S
 

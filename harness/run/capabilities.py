@@ -15,7 +15,7 @@ from harness.api.fault import Fault
 from harness.api.machine import Cluster, MissingCapability
 from harness.api.system import System
 from harness.scenario import assembly
-from harness.scenario.scenario import NOTHING, FaultStep
+from harness.scenario.scenario import NOTHING, FaultStep, Scenario
 
 BUILT_IN: Mapping[Capability, str] = {
     capabilities.Killable: "machines whose processes can be killed",
@@ -39,6 +39,13 @@ BUILT_IN: Mapping[Capability, str] = {
     System.switch_over: "a system whose primary can hand over to a replica",
 }
 """How messages describe each built-in capability. Any other capability is shown by its class name."""
+
+
+def of_fields(scenario: Scenario) -> Mapping[Capability, str]:
+    """Return the capabilities that the fields of a scenario need, each with the name of the field."""
+    if scenario.crash_points_s:
+        return dict.fromkeys((capabilities.TracesFiles, capabilities.PowerControl), "crash_points_s")
+    return {capabilities.TracesFiles: "trace_files"} if scenario.trace_files else {}
 
 
 def needed(plan: Iterable[tuple[FaultStep, Fault]], system: System) -> frozenset[Capability]:

@@ -227,7 +227,7 @@ class RunContext:
 
     def _needs(self) -> frozenset[Capability]:
         needs = capabilities.needed(self.plan + self.final_plan, self.system)
-        return needs | {TracesFiles} if self.scenario.trace_files else needs
+        return needs.union(capabilities.of_fields(self.scenario))
 
     def _on_line(self, node: str, monotonic_ns: int, line: bytes) -> None:
         self.evidence.take(node, monotonic_ns, line)

@@ -7,7 +7,7 @@ from functools import partial
 from pathlib import Path
 
 from harness import files, host, plugins
-from harness.api import ConfigurableSystem, Generator, Machine, System, TracesFiles, runbook, wait_for_roles
+from harness.api import ConfigurableSystem, Generator, Machine, System, runbook, wait_for_roles
 from harness.api.generator import by_turns, rate, time_limit
 from harness.api.machine import LOG_CUT
 from harness.api.system import STATUS_S, DeployedSystem, find_unready, primary_of, set_up
@@ -15,7 +15,7 @@ from harness.api.workload import MOST_ATTEMPTS, reserve
 from harness.errors import NodeError
 from harness.history.record.run_directory import CONTRACT_FILE, LOGS
 from harness.randomness import derive
-from harness.run import capabilities, clients, conditions, final_reads
+from harness.run import capabilities, clients, conditions, crash_points, final_reads
 from harness.run.clients import ClientRunner
 from harness.run.context import RunContext
 from harness.run.interrupts import Interrupted, unless
@@ -41,8 +41,10 @@ def check_capabilities(run: RunContext) -> bool:
     run.state.skipped = run.scenario.does_not_apply or capabilities.lacking(
         run.plan + run.final_plan, cluster=run.cluster, system=run.system
     )
-    if run.scenario.trace_files and not run.state.skipped:
-        run.state.skipped = capabilities.why_lacking("trace_files", TracesFiles, run.cluster, run.system)
+    for capability, field in capabilities.of_fields(run.scenario).items():
+        run.state.skipped = run.state.skipped or capabilities.why_lacking(
+            field, capability, run.cluster, run.system
+        )
     if run.final_plan and plugins.implements(run.system, System.open_copy):
         run.state.skipped = (
             f"final_power_cut needs reads from running replicas, which {run.system.name} does not support"
@@ -143,7 +145,7 @@ async def run_clients(run: RunContext, generator: Generator) -> None:
     with run.phase("run"):
         schedule = new_schedule(run)
         run.schedules.append(schedule)
-        waits_s = sum(step.longest_wait_s for step in scenario.faults)
+        waits_s = sum(step.longest_wait_s for step in scenario.faults) + scenario.crash_points_s
         late_s = LATE_S if waits_s or (scenario.faults and not run.simulated) else 0.0
         overtime_s = waits_s + (len(scenario.faults) * run.patience_s or late_s)
         paced = by_turns(rate(generator, scenario.rate), int(scenario.quiet_s * 1e9))
@@ -201,6 +203,12 @@ def new_schedule(run: RunContext) -> FaultSchedule:
 async def _stop_after_faults(run: RunContext, runner: ClientRunner, schedule: FaultSchedule) -> None:
     await asyncio.sleep(run.scenario.time_limit_s)
     await schedule.reach(run.scenario.time_limit_s)
+    try:
+        if run.scenario.crash_points_s:
+            await schedule.heal_all()
+            await crash_points.Search(run, schedule).run()
+    except Exception as error:  # nothing awaits this task
+        run.fail(error)
     runner.stop()
 
 

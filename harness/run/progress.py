@@ -243,9 +243,6 @@ async def sample(run: RunContext, file: LineFile) -> None:
             await asyncio.wait(asked.values(), timeout=EVERY_S)
             answers = {node: asked.pop(node).result() for node in run.cluster.machines if asked[node].done()}
             run.sampled |= answers
-            for node, status in answers.items():
-                if status and node in run.traced:
-                    run.traced[node].set_role(status.role)
             samples = tuple(map(elections.put_in_order, meter.samples(began_ns, answers)))
             run.observer.on_status(samples)
             for sample in samples:
@@ -262,6 +259,8 @@ def _validated(status: NodeStatus) -> NodeStatus:
 
 
 def _record(run: RunContext, file: LineFile, sample: StatusSample) -> None:
+    if sample.role and sample.node in run.traced:
+        run.traced[sample.node].set_role(sample.role)
     if run.has_preconditions:
         bisect.insort(run.samples, sample, key=lambda recorded: recorded.at_ns)
     with contextlib.suppress(DirectoryError):  # a full disk is reported when the history is written

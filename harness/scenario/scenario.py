@@ -280,6 +280,8 @@ class Scenario(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """if the run passes, cut the power of all nodes, and then repeat the recovery, final reads and checks"""
     trace_files: bool = False
     """record the file operations of the servers as crash points; this needs the `local` backend"""
+    crash_points_s: float = 0.0
+    """after `time_limit_s`, keep cutting the power at untested crash points for at most this long"""
     does_not_apply: str = ""
     """why the scenario is not applicable to the mode; if set, the scenario is not run and does not count"""
     generated: bool = False

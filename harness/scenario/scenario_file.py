@@ -74,6 +74,7 @@ FIELDS: Readers = {
     "faults": None,
     "final_power_cut": fields.flag,
     "trace_files": fields.flag,
+    "crash_points_s": fields.number(least=0, most=3600),
     "does_not_apply": fields.text,
     "generated": fields.flag,
     "checkers": None,

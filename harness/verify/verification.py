@@ -28,6 +28,7 @@ from harness.history.record.summary import RunSummary
 from harness.report import batch_text, overview
 from harness.scenario import assembly, scenario_file
 from harness.scenario.builtin import fault_scenarios, matrix, timeouts
+from harness.scenario.builtin.fault_scenarios import CRASH_POINTS
 from harness.scenario.builtin.matrix import MatrixColumn, Plan
 from harness.scenario.builtin.probe import PROBE
 from harness.scenario.overrides import Override
@@ -41,6 +42,7 @@ from harness.verify.losses import count_losses, headline, losses_by_mode, probes
 from harness.verify.verify_run import VerifyRun
 
 _SIMULATED = "all runs used simulated machines, not real processes"
+_BY_STRICTNESS = (Mode.QUORUM, Mode.SYNC, Mode.HYBRID, Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY, Mode.ASYNC)
 
 
 class VerifyResult(BatchResult, frozen=True, kw_only=True):
@@ -74,6 +76,7 @@ class Verification(ListedRuns[VerifyRun]):
         test_cases = [
             test_case for mode in plan.modes or Mode if columns for test_case in self._row(mode, columns)
         ]
+        test_cases = list(self._with_one_search(test_cases))
         modes = tuple(
             dict.fromkeys(test_case.scenario.mode for test_case in test_cases if not test_case.skipped)
         )
@@ -142,6 +145,12 @@ class Verification(ListedRuns[VerifyRun]):
             run for name, run in self._ended.items() if name.startswith(explanation.FIX) and self._trials
         ]
         lines = tuple(f"{mode}: no failover was tested; {why}" for mode, why in without.items())
+        searched = tuple(
+            f"{run.name}: {fact.text}"
+            for _, run in done
+            for fact in run.preconditions
+            if fact.that == CRASH_POINTS
+        )
         result = super().conclude(batch)
         named = {
             run.test_case: run.fault
@@ -168,6 +177,7 @@ class Verification(ListedRuns[VerifyRun]):
             answer=losses_by_mode(self.runs, result.test_cases),
             sections=(
                 Section("Modes without a failover", () if plan.expect_no_loss else lines),
+                Section("Crash points", searched),
                 Section("Timeouts", tuple(self._timeout_notes)),
                 Section("How the scenarios were run", tuple(self._notes), detail=True),
                 Section("Not applicable to this cluster", self._describe_omitted(alone=alone)),
@@ -269,6 +279,19 @@ class Verification(ListedRuns[VerifyRun]):
                 self._notes |= dict.fromkeys(matrix.notes(cluster, column))
                 if not column.variant and column.name != PROBE:
                     self._timeout_notes |= dict.fromkeys(timeouts.describe(cluster))
+
+    def _with_one_search(self, runs: list[VerifyRun]) -> Iterator[VerifyRun]:
+        """Test the crash points only in the strictest mode, unless the user has named the scenario."""
+        modes = [run.scenario.mode for run in runs if run.fault == CRASH_POINTS and not run.skipped]
+        strictest = min(modes, key=_BY_STRICTNESS.index, default=None)
+        for run in runs:
+            why = f"it is slow, so it runs only in the mode {strictest} unless --scenario names it"
+            spared = (
+                run.fault == CRASH_POINTS
+                and run.fault not in self._plan.named
+                and run.scenario.mode != strictest
+            )
+            yield replace(run, scenario=replace(run.scenario, does_not_apply=why)) if spared else run
 
     def _with_longer_timeouts(self, cluster: Scenario) -> Scenario:
         longer = (

@@ -93,6 +93,7 @@ class EtcdSystem(SystemWithBuild):
     name = "etcd"
     client_class = EtcdClient
     key_bytes = 1500
+    snapshot_settings: Mapping[str, Any] = {"parameters": {"snapshot-count": 200}}
     disk_mb = 512  # etcd keeps five log files of 64 MB, and allocates a sixth in advance
     switchover_by = "etcd's move-leader"
     modes = (api.Mode.QUORUM,)

@@ -250,6 +250,7 @@ class ReferenceSystem(System):
     )
     unsafe_settings = ("code",)
     crash_settings: Mapping[str, Any] = {"segment_kb": 16}
+    snapshot_settings: Mapping[str, Any] = {"snapshot_kb": 4, "retain_kb": 0, "segment_kb": 16}
     probe_settings: Mapping[str, Any] = {"timeout_ms": 10_000}
     draw_setup = staticmethod(draw_setup)
     modes = tuple(Mode)

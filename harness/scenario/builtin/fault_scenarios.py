@@ -42,6 +42,8 @@ from harness.scenario.scenario import Condition, FaultStep, Precondition, Precon
 NONE = "none"
 """The baseline, which has no fault."""
 
+CRASH_POINTS = "crash-points"
+
 WITHOUT_FAULTS = frozenset((PROBE, NONE))
 """The scenarios in which no node fails. The *probe* only measures which nodes store a write before it is
 acknowledged."""
@@ -167,6 +169,11 @@ def _all_lose_power(timing: ScenarioTiming) -> Iterator[FaultStep]:
         # A deployment gets one cut, because a second can leave it unable to start, which would hide the loss.
         repeat=None if timing.failover_timeout_s else Repeat(times=4, within_s=8, pause_s=BRIEF_S),
     )
+
+
+def _restart_all(timing: ScenarioTiming) -> Iterator[FaultStep]:
+    """Show the tracer a recovery and an election."""
+    yield FaultStep(fault="power-cut", target="all", at_s=0, for_s=BRIEF_S, during=TOOK_EFFECT)
 
 
 def _primary_destroyed(timing: ScenarioTiming) -> Iterator[FaultStep]:
@@ -403,6 +410,16 @@ FAULT_SCENARIOS: Mapping[str, FaultScenario] = {
         asks="is a partial write acknowledged?",
         steps=_disk_fills,
         small_files=True,
+    ),
+    CRASH_POINTS: FaultScenario(
+        group=Group.DISKS,
+        what="the power fails just before or after each distinct file operation, the rarest first",
+        asks="are votes, snapshots and log compaction safe against a crash at any moment?",
+        steps=_restart_all,
+        search_s=lambda timing: min(90.0, 50 + 5 * timing.longest_timeout_s) if timing.real else 25.0,
+        ruled_out=lambda contract: (
+            "an operator must restart the cluster after each power cut" * contract.copies.quorum_shrinks
+        ),
     ),
     **ELECTIONS,
     **MAINTENANCE,

@@ -276,7 +276,7 @@ def notes(cluster: Scenario, column: MatrixColumn) -> Iterator[str]:
         yield f"The switchover was done by {assembly.system(cluster).switchover_by}."
     if small := {**_small_files(cluster, fault_scenario), **_large_writes(cluster, fault_scenario)}:
         named = ", ".join(f"{name} = {value}" for name, value in small.items())
-        yield f"{column.name} ran with {named}, so that the system soon needs more disk space."
+        yield f"{column.name} ran with {named}, so that the system soon needs new files or more disk space."
     if fault_scenario.failover and assembly.system(cluster).contract().failover.kind is Failover.MANUAL:
         yield (
             "This system has no automatic failover, so Acked promotes the most advanced replica. "
@@ -317,12 +317,16 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: f
         failover_timeout_s=system.failover_deadline_s,
     )
     placed = tuple(_place(sorted(fault_scenario.steps(timing), key=lambda step: step.at_s), timing, cluster))
+    search_s = round(fault_scenario.search_s(timing), 1)
+    if search_s and timing.real and cluster.rate == RATE:
+        cluster = replace(cluster, rate=2 * RATE)  # more writes cause more snapshots
     end_s = max((step.at_s + (step.for_s or 0) for step in placed), default=timing.calm_s)
     return replace(
         cluster,
         description=f"Mode {cluster.mode_name}: {fault_scenario.what} ({fault_scenario.asks})",
         seed=seed,
         faults=placed,
+        crash_points_s=cluster.crash_points_s or search_s if search_s else 0.0,
         does_not_apply=fault_scenario.ruled_out(timing.contract) if system.knows_mode else "",
         time_limit_s=round(end_s + 1.5 * timing.calm_s, 3),
         settings={**cluster.settings, **_small_files(cluster, fault_scenario)},
@@ -348,6 +352,8 @@ def _large_writes(cluster: Scenario, fault_scenario: FaultScenario) -> Mapping[s
 def _small_files(cluster: Scenario, fault_scenario: FaultScenario) -> Mapping[str, Any]:
     maker = plugins.load(System, cluster.system)
     small = maker.crash_settings if fault_scenario.small_files else {}
+    if fault_scenario is FAULT_SCENARIOS[fault_scenarios.CRASH_POINTS]:
+        small = maker.snapshot_settings
     return {name: value for name, value in small.items() if name not in cluster.settings}
 
 

@@ -106,6 +106,8 @@ class FaultScenario(Struct, frozen=True, kw_only=True):
     most_rate: float = 0.0
     small_files: bool = False
     """Whether to use small data files and long keys, so that the system soon needs more disk space."""
+    search_s: Callable[[ScenarioTiming], float] = lambda timing: 0.0
+    """Returns how long to cut the power at crash points after the steps."""
     ruled_out: Callable[[Contract], str] = lambda contract: ""
     """Returns why the scenario is not applicable to a contract, or an empty string if it is applicable."""
 

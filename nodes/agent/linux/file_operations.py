@@ -25,8 +25,8 @@ REWRITTEN = "a flushed file was emptied in order to be rewritten"
 
 _VARYING = re.compile(
     r"(?<=tmp)\w{6,}"  # as in Python's tempfile
-    r"|(?<![^\W_])(?:[a-f]*\d[\da-f]*|[a-f]{8,}|(?=.?.?.?.?[a-z][A-Z\d]+[a-zA-Z])[^\W_]{6})(?![^\W_])"
-    r"|\d[\da-f]{5,}|\d+"
+    r"|(?<![^\W_])(?:[a-fA-F]*\d[\da-fA-F]*|[a-f]{8,}|(?=.?.?.?.?[a-z][A-Z\d]+[a-zA-Z])[^\W_]{6})(?![^\W_])"
+    r"|\d[\da-fA-F]{5,}|\d+"
 )
 
 

@@ -1,7 +1,7 @@
 """A machine of the backend `local`. It can inject disk faults, and crash its processes at a chosen system call."""
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Collection, Mapping, Sequence
+from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
@@ -47,6 +47,8 @@ class LocalMachine(AgentMachine, FuseFaults):
             self.directory, files.MOUNT_POINT, nodes, ports[CLIENTS].address(config.ip)
         )
         self._role = SETUP
+        self._filtered: Boot | None = None
+        """The latest boot that has the tracer's filter."""
         self._always_traced = TracesFiles in (config.needs or ())
         if self._always_traced:
             service.hardware.on_boot = self._trace
@@ -64,7 +66,7 @@ class LocalMachine(AgentMachine, FuseFaults):
         """Trace all processes, and kill them all when one reaches `point`. Tracing slows the processes down."""
         if not (victims := await self.alive()) or not (boot := self.service.hardware.boot):
             return frozenset()
-        every_call = not (self._always_traced and _UNFILTERED.isdisjoint((point, after)))
+        every_call = not (self._filtered is boot and _UNFILTERED.isdisjoint((point, after)))
         async with self._without_stalls():
             try:
                 if not self._always_traced:
@@ -81,8 +83,10 @@ class LocalMachine(AgentMachine, FuseFaults):
             finally:
                 await (self.freeze_at(()) if self._always_traced else self.tracer.close())
 
-    async def freeze_at(self, moments: Sequence[Moment]) -> Awaitable[Moment]:
-        return await self.tracer.set_trap(moments)
+    async def freeze_at(
+        self, moments: Sequence[Moment], after: Moment | None = None
+    ) -> asyncio.Future[Moment]:
+        return await self.tracer.set_trap(moments, after=after)
 
     def set_role(self, role: str) -> None:
         if self._always_traced and role != self._role:
@@ -104,6 +108,8 @@ class LocalMachine(AgentMachine, FuseFaults):
     ) -> ProcessHandle:
         if self._role != SETUP:
             self.set_role(STARTING)
+        if self._always_traced:
+            await self._filter(self.service.hardware.powered_boot())
         return await super().start(name, argv, env=env, on_line=on_line)
 
     async def cut_power(self) -> None:
@@ -121,7 +127,13 @@ class LocalMachine(AgentMachine, FuseFaults):
     async def _trace(self, boot: Boot) -> None:
         await self.tracer.ask("attach", boot.pid, [boot.pid])
         self.tracer.tell("set_role", self._role)
-        await boot.install_filter(crash_tracer.file_filter())
+        if self._role != SETUP:  # the filter would only slow down commands such as initdb
+            await self._filter(boot)
+
+    async def _filter(self, boot: Boot) -> None:
+        if self._filtered is not boot:
+            self._filtered = boot
+            await boot.install_filter(crash_tracer.file_filter())
 
     async def release_earlier_flushes(self, key: str, *, more: int = 0) -> int | None:
         async with self._changing_stalls:

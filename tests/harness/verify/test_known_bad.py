@@ -54,7 +54,11 @@ def test_each_system_accepts_its_known_bad_configurations_and_their_scenarios_ap
     assert {run.skipped for run in ControlRuns(Plan(system=system)).runs} == {None}
 
 
-@pytest.mark.parametrize("control", STORE, ids=lambda control: control.fault_scenario)
+SIMULATED = [control for control in STORE if control.fault_scenario != fault_scenarios.CRASH_POINTS]
+"""The simulator has no tracer, so `test_crash_points.py` runs that configuration on real processes."""
+
+
+@pytest.mark.parametrize("control", SIMULATED, ids=lambda control: control.fault_scenario)
 def test_each_known_bad_configuration_of_the_store_is_caught_in_simulation(
     tmp_path: Path, control: KnownBad
 ) -> None:

@@ -44,6 +44,7 @@ STORE = (
     _bug("logs-diverge", Mode.ASYNC, "divergent-suffix-kept"),
     _bug("flush-fails", Mode.ASYNC, "fsync-error-swallowed"),
     _bug("disk-fills", Mode.ASYNC, "short-write-acknowledged"),
+    _bug("crash-points", Mode.QUORUM, "snapshot-renamed-before-flush"),
     _bug("voter-crashes", Mode.QUORUM, "vote-forgotten-by-a-restart", lease_ms=300, election_ms=350),
     _bug("majority-restarts", Mode.QUORUM, "promote-the-shortest-log", loses=True),
     _bug("longer-log-returns", Mode.QUORUM, "compare-logs-by-length", loses=True),

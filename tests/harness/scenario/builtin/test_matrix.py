@@ -244,6 +244,7 @@ def test_on_hosts_the_default_leaves_out_the_fault_scenarios_that_need_a_faulty_
         "flush-pending",
         "flush-fails",
         "disk-fills",
+        "crash-points",
     }
 
 

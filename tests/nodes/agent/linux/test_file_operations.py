@@ -11,6 +11,7 @@ from nodes.agent.linux.file_operations import FileOperations, pattern_of
     [
         ("member/wal/0000000000000001-00000000000a3f2c.wal", "member/wal/#.wal"),
         ("version-2/log.1000000ab", "version-#/log.#"),
+        ("pg_wal/00000001000000000000000B", "pg_wal/#"),
         ("snap17.db", "snap#.db"),
         ("segment00000a3f", "segment#"),
         ("tmpk_x9qzab", "tmp#"),

@@ -218,10 +218,10 @@ signal.pause()
 
 async def record_operations(cluster: LocalCluster) -> None:
     n1, said = cluster.machines["n1"], Lines()
-    await n1.run(["touch", f"{n1.directory}/by-a-command"])
     n1.set_role("primary")
     await n1.start("files", ["python3", "-c", FILES], on_line=said)
     await said.wait_for(b"done")
+    await n1.run(["touch", f"{n1.directory}/by-a-command"])
     points = await n1.crash_points()
     assert [(point.at, point.file, point.count) for point in points] == [
         ("create", "wal/", 1),

@@ -31,7 +31,7 @@ SUCCESSION = 0.3
 """The probability that the primary is removed once more, while the nodes that a round has removed return."""
 
 _FREQUENT = (Point.WRITE, Point.FLUSH, Point.FLUSHED, Point.SEND)
-_RARE = (Point.RENAME, Point.RENAME, Point.CREATE, Point.CREATE, Point.DELETE, Point.TRUNCATE)
+_RARE = (*(Point.RENAME, Point.CREATE) * 3, Point.DELETE, Point.DELETE, Point.TRUNCATE)
 """The operations with which servers save votes, write snapshots and shorten their logs."""
 
 
@@ -59,8 +59,8 @@ class Rounds:
         """Return the steps of as many rounds as fit into the run, but of at least one."""
         draws = self._draws
         openings = (
-            *(self._isolate_primary, self._crash_voters, self._crash_voters, self._crash_holder),
-            *(self._crash_replicas, self._interrupt_catch_up, self._interrupt_catch_up, self._crash_all),
+            *(self._isolate_primary, self._crash_replicas),
+            *(self._crash_voters, self._crash_holder, self._interrupt_catch_up, self._crash_all) * 2,
         )
         while not self._plan or self._now_s < self._steps.end_s:
             if draws.chance(RANDOM_STEP):
@@ -103,7 +103,7 @@ class Rounds:
             return self._depend_on(primary, self._crash(self._except("minority", primary), at_point=1))
         delay_ms = min(250, round(80 * self._timeout_s))
         delay = self._begin(DELAY, "all", {"delay_ms": delay_ms})
-        primary = self._remove(self._minority("last-primary"), self._crashing[:1])
+        primary = self._remove(self._minority("last-primary"), self._crashing[:1])  # a kill is quickest
         self._plan[primary] = replace(self._plan[primary], quiet=True)  # its log must be as recent as theirs
         voters = self._remove(
             f"{self._except('all', primary)} - candidate", self._crashing, when=Condition.VOTED
@@ -125,7 +125,7 @@ class Rounds:
 
     def _crash_all(self) -> int:
         """Crash all nodes, either at once or each at its own crash point."""
-        return self._crash("all", at_point=0.6)
+        return self._crash("all", at_point=0.8)
 
     def _interrupt_catch_up(self) -> int:
         """Crash a node while it catches up or discards entries, and then remove the primary."""
@@ -141,9 +141,8 @@ class Rounds:
         # A node that is only isolated still reports its role and still answers clients.
         kinds = self._isolating if self._draws.chance(0.75) else self._removing
         others = self._remove(self._except("all", *absent), kinds)
-        lead_s = self._timeout_s * self._draws.choice(
-            (0.0, 0.2, 0.3)
-        )  # the first to return should time out first
+        # With a lead, the first node that returns is the first to start an election.
+        lead_s = self._timeout_s * self._draws.choice((0.0, 0.2, 0.3))
         for step in absent:
             self._pass(lead_s * (step != absent[0]))
             self._end(step)
@@ -160,7 +159,7 @@ class Rounds:
         if TracesFiles.__name__ not in lacking:
             done = FILE_OPERATIONS[rare].value
             points += ({"at": rare.value}, {"at": done}, {"at": frequent, "after": done})
-        count, within_s = 1 + draws.below(draws.choice((2, 2, 6))), min(20.0, 1 + self._timeout_s)
+        count, within_s = 1 + draws.below(draws.choice((1, 2, 2, 5))), min(20.0, 2 + self._timeout_s)
         return self._begin(kind, target, {**draws.choice(points), "count": count, "within_s": within_s})
 
     def _remove(self, target: str, kinds: Sequence[str] = (), *, when: Condition | None = None) -> int:

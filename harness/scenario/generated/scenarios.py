@@ -171,7 +171,8 @@ def _with_rounds(
     basic = [kind for kind in kinds if in_fuzzing()[kind].crash or in_fuzzing()[kind].isolating]
     few = fuzz_target.faults or (*basic, *draws.shuffled(kinds)[: draws.below(4)])
     scenario = fuzz_target.applied_to(replace(scenario, time_limit_s=ROUNDS_SHARE * fuzz_target.span_s))
-    steps = _steps(draws, scenario, replace(timing, scale=1.0), fuzz_target, few)
+    lacking = timing.lacking if scenario.trace_files else (*timing.lacking, TracesFiles.__name__)
+    steps = _steps(draws, scenario, replace(timing, scale=1.0, lacking=lacking), fuzz_target, few)
     if not steps.removing:
         return None
     faults = Rounds(steps, named=bool(fuzz_target.faults)).plan()

@@ -86,6 +86,12 @@ def test_crashes_use_the_points_that_the_backend_supports() -> None:
     assert not points("TracesFiles", "CrashPoints")
 
 
+def test_a_user_can_turn_off_the_tracing_of_files() -> None:
+    steps = steps_of(generate("trace_files=false", seeds=10))
+    assert {step.options.get("at") for step in steps} <= {None, *BASIC_POINTS}
+    assert not any("after" in step.options for step in steps)
+
+
 def test_a_plan_consists_of_several_groups_that_the_shrinker_can_drop() -> None:
     sizes = Counter(len(group_steps(scenario.faults)) > 2 for scenario in generate())
     assert sizes[True] > 5 * sizes[False]

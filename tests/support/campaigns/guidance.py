@@ -1,0 +1,160 @@
+"""Compares `acked fuzz` on real servers with a variant that learns from earlier runs.
+
+    python -m tests.support.campaigns.guidance --system ./system.py:MySystem --budget 10m
+
+The guided arm combines the plan of each seed with a plan that reached something new, as Mallory does (Meng and
+others, CCS 2023), and crashes nodes at the file operations that it has seen, preferring rare ones. Both arms use
+the same seeds and take turns, so the load of the host affects them equally.
+"""
+
+import itertools
+import re
+from collections import Counter
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from typing import TypeVar
+
+import click
+from msgspec.structs import replace
+
+from harness.api.capabilities import FILE_OPERATIONS, SETUP, Point
+from harness.batch import availability, conclusion
+from harness.batch.records import Batch, JournalEntry, by_test_case
+from harness.batch.shrinker import group_steps
+from harness.batch.suite import PlannedRun
+from harness.cli import batch_options, batches
+from harness.cli.batch_options import BatchOptions
+from harness.cli.batches import SuiteDefaults
+from harness.fuzz import coverage
+from harness.fuzz.search import plan_runs
+from harness.history.record.batch_result import BatchResult, Section
+from harness.randomness import Draws, derive
+from harness.scenario import scenario
+from harness.scenario.generated import target
+from harness.scenario.generated.fault_steps import ends_at_s
+from harness.scenario.generated.scenarios import FuzzTarget
+from harness.scenario.scenario import FaultStep, Scenario
+from harness.verdict import Verdict
+from tests.support.campaigns import suite_command
+
+UNGUIDED, GUIDED = ARMS = ("unguided", "guided")
+
+T = TypeVar("T")
+Results = Sequence[tuple[Scenario, JournalEntry]]
+
+
+def guide(fresh: Scenario, earlier: Results) -> Scenario:
+    """Return the guided variant of a generated scenario. `earlier` is in the order of the seeds."""
+    draws, seen, novelty = Draws(derive(fresh.seed, "guidance")), set[str](), dict[int, float]()
+    points = Counter[tuple[Point, str]]()
+    for number, (_, entry) in enumerate(earlier):
+        novelty[number] = len(set(entry.reached) - seen) ** 0.5
+        seen.update(entry.reached)
+        for point in entry.summary.crash_points:
+            points[point.at, point.file] += point.count * (point.role != SETUP)
+    rarity = {point: count**-0.5 for point, count in points.items() if count}
+    if not (rarity and any(novelty.values())):
+        return fresh
+    parent, steps = earlier[_choose(draws, novelty)][0], list[FaultStep]()
+    inherited = group_steps([step for step in parent.faults if not step.optional])
+    for own, other in zip(group_steps(fresh.faults), itertools.cycle(inherited)):
+        group = own if own[-1].optional or draws.chance(0.5) else other
+        at_s = max(map(ends_at_s, steps), default=0.0) + draws.choice((0.1, 0.5, 1.0))
+        steps += (_aimed(draws, step, rarity) for step in _moved(group, at_s, f"g{len(steps)}"))
+    return replace(fresh, faults=tuple(steps), time_limit_s=round(max(map(ends_at_s, steps)) + 1, 3))
+
+
+def _choose(draws: Draws, weights: Mapping[T, float]) -> T:
+    limit = draws.unit() * sum(weights.values())
+    totals = zip(weights, itertools.accumulate(weights.values()), strict=True)
+    return next(item for item, total in totals if total > limit)
+
+
+def _moved(group: Sequence[FaultStep], at_s: float, prefix: str) -> Iterator[FaultStep]:
+    """Yield the steps so that they begin at `at_s`, with names that no other group has."""
+    for step in group:
+        yield replace(
+            step,
+            at_s=round(at_s + step.at_s - group[0].at_s, 3),
+            bind=step.bind and prefix + step.bind,
+            target=step.target and re.sub(r"\$", f"${prefix}", step.target),
+        )
+
+
+def _aimed(draws: Draws, step: FaultStep, rarity: Mapping[tuple[Point, str], float]) -> FaultStep:
+    if "at" not in step.options or draws.chance(0.25):
+        return step
+    operation, file = _choose(draws, rarity)
+    at = draws.choice((operation, FILE_OPERATIONS[operation])).value
+    options = {"at": at, "file": file.replace("#", "*"), "within_s": step.options["within_s"]}
+    return replace(step, options=options)
+
+
+class PairedArms:
+    """Supplies both arms for each seed. A guided run learns from all but the `lag` guided runs before it."""
+
+    def __init__(self, fuzz_target: FuzzTarget, *, lag: int) -> None:
+        self._runs = ((arm, planned) for planned in plan_runs(fuzz_target, first=1) for arm in ARMS)
+        self._waiting, self._lag = next(self._runs), lag
+        self._results: dict[int, tuple[Scenario, JournalEntry]] = {}
+        self.scenarios = [self._waiting[1].scenario]
+
+    def next(self, left_s: float, busy: Collection[str]) -> PlannedRun | None:
+        """Return the next run, or None while it needs the result of a run in progress."""
+        arm, planned = self._waiting
+        if arm == GUIDED:
+            seeds = range(1, planned.scenario.seed - self._lag)
+            if not all(seed in self._results for seed in seeds):
+                return None
+            planned = replace(
+                planned, scenario=guide(planned.scenario, [self._results[seed] for seed in seeds])
+            )
+        self._waiting = next(self._runs)
+        return replace(planned, name=f"{arm}-{planned.name}", test_case=arm, subject=None)
+
+    def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
+        """Accept the result of a run."""
+        if planned.test_case == GUIDED:
+            self._results[planned.scenario.seed] = planned.scenario, entry
+        return entry
+
+    def conclude(self, batch: Batch) -> BatchResult:
+        """Return a result with a line for each arm. Only the seeds that both arms have finished count."""
+        runs = by_test_case(batch.runs)
+        paired = set.intersection(*({run.summary.seed for run in runs[arm]} for arm in ARMS))
+        lines = (_describe(arm, [run for run in runs[arm] if run.summary.seed in paired]) for arm in ARMS)
+        result = conclusion.conclude_batch(
+            batch, [conclusion.conclude_test_case(arm, runs[arm]) for arm in ARMS]
+        )
+        return replace(result, confidence={}, sections=(Section("Comparison", tuple(lines)),))
+
+
+def _describe(arm: str, runs: Sequence[JournalEntry]) -> str:
+    counts = Counter(item.partition(":")[0] for item in {item for run in runs for item in run.reached})
+    points = [point for run in runs for point in run.summary.crash_points]
+    tested = {(at, point.file, point.role) for point in points for at in point.tested}
+    failed = [run.summary.verdict is Verdict.FAILED for run in runs]
+    spent_s = list(itertools.accumulate(run.seconds for run in runs))
+    first = f", the first after {spent_s[failed.index(True)]:.0f} s" if any(failed) else ""
+    return (
+        f"{arm}: {len(runs)} runs in {max(spent_s, default=0):.0f} s, {sum(failed)} failed{first}; "
+        + ", ".join(f"{counts[kind]} {kind}s" for kind in coverage.KINDS)
+        + f"; crashes at {len(tested)} distinct moments"
+    )
+
+
+@click.command(help=__doc__)
+@click.option(
+    "--lag", type=click.IntRange(0), default=4, help="The number of guided runs that may be unfinished."
+)
+@batch_options.add()
+def command(*, batch: BatchOptions, lag: int) -> int:
+    system = batch.system or scenario.DEFAULT_SYSTEM
+    fuzz_target = target.fuzz_target(system=system, backend=scenario.DEFAULT_BACKEND, changes=batch.changes)
+    fuzz_target = availability.fit(fuzz_target)
+    return batches.execute(
+        PairedArms(fuzz_target, lag=lag), batch, SuiteDefaults("guidance", 1, (fuzz_target, lag))
+    )
+
+
+if __name__ == "__main__":
+    suite_command.main(command)

@@ -59,7 +59,7 @@ class Rounds:
         """Return the steps of as many rounds as fit into the run, but of at least one."""
         draws = self._draws
         openings = (
-            *(self._isolate_primary, self._crash_replicas),
+            *(self._isolate_primary, self._isolate_primary, self._crash_replicas),
             *(self._crash_voters, self._crash_holder, self._interrupt_catch_up, self._crash_all) * 2,
         )
         while not self._plan or self._now_s < self._steps.end_s:
@@ -90,6 +90,8 @@ class Rounds:
         self._pass(0.1)
         when = self._draws.choice((Condition.NEW_PRIMARY, Condition.ACKNOWLEDGED, Condition.ACKNOWLEDGED))
         successor = self._remove("last-primary", when=when)
+        if when is Condition.ACKNOWLEDGED:  # its log must stay short, even if the injection is slow
+            self._plan[successor] = replace(self._plan[successor], quiet=True)
         self._end(absent)
         return successor
 

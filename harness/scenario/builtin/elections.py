@@ -32,10 +32,10 @@ _LONGEST_DELAY_S = 0.25
 _SNAPSHOT_WRITES = 500
 """How many writes a node should miss, so that a system with a low snapshot threshold must send it a snapshot."""
 
-_CLIENTS = 48
-"""Each client adds one entry to the log of an isolated primary and then blocks, so a long log needs many."""
+_CLIENTS = 24
+"""Each client adds one entry to an isolated primary's log. Many more would overload drivers that use threads."""
 
-_RATE = 100.0
+_RATE = 50.0
 """At this rate, a successor acknowledges far fewer writes than there are clients before Acked has killed it."""
 
 

@@ -7,7 +7,7 @@ import os
 import sys
 
 from harness.files import Scratch
-from nodes.backends.local import LocalBackend
+from nodes.backends.local.backend import LocalBackend
 
 
 def fallback_options(given: set[str]) -> tuple[list[str], str]:

@@ -37,6 +37,13 @@ def main() -> None:
     sys.exit(status)
 
 
+def preload(system: str, backend: str) -> None:
+    """Import what `acked run` needs for a system and a backend. The fork server of a batch calls this function."""
+    from harness.cli import command_line
+
+    command_line.preload(system, backend)
+
+
 if __name__ == "__main__":
     if not sys.flags.safe_path and f"{sys.path[0]}/harness/__main__.py" != __file__:
         del sys.path[0]  # remove the working directory, which `python -m` adds to the path

@@ -1,16 +1,20 @@
-"""Checks and adjusts the resource limits and the environment of this process. Child processes inherit the changes.
+"""Measures the load of the host, and adjusts the resource limits and the environment of this process.
 
 The memory limit is RLIMIT_DATA, which the kernel enforces even for native code such as numpy. An allocation beyond
 it raises MemoryError, which lets the analysis of a large history give up instead of exhausting the host's memory.
 """
 
 import contextlib
+import functools
 import importlib.util
+import math
 import os
 import resource
 import subprocess
+import time
 from collections.abc import Iterator
 from pathlib import Path
+from typing import NamedTuple
 
 from harness import interpreter
 from harness.errors import MissingError
@@ -103,6 +107,55 @@ def used_mb() -> int:
 def available_mb() -> int:
     """Return how large this process can grow before the host runs out of memory."""
     return _kilobytes(Path("/proc/meminfo"), "MemAvailable:") * 1024 // MB + used_mb()
+
+
+class Load(NamedTuple):
+    """The resources that this process can use, at the monotonic time `at_s`."""
+
+    at_s: float
+    cpus: int
+    idle_s: float
+    """The total idle time of the CPUs. It is 0 under a CPU quota, because idle CPUs may then be unusable."""
+    available_mb: float
+    limit_mb: float
+    """The memory limit of the control group, which may be infinite."""
+
+
+def measure_load(root: Path = Path("/")) -> Load:
+    """Read the load from the directories proc and sys in `root`."""
+    usable = {f"cpu{number}" for number in os.sched_getaffinity(0)}
+    rows = map(str.split, (root / "proc/stat").read_text().splitlines())
+    idle_ticks = sum(int(row[4]) + int(row[5]) for row in rows if row[0] in usable)  # idle and iowait
+    quota, limit_bytes = _limits_of_control_groups(root)
+    return Load(
+        at_s=time.monotonic(),
+        cpus=math.ceil(min(quota, len(usable))),
+        idle_s=idle_ticks / os.sysconf("SC_CLK_TCK") if quota >= len(usable) else 0.0,
+        available_mb=_kilobytes(root / "proc/meminfo", "MemAvailable:") * 1024 / MB,
+        limit_mb=limit_bytes / MB,
+    )
+
+
+@functools.cache
+def _limits_of_control_groups(root: Path) -> tuple[float, float]:
+    """Return the lowest CPU quota (in CPUs) and memory limit (in bytes) in both versions of cgroups."""
+    quota = limit_bytes = math.inf
+    for line in _read_words(root / "proc/self/cgroup"):
+        controllers, _, group = line.partition(":")[2].partition(":/")
+        for ancestor in (Path(group), *Path(group).parents):
+            directory = root / "sys/fs/cgroup" / controllers / ancestor
+            match _read_words(
+                *(directory / f"cpu.{name}" for name in ("max", "cfs_quota_us", "cfs_period_us"))
+            ):
+                case [quota_us, period_us] if quota_us.isdecimal():
+                    quota = min(quota, int(quota_us) / int(period_us))
+            limits = _read_words(directory / "memory.max", directory / "memory.limit_in_bytes")
+            limit_bytes = min((limit_bytes, *map(int, filter(str.isdecimal, limits))))
+    return quota, limit_bytes
+
+
+def _read_words(*paths: Path) -> list[str]:
+    return [word for path in paths if os.access(path, os.R_OK) for word in path.read_text().split()]
 
 
 def _kilobytes(path: Path, name: str) -> int:

@@ -13,6 +13,8 @@ class Imports(Enum):
     """What a child process may import besides the standard library. Each value is a tuple of Python options."""
 
     NOTHING = ("-I", "-S")
+    ONLY_GIVEN = ("-P", "-S")
+    """Only the PYTHONPATH that the caller sets. Python starts faster, because it reads no .pth files."""
     GIVEN = ("-P",)
     """The installed packages, and the PYTHONPATH that the caller sets."""
     INSTALLED = ("-P", "-E") if os.geteuid() == 0 else ("-P",)

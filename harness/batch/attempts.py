@@ -16,8 +16,8 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from harness import files, interpreter
-from harness.batch import known_bad, simulation, workers
+from harness import files
+from harness.batch import fork_server, known_bad, simulation, workers
 from harness.batch.records import JournalEntry
 from harness.batch.simulation import SimulationReply, SimulationRequest, unchecked_result
 from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy
@@ -43,12 +43,13 @@ STOP_S = 20.0
 """The maximum time that a timed-out run gets to heal its faults and analyze its recording."""
 
 Command = Callable[[Path, Path], Sequence[str]]
-"""Takes a scenario file and a run directory, and returns the argv of the run's process."""
+"""Takes a scenario file and a run directory, and returns the Python script of the run with its arguments."""
 
 
 def acked_run(scenario: Path, directory: Path) -> Sequence[str]:
     """Return the `acked run` command that runs `scenario` and records it in `directory`."""
-    return interpreter.command("-m", "harness", "run", str(scenario), "--json", "--directory", str(directory))
+    script = Path(files.__file__).with_name("__main__.py")
+    return str(script), "run", str(scenario), "--json", "--directory", str(directory)
 
 
 class Attempts:
@@ -69,6 +70,7 @@ class Attempts:
         self.interrupts = interrupts
         self._hosts, self._command = hosts, command
         self._remote, self._workers = remote is not None, remote or LocalWorkers()
+        self._jobs = workers.Jobs()
 
     async def make(self, planned: PlannedRun, directory: Path, left_s: float) -> JournalEntry:
         """Execute a run, and return its entry for the batch's journal.
@@ -105,6 +107,7 @@ class Attempts:
 
     async def close(self) -> None:
         """Release the workers."""
+        await self._jobs.close()
         await self._workers.close()
 
     async def _in_worker(
@@ -149,14 +152,15 @@ class Attempts:
         """Return the result of an `acked run`, and whether the run hung."""
         _save_scenario(scenario, scenario_file_of(directory))
         hosts = self._hosts if assembly.runs_on_hosts(scenario.backend) else ()
+        argv = (*self._command(scenario_file_of(directory), files.claim(directory)), *hosts)
         job = workers.Job(
-            argv=(*self._command(scenario_file_of(directory), files.claim(directory)), *hosts),
+            script=fork_server.Request(argv, preload=(scenario.system, scenario.backend)),
             stdout=directory.with_name(f"{directory.name}.stdout"),
             stderr=directory.with_name(f"{directory.name}.stderr"),
             limit_s=min(limit_s, left_s),
             grace_s=min(STOP_S, limit_s / 4),
         )
-        ended = await workers.run(job, self.interrupts)
+        ended = await self._jobs.run(job, self.interrupts)
         hung = ended.timed_out and limit_s <= left_s
         return _result(scenario, directory, job, ended, _describe_hang(limit_s) if hung else None), hung
 

@@ -85,11 +85,14 @@ class WithProtocol:
     """A suite that consists of another `suite` and of protocol `runs`.
 
     With `every`, one protocol run follows each `every` runs of the suite, until the suite ends. Otherwise all
-    protocol runs are required. They then start after the suite has ended, so that they cannot slow real servers.
-    Each required run is a test case of its own, so that `acked verify` has as many test cases as runs.
+    protocol runs are required. So that they cannot slow real servers, they start after the suite has ended. With
+    `first`, the suite starts after they have ended instead. Each required run is a test case of its own, so that
+    `acked verify` has as many test cases as runs.
     """
 
-    def __init__(self, suite: Suite, runs: Iterable[PlannedRun], *, every: int | None = None) -> None:
+    def __init__(
+        self, suite: Suite, runs: Iterable[PlannedRun], *, every: int | None = None, first: bool = False
+    ) -> None:
         self._required = (
             [] if every else [replace(run, test_case=f"{run.scenario.mode}-{PROTOCOL}") for run in runs]
         )
@@ -100,11 +103,14 @@ class WithProtocol:
             **{run.test_case: (_GROUP, 1) for run in self._required},
         }
         self._since_last = self._unfinished = 0
+        self._unfinished_first = len(self._required) * first
         self._reached: set[str] = set()
 
     def next(self, left_s: float, busy: Collection[str]) -> PlannedRun | None:
         """Return the next run of either kind."""
-        if self._since_last == self._every and (planned := next(self._runs, None)):
+        if self._unfinished_first:
+            planned = next(self._runs, None)
+        elif self._since_last == self._every and (planned := next(self._runs, None)):
             self._since_last = 0
         elif planned := self.suite.next(left_s, busy):
             self._since_last += 1
@@ -118,6 +124,7 @@ class WithProtocol:
         if planned.protocol is None:
             self._unfinished -= 1
             return self.suite.take(planned, entry)
+        self._unfinished_first = max(0, self._unfinished_first - 1)
         new = tuple(state for state in entry.reached if state not in self._reached)
         self._reached.update(new)
         return replace(entry, reached=new)

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from harness.batch import batch_directory, retention
 from harness.batch.attempts import Attempts
+from harness.batch.concurrency import MEASURE_EVERY_S, Concurrency
 from harness.batch.counterexamples import ShrinkQueue, ShrinkRequest
 from harness.batch.journal import Journal, is_violation, recover_violation
 from harness.batch.records import Batch, BatchRecord, JournalEntry
@@ -26,6 +27,7 @@ from harness.errors import AckedError
 from harness.files import remove_abandoned
 from harness.history.record.run_directory import TEST_CASES
 from harness.scenario import assembly
+from harness.scenario.scenario import Scenario
 
 SAVE_EVERY_S = 5.0
 """The interval at which the progress of a batch is saved."""
@@ -47,7 +49,7 @@ class Watcher(Protocol):
 class RunnerSettings(Struct, frozen=True, kw_only=True):
     """How to run a suite."""
 
-    jobs: int
+    jobs: Concurrency
     shrink: float = 0.0
     """The fraction of the budget that shrinking may use."""
     shrunk: Collection[tuple[str, str]] = ()
@@ -80,8 +82,8 @@ class Runner:
         self._findings = ShrinkQueue(before, settings.shrunk)
         self._next: PlannedRun | None = None
         self._stopped_early = False
-        self._tasks: dict[asyncio.Task[None], str] = {}
-        """The tasks in progress, each with the name of its backend."""
+        self._tasks: dict[asyncio.Task[None], Scenario] = {}
+        """The tasks in progress, each with its scenario."""
         self._simulated_seeds: set[asyncio.Task[None] | None] = set()
 
     async def work(self) -> Batch:
@@ -89,7 +91,9 @@ class Runner:
         try:
             self._fill_jobs()
             while self._tasks:
-                done, _ = await asyncio.wait(self._tasks, timeout=SAVE_EVERY_S, return_when="FIRST_COMPLETED")
+                done, _ = await asyncio.wait(
+                    self._tasks, timeout=MEASURE_EVERY_S, return_when="FIRST_COMPLETED"
+                )
                 for task in done:
                     del self._tasks[task]
                     try:
@@ -108,8 +112,9 @@ class Runner:
         return self._journal.close(interrupted=self._executor.interrupts.stop.is_set())
 
     def _fill_jobs(self) -> None:
-        while len(self._tasks) < (jobs := self._settings.jobs):
-            busy = set(filter(assembly.is_exclusive, self._tasks.values()))
+        jobs = self._settings.jobs
+        while jobs.has_room(running := list(self._tasks.values())):
+            busy = set(filter(assembly.is_exclusive, {scenario.backend for scenario in running}))
             self._next = self._next or self._resume(busy)
             planned = None if self._stopped_early else self._next
             over = (
@@ -119,14 +124,16 @@ class Runner:
                 return
             orders = [order for order in self._findings.orders if order.scenario.backend not in busy]
             due, more = bool(planned and planned.due), bool(planned or self._tasks)
-            if slice_s := self._budget.slice_s(len(orders), jobs=jobs, run_is_due=due, more_runs=more):
+            most = jobs.most([order.scenario for order in orders])
+            if slice_s := self._budget.slice_s(len(orders), jobs=most, run_is_due=due, more_runs=more):
                 self._findings.orders.remove(order := orders[0])
-                self._tasks[asyncio.create_task(self._shrink(order, slice_s))] = order.scenario.backend
+                self._tasks[asyncio.create_task(self._shrink(order, slice_s))] = order.scenario
             elif planned and planned.scenario.backend not in busy:
                 self._next = None
-                self._tasks[asyncio.create_task(self._run(planned))] = planned.scenario.backend
+                self._tasks[asyncio.create_task(self._run(planned))] = planned.scenario
             else:
                 return
+            jobs.started()
 
     def _resume(self, busy: Collection[str]) -> PlannedRun | None:
         """Return the next run to execute. Skip runs that have finished, and pass their results to the suite."""
@@ -159,6 +166,8 @@ class Runner:
         if planned.purpose is Purpose.FUZZING and assembly.is_simulator(planned.scenario.backend):
             self._simulated_seeds = {*earlier, asyncio.current_task()}
         entry = await self._tries.make(planned, directory)
+        if entry.summary.flaky:
+            self._settings.jobs.reduce()
         if earlier and entry.summary.directory is None and self._findings.new_keys(planned, entry):
             # Wait for runs with lower seeds, so that a finding is attributed to the lowest seed that shows it.
             await asyncio.wait(earlier)

@@ -114,10 +114,18 @@ class Suite(Protocol):
 class ListedRuns(Generic[RunT]):
     """A suite with a fixed list of runs. With `until_failed`, a test case stops at its first violation.
 
+    The runs start in ascending order of `rank`, and are reported in their original order.
+
     Raises UsageError if two runs need the same directory.
     """
 
-    def __init__(self, runs: Iterable[RunT], *, until_failed: bool = False) -> None:
+    def __init__(
+        self,
+        runs: Iterable[RunT],
+        *,
+        until_failed: bool = False,
+        rank: Callable[[RunT], float] = lambda run: 0,
+    ) -> None:
         self.runs = tuple(runs)
         directories = Counter(run.name + suffix for run in self.runs for suffix in ("", AGAIN))
         if clash := next((name for name, count in directories.items() if count > 1), None):
@@ -125,7 +133,7 @@ class ListedRuns(Generic[RunT]):
         self.scenarios = [run.scenario for run in self.runs]
         counts = Counter(run.test_case for run in self.runs)
         self.planned = {run.test_case: (run.scenario.mode_name, counts[run.test_case]) for run in self.runs}
-        self._waiting = list(self.runs)
+        self._waiting = sorted(self.runs, key=rank)
         self._until_failed = until_failed
 
     def next(self, left_s: float, busy: Collection[str]) -> RunT | None:

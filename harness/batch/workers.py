@@ -1,4 +1,4 @@
-"""Manages the child processes of a batch: simulation workers, and commands with a time limit.
+"""Manages the child processes of a batch: simulation workers, and scripts with a time limit.
 
 Simulations run in local worker processes or on a Dask cluster. If a worker is killed, for example for lack of
 memory, another worker repeats its run.
@@ -13,8 +13,9 @@ import importlib
 import os
 import shutil
 import signal
+import socket
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from pathlib import Path
 from typing import IO, Any, Final, Protocol
@@ -23,7 +24,7 @@ import msgspec
 from msgspec import Struct
 
 from harness import files, interpreter
-from harness.batch import simulation
+from harness.batch import fork_server, simulation
 from harness.batch.simulation import LENGTH_BYTES, SimulationReply, SimulationRequest
 from harness.errors import HarnessError, MissingError, UsageError
 from harness.files import Scratch, in_memory, remove_abandoned, temporary_directory
@@ -141,9 +142,9 @@ class DaskWorkers:
 
 
 class Job(Struct, frozen=True, kw_only=True):
-    """A command and its output files. The command gets SIGTERM after `limit_s`, and SIGKILL `grace_s` later."""
+    """A Python script and its output files. It gets SIGTERM after `limit_s`, and SIGKILL `grace_s` later."""
 
-    argv: tuple[str, ...]
+    script: fork_server.Request
     stdout: Path
     stderr: Path
     limit_s: float
@@ -158,25 +159,70 @@ class JobResult(Struct, frozen=True, kw_only=True):
     timed_out: bool
 
 
-async def run(job: Job, interrupts: Interrupts) -> JobResult:
-    """Run a job. The first Ctrl-C asks it to stop, and the second kills it. Raises AckedError or OSError."""
-    end_s = time.monotonic() + job.limit_s
-    with contextlib.ExitStack() as stack, files.explain_write_errors(job.stdout):
-        out, err = (stack.enter_context(files.claim(path).open("wb")) for path in (job.stdout, job.stderr))
-        process = await start(job.argv, stdin=asyncio.subprocess.DEVNULL, stdout=out, stderr=err)
-    try:
-        await _wait(process, interrupts.stop, job.limit_s)
-        stopped = process.returncode is None
-        timed_out = stopped and not interrupts.stop.is_set()
-        if stopped:
-            with contextlib.suppress(ProcessLookupError):
-                # Use SIGTERM, because the children of a shell's background job ignore SIGINT.
-                process.terminate()
-            await _wait(process, interrupts.abort, max(job.grace_s, end_s - time.monotonic()))
-            _kill_group(process)  # the job may have left child processes behind
-    finally:
-        returncode = await kill(process)
-    return JobResult(returncode=returncode, stopped=stopped, timed_out=timed_out)
+class Jobs:
+    """Runs jobs in children of a fork server. They get the environment that this process had at the first job."""
+
+    def __init__(self) -> None:
+        self._server: asyncio.subprocess.Process | None = None
+        self._requests: socket.socket | None = None
+        self._starting = asyncio.Lock()
+
+    async def run(self, job: Job, interrupts: Interrupts) -> JobResult:
+        """Run a job. The first Ctrl-C asks it to stop, and the second kills it. Raises AckedError or OSError."""
+        end_s, (ours, theirs) = time.monotonic() + job.limit_s, socket.socketpair()
+        with theirs, contextlib.ExitStack() as stack:
+            replies, writer = await asyncio.open_unix_connection(sock=ours)
+            stack.callback(writer.close)
+            pid = await self._fork(job, theirs, replies)
+            writer.write(b"\n")
+            ended = asyncio.create_task(replies.readline())
+            try:
+                await _wait(ended, interrupts.stop, job.limit_s)
+                stopped = not ended.done()
+                timed_out = stopped and not interrupts.stop.is_set()
+                if stopped:
+                    # Use SIGTERM, because the children of a shell's background job ignore SIGINT.
+                    _send(os.kill, pid, signal.SIGTERM)
+                    await _wait(ended, interrupts.abort, max(job.grace_s, end_s - time.monotonic()))
+                    _send(os.killpg, pid, signal.SIGKILL)  # the job may have left child processes behind
+            finally:
+                if not ended.done():
+                    _send(os.killpg, pid, signal.SIGKILL)
+                status = await ended
+        # There is no status if the server was killed, which kills its jobs too.
+        return JobResult(returncode=int(status or -signal.SIGKILL), stopped=stopped, timed_out=timed_out)
+
+    async def close(self) -> None:
+        """Kill the server, and with it all jobs."""
+        server, self._server = self._server, None
+        if self._requests:
+            self._requests.close()
+        if server:
+            await kill(server)
+
+    async def _fork(self, job: Job, theirs: socket.socket, replies: asyncio.StreamReader) -> int:
+        """Return the pid of the job's process. Start a server first, if none is running."""
+        async with self._starting:
+            with theirs, contextlib.ExitStack() as stack, files.explain_write_errors(job.stdout):
+                out, err = (
+                    stack.enter_context(files.claim(path).open("wb")) for path in (job.stdout, job.stderr)
+                )
+                if not (self._server and self._requests and self._server.returncode is None):
+                    await self.close()
+                    self._requests, stdin = socket.socketpair(type=socket.SOCK_SEQPACKET)
+                    argv = interpreter.command("-m", fork_server.__name__)
+                    self._server = await start(
+                        argv, stdin=stack.enter_context(stdin).fileno(), stdout=err, stderr=err
+                    )
+                descriptors = (theirs.fileno(), out.fileno(), err.fileno())
+                with contextlib.suppress(ConnectionError):  # the missing reply is reported below
+                    socket.send_fds(self._requests, [msgspec.json.encode(job.script)], descriptors)
+            if pid := await replies.readline():
+                return int(pid)
+            await self.close()
+        raise HarnessError(
+            ": ".join(filter(None, ("the run's process did not start", last_lines(job.stderr))))
+        )
 
 
 async def start(
@@ -195,7 +241,7 @@ async def start(
 async def kill(process: asyncio.subprocess.Process) -> int:
     """Kill a child with its process group, unless it has ended. Return its exit status."""
     if process.returncode is None:
-        _kill_group(process)
+        _send(os.killpg, process.pid, signal.SIGKILL)
     return await process.wait()
 
 
@@ -215,12 +261,12 @@ def last_lines(path: Path) -> str:
     return " | ".join(line.strip() for line in text.splitlines()[-5:] if line.strip())
 
 
-def _kill_group(process: asyncio.subprocess.Process) -> None:
+def _send(kill: Callable[[int, int], None], target: int, number: int) -> None:
     with contextlib.suppress(ProcessLookupError):
-        os.killpg(process.pid, signal.SIGKILL)
+        kill(target, number)
 
 
-async def _wait(process: asyncio.subprocess.Process, cue: asyncio.Event, limit_s: float) -> None:
+async def _wait(ended: asyncio.Task[bytes], cue: asyncio.Event, limit_s: float) -> None:
     with contextlib.suppress(Interrupted, TimeoutError):
         async with asyncio.timeout(limit_s):
-            await unless(cue.wait(), process.wait())
+            await unless(cue.wait(), asyncio.wait([ended]))

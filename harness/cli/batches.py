@@ -7,7 +7,7 @@ import asyncio
 import math
 import shlex
 import time
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
@@ -21,13 +21,14 @@ from harness.api import DeployedSystem, sharing
 from harness.batch import batch_directory, conclusion, workers
 from harness.batch.attempts import Attempts
 from harness.batch.availability import require_host, trial_directory
+from harness.batch.concurrency import Concurrency
 from harness.batch.protocol import WithProtocol
 from harness.batch.records import NIGHTLY, Batch, BatchRecord
 from harness.batch.retention import KeepPolicy, Pruner
 from harness.batch.runner import Runner, RunnerSettings
 from harness.batch.suite import ListedRuns, Suite
 from harness.batch.workers import DaskWorkers
-from harness.cli import batch_output, options, steps
+from harness.cli import batch_output, steps
 from harness.cli.batch_options import BatchOptions
 from harness.cli.display import Display, print_json, say, short_path
 from harness.cli.progress import BatchProgress
@@ -56,11 +57,14 @@ class SuiteDefaults(NamedTuple):
     runs: int | None = None
     """The number of runs, if it is known in advance."""
     jobs: int | None = None
+    """The number of concurrent runs. By default, it depends on the load of the host."""
     shrink: bool = False
     subject: str = ""
     """What is tested, for the first line of the output. By default, it is derived from the scenarios."""
     outline: Sequence[str] = ()
     """Lines to print before the first run."""
+    matrix: Mapping[str, tuple[str, str]] = {}
+    """The row and the column of each test case that belongs to a matrix."""
     directory: Path | None = None
     """The directory of the batch. By default, a new directory is named after `name` and `seed`."""
 
@@ -69,8 +73,8 @@ def execute(suite: Suite, chosen: BatchOptions, defaults: SuiteDefaults) -> int:
     """Run or resume a suite, print and save the result, and return the exit code."""
     exactly = chosen.resume or defaults.directory
     remote = check(suite.scenarios, chosen, exactly or chosen.results)
-    usual = remote.count if remote else defaults.jobs or options.cpus()
-    jobs = _count_jobs({scenario.backend for scenario in suite.scenarios}, chosen, usual)
+    usual = remote.count if remote else defaults.jobs
+    jobs = choose_jobs({scenario.backend for scenario in suite.scenarios}, chosen, usual)
     command = click.get_current_context().info_name or ""
     record = batch_directory.new_record(
         command, suite.scenarios, defaults.identity, budget_s=chosen.budget_s, now=datetime.now(UTC)
@@ -83,7 +87,8 @@ def execute(suite: Suite, chosen: BatchOptions, defaults: SuiteDefaults) -> int:
     record = replace(record, allow_skipped=chosen.allow_skipped, planned=planned)
     resumed = _resume(chosen.resume, record) if chosen.resume else None
     runs = plural(defaults.runs, "run") if defaults.runs else "the runs"
-    say(f"Starting {runs}." if defaults.runs == 1 else f"Starting {runs}, {jobs} at a time.", err=True)
+    most = "up to " * (not jobs.fixed) + str(jobs.most(suite.scenarios))
+    say(f"Starting {runs}." if defaults.runs == 1 else f"Starting {runs}, {most} at a time.", err=True)
     steps.provision((scenario.backend, scenario.nodes) for scenario in suite.scenarios)
     if resumed:
         directory, record = resumed
@@ -96,7 +101,9 @@ def execute(suite: Suite, chosen: BatchOptions, defaults: SuiteDefaults) -> int:
         pruner.add_batch(batch_directory.read(directory))
     shrink = defaults.shrink if chosen.shrink is None else chosen.shrink
     settings = RunnerSettings(jobs=jobs, shrink=math.inf if shrink else 0.0, pruner=pruner)
-    progress = BatchProgress(directory, record, total=defaults.runs, jobs=jobs, verbose=chosen.verbose)
+    progress = BatchProgress(
+        directory, record, total=defaults.runs, verbose=chosen.verbose, matrix=defaults.matrix
+    )
     result = save(suite.conclude(work(suite, progress, settings, chosen, remote)))
     show(result, chosen)
     return exit_code_of(result, chosen)
@@ -190,15 +197,16 @@ def with_server_settings(chosen: BatchOptions, **fields: str | int) -> tuple[Bat
 def check_backend(backend: str, chosen: BatchOptions) -> None:
     """Raise an AckedError unless the backend works on this host with the given `--jobs`. Starts no machines."""
     require_host([backend], chosen.results)
-    _count_jobs([backend], chosen, 1)
+    choose_jobs([backend], chosen, 1)
 
 
-def _count_jobs(backends: Collection[str], chosen: BatchOptions, usual: int) -> int:
+def choose_jobs(backends: Collection[str], chosen: BatchOptions, usual: int | None) -> Concurrency:
+    """Return the number of concurrent runs: `--jobs`, `usual`, or what the load allows. Raises UsageError."""
     if not backends or not all(map(assembly.is_exclusive, backends)):
-        return chosen.jobs or usual
+        return Concurrency(chosen.jobs or usual)
     if chosen.jobs and chosen.jobs > 1:
         raise UsageError(f"--jobs {chosen.jobs}: the selected backends allow only one run at a time")
-    return 1
+    return Concurrency(1)
 
 
 def work(

@@ -4,13 +4,16 @@ With `--json`, exactly one JSON object is written to standard output, even after
 """
 
 import ast
+import contextlib
 import errno
+import functools
 import importlib
 import itertools
 import json
 import os
 import traceback
 from collections.abc import Sequence
+from datetime import UTC, datetime
 from pathlib import Path
 
 import click
@@ -30,6 +33,9 @@ _GROUPS = {
 
 _BAD_PATH = (errno.EACCES, errno.ELOOP, errno.ENAMETOOLONG)
 """Errors that are reported as usage errors, because they indicate an unusable path."""
+
+_NO_THREADS = {"OPENBLAS_NUM_THREADS": "1"}
+"""Stops numpy from starting threads, because a multithreaded process cannot safely call unshare(2) or fork(2)."""
 
 _BISECT: dict[int, int] = {ExitCode.INCONCLUSIVE: 125, ExitCode.ERROR: 128, ExitCode.USAGE: 128}
 """Exit codes for `git bisect run`, which skips the commit on 125, and aborts on 128 or more."""
@@ -76,8 +82,7 @@ def cli() -> None:
 
 def main(args: Sequence[str], command: click.Command = cli) -> int:
     """Run a command with these arguments and return the exit code."""
-    # Stop numpy from starting threads, because a multithreaded process cannot safely call unshare(2) or fork(2).
-    os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
+    os.environ.update(_NO_THREADS)
     host.adapt()
     try:
         if clash := host.find_clash():
@@ -111,6 +116,28 @@ def main(args: Sequence[str], command: click.Command = cli) -> int:
         traceback.print_exc()
         click.echo("acked: this is a bug in Acked; please report it with the traceback above", err=True)
         return _fail(args, ExitCode.ERROR, _masked(args, f"{type(error).__name__}: {error}"))
+
+
+@functools.cache
+def preload(system: str, backend: str) -> None:
+    """Import the modules that `acked run` needs, except third parties' plugins, which might start threads."""
+    os.environ.update(_NO_THREADS)
+    from harness import plugins
+    from harness.history.record import run_directory
+
+    for module in ("harness.cli.commands.run", "harness.report.timeline.build", "numpy.ma", "uvloop"):
+        with contextlib.suppress(
+            ImportError
+        ):  # uvloop is optional, and a run reports any other missing module
+            importlib.import_module(module)
+    plugins.import_builtin("expectations")
+    run_directory.describe(0, (), datetime.now(UTC))  # this caches the versions and the commit
+    selected = {"acked.systems": {system}, "acked.backends": {backend}}
+    for group in plugins.GROUPS:
+        for name in set(plugins.installed(group)).difference(plugins.third_party(group)):
+            if name in selected.get(group, {name}):
+                with contextlib.suppress(AckedError):
+                    plugins.lookup(group, name)
 
 
 def exit_status(args: Sequence[str], code: int) -> int:

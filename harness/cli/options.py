@@ -1,7 +1,6 @@
 """Options and argument types that several commands share."""
 
 import math
-import os
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -40,7 +39,11 @@ verbose = click.option(
 results = click.option(
     "--results", type=DIRECTORY, default=Path("runs"), help="The directory in which runs are saved."
 )
-jobs = click.option("--jobs", type=COUNT, help="Number of parallel processes. [default: number of CPUs]")
+jobs = click.option(
+    "--jobs",
+    type=COUNT,
+    help="Number of concurrent runs. [default: depends on the load]",
+)
 trust = click.option("--trust", is_flag=True, help="Allow the scenario of a recorded run to execute code.")
 modes = click.option(
     "--mode", "modes", multiple=True, metavar="MODE", help="Test only this mode (repeatable)."
@@ -148,8 +151,3 @@ def deployment(command: Callable[..., int]) -> Callable[..., int]:
 
 def _seconds(text: str) -> int:
     return int(text) if text.isdecimal() else duration_s(text)
-
-
-def cpus() -> int:
-    """Return the number of CPUs that this process may use, which is the default of `--jobs`."""
-    return len(os.sched_getaffinity(0))

@@ -1,6 +1,6 @@
 """Shows the progress of a single run or of a batch of runs.
 
-Progress goes to standard error. A terminal shows the runs that are in progress. Those runs execute in other
+Progress goes to standard error. A terminal shows the matrix and the runs in progress. Those runs execute in other
 processes, so this module reads their state from the files that they write.
 """
 
@@ -9,7 +9,7 @@ import math
 import statistics
 import time
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from harness.api.observer import StatusSample
@@ -31,18 +31,33 @@ from harness.verdict import Verdict
 FEW_RUNS = 20
 """Without a terminal, a batch of at most this many runs logs each run. A larger batch logs only its problems."""
 
+_WAITING = "."
+
+_MOST_DETAILS = 2
+"""A terminal shows the nodes and the faults of each run only while at most this many runs are in progress."""
+
 COUNT_EVERY_S = 30.0
 """Without a terminal, the number of finished runs is logged at this interval."""
 
 
 class BatchProgress:
-    """Shows the progress of the batch in `directory`. `total` is the number of runs, or None if it is unknown."""
+    """Shows the progress of the batch in `directory`. `total` is the number of runs, or None if it is unknown.
+
+    `matrix` has the row and the column of each test case that belongs to a matrix.
+    """
 
     def __init__(
-        self, directory: Path, record: BatchRecord, *, total: int | None, jobs: int, verbose: bool
+        self,
+        directory: Path,
+        record: BatchRecord,
+        *,
+        total: int | None,
+        verbose: bool,
+        matrix: Mapping[str, tuple[str, str]] = {},
     ) -> None:
         self.directory, self.record = directory, record
-        self._display, self._total, self._jobs = Display(stderr=True), total, jobs
+        self._display, self._total, self._matrix = Display(stderr=True), total, matrix
+        self._marks = dict.fromkeys(matrix, _WAITING)
         self._every_run = verbose or (not self._display.is_terminal and 0 < (total or 0) <= FEW_RUNS)
         self._counted_s = -math.inf
         self._origin_s = time.monotonic() - record.spent_s
@@ -63,6 +78,7 @@ class BatchProgress:
         """Note that a run is in progress."""
         if planned.purpose is not Purpose.AUXILIARY:
             self._running[planned.name] = None
+            self._marks[planned.test_case] = "running"
         if line := planned.announce():
             self.note(line)
 
@@ -71,9 +87,12 @@ class BatchProgress:
         self._running.pop(planned.name, None)
         state = state_of([entry], self.record.known)
         self._states[state] += 1
+        self._marks[planned.test_case] = _mark(state)
         if self._total and not entry.summary.skipped:
             self._seconds.append(entry.seconds)
-        if self._every_run or (state in conclusion.UNSUCCESSFUL and entry.summary.directory):
+        if self._every_run or (
+            state in conclusion.UNSUCCESSFUL and (entry.summary.directory or entry.protocol)
+        ):
             place = f"[{self._done()}/{self._total}]" if self._total else f"[{clock(spent_s)}]"
             outcome = entry.summary.outcome if entry.expects_violation else state.outcome
             details = self._details(planned, entry, place)
@@ -105,7 +124,9 @@ class BatchProgress:
 
     def _time_left(self) -> str:
         runs_left = (self._total or 0) - self._done()
-        left_s = statistics.fmean(self._seconds[-100:] or [0]) * runs_left / self._jobs
+        if len(self._seconds) <= 2 * len(self._running):  # the longest runs start first, and are not typical
+            return ""
+        left_s = statistics.median(self._seconds[-100:]) * runs_left / (len(self._running) + 1)
         return f"; about {left_s / 60:.0f} min left" if left_s > 60 else ""
 
     def _count(self) -> str:
@@ -116,8 +137,28 @@ class BatchProgress:
         return f"{done} done after {duration(spent_s)}{states and f': {states}'}{left}"
 
     def _view(self) -> LiveView:
-        runs = (path for name in list(self._running) for path in attempt_directories(self.directory, name))
-        return LiveView(screen=[self._count(), *(line for run in runs for line in brief_status(run))])
+        names = list(self._running)
+        details = len(names) <= _MOST_DETAILS
+        runs = (path for name in names for path in attempt_directories(self.directory, name))
+        statuses = (line for run in runs for line in brief_status(run)[: None if details else 1])
+        if len(self._matrix) < 2:
+            return LiveView(screen=[self._count(), *statuses])
+        return LiveView(screen=[self._count(), *self._matrix_lines(), *(statuses if details else ())])
+
+    def _matrix_lines(self) -> Iterator[str]:
+        marks = {position: self._marks[test_case] for test_case, position in self._matrix.items()}
+        rows, columns = (dict.fromkeys(names) for names in zip(*marks, strict=True))
+        for row in ("", *rows):
+            texts = (marks.get((row, name), "-") if row else name for name in columns)
+            entries = (text.rjust(max(len(name), 7)) for text, name in zip(texts, columns, strict=True))
+            yield "  ".join((row.ljust(max(map(len, rows))), *entries))
+
+
+def _mark(state: TestCaseState) -> str:
+    """Return the text, of at most seven characters, for a finished test case in the matrix."""
+    if not state.counts:
+        return "-"
+    return {Verdict.FAILED: "FAILED", Verdict.INCONCLUSIVE: "?"}.get(state.verdict, str(state.verdict))
 
 
 def _title(run: RunSummary) -> str:

@@ -97,7 +97,7 @@ class NightlyPlan(Struct, frozen=True, kw_only=True):
 
     name: str
     budget_s: float
-    jobs: int = 1
+    jobs: int | None = None
     run_limit_s: float | None = None
     shrink: float = USUAL_SHRINK
     allow_skipped: bool = False

@@ -59,10 +59,10 @@ class Verification(ListedRuns[VerifyRun]):
     """Supplies the runs for a plan, with the user's `changes` applied. Raises UsageError or PluginError.
 
     If `changes` includes a server configuration, Acked proposes a fix for any lost writes, and then repeats the
-    affected scenarios with that fix.
+    affected scenarios with that fix. With `fail_fast`, the runs that are likeliest to fail soon start first.
     """
 
-    def __init__(self, plan: Plan, changes: Sequence[Override] = ()) -> None:
+    def __init__(self, plan: Plan, changes: Sequence[Override] = (), *, fail_fast: bool = False) -> None:
         self._explainer: Explainer | None = None
         self._ended: dict[str, RunSummary] = {}
         self._trials: ListedRuns[VerifyRun] | None = None
@@ -97,7 +97,16 @@ class Verification(ListedRuns[VerifyRun]):
             raise UsageError(
                 "; ".join(f"{name} cannot run: {why}" for name, why in self._not_applicable.items())
             )
-        super().__init__(runs)
+        super().__init__(runs, rank=VerifyRun.rank_for_failure if fail_fast else VerifyRun.rank_for_speed)
+        self.positions = {
+            run.test_case: (
+                f"{run.fault} ({run.variant})" if run.variant else run.fault,
+                run.scenario.mode_name + f" on {run.scenario.backend}" * (len(plan.backends) > 1),
+            )
+            for run in self._tests
+            if run.fault
+        }
+        """The row and the column of each test case in the matrix."""
         self._watch = FailoverWatch(self._tests)
 
     def protocol_runs(self, *, any_size: bool, shrink: bool) -> list[PlannedRun]:
@@ -215,14 +224,8 @@ class Verification(ListedRuns[VerifyRun]):
         return overview.by_reason(self._not_applicable)
 
     def _with_position(self, test_case: TestCaseResult) -> TestCaseResult:
-        run = next((run for run in self._tests if run.test_case == test_case.name and run.fault), None)
-        if run is None:
-            return test_case
-        return replace(
-            test_case,
-            row=f"{run.fault} ({run.variant})" if run.variant else run.fault,
-            column=run.scenario.mode_name + f" on {run.scenario.backend}" * (len(self._plan.backends) > 1),
-        )
+        row, column = self.positions.get(test_case.name, ("", ""))
+        return replace(test_case, row=row, column=column)
 
     def _plan_trials(self, explainer: Explainer) -> Iterator[VerifyRun]:
         test_cases = [run for run in self.runs if explainer.fix([self._ended[run.name]])]

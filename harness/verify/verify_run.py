@@ -4,6 +4,12 @@ from msgspec.structs import replace
 
 from harness.batch.records import JournalEntry
 from harness.batch.suite import PlannedRun, Purpose
+from harness.scenario.builtin.probe import PROBE
+
+_LONG_S = 30.0
+
+_PRODUCTIVE = ("primary-destroyed", "all-lose-power", "primary-isolated", "flush-pending", PROBE)
+"""The fault scenarios that expose the most common flaws, with the shortest first."""
 
 
 class VerifyRun(PlannedRun, frozen=True, kw_only=True):
@@ -17,6 +23,18 @@ class VerifyRun(PlannedRun, frozen=True, kw_only=True):
     """Distinguishes runs that inject the same fault in different ways, for example into different targets."""
     known_bad_for: str = ""
     """If set, this run is expected to lose writes, to show that the named fault scenario can detect a loss."""
+
+    def rank_for_speed(self) -> float:
+        """Return a rank that starts long runs first, so that the other runs can overlap with them."""
+        repeats = (step.repeat for step in self.scenario.faults if step.repeat)
+        longest_s = self.scenario.time_limit_s + sum(repeat.within_s for repeat in repeats)
+        return -longest_s if longest_s > _LONG_S else 0
+
+    def rank_for_failure(self) -> float:
+        """Return a rank that starts the most productive runs first, and then the shortest."""
+        if self.fault in _PRODUCTIVE:
+            return _PRODUCTIVE.index(self.fault) - len(_PRODUCTIVE)
+        return self.scenario.time_limit_s
 
     def annotate(self, entry: JournalEntry) -> JournalEntry:
         """Add the run's position in the matrix to the record of its result."""

@@ -1,7 +1,11 @@
 """Run one node of the reference store: `python -m nodes.reference --help`."""
 
-import asyncio
 import gc
+
+gc.disable()  # collections during the imports would free nothing, and take an eighth of the time to start
+
+# ruff: noqa: E402
+import asyncio
 import json
 import os
 import sys
@@ -29,6 +33,7 @@ def main() -> int:
         directory.rename(directory.with_name(f"{directory.name}.before-resync-{time.time_ns()}"))
     gc.freeze()
     gc.set_threshold(20_000, 50, 100)
+    gc.enable()
     host = ThreadedHost(_report if options.events else _event_logger(settings.name))
     return _run(run_node(settings, directory, host))
 

@@ -11,7 +11,6 @@ import random
 import signal
 import sys
 import time
-import uuid
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -129,7 +128,7 @@ class ThreadedHost:
         return time.time_ns()
 
     def new_identity(self) -> str:
-        return uuid.uuid4().hex[:12]
+        return os.urandom(6).hex()
 
     def flush(self, descriptor: int, then: Callable[[BaseException | None], None]) -> None:
         _in_thread(self._flusher, lambda: self.files.sync_data(descriptor), lambda _, error: then(error))

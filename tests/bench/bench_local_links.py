@@ -12,7 +12,7 @@ from pathlib import Path
 
 from harness.api.capabilities import PacketFaults
 from harness.api.machine import ClusterConfig
-from nodes.backends.local import LocalBackend, LocalCluster
+from nodes.backends.local.backend import LocalBackend, LocalCluster
 
 SERVE = """
 import socket, threading

@@ -15,7 +15,7 @@ from collections.abc import Awaitable
 from pathlib import Path
 
 from harness.api.machine import ClusterConfig
-from nodes.backends.local import LocalBackend, LocalCluster
+from nodes.backends.local.backend import LocalBackend, LocalCluster
 
 
 class Times:

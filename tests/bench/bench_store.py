@@ -17,7 +17,7 @@ from pathlib import Path
 from harness.api.contract import Mode
 from harness.api.machine import ClusterConfig
 from harness.api.system import SystemConfig, set_up
-from nodes.backends.local import LocalBackend, LocalCluster
+from nodes.backends.local.backend import LocalBackend, LocalCluster
 from nodes.systems.reference import ReferenceSystem
 
 NODES = ("n1", "n2", "n3")

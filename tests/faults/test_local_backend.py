@@ -18,7 +18,7 @@ from harness.api.machine import CLIENTS, Machine
 from harness.errors import DirectoryError, NodeError
 from harness.run.fault_coordinator import FaultCoordinator
 from harness.tasks import together
-from nodes.backends.local import LocalCluster
+from nodes.backends.local.backend import LocalCluster
 from tests.support.backends.local_cluster import Lines, on_cluster, until
 
 pytestmark = pytest.mark.needs("machines")

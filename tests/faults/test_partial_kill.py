@@ -13,7 +13,7 @@ from faults.power import PowerCut
 from faults.process import Kill, Pause, Stop
 from harness.api import Failover, Fault, Mode, NodeError, NodeStatus, Role, System, contract_for
 from harness.run.fault_coordinator import FaultCoordinator
-from nodes.backends.local import LocalCluster
+from nodes.backends.local.backend import LocalCluster
 from tests.support.backends.local_cluster import on_cluster, until
 from tests.support.new_adapter import run_new_adapter
 

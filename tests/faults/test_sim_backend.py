@@ -24,8 +24,7 @@ from harness.run import lifecycle
 from harness.run.fault_coordinator import FaultCoordinator
 from harness.scenario.scenario import FaultStep, Scenario
 from harness.verdict import Verdict
-from nodes.backends.local import LocalCluster
-from nodes.backends.local.backend import ELSEWHERE
+from nodes.backends.local.backend import ELSEWHERE, LocalCluster
 from nodes.backends.local.machine import LocalMachine
 from nodes.backends.sim.backend import SimulatedCluster
 from nodes.backends.sim.loop import VirtualLoop

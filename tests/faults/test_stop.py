@@ -16,7 +16,7 @@ from harness.api import Effect, Injection, Machine, Point, System, UnexpectedExi
 from harness.run.fault_coordinator import FaultCoordinator
 from nodes.agent.linux import init
 from nodes.agent.linux.processes import Supervisor
-from nodes.backends.local import LocalCluster
+from nodes.backends.local.backend import LocalCluster
 from tests.support.backends.commands import a_cancelled_command_ends, begin_command, finish_command
 from tests.support.backends.local_cluster import Lines, on_cluster, until
 

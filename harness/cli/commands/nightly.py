@@ -142,7 +142,7 @@ def _run(
         # Write index.html now, in case this process is killed. Omit links to runs, which may soon be pruned.
         _write_history(directory.parent, plan, link_runs=False)
         _provision(suite)
-        jobs = batch.jobs or (remote.count if remote else plan.jobs)
+        jobs = batches.choose_jobs((), batch, remote.count if remote else plan.jobs)
         if record.starts > 1:
             display.say(f"This nightly run resumes with {duration(plan.budget_s - record.spent_s)} left.")
         for test_case in (case for case in plan.test_cases if case.least_s >= plan.budget_s):
@@ -151,7 +151,7 @@ def _run(
             )
         shrunk = suite.shrunk_findings()
         settings = RunnerSettings(jobs=jobs, shrink=plan.shrink, shrunk=shrunk, pruner=pruner)
-        progress = BatchProgress(directory, record, total=None, jobs=jobs, verbose=batch.verbose)
+        progress = BatchProgress(directory, record, total=None, verbose=batch.verbose)
         nightly_run = batches.work(suite, progress, settings, batch, remote)
     for older in pruner.pruned_batches - {directory}:
         # Remove the links to deleted runs. A nightly run that was killed has no report to rewrite.

@@ -104,13 +104,14 @@ def command(
         if cluster:
             own = asked.modes or (cluster.mode,)
             plan = replace(plan, modes=own if plan.has_columns else (), expect_no_loss=bool(cluster.config))
-        suite = Verification(plan, batch.changes)
+        suite = Verification(plan, batch.changes, fail_fast=batch.fail_fast)
     except PluginError as error:
         raise steps.with_traceback(error, steps.new_directory(batch.results, "verify", plan.seed)) from error
     any_size = click.get_current_context().get_parameter_source("nodes") is ParameterSource.DEFAULT
     selected = names or probe or faults or scenarios
     searches = [] if selected else suite.protocol_runs(any_size=any_size, shrink=batch.shrink is not False)
-    jobs = matrix.usual_jobs(plan, options.cpus())
     runs = len(suite.runs) + len(searches)
-    chosen = SuiteDefaults("verify", plan.seed, suite.runs, runs=runs, jobs=jobs, outline=outline)
-    return batches.execute(WithProtocol(suite, searches), batch, chosen)
+    chosen = SuiteDefaults(
+        "verify", plan.seed, suite.runs, runs=runs, outline=outline, matrix=suite.positions
+    )
+    return batches.execute(WithProtocol(suite, searches, first=batch.fail_fast), batch, chosen)

@@ -180,7 +180,7 @@ def describe(seed: int, command: Sequence[str], started: datetime) -> RunInfo:
         python=platform.python_version(),
         kernel=f"{platform.system()} {platform.release()}",
         distribution=_distribution(),
-        packages=dict(_versions()),
+        packages=_versions(),
         cores=os.cpu_count() or 1,
         seed=seed,
         command=tuple(command),
@@ -232,10 +232,13 @@ def _distribution() -> str:
         return "unknown"
 
 
-def _versions() -> Iterator[tuple[str, str]]:
+@functools.cache
+def _versions() -> dict[str, str]:
+    versions = {}
     for package in PACKAGES:
         with contextlib.suppress(metadata.PackageNotFoundError):
-            yield package, metadata.version(package)
+            versions[package] = metadata.version(package)
+    return versions
 
 
 _STATUS = ("git", "--no-optional-locks", "status", "--porcelain=v2", "--branch", "--untracked-files=no")

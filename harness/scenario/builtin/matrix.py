@@ -189,13 +189,6 @@ def fit_to_backends(plan: Plan, *, configured: bool) -> tuple[Plan, Sequence[str
     return plan, [*outline, default.why] if fewer else outline
 
 
-def usual_jobs(plan: Plan, cpus: int) -> int:
-    """Return the default number of test cases to run in parallel."""
-    # Acked's own test databases are mostly idle when they run in real time. Other test cases need a core each.
-    waits = assembly.can_simulate(plan.system) and not any(map(assembly.is_simulator, plan.backends))
-    return max(2, cpus * 5 // 2 if waits else cpus)
-
-
 def refuse_changes(changes: Sequence[Override]) -> None:
     """Raise UsageError if an override changes a field that the matrix sets for each test case."""
     for change in changes:

@@ -210,7 +210,7 @@ class SimulatedMachine(SimulatedDiskFaults):
 
 
 def _program(argv: Sequence[str]) -> tuple[Program, tuple[str, ...]]:
-    argv = [argv[0], *dropwhile(Imports.GIVEN.value.__contains__, argv[1:])]
+    argv = [argv[0], *dropwhile(Imports.ONLY_GIVEN.value.__contains__, argv[1:])]
     if argv[1:3] != ["-m", _STORE]:
         raise NodeError(f"simulated machines cannot run {argv[0]}: only `python -m {_STORE}`")
     program: Program = plugins.import_builtin("simulated-store")

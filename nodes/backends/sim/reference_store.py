@@ -22,7 +22,7 @@ from nodes.source_code import OWN_CODE, load
 
 async def run(process: SimulatedProcess, argv: Sequence[str]) -> int:
     """Run a node with the options of `python -m nodes.reference`, loading the store's code from PYTHONPATH."""
-    code = process.env.get("PYTHONPATH", OWN_CODE)
+    code = process.env.get("PYTHONPATH", OWN_CODE).partition(":")[0]
     settings, directory = _parse(code, tuple(argv))
     _watch_log(process)
     status: int = await load(code, "server").run_node(settings, directory, process, partial(_attach, process))

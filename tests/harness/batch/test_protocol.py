@@ -69,6 +69,16 @@ def test_a_violation_fails_the_command_and_the_printed_command_replays_it(
     assert acked(*replay, "--set=settings.bug=null")[0] == 0
 
 
+def test_with_fail_fast_a_violation_in_the_simulator_prevents_all_other_runs(acked: Acked) -> None:
+    assert acked(*VERIFY, BUG, "--fail-fast", "--no-shrink")[0] == 1
+    ran = [case["name"] for case in saved()["test_cases"] if case["state"] != "not run"]
+    assert ran == [f"quorum-{PROTOCOL}"]
+
+
+def test_with_fail_fast_the_matrix_follows_a_simulation_that_passed(acked: Acked) -> None:
+    assert acked(*VERIFY, "--fail-fast")[0] == 0
+
+
 @pytest.mark.parametrize("command", [VERIFY, FUZZ])
 def test_a_pass_has_one_line_and_survives_a_resume(acked: Acked, command: tuple[str, ...]) -> None:
     code, out = acked(*command, "--resume=batch")

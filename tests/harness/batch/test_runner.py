@@ -1,6 +1,5 @@
 """The runner, with processes that stand in for runs: what crashes, hangs, lies, is interrupted or is resumed."""
 
-import asyncio
 import json
 import os
 import signal
@@ -12,8 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from harness.batch import batch_directory, workers
+from harness.batch import batch_directory
 from harness.batch.attempts import Attempts
+from harness.batch.concurrency import Concurrency
 from harness.errors import DirectoryError
 from harness.run import signals
 from harness.run.interrupts import Interrupts
@@ -84,18 +84,11 @@ def test_a_run_that_cannot_start_does_not_stop_the_other_runs(tmp_path: Path) ->
 
 
 def test_runs_on_hosts_go_one_at_a_time_and_only_they_get_the_host_options(tmp_path: Path) -> None:
-    def echo(scenario: Path, directory: Path) -> Sequence[str]:
-        return (
-            "sh",
-            "-c",
-            'echo "$@"; exec "$0" "$1" passed "$2"',
-            sys.executable,
-            str(batch.FAKE),
-            str(directory),
-        )
+    def passing(scenario: Path, directory: Path) -> Sequence[str]:
+        return str(batch.FAKE), "passed", str(directory)
 
     runs = [planned(f"{kind}-{number}", kind) for kind in ("ssh", "local") for number in (1, 2)]
-    watcher, maker = Watched(), Attempts(Interrupts(), hosts=("--node", "a"), command=echo)
+    watcher, maker = Watched(), Attempts(Interrupts(), hosts=("--node", "a"), command=passing)
     assert work(tmp_path, *runs, jobs=3, watcher=watcher, maker=maker).verdict is Verdict.PASSED
     assert watcher.begun["local-2"] == {"ssh-1", "local-1"}
     assert "ssh-1" not in watcher.begun["ssh-2"]
@@ -215,10 +208,12 @@ def test_runs_die_with_a_batch_that_is_killed(start, tmp_path: Path) -> None:
     wait_until(lambda: not any(map(alive, pids(tmp_path))), "the runs are gone")
 
 
-def test_an_interrupt_also_terminates_a_job_that_is_just_starting(tmp_path: Path) -> None:
-    interrupts = Interrupts()
-    interrupts.receive()
-    out, err = tmp_path / "out", tmp_path / "err"
-    job = workers.Job(argv=("sleep", "60"), stdout=out, stderr=err, limit_s=30, grace_s=1)
-    ended = asyncio.run(workers.run(job, interrupts))
-    assert (ended.returncode, ended.timed_out) == (-signal.SIGTERM, False)
+def test_a_run_that_passes_only_on_retry_reduces_the_concurrency(tmp_path: Path) -> None:
+    scenarios, jobs = [planned("passed").scenario], Concurrency(None)
+    most = jobs.most(scenarios)
+    for name in ("calm", "disturbed"):
+        (tmp_path / name).mkdir()
+    work(tmp_path / "calm", "passed", "doubtful", jobs=jobs)
+    assert jobs.most(scenarios) == most
+    work(tmp_path / "disturbed", "starved-once", jobs=jobs)
+    assert jobs.most(scenarios) < most

@@ -14,8 +14,8 @@ from harness.verdict import Verdict
 from tests.support.fakes.batch import entry, planned, record
 
 
-def progress(total: int, jobs: int = 1, **fields: Any) -> BatchProgress:
-    return BatchProgress(Path("x"), record(**fields), total=total, jobs=jobs, verbose=False)
+def progress(total: int, **fields: Any) -> BatchProgress:
+    return BatchProgress(Path("x"), record(**fields), total=total, verbose=False)
 
 
 def end(
@@ -64,11 +64,13 @@ def test_a_reason_is_spelled_out_once(capsys: pytest.CaptureFixture[str]) -> Non
     assert reasons == ["no root", "no loop device", "see [1/3]"]
 
 
-@pytest.mark.parametrize(("jobs", "left"), [(1, ["", "6", "4", "2", ""]), (2, ["", "3", "2", "", ""])])
+@pytest.mark.parametrize(("others", "left"), [(0, ["", "7", "6", "4", "2"]), (1, ["", "", "", "2", ""])])
 def test_a_line_says_the_time_left_if_that_is_over_a_minute(
-    jobs: int, left: list[str], capsys: pytest.CaptureFixture[str]
+    others: int, left: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    shown = progress(5, jobs)
+    shown = progress(6)
+    for number in range(others):
+        shown.started(planned(f"other-{number}"))
     end(shown, Verdict.INCONCLUSIVE, skipped="no root", seconds=0)
     for seconds in (110, 140, 80, 30):
         end(shown, seconds=seconds)
@@ -113,6 +115,32 @@ def test_a_terminal_shows_lines_tables_and_the_status_literally(monkeypatch: pyt
         display.follow(lambda: LiveView(screen=[f"status {nasty}"]))
     for place in ("line", "test case", "status"):
         assert f"{place} [bold]not markup[/bold] [/] {{x}}\\x1b[2J" in screen.getvalue()
+
+
+def test_a_terminal_shows_the_matrix_as_it_fills_in(monkeypatch: pytest.MonkeyPatch) -> None:
+    screen = terminal(monkeypatch)
+    positions = [(row, mode) for row in ("kill", "pause", "partition") for mode in ("async", "semi_sync")]
+    matrix = {f"{mode}-{row}": (row, mode) for row, mode in positions[:-1]}
+    shown = BatchProgress(Path("x"), record(), total=5, verbose=False, matrix=matrix)
+    with shown.show():
+        for name in list(matrix)[:-1]:
+            shown.started(planned(name))
+        for name, verdict in zip(
+            matrix, (Verdict.PASSED, Verdict.FAILED, Verdict.INCONCLUSIVE), strict=False
+        ):
+            shown.ended(planned(name), entry(name, verdict), 0.0)
+    assert """
+             async  semi_sync
+kill        passed     FAILED
+pause            ?    running
+partition        .          -
+""" in screen.getvalue()
+
+
+def test_a_failed_protocol_simulation_is_printed_at_once(capsys: pytest.CaptureFixture[str]) -> None:
+    failed = replace(entry("protocol-simulation-1", Verdict.FAILED), protocol=True)
+    progress(100).ended(planned("protocol-simulation-1"), failed, 0.0)
+    assert capsys.readouterr().err.startswith("[1/100] protocol-simulation-1: failed")
 
 
 def test_a_loss_that_fails_the_run_is_not_called_permitted(capsys: pytest.CaptureFixture[str]) -> None:

@@ -18,7 +18,7 @@ from harness.errors import SettingError, UsageError
 from harness.scenario import overrides, scenario_file
 from harness.scenario.scenario import FaultStep, Scenario
 from harness.scenario.yaml_document import ScenarioError
-from nodes.backends.local import LocalBackend
+from nodes.backends.local.backend import LocalBackend
 from tests.support.fakes.store import Appends, KillFault, StubSystem
 
 MODES = "async, semi_sync, semi_sync_memory, sync, quorum, hybrid"

@@ -147,3 +147,12 @@ def test_a_named_scenario_must_run_in_some_mode(
     )
     ended = replace(ended, record=replace(ended.record, allow_skipped=allow_skipped))
     assert suite.conclude(ended).verdict is verdict
+
+
+@pytest.mark.parametrize(("fail_fast", "first"), [(False, "probe"), (True, "primary-destroyed")])
+def test_long_runs_start_first_unless_a_failure_is_wanted_soon(fail_fast: bool, first: str) -> None:
+    suite = Verification(Plan(modes=(Mode.ASYNC, Mode.SYNC)), fail_fast=fail_fast)
+    started = list(iter(lambda: suite.next(60, ()), None))
+    assert [run.fault for run in started[:2]] == [first, first]
+    assert sorted(run.name for run in started) == sorted(run.name for run in suite.runs)
+    assert [run.name for run in suite.runs[:2]] == ["async-probe", "async-primary-restarts"]

@@ -17,7 +17,8 @@ from harness.api.capabilities import (
 )
 from harness.api.machine import CLIENTS, Link
 from harness.errors import HarnessError
-from nodes.backends.local import LocalCluster, network
+from nodes.backends.local import network
+from nodes.backends.local.backend import LocalCluster
 from tests.support.backends.local_cluster import Lines, until
 from tests.support.backends.machine_checks import LISTEN, existing, raises_node_error, states_of_threads
 

@@ -20,7 +20,7 @@ from harness.api.backend import Host, Hosts
 from harness.errors import NodeError
 from nodes.agent.linux.files import MOUNT_POINT
 from nodes.agent.linux.programs import feed, find, search_path
-from nodes.backends.local import LocalCluster
+from nodes.backends.local.backend import LocalCluster
 from nodes.backends.local.machine import LocalMachine
 from nodes.backends.local.network import BRIDGE
 

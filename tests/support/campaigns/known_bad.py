@@ -125,8 +125,8 @@ def command(*, batch: BatchOptions, fault_scenarios: tuple[str, ...], seed: int,
     usual = scenario.SIMULATOR if assembly.can_simulate(system) else scenario.DEFAULT_BACKEND
     backend = batch.backend or (scenario.HOSTS_BACKEND if batch.hosts else usual)
     plan = matrix.Plan(system=system, backends=(backend,), fault_scenarios=fault_scenarios, seed=seed)
-    suite, jobs = ControlRuns(plan, batch.changes, repeat=repeat), matrix.usual_jobs(plan, options.cpus())
-    return batches.execute(suite, batch, SuiteDefaults("controls", seed, suite.runs, len(suite.runs), jobs))
+    suite = ControlRuns(plan, batch.changes, repeat=repeat)
+    return batches.execute(suite, batch, SuiteDefaults("controls", seed, suite.runs, len(suite.runs)))
 
 
 def _plan_run(name: str, control: KnownBad, plan: Plan, changes: Sequence[Override]) -> ProvokedRun:

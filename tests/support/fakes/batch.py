@@ -15,6 +15,7 @@ from harness import files
 from harness.api.contract import Mode
 from harness.batch.attempts import Attempts
 from harness.batch.batch_directory import save_record
+from harness.batch.concurrency import Concurrency
 from harness.batch.records import Batch, BatchRecord, JournalEntry
 from harness.batch.runner import Runner, RunnerSettings
 from harness.batch.suite import ListedRuns, PlannedRun
@@ -71,13 +72,13 @@ EMPTY = ListedRuns(()).conclude(batch())
 
 
 def command(scenario: Path, directory: Path) -> Sequence[str]:
-    return (sys.executable, str(FAKE), directory.name.removesuffix("-again"), str(directory))
+    return (str(FAKE), directory.name.removesuffix("-again"), str(directory))
 
 
 def work(
     directory: Path,
     *runs: str | PlannedRun,
-    jobs: int = 2,
+    jobs: int | Concurrency = 2,
     watcher: Watched | None = None,
     maker: Attempts | None = None,
     **fields: Any,
@@ -90,7 +91,7 @@ def work(
         suite,
         directory,
         record(**fields),
-        settings=RunnerSettings(jobs=jobs),
+        settings=RunnerSettings(jobs=Concurrency(jobs) if isinstance(jobs, int) else jobs),
         maker=maker or Attempts(Interrupts(), command=command),
         watcher=watcher or Watched(),
     )

@@ -1,7 +1,6 @@
 """Replaces the plugins and the runs behind the command line with fakes."""
 
 import functools
-import sys
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -74,6 +73,6 @@ def behave(monkeypatch: pytest.MonkeyPatch, behaviours: Mapping[str, str]) -> No
 
     def command(scenario: Path, directory: Path) -> tuple[str, ...]:
         behaviour = behaviours.get(directory.name.removesuffix("-again"), "passed")
-        return sys.executable, str(batch.FAKE), behaviour, str(directory)
+        return str(batch.FAKE), behaviour, str(directory)
 
     monkeypatch.setattr(batches, "Attempts", functools.partial(Attempts, command=command))

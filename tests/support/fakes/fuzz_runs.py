@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from harness.batch import attempts, batch_directory
 from harness.batch.attempts import Attempts
+from harness.batch.concurrency import Concurrency
 from harness.batch.records import BatchRecord, JournalEntry
 from harness.batch.runner import Runner, RunnerSettings
 from harness.batch.simulation import unchecked_result
@@ -95,6 +96,6 @@ def run_suite(suite: Suite, directory: Path, maker: Attempts, *, jobs: int = 1, 
     if earlier := batch_directory.record_in(directory):
         record = batch_directory.resume_record(directory, earlier, record, "")
     batch_directory.save_record(directory, record)
-    settings = RunnerSettings(jobs=jobs, shrink=shrink)
+    settings = RunnerSettings(jobs=Concurrency(jobs), shrink=shrink)
     runner = Runner(suite, directory, record, settings=settings, maker=maker, watcher=_Nobody())
     return suite.conclude(asyncio.run(runner.work()))

@@ -10,8 +10,6 @@ from pathlib import Path
 from harness import files
 from harness.verdict import Verdict
 
-BEHAVIOUR, DIRECTORY = sys.argv[1], Path(sys.argv[2])
-
 
 def write(verdict: Verdict, *, skipped: str | None = None, forbidden: int = 0, cut: bool = False) -> None:
     # Imported late: they load numpy, and a test case that hangs must get there before its deadline.
@@ -52,60 +50,63 @@ def write_pid() -> None:
     (DIRECTORY / ".pid").rename(DIRECTORY / "pid")
 
 
-DIRECTORY.mkdir(parents=True)
-files.begin(DIRECTORY)
-if BEHAVIOUR.startswith("starved"):
-    import msgspec
+if __name__ == "__main__":
+    BEHAVIOUR, DIRECTORY = sys.argv[1], Path(sys.argv[2])
+    print(*sys.argv[3:])
+    DIRECTORY.mkdir(parents=True)
+    files.begin(DIRECTORY)
+    if BEHAVIOUR.startswith("starved"):
+        import msgspec
 
-    from harness.history.record import starvation
+        from harness.history.record import starvation
 
-    starved = starvation.StarvationPeriod(from_ns=5, until_ns=9, late_s=0.4, waiting=1.0)
-    (DIRECTORY / starvation.FILE).write_bytes(msgspec.json.encode(starved) + b"\n")
-match BEHAVIOUR:
-    case "starved-once" | "starved-crash" if DIRECTORY.name.endswith("-again"):
-        write(Verdict.PASSED)
-    case "starved-once" | "starved-always" | "doubtful":
-        write(Verdict.INCONCLUSIVE)
-        sys.exit(2)
-    case "starved-crash":
-        raise RuntimeError("no answer in time")
-    case "starved-loss":
-        write(Verdict.INCONCLUSIVE, forbidden=1)
-        sys.exit(2)
-    case "starved-failed":
-        write(Verdict.FAILED)
-        sys.exit(1)
-    case "passed":
-        write(Verdict.PASSED)
-    case "slow-passed":
-        time.sleep(0.3)
-        write(Verdict.PASSED)
-    case "skipped":
-        write(Verdict.INCONCLUSIVE, skipped="kill needs a machine")
-        sys.exit(2)
-    case "failed":
-        write(Verdict.FAILED)
-        sys.exit(1)
-    case "failed-then-crash":
-        write(Verdict.FAILED)
-        sys.exit(77)
-    case "crash":
-        raise RuntimeError("the worker fell over")
-    case "killed":
-        os.kill(os.getpid(), signal.SIGKILL)
-    case "liar":
-        write(Verdict.PASSED)
-        sys.exit(3)
-    case "garbage":
-        (DIRECTORY / "results.json").write_text('{"name": 1}')
-    case "hang":
-        child = subprocess.Popen(["sleep", "600"])
-        (DIRECTORY / "grandchild").write_text(str(child.pid))
-        time.sleep(600)
-    case _:
-        signal.signal(signal.SIGTERM, note)
-        if BEHAVIOUR.startswith("done"):
+        starved = starvation.StarvationPeriod(from_ns=5, until_ns=9, late_s=0.4, waiting=1.0)
+        (DIRECTORY / starvation.FILE).write_bytes(msgspec.json.encode(starved) + b"\n")
+    match BEHAVIOUR:
+        case "starved-once" | "starved-crash" if DIRECTORY.name.endswith("-again"):
             write(Verdict.PASSED)
-        write_pid()
-        while True:
-            signal.pause()
+        case "starved-once" | "starved-always" | "doubtful":
+            write(Verdict.INCONCLUSIVE)
+            sys.exit(2)
+        case "starved-crash":
+            raise RuntimeError("no answer in time")
+        case "starved-loss":
+            write(Verdict.INCONCLUSIVE, forbidden=1)
+            sys.exit(2)
+        case "starved-failed":
+            write(Verdict.FAILED)
+            sys.exit(1)
+        case "passed":
+            write(Verdict.PASSED)
+        case "slow-passed":
+            time.sleep(0.3)
+            write(Verdict.PASSED)
+        case "skipped":
+            write(Verdict.INCONCLUSIVE, skipped="kill needs a machine")
+            sys.exit(2)
+        case "failed":
+            write(Verdict.FAILED)
+            sys.exit(1)
+        case "failed-then-crash":
+            write(Verdict.FAILED)
+            sys.exit(77)
+        case "crash":
+            raise RuntimeError("the worker fell over")
+        case "killed":
+            os.kill(os.getpid(), signal.SIGKILL)
+        case "liar":
+            write(Verdict.PASSED)
+            sys.exit(3)
+        case "garbage":
+            (DIRECTORY / "results.json").write_text('{"name": 1}')
+        case "hang":
+            child = subprocess.Popen(["sleep", "600"])
+            (DIRECTORY / "grandchild").write_text(str(child.pid))
+            time.sleep(600)
+        case _:
+            signal.signal(signal.SIGTERM, note)
+            if BEHAVIOUR.startswith("done"):
+                write(Verdict.PASSED)
+            write_pid()
+            while True:
+                signal.pause()

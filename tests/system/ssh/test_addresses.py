@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from harness.api.machine import CLIENTS, ClusterConfig
-from nodes.backends.local import LocalCluster
+from nodes.backends.local.backend import LocalCluster
 from nodes.backends.ssh.cluster import SshCluster
 from tests.support.backends.local_cluster import on_cluster
 from tests.support.backends.ssh_lab import Lab, name_of

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from harness.api.machine import ClusterConfig
-from nodes.backends.local import LocalCluster
+from nodes.backends.local.backend import LocalCluster
 from nodes.backends.local.machine import LocalMachine
 from nodes.backends.ssh.cluster import SshCluster
 from tests.support.backends.local_cluster import Lines, on_cluster

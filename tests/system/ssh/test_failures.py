@@ -16,7 +16,7 @@ from harness.api.machine import CLIENTS, MACHINE, ClusterConfig, UnexpectedExit
 from harness.errors import NodeError
 from nodes.agent.injectors import netem
 from nodes.agent.linux.programs import find
-from nodes.backends.local import LocalCluster
+from nodes.backends.local.backend import LocalCluster
 from nodes.backends.ssh import channel, login
 from nodes.backends.ssh.channel import agent_code
 from nodes.backends.ssh.cluster import SshCluster

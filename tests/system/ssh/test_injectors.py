@@ -12,7 +12,7 @@ from harness.api.capabilities import PacketFaults
 from harness.api.machine import CLIENTS, ClusterConfig
 from nodes.agent.injectors.netem import ShapedLink
 from nodes.agent.linux.programs import feed
-from nodes.backends.local import LocalCluster
+from nodes.backends.local.backend import LocalCluster
 from nodes.backends.local.network import BRIDGE, ports
 from nodes.backends.ssh.cluster import SshCluster
 from tests.support.backends.local_cluster import on_cluster, until

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pytest
 
-from nodes.backends.local import LocalCluster
+from nodes.backends.local.backend import LocalCluster
 from tests.support.backends.local_cluster import on_cluster, until
 from tests.support.backends.ssh_lab import Lab
 from tests.support.effort import size

@@ -10,7 +10,7 @@ import pytest
 from harness.api.capabilities import RottingDisk
 from harness.api.machine import CLIENTS, ClusterConfig, UnexpectedExit
 from harness.errors import NodeError
-from nodes.backends.local import LocalCluster
+from nodes.backends.local.backend import LocalCluster
 from nodes.backends.ssh.cluster import SshCluster
 from tests.support.backends.commands import a_cancelled_command_ends
 from tests.support.backends.local_cluster import Lines, on_cluster

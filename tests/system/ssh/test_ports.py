@@ -14,7 +14,7 @@ from harness.run import lifecycle
 from harness.run.context import RunContext
 from harness.run.interrupts import Interrupts
 from harness.scenario import assembly, scenario_file
-from nodes.backends.local import LocalCluster
+from nodes.backends.local.backend import LocalCluster
 from nodes.backends.ssh.cluster import SshCluster
 from tests.support.backends.local_cluster import Lines, on_cluster
 from tests.support.backends.ssh_lab import USER, Lab

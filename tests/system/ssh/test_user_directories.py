@@ -8,7 +8,7 @@ import pytest
 from harness.api.capabilities import PowerControl, WipeableDisk
 from harness.api.machine import ClusterConfig, UserDirectories
 from harness.errors import NodeError
-from nodes.backends.local import LocalCluster
+from nodes.backends.local.backend import LocalCluster
 from nodes.backends.ssh.cluster import SshCluster
 from tests.support.backends.local_cluster import Lines, on_cluster
 from tests.support.backends.ssh_lab import Lab

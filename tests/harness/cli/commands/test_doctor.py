@@ -8,7 +8,7 @@ import pytest
 from harness.api.machine import Check
 from harness.cli import command_line
 from harness.cli.commands import doctor
-from nodes.backends.local import LocalBackend
+from nodes.backends.local.backend import LocalBackend
 
 pytestmark = pytest.mark.slow
 

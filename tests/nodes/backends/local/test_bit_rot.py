@@ -7,7 +7,7 @@ import pytest
 from harness.api.capabilities import RottingDisk
 from harness.errors import NodeError
 from nodes.agent.linux.extents import rot
-from nodes.backends.local import LocalCluster
+from nodes.backends.local.backend import LocalCluster
 from nodes.backends.local.machine import LocalMachine
 from tests.support.backends.local_cluster import on_cluster
 

@@ -11,7 +11,7 @@ import pytest
 from harness.api.capabilities import Moment, Point
 from harness.api.machine import MACHINE, UnexpectedExit
 from harness.errors import HarnessError
-from nodes.backends.local import LocalCluster
+from nodes.backends.local.backend import LocalCluster
 from nodes.backends.local.machine import LocalMachine
 from tests.support.backends.local_cluster import Lines, on_cluster, until
 

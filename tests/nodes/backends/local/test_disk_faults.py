@@ -15,7 +15,7 @@ from faults.power import PowerCut
 from faults.process import Kill
 from harness.api import DiskFault, FaultyDisk, Killable, Machine, NodeError, NodeStatus, Role
 from harness.run.fault_coordinator import FaultCoordinator
-from nodes.backends.local import LocalCluster
+from nodes.backends.local.backend import LocalCluster
 from tests.support.backends.disk_conformance import (
     CHECKS,
     NO_OWN_FLUSH,

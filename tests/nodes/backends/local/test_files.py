@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from harness.errors import DirectoryError
-from nodes.backends.local import LocalCluster
+from nodes.backends.local.backend import LocalCluster
 from tests.support.backends.local_cluster import on_cluster
 from tests.support.backends.machine_checks import raises_node_error
 

@@ -7,7 +7,7 @@ import pytest
 from harness.api.machine import Check
 from harness.errors import MissingError
 from nodes.agent.linux import programs
-from nodes.backends.local import LocalBackend
+from nodes.backends.local.backend import LocalBackend
 
 PACKAGES = {
     "ip": "iproute2",
@@ -53,7 +53,7 @@ def test_the_doctor_tries_namespaces_machines_and_partitions(tmp_path: Path) -> 
 @pytest.mark.needs("machines", "user namespaces")
 def test_the_doctor_reports_missing_namespaces(tmp_path: Path) -> None:
     script = (
-        "from nodes.backends.local import LocalCluster, LocalBackend\n"
+        "from nodes.backends.local.backend import LocalCluster, LocalBackend\n"
         f"for check in LocalBackend.probe_host({str(tmp_path)!r})[-1:]: print(check.what, check.ok)"
     )
     limit = ["unshare", "-Ur", "sh", "-c", 'echo 0 > /proc/sys/user/max_net_namespaces; exec "$@"', "sh"]
@@ -68,7 +68,7 @@ import sys
 from pathlib import Path
 from harness.api.machine import ClusterConfig
 from nodes.agent.linux import programs
-from nodes.backends.local import LocalCluster, LocalBackend
+from nodes.backends.local.backend import LocalCluster, LocalBackend
 LocalBackend.enter()
 programs.search_path = lambda: "/nowhere"
 cluster = LocalCluster(ClusterConfig(names=("n1",), directory=Path(sys.argv[1])))

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from nodes.backends.local import LocalCluster
+from nodes.backends.local.backend import LocalCluster
 from nodes.backends.local.network import BridgeCable
 from tests.support.backends.any_user import apart
 from tests.support.backends.host_state import host, until
@@ -52,7 +52,7 @@ import asyncio, os, socket, sys
 from pathlib import Path
 from harness.errors import AckedError
 from harness.api.machine import ClusterConfig
-from nodes.backends.local import LocalCluster, LocalBackend
+from nodes.backends.local.backend import LocalCluster, LocalBackend
 LocalBackend.enter()
 
 def left(directory):
@@ -95,7 +95,7 @@ import sys
 from pathlib import Path
 from harness.errors import AckedError
 from harness.api.machine import CLIENTS, ClusterConfig
-from nodes.backends.local import LocalCluster, LocalBackend
+from nodes.backends.local.backend import LocalCluster, LocalBackend
 if sys.argv[1] == "entered":
     LocalBackend.enter()
 names = {"names": (CLIENTS,), "many": tuple(f"n{i}" for i in range(254))}.get(sys.argv[2], ("n1",))

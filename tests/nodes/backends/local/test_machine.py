@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from nodes.backends.local import LocalCluster
+from nodes.backends.local.backend import LocalCluster
 from tests.support.backends.any_user import killed, paused, wiped
 from tests.support.backends.local_cluster import Lines, on_cluster, until
 from tests.support.backends.machine_checks import nobody_on, raises_node_error, somebody_on

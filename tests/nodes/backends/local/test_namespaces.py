@@ -43,7 +43,7 @@ import asyncio, sys
 from pathlib import Path
 from harness.api.machine import ClusterConfig
 from harness.api.capabilities import PacketFaults
-from nodes.backends.local import LocalCluster, LocalBackend
+from nodes.backends.local.backend import LocalCluster, LocalBackend
 LocalBackend.enter()
 async def main():
     cluster = LocalCluster(ClusterConfig(names=("n1", "n2"), directory=Path(sys.argv[2])))
@@ -61,7 +61,7 @@ FAULTY = f"""
 import asyncio, sys
 from pathlib import Path
 from harness.api import ClusterConfig, DiskFault
-from nodes.backends.local import LocalCluster, LocalBackend
+from nodes.backends.local.backend import LocalCluster, LocalBackend
 LocalBackend.enter()
 FAULTS = {{"flush error": 0, "full": 0, "slow": 600 * 10**9, "lying flush": 0}}
 WRITE = "cd; while :; do date >>dirty; yes | dd of=log bs=4096 count=9 conv=fsync; done 2>/dev/null"

@@ -12,7 +12,7 @@ from harness.api.machine import CLIENTS
 from harness.errors import HarnessError
 from nodes.agent.linux import kernel
 from nodes.agent.linux.disk import Ext4Disk
-from nodes.backends.local import LocalCluster
+from nodes.backends.local.backend import LocalCluster
 from nodes.source_code import OWN_CODE
 from tests.support.backends.local_cluster import Lines, on_cluster, until
 from tests.support.backends.machine_checks import LISTEN, existing, raises_node_error

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from harness.api.machine import LOG_CUT
-from nodes.backends.local import LocalCluster
+from nodes.backends.local.backend import LocalCluster
 from nodes.backends.process_output import LONGEST_LINE_BYTES, open_log
 from tests.support.backends.any_user import logged
 from tests.support.backends.local_cluster import Lines, on_cluster, until

@@ -9,7 +9,7 @@ import pytest
 
 from harness.api.machine import MACHINE, UnexpectedExit
 from nodes.agent.linux import boot
-from nodes.backends.local import LocalCluster
+from nodes.backends.local.backend import LocalCluster
 from nodes.backends.local.machine import LocalMachine
 from tests.support.backends.local_cluster import Lines, on_cluster, until
 from tests.support.backends.machine_checks import nobody_on, raises_node_error, somebody_on

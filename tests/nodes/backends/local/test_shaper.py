@@ -9,7 +9,7 @@ import pytest
 from harness.api.capabilities import PacketCounts, PacketFaults
 from harness.api.machine import CLIENTS
 from harness.errors import HarnessError
-from nodes.backends.local import LocalCluster
+from nodes.backends.local.backend import LocalCluster
 from tests.support.backends.any_user import HEAR, addresses, both_ways, impaired
 from tests.support.backends.local_cluster import Lines, on_cluster, until
 

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from harness.api.machine import CLIENTS
-from nodes.backends.local import LocalCluster
+from nodes.backends.local.backend import LocalCluster
 from tests.support.backends.any_user import EVERYONE, both_ways, heard, keys, one_way
 from tests.support.backends.local_cluster import on_cluster, until
 from tests.support.backends.machine_checks import nobody_on

@@ -1,0 +1,81 @@
+"""Decides how many runs of a batch execute at the same time.
+
+Each run is assumed to need some share of a CPU, and runs start as long as these shares fit into the host's CPUs.
+Most real servers need much less, because they wait for timeouts. So further runs start while the CPUs are idle.
+They start gradually, so that their load is measured before more begin. No run starts while memory is short.
+"""
+
+import math
+from collections.abc import Callable, Sequence
+
+from harness import host
+from harness.scenario import assembly
+from harness.scenario.scenario import Scenario
+
+MEASURE_EVERY_S = 0.5
+
+_OWN_DATABASE_PERCENT = 40
+"""The share of a CPU that real processes of Acked's own test databases need. Any other run gets a whole CPU."""
+
+_MOST_FACTOR = 4.0
+"""The shares may add up to this multiple of the CPUs. There is a limit because waiting runs can become busy."""
+
+_IDLE_SHARE = 0.25
+"""Further runs start only if this fraction of the CPU time is idle, because the load of a run comes in bursts."""
+
+_CPUS_PER_START = 2
+"""After each measurement, one further run may start for this many CPUs."""
+
+_SMOOTHING = 0.25
+_LEAST_FREE_MB = 300
+
+
+class Concurrency:
+    """Allows `fixed` runs at a time. If that is None, it allows as many as the results of `measure` permit."""
+
+    def __init__(self, fixed: int | None, measure: Callable[[], host.Load] = host.measure_load) -> None:
+        self.fixed, self._measure, self._factor = fixed, measure, _MOST_FACTOR
+        self._first = self._latest = measure()
+        self._idle_share, self._further_starts = 1.0, 0
+
+    def most(self, scenarios: Sequence[Scenario]) -> int:
+        """Return the largest possible number of concurrent runs of such scenarios."""
+        percent = 100 * self._latest.cpus * (self._factor if any(map(_is_real, scenarios)) else 1)
+        return self.fixed or math.ceil(percent / min(map(_percent, scenarios), default=100))
+
+    def has_room(self, running: Sequence[Scenario]) -> bool:
+        """Return whether another run may start now. `running` has the scenarios of the runs in progress."""
+        if self.fixed or not running:
+            return len(running) < (self.fixed or 1)
+        self._update()
+        used_mb = self._first.available_mb - self._latest.available_mb
+        available_mb = min(self._latest.available_mb, self._latest.limit_mb - used_mb)
+        if available_mb < _LEAST_FREE_MB + 2 * max(0, used_mb) / len(running):
+            return False
+        further = self._further_starts > 0 and any(map(_is_real, running))
+        return sum(map(_percent, running)) < 100 * self._latest.cpus * (self._factor if further else 1)
+
+    def started(self) -> None:
+        """Note that a run has started."""
+        self._further_starts -= 1
+
+    def reduce(self) -> None:
+        """Allow fewer runs from now on, because other runs have probably disturbed one."""
+        self._factor = max(1.0, self._factor * 2 / 3)
+
+    def _update(self) -> None:
+        load, before = self._measure(), self._latest
+        if load.at_s - before.at_s < MEASURE_EVERY_S:
+            return
+        idle_share = (load.idle_s - before.idle_s) / (load.at_s - before.at_s) / load.cpus
+        self._idle_share += _SMOOTHING * (idle_share - self._idle_share)
+        is_idle = min(idle_share, self._idle_share) >= _IDLE_SHARE
+        self._latest, self._further_starts = load, is_idle * math.ceil(load.cpus / _CPUS_PER_START)
+
+
+def _is_real(scenario: Scenario) -> bool:
+    return not assembly.is_simulator(scenario.backend)
+
+
+def _percent(scenario: Scenario) -> int:
+    return _OWN_DATABASE_PERCENT if _is_real(scenario) and assembly.can_simulate(scenario.system) else 100

@@ -28,6 +28,11 @@ OWN_CODE = str(Path(__file__).parents[1])
 """The directory that contains the unchanged store."""
 
 
+def python_path(code: str) -> str:
+    """Return the PYTHONPATH with which `python -S` finds the directory `code` and the installed packages."""
+    return ":".join((code, *(path for path in sys.path if path.endswith(("site-packages", "dist-packages")))))
+
+
 class _RenamingLoader(SourceFileLoader):
     """Loads the store's modules under another package name, and rewrites their imports to match."""
 

@@ -88,6 +88,10 @@ class Backend(Plugin):
         The method may fork and return in the child. The parent must then wait and exit with the child's status.
         """
 
+    @staticmethod
+    def preload() -> None:
+        """Prepare the process from which a batch forks its runs. This is called only for Acked's own backends."""
+
     def refuse_directory(self, directory: Path) -> None:
         """Raise UsageError if the machines cannot access a directory. The directory may not exist yet."""
 

@@ -137,7 +137,9 @@ def preload(system: str, backend: str) -> None:
         for name in set(plugins.installed(group)).difference(plugins.third_party(group)):
             if name in selected.get(group, {name}):
                 with contextlib.suppress(AckedError):
-                    plugins.lookup(group, name)
+                    plugin = plugins.lookup(group, name)
+                    if group == "acked.backends":
+                        plugin.preload()
 
 
 def exit_status(args: Sequence[str], code: int) -> int:

@@ -31,6 +31,7 @@ from nodes.agent.injector_service import Injectors
 from nodes.agent.injectors import clock
 from nodes.agent.injectors.mapped_disk import MappedDisk
 from nodes.agent.linux import files, kernel, probe
+from nodes.agent.linux.boot import launch_with_unshare
 from nodes.agent.linux.disk import DataDisk, DirectoryDisk, Ext4Disk, why_no_ext4
 from nodes.agent.linux.processes import Emit
 from nodes.agent.linux.programs import feed
@@ -302,7 +303,7 @@ class HostService:
             disk,
             None if firewall.unavailable_reason else firewall,
             limit_output(self._emit, spec["log_limit_mb"]),
-            namespaces=() if os.geteuid() == 0 else ("--user", "--map-root-user"),
+            launch=launch_with_unshare,
             mounts=[files.mount_script(software, files.SOFTWARE_POINT)],
         )
         self.injectors = Injectors(self.machine, self._directory, firewall.management)

@@ -12,6 +12,7 @@ from harness.errors import NodeError
 from harness.randomness import Draws
 from nodes.agent.injectors.own_files import TrialFlush
 from nodes.agent.linux import extents, files
+from nodes.agent.linux.boot import Launch
 from nodes.agent.linux.disk import RELEASE_S, DataDisk, StallingDisk
 from nodes.agent.linux.files import MachineFiles
 from nodes.agent.linux.hardware import Cable, Hardware
@@ -35,14 +36,14 @@ class MachineService:
         cable: Cable | None,
         emit: Emit,
         *,
-        namespaces: Sequence[str],
+        launch: Launch,
         mounts: Sequence[str] = (),
     ) -> None:
         def on_loss(text: str) -> None:
             emit({"event": "lost", "text": text})
 
         self.disk = disk
-        self.hardware = Hardware(name, disk, cable, namespaces=namespaces, mounts=mounts, on_loss=on_loss)
+        self.hardware = Hardware(name, disk, cable, launch=launch, mounts=mounts, on_loss=on_loss)
         self.processes = Supervisor(self.hardware, emit)
         self.files = MachineFiles(name, self.root)
         self.injecting = asyncio.Lock()

@@ -5,7 +5,6 @@ A machine that can see Acked's source files runs them in place. Any other machin
 
 import asyncio
 import contextlib
-import sys
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -31,9 +30,8 @@ def command(machine: Machine, code: str, module: str) -> tuple[list[str], dict[s
     if isinstance(machine, OwnFiles):
         argv = interpreter.command("-m", module, imports=Imports.GIVEN, python=machine.python)
         return argv, {"PYTHONPATH": machine.software}
-    packages = (path for path in sys.path if path.endswith(("site-packages", "dist-packages")))
     argv = interpreter.command("-m", module, imports=Imports.ONLY_GIVEN)
-    return argv, {"PYTHONPATH": ":".join((code, *packages))}
+    return argv, {"PYTHONPATH": source_code.python_path(code)}
 
 
 async def _unpack(package: source_code.Package, machine: Machine) -> None:

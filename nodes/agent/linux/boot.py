@@ -12,7 +12,7 @@ import os
 import shlex
 import signal
 import socket
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -33,6 +33,13 @@ _END_S = 20.0
 _MESSAGE_BYTES = 1 << 16
 
 
+Wait = Callable[[], Awaitable[object]]
+"""Waits until a PID 1 has exited."""
+
+Launch = Callable[[str, int, int], Awaitable[Wait]]
+"""Starts a PID 1 in new namespaces, given a host name and the descriptors of the control socket and the log."""
+
+
 class Child(NamedTuple):
     """A process with its pid inside the machine. `status` is its exit code, or -N if signal N killed it."""
 
@@ -47,16 +54,14 @@ class Boot:
     `pid_namespace` is the inode of the PID namespace, and `network` is a file descriptor of the network namespace.
     """
 
-    def __init__(
-        self, name: str, unshare: asyncio.subprocess.Process, control: socket.socket, pid: int, home: Path
-    ) -> None:
+    def __init__(self, name: str, wait: Wait, control: socket.socket, pid: int, home: Path) -> None:
         self.name = name
         self.pid = pid
         self.root = Path(f"/proc/{pid}/root")
         self.ending = False
         self.pid_namespace = Path(f"/proc/{pid}/ns/pid").stat().st_ino
         self._environment = {"PATH": search_path(), "HOME": str(home), "LANG": "C.UTF-8"}
-        self._unshare = unshare
+        self._wait = wait
         self._control = control
         self._ids = itertools.count(1)
         self._replies: dict[int, asyncio.Future[Mapping[str, Any]]] = {}
@@ -110,7 +115,7 @@ class Boot:
 
     async def wait(self) -> None:
         """Wait until PID 1 has exited, which the kernel allows only after all other processes are gone."""
-        await self._unshare.wait()
+        await self._wait()
         self._disconnect()
 
     def off_error(self) -> NodeError:
@@ -182,28 +187,30 @@ class Boot:
         self._exits.clear()
 
 
-async def start_init(name: str, *, namespaces: Sequence[str], home: Path, log: Path) -> Boot:
-    """Start the PID 1 of a new machine, with its output going to `log`; raises NodeError.
+async def launch_with_unshare(name: str, control: int, log: int) -> Wait:
+    """Start a PID 1 that shares the host's network and host name. This function is a `Launch`."""
+    unshare = await asyncio.create_subprocess_exec(
+        *(find("unshare"), *(() if os.geteuid() == 0 else ("--user", "--map-root-user"))),
+        *("--mount", "--ipc", "--pid", "--fork", "--kill-child"),
+        *interpreter.command(init.__file__, str(control), imports=Imports.NOTHING),
+        stdin=asyncio.subprocess.DEVNULL,
+        stdout=log,
+        stderr=log,
+        pass_fds=[control],
+        env={"PATH": search_path()},
+        start_new_session=True,
+    )
+    return unshare.wait
 
-    `namespaces` are options of unshare(1) and must include `--pid`. With `--uts`, `name` becomes the host name.
-    """
+
+async def start_init(name: str, *, launch: Launch, home: Path, log: Path) -> Boot:
+    """Start the PID 1 of a new machine, with its output going to `log`; raises NodeError."""
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     ours.setblocking(False)
     with ExitStack() as undo:
-        undo.enter_context(ours)
+        undo.enter_context(ours)  # PID 1 exits when this socket closes
         with theirs, log.open("ab") as output:
-            unshare = await asyncio.create_subprocess_exec(
-                *(find("unshare"), *namespaces, "--fork", "--kill-child"),
-                *interpreter.command(init.__file__, str(theirs.fileno()), imports=Imports.NOTHING),
-                *([name] if "--uts" in namespaces else []),
-                stdin=asyncio.subprocess.DEVNULL,
-                stdout=output,
-                stderr=output,
-                pass_fds=[theirs.fileno()],
-                env={"PATH": search_path()},
-                start_new_session=True,
-            )
-        undo.callback(_kill, unshare)  # this also kills PID 1 (--kill-child)
+            wait = await launch(name, theirs.fileno(), output.fileno())
         try:
             async with asyncio.timeout(_READY_S):
                 hello = await asyncio.get_running_loop().sock_recv(ours, _MESSAGE_BYTES)
@@ -211,14 +218,9 @@ async def start_init(name: str, *, namespaces: Sequence[str], home: Path, log: P
             raise NodeError(f"{name} did not start in {_READY_S:g} s") from error
         if not hello:
             raise NodeError(f"{name} did not start: {last_line(await asyncio.to_thread(log.read_bytes))}")
-        boot = Boot(name, unshare, ours, json.loads(hello)["init"], home)
+        boot = Boot(name, wait, ours, json.loads(hello)["init"], home)
         undo.pop_all()
         return boot
-
-
-def _kill(process: asyncio.subprocess.Process) -> None:
-    with suppress(ProcessLookupError):
-        process.kill()
 
 
 _READ_BYTES = 1 << 18

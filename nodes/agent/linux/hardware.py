@@ -9,11 +9,10 @@ from typing import Protocol
 from harness.errors import DirectoryError, NodeError
 from harness.tasks import run_to_completion
 from nodes.agent.linux import files, procfs
-from nodes.agent.linux.boot import Boot, run_setup, start_init
+from nodes.agent.linux.boot import Boot, Launch, run_setup, start_init
 from nodes.agent.linux.disk import DataDisk, WatchingDisk
 from nodes.agent.linux.programs import last_line
 
-_NAMESPACES = ("--mount", "--ipc", "--pid")
 _MOUNTS = ("mount -t proc proc /proc", "mount -t tmpfs -o mode=1777 tmpfs /dev/shm")
 
 
@@ -33,8 +32,8 @@ class Cable(Protocol):
 class Hardware:
     """A machine that can be switched on and off. It starts off, with an unformatted disk.
 
-    Every machine has its own mounts, IPC objects, process ids, /proc and /dev/shm. `namespaces` lists additional
-    options for unshare(1), and `mounts` lists shell commands to run at each boot. If the machine's PID 1 exits
+    Every machine has its own mounts, IPC objects, process ids, /proc and /dev/shm. `launch` creates these
+    namespaces, and `mounts` lists shell commands to run at each boot. If the machine's PID 1 exits
     unexpectedly, the machine counts as off, and `on_loss` is called with the last line that PID 1 printed.
 
     Changes of state run one at a time, and finish even if the caller is cancelled. Only an error can leave the
@@ -47,7 +46,7 @@ class Hardware:
         disk: DataDisk,
         cable: Cable | None,
         *,
-        namespaces: Sequence[str],
+        launch: Launch,
         mounts: Sequence[str],
         on_loss: Callable[[str], None],
     ) -> None:
@@ -57,7 +56,7 @@ class Hardware:
         self._on_loss = on_loss
         self._disk = disk
         self._cable = cable
-        self._namespaces = (*namespaces, *_NAMESPACES)
+        self._launch = launch
         self._mounts = (*_MOUNTS, *mounts)
         self._log = disk.directory.with_name("init.log")
         self._boot: Boot | None = None
@@ -133,7 +132,7 @@ class Hardware:
             return
         await self._switch_off()  # clean up after a failed boot
         home = self._disk.directory
-        boot = self._boot = await start_init(self.name, namespaces=self._namespaces, home=home, log=self._log)
+        boot = self._boot = await start_init(self.name, launch=self._launch, home=home, log=self._log)
         script = "\n".join([*self._mounts, self._disk.mount_script(), files.mount_script(home)])
         await run_setup(boot, "/bin/sh", "-e", "-c", script, failure="did not boot")
         if isinstance(self._disk, WatchingDisk):

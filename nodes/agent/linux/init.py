@@ -1,6 +1,6 @@
 """PID 1 in the Linux namespaces of one node (a "machine"). It starts and signals processes, and reports exits.
 
-It runs as `python -I -S init.py CONTROL_FD [HOSTNAME]` in new namespaces, so it imports only the standard library.
+It can run as `python -I -S init.py CONTROL_FD` in new namespaces, so it imports only the standard library.
 Running as PID 1 lets it kill or pause the whole machine with kill(-1), which affects every process except PID 1.
 
 Requests arrive on the socket CONTROL_FD. Each request and each reply is one JSON object:
@@ -22,10 +22,15 @@ import signal
 import socket
 import subprocess
 import sys
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
 SYSTEM = 0
 """The value of `to` that addresses all processes of the system under test, and spares Acked's commands."""
+
+Fork = Callable[[Sequence[str], Mapping[str, str], Sequence[int]], int | None]
+"""Starts a supervised process without exec, given its argv, environment and standard streams. Returns its pid, or
+None if the program has not been preloaded."""
 
 _MESSAGE_BYTES = 1 << 20
 
@@ -50,8 +55,8 @@ def is_system_process(pid: int, init: int) -> bool:
 class Init:
     """Serves the control socket, and remembers which request started each child."""
 
-    def __init__(self, control: socket.socket) -> None:
-        self._control = control
+    def __init__(self, control: socket.socket, fork: Fork | None) -> None:
+        self._control, self._fork = control, fork
         self._children: dict[int, int] = {}
 
     def serve(self) -> None:
@@ -99,29 +104,36 @@ class Init:
         self, identity: int, argv: list[str], env: dict[str, str], supervised: bool, fds: list[int]
     ) -> None:
         try:
-            # In conda-forge's builds of Python, os.posix_spawn cannot start a new session.
-            child = subprocess.Popen(
-                argv,
-                executable=shutil.which(argv[0]),
-                env=env,
-                stdin=fds[0],
-                stdout=fds[1],
-                stderr=fds[2],
-                start_new_session=supervised,
-                preexec_fn=None if supervised else _become_command,  # noqa: PLW1509 - there are no threads
+            pid = (supervised and self._fork and self._fork(argv, env, fds)) or _execute(
+                argv, env, supervised, fds
             )
         except (OSError, ValueError, subprocess.SubprocessError) as error:
             self.send(id=identity, error=str(error))
             return
-        child.returncode = 0  # this prevents Popen from collecting the exit status before `_reap` does
-        self._children[child.pid] = identity
-        self.send(id=identity, pid=child.pid)
+        self._children[pid] = identity
+        self.send(id=identity, pid=pid)
 
     def _reap(self) -> None:
         with suppress(ChildProcessError):
             while (ended := os.waitpid(-1, os.WNOHANG))[0]:
                 if (identity := self._children.pop(ended[0], None)) is not None:
                     self.send(id=identity, exit=os.waitstatus_to_exitcode(ended[1]))
+
+
+def _execute(argv: list[str], env: dict[str, str], supervised: bool, fds: list[int]) -> int:
+    # In conda-forge's builds of Python, os.posix_spawn cannot start a new session.
+    child = subprocess.Popen(
+        argv,
+        executable=shutil.which(argv[0]),
+        env=env,
+        stdin=fds[0],
+        stdout=fds[1],
+        stderr=fds[2],
+        start_new_session=supervised,
+        preexec_fn=None if supervised else _become_command,  # noqa: PLW1509 - there are no threads
+    )
+    child.returncode = 0  # this prevents Popen from collecting the exit status before `_reap` does
+    return child.pid
 
 
 def _install_filter(program: bytes) -> None:
@@ -202,7 +214,7 @@ def _signal(to: int, number: int) -> None:
             os.kill(target, chosen)
 
 
-def main(control_fd: int, hostname: str = "") -> None:
+def main(control_fd: int, hostname: str = "", fork: Fork | None = None) -> None:
     """Run as PID 1 until the control socket closes."""
     # The host's /proc is still mounted, so this reads the pid that this process has on the host.
     outside = int(os.readlink("/proc/self"))  # noqa: PTH115 - importing pathlib doubles the startup time
@@ -216,10 +228,10 @@ def main(control_fd: int, hostname: str = "") -> None:
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
     control = socket.socket(fileno=control_fd)
     control.set_inheritable(False)
-    init = Init(control)
+    init = Init(control, fork)
     init.send(init=outside)
     init.serve()
 
 
 if __name__ == "__main__":
-    main(int(sys.argv[1]), *sys.argv[2:])
+    main(int(sys.argv[1]))

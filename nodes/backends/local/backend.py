@@ -23,7 +23,7 @@ from nodes.agent.linux.disk import DirectoryDisk, Ext4Disk, why_no_ext4
 from nodes.agent.linux.probe import connects
 from nodes.agent.linux.programs import feed, find, last_line
 from nodes.agent.service import missing_capabilities
-from nodes.backends.local import namespaces, network
+from nodes.backends.local import launcher, namespaces, network
 from nodes.backends.local.fuse_disk import FuseDisk, why_no_fuse
 from nodes.backends.local.machine import LocalMachine
 from nodes.backends.local.network import PROBE_PORT
@@ -53,6 +53,10 @@ class LocalBackend(Backend):
         """Check the host's requirements, and move this process into new namespaces. Raises MissingError."""
         require(_requirements())
         namespaces.enter()
+
+    @staticmethod
+    def preload() -> None:
+        launcher.connection()
 
     @staticmethod
     def refuse_directory(directory: Path) -> None:

@@ -1,0 +1,161 @@
+"""Starts the PID 1 of each local machine by forking one process, which the runs of a batch share.
+
+Starting Python for each PID 1 and each node of the reference store would take much of the CPU time of a run. The
+launcher imports both programs once. A PID 1 in turn forks when it is asked to start the unmodified store.
+
+    launcher    exits when no process holds the other end of its socket
+    └─ joins the namespaces of the run
+       └─ creates the namespaces of the machine
+          └─ PID 1
+"""
+
+import asyncio
+import contextlib
+import functools
+import gc
+import importlib
+import json
+import os
+import signal
+import socket
+import sys
+import traceback
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from pathlib import Path
+
+from harness import interpreter
+from harness.interpreter import Imports
+from nodes.agent.linux import init, kernel
+from nodes.agent.linux.programs import search_path
+from nodes.source_code import OWN_CODE, STORE, python_path
+
+_JOINED = [Path("/proc/self/ns", name) for name in ("user", "pid", "mnt")]
+_CREATED = (
+    kernel.CLONE_NEWNET | kernel.CLONE_NEWNS | kernel.CLONE_NEWPID | kernel.CLONE_NEWUTS | kernel.CLONE_NEWIPC
+)
+_STORE_COMMAND = interpreter.command("-m", STORE, imports=Imports.ONLY_GIVEN)
+
+
+@functools.cache
+def connection() -> int:
+    """Start the launcher, and return the descriptor of its socket. Forked processes share the launcher."""
+    ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+    with theirs:
+        argv = interpreter.command("-m", __name__, STORE, imports=Imports.ONLY_GIVEN)
+        as_stdin = [(os.POSIX_SPAWN_DUP2, theirs.fileno(), 0)]
+        os.posix_spawn(argv[0], argv, {"PYTHONPATH": python_path(OWN_CODE)}, file_actions=as_stdin)
+    return ours.detach()
+
+
+async def launch(name: str, control: int, log: int) -> Callable[[], Awaitable[object]]:
+    """Start a machine's PID 1. This function is a `Launch`."""
+    ended, loop, (read_end, write_end) = asyncio.Event(), asyncio.get_running_loop(), os.pipe()
+
+    def on_end() -> None:
+        loop.remove_reader(read_end)
+        os.close(read_end)
+        ended.set()
+
+    loop.add_reader(read_end, on_end)
+    with contextlib.ExitStack() as stack:
+        stack.callback(os.close, write_end)
+        descriptors = [
+            control,
+            log,
+            write_end,
+            *(stack.enter_context(kernel.opened(path)) for path in _JOINED),
+        ]
+        for _ in range(2):
+            with contextlib.suppress(ConnectionError), socket.socket(fileno=os.dup(connection())) as requests:
+                socket.send_fds(requests, [json.dumps([name, search_path()]).encode()], descriptors)
+                break
+            connection.cache_clear()  # the launcher was killed
+    return ended.wait
+
+
+def _serve() -> None:
+    os.setsid()
+    for module in (f"{STORE}.__main__", "uvloop"):
+        with contextlib.suppress(ImportError):  # uvloop is optional
+            importlib.import_module(module)
+    gc.freeze()
+    gc.enable()
+    signal.signal(signal.SIGCHLD, signal.SIG_IGN)
+    requests = socket.socket(fileno=0)
+    while (request := socket.recv_fds(requests, 1 << 16, 3 + len(_JOINED)))[0]:
+        if os.fork() == 0:
+            with _exiting():
+                name, os.environ["PATH"] = json.loads(request[0])
+                _boot(name, *request[1])
+        for descriptor in request[1]:
+            os.close(descriptor)
+
+
+def _boot(name: str, control: int, log: int, ended: int, *namespaces: int) -> None:
+    """Become the PID 1 of a machine. The pipe `ended` closes after the machine's last process has exited."""
+    _redirect((os.open(os.devnull, os.O_RDONLY), log, log))
+    signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+    # Compare all namespaces first, because /proc/self does not exist in the run's mount namespace.
+    for namespace in [
+        fd for fd, own in zip(namespaces, _JOINED, strict=True) if os.fstat(fd).st_ino != own.stat().st_ino
+    ]:
+        kernel.setns(namespace, 0)
+    _continue_in_child(control)
+    os.setsid()
+    kernel.unshare(_CREATED)
+    kernel.mount("none", "/", "none", flags=kernel.MS_REC | kernel.MS_PRIVATE)
+    _continue_in_child(control)
+    os.closerange(3, control)
+    os.closerange(control + 1, os.sysconf("SC_OPEN_MAX"))
+    init.main(control, name, _fork_store)
+
+
+def _continue_in_child(control: int) -> None:
+    """Fork, because a process cannot change its own PID namespace. The parent exits after the child."""
+    if child := os.fork():
+        os.close(control)
+        os.waitpid(child, 0)
+        os._exit(0)
+
+
+def _fork_store(argv: Sequence[str], env: Mapping[str, str], stdio: Sequence[int]) -> int | None:
+    """If the command runs the unmodified store, fork a process for it, and return its pid."""
+    if argv[: len(_STORE_COMMAND)] != _STORE_COMMAND or env.get("PYTHONPATH") != os.environ["PYTHONPATH"]:
+        return None
+    read_end, write_end = os.pipe()
+    if (pid := os.fork()) == 0:
+        with _exiting():
+            os.setsid()
+            signal.set_wakeup_fd(-1)
+            signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+            _redirect(stdio)
+            os.closerange(3, os.sysconf("SC_OPEN_MAX"))
+            os.environ.update(env)
+            sys.argv[1:] = argv[len(_STORE_COMMAND) :]
+            sys.exit(sys.modules[f"{STORE}.__main__"].main())
+    os.close(write_end)
+    os.read(read_end, 1)  # the child closes the pipe once it has a session, to which signals can be sent
+    os.close(read_end)
+    return pid
+
+
+def _redirect(stdio: Sequence[int]) -> None:
+    for standard, descriptor in enumerate(stdio):
+        os.dup2(descriptor, standard)
+
+
+@contextlib.contextmanager
+def _exiting() -> Iterator[None]:
+    """End a forked process after the block, so that it never returns into the code of its parent."""
+    try:
+        yield
+    except SystemExit as error:
+        os._exit(int(error.code or 0))
+    except BaseException:
+        traceback.print_exc()
+        os._exit(1)
+    os._exit(0)
+
+
+if __name__ == "__main__":
+    _serve()

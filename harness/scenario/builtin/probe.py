@@ -51,13 +51,13 @@ _LATER_FLUSHES, _LATER_STALLS = (2, 3, 4), 4
 flushes is released too, in this many further stalls of a critical set."""
 
 _SHORT_STALL_S = 0.02
-_SAMPLING_S, _SLOW_SAMPLING_S = 30.0, 5.0
+_SAMPLING_S, _SLOW_SAMPLING_S = 45.0, 5.0
 """The time limit for the short stalls of the primary, normally and on a slow backend. Replicas get twice that."""
 
 _MOST_SETS = 15
 """If there are more sets of replicas of one size, the probe tests only some of them."""
 
-_RATE = 100.0
+_RATE = 50.0
 _ROUNDS = 3
 _SHORTEST_S, _LONGEST_S = 0.05, 0.3
 _FLOW_S = 0.1

@@ -26,15 +26,18 @@ class VerifyRun(PlannedRun, frozen=True, kw_only=True):
 
     def rank_for_speed(self) -> float:
         """Return a rank that starts long runs first, so that the other runs can overlap with them."""
-        repeats = (step.repeat for step in self.scenario.faults if step.repeat)
-        longest_s = self.scenario.time_limit_s + sum(repeat.within_s for repeat in repeats)
-        return -longest_s if longest_s > _LONG_S else 0
+        return -self._planned_s if self._planned_s > _LONG_S else 0
 
     def rank_for_failure(self) -> float:
         """Return a rank that starts the most productive runs first, and then the shortest."""
         if self.fault in _PRODUCTIVE:
             return _PRODUCTIVE.index(self.fault) - len(_PRODUCTIVE)
-        return self.scenario.time_limit_s
+        return self._planned_s
+
+    @property
+    def _planned_s(self) -> float:
+        repeats_s = sum(step.repeat.within_s for step in self.scenario.faults if step.repeat)
+        return self.scenario.time_limit_s + self.scenario.crash_points_s + repeats_s
 
     def annotate(self, entry: JournalEntry) -> JournalEntry:
         """Add the run's position in the matrix to the record of its result."""

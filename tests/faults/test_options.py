@@ -22,9 +22,14 @@ SHAPES = tuple(shape.value for shape in Shape)
 @pytest.mark.parametrize(
     ("fault", "options", "field", "allowed"),
     [
-        (Kill, {"hard": True}, "hard", ("at", "count", "within_s", "process", "keep_coordinator")),
+        (
+            Kill,
+            {"hard": True},
+            "hard",
+            ("at", "count", "within_s", "file", "after", "process", "keep_coordinator"),
+        ),
         (Pause, {"share": 0.5}, "share", ("at", "count", "within_s")),
-        (PowerCut, {"flush": False}, "flush", ("at", "count", "within_s", "volatile_cache")),
+        (PowerCut, {"flush": False}, "flush", ("at", "count", "within_s", "file", "after", "volatile_cache")),
         (DiskLoss, {"x": 1}, "x", ()),
         (Promote, {"forced": True}, "forced", ("force",)),
         (Promote, {"force": "yes"}, "force", ("true", "false")),

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from harness.api.contract import Contract, Mode
 from harness.scenario.builtin.steps import (
     BRIEF_S,
+    DELAY,
     SOME_WRITES,
     STEP_GAP_S,
     FaultScenario,
@@ -54,7 +55,7 @@ def _voter_crashes(timing: ScenarioTiming) -> Iterator[FaultStep]:
     for number in range(_attempts(timing, 6)):
         old, voters, winner = (f"{role}-{number + 1}" for role in ("old", "voters", "winner"))
         steps = (
-            _step("flaky", "all", 0, counted_s, before=rejoined, options={"delay_ms": delay_ms}),
+            _step(DELAY, "all", 0, counted_s, before=rejoined, options={"delay_ms": delay_ms}),
             _step("kill", "primary", STEP_GAP_S, old_back_s, bind=old, quiet=True),
             _step(
                 "kill",

@@ -15,6 +15,9 @@ from harness.api.runbook import PROMOTE
 from harness.api.system import MOST_ADVANCED
 from harness.scenario.scenario import Condition, FaultStep, Precondition, PreconditionKind
 
+DELAY = "flaky"
+"""The fault that delays packets."""
+
 STEP_GAP_S = 0.05
 """A short delay that keeps consecutive steps in order."""
 

@@ -29,6 +29,9 @@ _CPUS_PER_START = 2
 _SMOOTHING = 0.25
 _LEAST_FREE_MB = 300
 
+_LEAST_RUN_MB = 100
+"""A run counts as using at least this much memory, because a new run has not allocated its memory yet."""
+
 
 class Concurrency:
     """Allows `fixed` runs at a time. If that is None, it allows as many as the results of `measure` permit."""
@@ -48,9 +51,9 @@ class Concurrency:
         if self.fixed or not running:
             return len(running) < (self.fixed or 1)
         self._update()
-        used_mb = self._first.available_mb - self._latest.available_mb
-        available_mb = min(self._latest.available_mb, self._latest.limit_mb - used_mb)
-        if available_mb < _LEAST_FREE_MB + 2 * max(0, used_mb) / len(running):
+        used_mb = max(self._first.available_mb - self._latest.available_mb, _LEAST_RUN_MB * len(running))
+        available_mb = min(self._first.available_mb, self._first.limit_mb) - used_mb
+        if available_mb < _LEAST_FREE_MB + 2 * used_mb / len(running):
             return False
         further = self._further_starts > 0 and any(map(_is_real, running))
         return sum(map(_percent, running)) < 100 * self._latest.cpus * (self._factor if further else 1)

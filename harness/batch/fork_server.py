@@ -45,11 +45,13 @@ def serve() -> Sequence[str]:
             message, descriptors, _, _ = socket.recv_fds(requests, _REQUEST_BYTES, 3)
             if not message:
                 sys.exit()
+            for descriptor in descriptors:  # `preload` may start a program
+                os.set_inheritable(descriptor, False)
             request = msgspec.json.decode(message, type=Request)
             if preload := _load(request.argv[0]).get("preload"):
                 preload(*request.preload)
             gc.freeze()  # a garbage collection in the script would otherwise copy most of the shared pages
-            if _fork() == 0:
+            if _fork(descriptors[-1]) == 0:
                 break
             for descriptor in descriptors:
                 os.close(descriptor)
@@ -67,7 +69,9 @@ def _load(script: str) -> dict[str, Any]:
 
 def _start_script(replies: int, stdout: int, stderr: int) -> None:
     """Fork the script's process and wait for it. This function returns only in the script's process."""
-    if script := _fork():
+    if (script := _fork(stderr)) is None:
+        os._exit(1)
+    if script:
         status = os.waitstatus_to_exitcode(os.waitpid(script, 0)[1])
         with contextlib.suppress(OSError):
             os.write(replies, b"%d\n" % status)
@@ -83,9 +87,15 @@ def _start_script(replies: int, stdout: int, stderr: int) -> None:
     os.close(replies)
 
 
-def _fork() -> int:
+def _fork(stderr: int) -> int | None:
+    """Fork. A failure is written to `stderr` and gives None, because it must not end the other scripts."""
     parent = os.getpid()
-    if (child := os.fork()) == 0:
+    try:
+        child = os.fork()
+    except OSError as error:
+        os.write(stderr, f"fork: {error.strerror}\n".encode())
+        return None
+    if child == 0:
         ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
         if os.getppid() != parent:
             os._exit(1)

@@ -35,6 +35,9 @@ MAX_WORKER_CRASHES: Final = 3
 """A run ends with an error after this many workers have crashed while simulating it."""
 
 
+_EXIT_S = 2.0
+
+
 class Workers(Protocol):
     """Simulates runs in other processes, in parallel."""
 
@@ -219,7 +222,8 @@ class Jobs:
                     socket.send_fds(self._requests, [msgspec.json.encode(job.script)], descriptors)
             if pid := await replies.readline():
                 return int(pid)
-            await self.close()
+            # The server may have crashed, in which case the next job must find that it has exited.
+            await asyncio.wait([asyncio.create_task(self._server.wait())], timeout=_EXIT_S)
         raise HarnessError(
             ": ".join(filter(None, ("the run's process did not start", last_lines(job.stderr))))
         )

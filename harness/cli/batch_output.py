@@ -323,7 +323,8 @@ def _totals(result: BatchResult) -> Iterator[str]:
     others = [case.name for case in result.test_cases if not case.row and not case.name.endswith(PROTOCOL)]
     if any(rows) and others:
         yield f"The tables do not show {plural(len(others), 'other test case')}, such as {others[0]}."
-    if runs and all(is_simulator(run.backend) for run in runs):
+    backends = [run.backend for run in runs if not (any(rows) and PROTOCOL in run.name)]
+    if backends and all(map(is_simulator, backends)):
         yield "All runs used simulated machines. For real processes, use --backend local."
 
 

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from harness.api.observer import StatusSample
 from harness.api.system import Role
-from harness.batch import conclusion
+from harness.batch import batch_directory, conclusion
 from harness.batch.records import BatchRecord, JournalEntry, state_of
 from harness.batch.retention import attempt_directories
 from harness.batch.suite import PlannedRun, Purpose
@@ -31,7 +31,7 @@ from harness.verdict import Verdict
 FEW_RUNS = 20
 """Without a terminal, a batch of at most this many runs logs each run. A larger batch logs only its problems."""
 
-_WAITING = "."
+_WAITING = "waiting"
 
 _MOST_DETAILS = 2
 """A terminal shows the nodes and the faults of each run only while at most this many runs are in progress."""
@@ -58,6 +58,8 @@ class BatchProgress:
         self.directory, self.record = directory, record
         self._display, self._total, self._matrix = Display(stderr=True), total, matrix
         self._marks = dict.fromkeys(matrix, _WAITING)
+        for entry in batch_directory.read(directory).runs if matrix and record.runs else ():
+            self._marks[entry.test_case] = _mark(state_of([entry], record.known))
         self._every_run = verbose or (not self._display.is_terminal and 0 < (total or 0) <= FEW_RUNS)
         self._counted_s = -math.inf
         self._origin_s = time.monotonic() - record.spent_s
@@ -141,9 +143,10 @@ class BatchProgress:
         details = len(names) <= _MOST_DETAILS
         runs = (path for name in names for path in attempt_directories(self.directory, name))
         statuses = (line for run in runs for line in brief_status(run)[: None if details else 1])
-        if len(self._matrix) < 2:
+        matrix = list(self._matrix_lines()) if len(self._matrix) > 1 else []
+        if not matrix or len(matrix[0]) > self._display.width:
             return LiveView(screen=[self._count(), *statuses])
-        return LiveView(screen=[self._count(), *self._matrix_lines(), *(statuses if details else ())])
+        return LiveView(screen=[self._count(), *matrix, *(statuses if details else ())])
 
     def _matrix_lines(self) -> Iterator[str]:
         marks = {position: self._marks[test_case] for test_case, position in self._matrix.items()}
@@ -151,14 +154,14 @@ class BatchProgress:
         for row in ("", *rows):
             texts = (marks.get((row, name), "-") if row else name for name in columns)
             entries = (text.rjust(max(len(name), 7)) for text, name in zip(texts, columns, strict=True))
-            yield "  ".join((row.ljust(max(map(len, rows))), *entries))
+            yield " ".join((row.ljust(max(map(len, rows))), *entries))
 
 
 def _mark(state: TestCaseState) -> str:
     """Return the text, of at most seven characters, for a finished test case in the matrix."""
     if not state.counts:
         return "-"
-    return {Verdict.FAILED: "FAILED", Verdict.INCONCLUSIVE: "?"}.get(state.verdict, str(state.verdict))
+    return {Verdict.FAILED: "FAILED", Verdict.INCONCLUSIVE: "inconc."}.get(state.verdict, str(state.verdict))
 
 
 def _title(run: RunSummary) -> str:

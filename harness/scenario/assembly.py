@@ -96,7 +96,13 @@ def runs_on_hosts(backend: str) -> bool:
 
 
 def is_exclusive(backend: str) -> bool:
-    """Return whether a backend allows only one run at a time."""
+    """Return whether a backend allows only one run at a time, because its runs would use the same servers."""
+    isolated = plugins.implements(plugins.load(Backend, backend), Backend.enter)
+    return is_remote(backend) or (is_endpoints(backend) and not isolated)
+
+
+def is_remote(backend: str) -> bool:
+    """Return whether a backend's machines are the user's hosts, or are created once for all runs."""
     return runs_on_hosts(backend) or plugins.implements(plugins.load(Backend, backend), Backend.provision)
 
 

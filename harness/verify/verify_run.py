@@ -6,7 +6,7 @@ from harness.batch.records import JournalEntry
 from harness.batch.suite import PlannedRun, Purpose
 from harness.scenario.builtin.probe import PROBE
 
-_LONG_S = 30.0
+_LONG_S = 20.0
 
 _PRODUCTIVE = ("primary-destroyed", "all-lose-power", "primary-isolated", "flush-pending", PROBE)
 """The fault scenarios that expose the most common flaws, with the shortest first."""

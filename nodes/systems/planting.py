@@ -55,7 +55,9 @@ def source_tree(bug: Bug) -> Path:
 
 def store_code(settings: Mapping[str, Any]) -> str:
     """Return the directory of the reference store's source code, as chosen by the setting `bug` or `code`."""
-    return source_with_bug(settings["bug"]) if settings.get("bug") else str(settings.get("code") or OWN_CODE)
+    if settings.get("bug"):
+        return source_with_bug(settings["bug"])
+    return str(Path(settings.get("code") or OWN_CODE).absolute())  # the nodes have another working directory
 
 
 @cache

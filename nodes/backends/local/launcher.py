@@ -33,6 +33,8 @@ _JOINED = [Path("/proc/self/ns", name) for name in ("user", "pid", "mnt")]
 _CREATED = (
     kernel.CLONE_NEWNET | kernel.CLONE_NEWNS | kernel.CLONE_NEWPID | kernel.CLONE_NEWUTS | kernel.CLONE_NEWIPC
 )
+_MOST_DESCRIPTORS = 256
+"""The launcher and PID 1 need far fewer. Closing all possible descriptors can take minutes on older kernels."""
 _STORE_COMMAND = interpreter.command("-m", STORE, imports=Imports.ONLY_GIVEN)
 
 
@@ -106,7 +108,7 @@ def _boot(name: str, control: int, log: int, ended: int, *namespaces: int) -> No
     kernel.mount("none", "/", "none", flags=kernel.MS_REC | kernel.MS_PRIVATE)
     _continue_in_child(control)
     os.closerange(3, control)
-    os.closerange(control + 1, os.sysconf("SC_OPEN_MAX"))
+    os.closerange(control + 1, _MOST_DESCRIPTORS)
     init.main(control, name, _fork_store)
 
 
@@ -129,7 +131,7 @@ def _fork_store(argv: Sequence[str], env: Mapping[str, str], stdio: Sequence[int
             signal.set_wakeup_fd(-1)
             signal.signal(signal.SIGCHLD, signal.SIG_DFL)
             _redirect(stdio)
-            os.closerange(3, os.sysconf("SC_OPEN_MAX"))
+            os.closerange(3, _MOST_DESCRIPTORS)
             os.environ.update(env)
             sys.argv[1:] = argv[len(_STORE_COMMAND) :]
             sys.exit(sys.modules[f"{STORE}.__main__"].main())

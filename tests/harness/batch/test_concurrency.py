@@ -63,6 +63,7 @@ def test_runs_leave_room_in_the_memory_and_below_its_limit() -> None:
     assert ramp(SERVER, mb_per_run=1500)[-1] == 4
     assert ramp(SERVER, mb_per_run=500, limit_mb=2500)[-1] == 3
     assert ramp(SERVER, limit_mb=100)[-1] == 1
+    assert set(ramp(OWN, limit_mb=750)) == {3}
 
 
 def test_the_users_choice_is_kept_whatever_the_load() -> None:

@@ -24,6 +24,12 @@ import json, os, random, signal, sys
 def preload(name):
     if name == "broken":
         raise ImportError("a broken installation")
+    if name == "no-fork":
+        fork = os.fork
+        def fail_once():
+            os.fork = fork
+            raise BlockingIOError(11, "Resource temporarily unavailable")
+        os.fork = fail_once
     sys.preloaded = getattr(sys, "preloaded", []) + [name]
 
 if __name__ == "__main__":
@@ -97,6 +103,20 @@ def test_a_server_that_cannot_preload_is_an_error_with_its_output(tmp_path: Path
         assert (await run("next")).returncode == 7
 
     with_jobs(tmp_path, main, Interrupts())
+
+
+def test_a_failed_fork_is_an_error_of_that_job_only(tmp_path: Path) -> None:
+    interrupts = Interrupts()
+
+    async def main(run: Run) -> None:
+        waiting = asyncio.ensure_future(run("wait"))
+        await asyncio.sleep(0)
+        with pytest.raises(HarnessError, match="fork: Resource temporarily unavailable"):
+            await run("second", "no-fork")
+        interrupts.stop.set()
+        assert (await waiting).returncode == -signal.SIGTERM
+
+    with_jobs(tmp_path, main, interrupts)
 
 
 def test_an_interrupt_also_terminates_a_job_that_is_just_starting(tmp_path: Path) -> None:

@@ -70,7 +70,8 @@ def test_a_violation_fails_the_command_and_the_printed_command_replays_it(
 
 
 def test_with_fail_fast_a_violation_in_the_simulator_prevents_all_other_runs(acked: Acked) -> None:
-    assert acked(*VERIFY, BUG, "--fail-fast", "--no-shrink")[0] == 1
+    code, out = acked(*VERIFY, BUG, "--fail-fast", "--no-shrink")
+    assert code == 1 and "All runs used simulated machines" not in out
     ran = [case["name"] for case in saved()["test_cases"] if case["state"] != "not run"]
     assert ran == [f"quorum-{PROTOCOL}"]
 

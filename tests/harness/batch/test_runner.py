@@ -17,6 +17,7 @@ from harness.batch.concurrency import Concurrency
 from harness.errors import DirectoryError
 from harness.run import signals
 from harness.run.interrupts import Interrupts
+from harness.scenario import assembly
 from harness.verdict import Verdict
 from tests.support.fakes import batch
 from tests.support.fakes.batch import Watched, planned, states, work
@@ -96,6 +97,13 @@ def test_runs_on_hosts_go_one_at_a_time_and_only_they_get_the_host_options(tmp_p
         path.stem for path in sorted(tmp_path.glob("test_cases/*.stdout")) if "--node a" in path.read_text()
     ]
     assert with_hosts == ["ssh-1", "ssh-2"]
+
+
+def test_runs_on_a_users_database_go_one_at_a_time(tmp_path: Path) -> None:
+    watcher = Watched()
+    work(tmp_path, planned("passed", "external"), planned("slow-passed", "external"), watcher=watcher)
+    assert watcher.begun == {"passed": set(), "slow-passed": set()}
+    assert not assembly.is_exclusive("compose")
 
 
 # The budget, resuming, and a full disk

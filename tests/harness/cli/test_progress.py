@@ -130,10 +130,10 @@ def test_a_terminal_shows_the_matrix_as_it_fills_in(monkeypatch: pytest.MonkeyPa
         ):
             shown.ended(planned(name), entry(name, verdict), 0.0)
     assert """
-             async  semi_sync
-kill        passed     FAILED
-pause            ?    running
-partition        .          -
+            async semi_sync
+kill       passed    FAILED
+pause     inconc.   running
+partition waiting         -
 """ in screen.getvalue()
 
 

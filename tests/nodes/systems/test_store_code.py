@@ -1,0 +1,30 @@
+"""The setting `code` never lets the nodes fall back to the installed store."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from harness.api.contract import Mode
+from harness.errors import SettingError
+from harness.scenario import assembly
+from harness.scenario.scenario import Scenario
+from nodes.systems import planting
+
+
+def test_a_relative_directory_is_made_absolute(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    assert planting.store_code({"code": "mine"}) == str(tmp_path / "mine")
+
+
+def test_a_directory_that_the_nodes_would_not_import_is_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "nodes" / "reference").mkdir(parents=True)
+    scenario = Scenario(name="mine", mode=Mode.ASYNC, settings={"code": str(tmp_path)})
+    with pytest.raises(SettingError, match=re.escape("there is no nodes/__init__.py")):
+        assembly.system(scenario)
+    (tmp_path / "nodes" / "__init__.py").touch()
+    monkeypatch.setattr("harness.host._HIDDEN", [tmp_path])
+    with pytest.raises(SettingError, match="the nodes cannot see"):
+        assembly.system(scenario)

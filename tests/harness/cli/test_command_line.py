@@ -541,7 +541,8 @@ def test_an_override_reaches_every_test_case(
 
 def test_without_a_terminal_the_summary_fits_a_screen(acked: Acked, monkeypatch: pytest.MonkeyPatch) -> None:
     runs = [batch.planned(f"run-{number}", skipped=f"reason {number}") for number in range(60)]
-    monkeypatch.setattr(verify, "Verification", lambda *_: ListedRuns(runs))
+    monkeypatch.setattr(ListedRuns, "positions", {}, raising=False)
+    monkeypatch.setattr(verify, "Verification", lambda *_, **__: ListedRuns(runs))
     lines = acked("verify", "--scenario", "none")[1].splitlines()
     assert len(lines) <= 24 and "- There are 48 more. See the report, or use -v." in lines
     assert lines[-1].startswith("60 skipped in ")

@@ -50,7 +50,8 @@ def _workplace(tmp_path, monkeypatch):
 
 def plan(systems, **more):
     matrix = [{"scenarios": "s.yaml", "systems": systems}]
-    Path("plan.yaml").write_text(json.dumps({"budget": "1h", "seeds": {"new": 0}, "matrix": matrix, **more}))
+    fields = {"budget": "1h", "jobs": 1, "seeds": {"new": 0}, "matrix": matrix}
+    Path("plan.yaml").write_text(json.dumps(fields | more))
 
 
 def nightly(*options, code):

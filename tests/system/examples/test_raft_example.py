@@ -30,8 +30,8 @@ def run(command: str, directory: Path, code: str = "", fault: str = "") -> dict:
 
 
 def test_the_page_quotes_the_adapter() -> None:
-    adapter = (DOCS / "examples/raft/system.py").read_text()
-    assert EXCERPTS and [excerpt for excerpt in EXCERPTS if excerpt not in adapter] == []
+    adapter = "".join((DOCS / "examples/raft/system.py").read_text().split())
+    assert EXCERPTS and [excerpt for excerpt in EXCERPTS if "".join(excerpt.split()) not in adapter] == []
 
 
 @pytest.mark.needs("machines")

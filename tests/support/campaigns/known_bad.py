@@ -21,6 +21,7 @@ from harness.history.record.batch_result import BatchResult, Section, TestCaseRe
 from harness.history.record.summary import RunSummary
 from harness.scenario import assembly, overrides, scenario
 from harness.scenario.builtin import matrix
+from harness.scenario.builtin.fault_scenarios import CRASH_POINTS
 from harness.scenario.builtin.matrix import Plan
 from harness.scenario.overrides import Override
 from harness.text import plural
@@ -130,6 +131,8 @@ def command(*, batch: BatchOptions, fault_scenarios: tuple[str, ...], seed: int,
 
 
 def _plan_run(name: str, control: KnownBad, plan: Plan, changes: Sequence[Override]) -> ProvokedRun:
+    if control.fault_scenario == CRASH_POINTS and plan.backends == (scenario.SIMULATOR,):
+        plan = replace(plan, backends=(scenario.DEFAULT_BACKEND,))  # the simulator has no tracer
     plan = replace(
         plan, modes=(control.mode,), fault_scenarios=(control.fault_scenario,), expect_no_loss=control.loses
     )

@@ -50,7 +50,6 @@ from harness.api import (
     Waiting,
     contract_for,
 )
-from harness.host import find_hiding_directory
 from nodes.reference import bugs
 from nodes.reference.client import Address, RefusedError, StoreClient, UnknownError
 from nodes.reference.settings import NUMBERS, Member, default_of, settings_from
@@ -528,15 +527,13 @@ def _check(options: _OtherOptions, config: SystemConfig) -> None:
         raise SettingError("sync_set", f"no node is called {', '.join(unknown)}", config.nodes)
     if options.code is not None and not Path(options.code, "nodes", "reference").is_dir():
         raise SettingError("code", f"there is no nodes/reference in {options.code}")
-    # In both cases, Python on a local machine would silently import the installed store instead.
-    if options.code is not None and not Path(options.code, "nodes", "__init__.py").is_file():
-        raise SettingError("code", f"there is no nodes/__init__.py in {options.code}: create an empty one")
-    if options.code is not None and (hidden := find_hiding_directory(options.code)):
-        raise SettingError("code", f"the nodes cannot see {hidden}: move {options.code} elsewhere")
     if options.bug is not None and options.bug not in bugs.BUGS:
         raise SettingError("bug", f"{options.bug!r} is not a planted bug", tuple(bugs.BUGS))
     if options.bug is not None and options.code is not None:
         raise SettingError("bug", "a bug can be planted only in the unmodified store: set either bug or code")
+    if options.code is not None and not Path(options.code, "nodes", "__init__.py").is_file():
+        # Python on a local machine would silently import the installed store instead.
+        raise SettingError("code", f"there is no nodes/__init__.py in {options.code}: create an empty one")
     if options.failover is Failover.WITNESS and len(config.nodes) != 3:
         raise SettingError("failover", "witness needs three nodes: a pair and a witness")
     if config.mode in (Mode.ASYNC, Mode.QUORUM) and config.settings.get("degrade_after_ms"):

@@ -1,4 +1,4 @@
-"""The setting `code` never lets the nodes fall back to the installed store."""
+"""The nodes import the store from the directory that the setting `code` names."""
 
 import re
 from pathlib import Path
@@ -17,14 +17,8 @@ def test_a_relative_directory_is_made_absolute(tmp_path: Path, monkeypatch: pyte
     assert planting.store_code({"code": "mine"}) == str(tmp_path / "mine")
 
 
-def test_a_directory_that_the_nodes_would_not_import_is_refused(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_directory_that_the_nodes_would_not_import_is_refused(tmp_path: Path) -> None:
     (tmp_path / "nodes" / "reference").mkdir(parents=True)
     scenario = Scenario(name="mine", mode=Mode.ASYNC, settings={"code": str(tmp_path)})
     with pytest.raises(SettingError, match=re.escape("there is no nodes/__init__.py")):
-        assembly.system(scenario)
-    (tmp_path / "nodes" / "__init__.py").touch()
-    monkeypatch.setattr("harness.host._HIDDEN", [tmp_path])
-    with pytest.raises(SettingError, match="the nodes cannot see"):
         assembly.system(scenario)

@@ -80,7 +80,7 @@ test-planted-bugs: install ## Check that fuzzing finds each planted bug
 	$(RUN) tests.support.campaigns.planted_bugs $(ARGS)
 
 # ARGS="--system redis --repeat 3" selects one system, and repeats each run.
-test-known-bad: install-databases ## Check that each known-bad configuration is detected (needs root)
+test-known-bad: install-databases ## Check that known-bad configurations fail (needs root)
 	$(RUN) tests.support.campaigns.known_bad $(ARGS)
 
 docs: install-docs ## Build the manual in build/docs

@@ -20,7 +20,7 @@ from harness.api import Effect, Injection, NodeError, NodeStatus, Role, System, 
 from harness.api.fault import effects_of
 from harness.api.system import MOST_ADVANCED, primary_of
 from harness.errors import PluginError
-from harness.history.record import node_events
+from harness.history.record import node_events, starvation
 from harness.run import hangs, phases
 from harness.run.context import RunContext
 from harness.run.nemesis import INJECT_S
@@ -44,6 +44,9 @@ from harness.tasks import cancel_and_wait
 
 REACH_S = 10.0
 """How long the operator waits for all nodes to answer before it chooses one to promote."""
+
+_STARVED_S = 10.0
+"""If the host was short of CPU time for this long during a wait, the wait is extended by twice that time."""
 
 _PAUSE_S = 0.2
 _RESTART_S = 0.5
@@ -192,19 +195,37 @@ async def _recover_primary(run: RunContext, session: Session) -> None:
     state.recovered, state.settled = True, None
 
 
-async def _write_again(run: RunContext, session: Session, *, rescued: bool = False) -> tuple[str, float]:
+async def _write_again(
+    run: RunContext, session: Session, *, rescued: bool = False, extra_s: float = 0
+) -> tuple[str, float]:
     """Return the primary that acknowledged a write, and the loop time at which recovery must be complete."""
-    wait_s = run.scenario.recovery_s
+    wait_s, began_ns = extra_s or run.scenario.recovery_s, run.clock.now_ns()
     end, progress = asyncio.get_running_loop().time() + wait_s, NodeProgress(run.system.contract())
+    writes = run.last_writes if extra_s else run.recovery_writes  # the first wait may have used all of these
     try:
-        primary = await write_until_acknowledged(run, session, run.recovery_writes, wait_s, progress=progress)
-        return primary, end
+        return await write_until_acknowledged(run, session, writes, wait_s, progress=progress), end
     except NodeError as error:
-        if rescued or isinstance(error, DataMissingError) or not await _rescue(run):
-            run.state.stalled_primary = progress.primary_with_quorum(min(STILL_S, wait_s / 2))
-            run.state.catching_up = progress.catching_up()
-            raise
-    return await _write_again(run, session, rescued=True)
+        has_data = not isinstance(error, DataMissingError)
+        if has_data and not (rescued or extra_s) and await _rescue(run):
+            return await _write_again(run, session, rescued=True)
+        if has_data and not extra_s and (extra_s := _grant_extra_time(run, began_ns)):
+            return await _write_again(run, session, extra_s=extra_s)
+        run.state.stalled_primary = progress.primary_with_quorum(min(STILL_S, wait_s / 2))
+        run.state.catching_up = progress.catching_up()
+        raise
+
+
+def _grant_extra_time(run: RunContext, since_ns: int) -> float:
+    """Return the seconds by which to extend a wait that began at `since_ns`, because the host was overloaded."""
+    if run.simulated:
+        return 0
+    run.spool.drain()
+    periods = (period for period in starvation.read(run.directory) if period.from_ns >= since_ns)
+    if (starved_s := sum(period.until_ns - period.from_ns for period in periods) / 1e9) < _STARVED_S:
+        return 0
+    extra_s = round(2 * starved_s)
+    run.warn(f"the host was short of CPU time, so the system was given {extra_s:g} s more to recover")
+    return extra_s
 
 
 async def _await_protection(run: RunContext, session: Session, wait_s: float) -> None:
@@ -226,7 +247,13 @@ async def _settle(run: RunContext, session: Session, wait_s: float) -> Settling:
     """
     dead = await dead_nodes(run)
     alive = tuple(node for node in run.nodes if node not in dead)
-    settling = await settle(run.system, alive, deadline_s=wait_s, given_up=partial(looping_nodes, run))
+    began_ns, wait = (
+        run.clock.now_ns(),
+        partial(settle, run.system, alive, given_up=partial(looping_nodes, run)),
+    )
+    settling = await wait(deadline_s=wait_s)
+    if settling.settled is False and (extra_s := _grant_extra_time(run, began_ns)):
+        settling = await wait(deadline_s=extra_s)
     if dead := dead or looping_nodes(run):
         return Settling(complaint=settling.complaint or f"{', '.join(dead)} stayed down", settled=False)
     if not run.rejoined_late or settling.complaint is not None or run.system.contract().copies.degrades:

@@ -1,0 +1,44 @@
+"""A system that recovers late gets more time only if the host was short of CPU time."""
+
+import time
+
+import pytest
+
+from harness.api import NodeError, Verdict
+from harness.history.record import starvation
+from harness.history.record.starvation import StarvationPeriod
+from harness.run import recovery
+from tests.support.fakes.run import KILL, FakeRun
+from tests.support.fakes.store import FakeSystem
+
+
+class Late(FakeSystem):
+    """After the fault, the nodes in `silent` do not answer until `released` is set."""
+
+    def __init__(self, silent):
+        super().__init__()
+        self.silent, self.released = silent, False
+
+    async def status(self, node):
+        if node in self.silent and len(self.starts) > len(self.nodes) and not self.released:
+            raise NodeError(f"{node} does not answer")
+        return await super().status(node)
+
+
+@pytest.mark.parametrize("silent", [["n2"], ["n1", "n2", "n3"]], ids=["one replica", "all nodes"])
+@pytest.mark.parametrize("starved_s", [0, 30])
+def test_an_overloaded_host_extends_the_wait(tmp_path, monkeypatch, silent, starved_s):
+    monkeypatch.setattr(recovery, "STILL_S", 0.1)
+    fake = FakeRun(tmp_path, KILL)
+    fake.system, fake.workload.checkers = Late(silent), ("liveness",)
+
+    def read(directory):
+        """Acked reads the periods only when the first wait has ended."""
+        fake.system.released = bool(starved_s)
+        now_ns = time.monotonic_ns()
+        yield StarvationPeriod(from_ns=now_ns, until_ns=now_ns + starved_s * 10**9, late_s=0, waiting=1)
+
+    monkeypatch.setattr(starvation, "read", read)
+    result = fake.execute()
+    assert (result.verdict is Verdict.PASSED) == bool(starved_s)
+    assert any("60 s more to recover" in warning for warning in result.warnings) == bool(starved_s)

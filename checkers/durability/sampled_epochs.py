@@ -11,7 +11,7 @@ A status is weaker evidence than a node event, so these observations are not vio
 """
 
 from collections.abc import Iterator
-from itertools import combinations, groupby, pairwise
+from itertools import combinations, groupby, pairwise, takewhile
 from operator import attrgetter
 
 from msgspec import Struct
@@ -126,10 +126,9 @@ class SampledEpochs:
         for used, lower in combinations(self._periods[node], 2):
             if not 0 < lower.epoch < used.epoch or node in self._may_have_forgotten(lower.first_ns):
                 continue
-            later = (period for period in self._periods[node] if period.first_ns >= lower.first_ns)
-            until_ns = max(period.last_ns for period in later if 0 < period.epoch < used.epoch)
+            until_ns = self._below_until_ns(used.epoch, lower)
             lasted = until_ns >= max(lower.first_ns + _LOADED_NS, used.last_ns + SAMPLE_NS)
-            if lasted and (use := self._describe_use(used)) and self._is_current(lower):
+            if lasted and (use := self._describe_use(used, until_ns)) and self._is_current(lower):
                 title = f"the epoch of {node} decreased from {used.epoch} to {lower.epoch}"
                 cause = (
                     f"{node} {use}, so it had to save epoch {used.epoch}. It can now vote twice in an epoch."
@@ -137,8 +136,14 @@ class SampledEpochs:
                 return self._violation(title, "forgotten", used, lower, cause)
         return None
 
-    def _describe_use(self, period: _Period) -> str:
-        """Return the evidence that the node acted on the period's epoch, or "" if there is none."""
+    def _below_until_ns(self, epoch: int, first: _Period) -> int:
+        """Return when the node last showed a lower epoch, between the period `first` and its return to `epoch`."""
+        periods = self._periods[first.node]
+        below = takewhile(lambda period: period.epoch < epoch, periods[periods.index(first) :])
+        return max(period.last_ns for period in below if period.epoch > 0)
+
+    def _describe_use(self, period: _Period, by_ns: int) -> str:
+        """Return the evidence that the node acted on the period's epoch before `by_ns`, or "" if there is none."""
         if period in self._terms:
             return "was the primary"
         faults = active_injections(self._run.injections, since_ns=period.first_ns, until_ns=period.last_ns)
@@ -147,7 +152,7 @@ class SampledEpochs:
         if followed and period.advanced and not slow:
             return "applied writes as a replica"
         for term in self._terms:
-            if term.epoch == period.epoch:
+            if term.epoch == period.epoch and term.first_ns < by_ns:
                 others = [node for node in self._contract.nodes if node != period.node]
                 if sum(self._may_have_voted(node, term) for node in others) <= len(self._contract.nodes) // 2:
                     return f"must have voted for {term.node}, which had no majority without it"

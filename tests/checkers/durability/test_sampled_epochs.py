@@ -119,6 +119,7 @@ def test_an_epoch_that_is_derived_from_the_log_may_lag():
         {"n1": "r1 P2 P2 - - -", "n2": "r1 r2 r2 u2 P2 u2"},
         {"n1": "r1 P2 - u0 u0 r0 r2"},
         {"n1": "r1 P2 - u1 r2 r2"},
+        {"n1": "r1 P2 - u1 r2 r2 - u1 r2"},
         {"n1": "r1 u2 u3 u3 u3 u3 u3 u3 - u2 u2"},
         {"n1": "r1 r2 r2 r2 r2 r2 r2 r2 - u1 u1"},
     ],
@@ -128,6 +129,7 @@ def test_an_epoch_that_is_derived_from_the_log_may_lag():
         "lagging epoch",
         "zero at the start",
         "still loading",
+        "loading twice",
         "only a candidate",
         "nothing applied",
     ],
@@ -151,3 +153,8 @@ def test_a_voter_must_remember_its_epoch_if_the_winner_needed_the_vote():
     assert keys(quorum(("kill", "n1", 100, 3000)), LOST_VOTE) == [FORGOTTEN]
     assert keys(quorum(), LOST_VOTE | {"n1": "P1 u1 u1 u1 u1 u1 u1 u1"}) == [FORGOTTEN]
     assert keys(quorum(("kill", "n1", 600, 3000)), LOST_VOTE) == []
+
+
+def test_a_candidate_may_forget_an_unsaved_epoch_in_which_it_votes_later():
+    shown = {"n1": "P1 - - - - - - -", "n2": "r1 u1 u1 u1 u1 u1 P2 P2", "n3": "r1 u2 - u1 u1 u1 r2 r2"}
+    assert keys(quorum(("kill", "n1", 100, 3000), ("kill", "n3", 300, 600)), shown) == []

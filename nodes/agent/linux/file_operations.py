@@ -46,6 +46,8 @@ class FileOperations:
         """Whether the content of each file is flushed, as far as the traced calls show."""
         self._new_names: dict[str, tuple[Key, float]] = {}
         """The names whose directory has not been flushed, each with the point and the time of its creation."""
+        self._temporary: set[str] = set()
+        """The former names of renamed files. Such a name, like that of a spare log, need not be durable."""
 
     def forget_files(self) -> None:
         """Forget the state of the files, because the machine has lost its page cache."""
@@ -59,11 +61,6 @@ class FileOperations:
         """
         if key in self.counts or len(self.counts) < MOST_POINTS:
             self.counts[key] += 1
-        for new_name, (origin, since_s) in list(self._new_names.items()):
-            if now_s - since_s > FLUSH_WITHIN_S:
-                del self._new_names[new_name]
-                if origin[0] == "rename" or self._flushed.get(new_name):
-                    self.suspicions.setdefault(origin, UNFLUSHED_NAME)
         match key[0]:
             case "flush" if name.endswith("/"):
                 for new_name in list(self._new_names):
@@ -77,7 +74,9 @@ class FileOperations:
             case "rename":
                 self._flushed[name] = self._flushed.pop(source, True)
                 self._new_names.pop(source, None)
-                self._new_names.setdefault(name, (key, now_s))
+                self._temporary.add(source)
+                if name not in self._temporary:
+                    self._new_names.setdefault(name, (key, now_s))
                 if not self._flushed[name]:
                     self.suspicions[key] = UNFLUSHED_CONTENT
             case "delete" | "truncate":
@@ -89,3 +88,9 @@ class FileOperations:
                     self.suspicions[key] = REWRITTEN
                 elif was_flushed and any(origin[0] == "rename" for origin, _ in self._new_names.values()):
                     self.suspicions[key] = EARLY_REMOVAL
+        # This comes last, so that a server that was only paused can still flush the directory.
+        for new_name, (origin, since_s) in list(self._new_names.items()):
+            if now_s - since_s > FLUSH_WITHIN_S:
+                del self._new_names[new_name]
+                if origin[0] == "rename" or self._flushed.get(new_name):
+                    self.suspicions.setdefault(origin, UNFLUSHED_NAME)

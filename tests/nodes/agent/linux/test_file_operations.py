@@ -35,6 +35,7 @@ def test_numbers_and_random_parts_are_generalized(name: str, pattern: str) -> No
         ("create d/log, flush d/log, flush ./", {"create": file_operations.UNFLUSHED_NAME}),
         ("create d/log, flush d/log, flush d/", {}),
         ("flush log, rename new old, delete log, flush ./", {"delete": file_operations.EARLY_REMOVAL}),
+        ("rename log spare, flush log, flush ./, rename spare tmp, delete log", {}),
         ("flush meta, truncate meta", {"truncate": file_operations.REWRITTEN}),
     ],
 )
@@ -45,3 +46,10 @@ def test_suspicious_orders(steps: str, suspicions: dict[str, str]) -> None:
         operations.add((operation, name, "primary"), name, 0.0, source="".join(source), flags=flags)
     operations.add(("flush", "later", "primary"), "later", 2 * file_operations.FLUSH_WITHIN_S)
     assert {key[0]: why for key, why in operations.suspicions.items()} == suspicions
+
+
+def test_a_pause_between_a_rename_and_the_flush_of_its_directory_is_not_suspicious() -> None:
+    operations = FileOperations()
+    operations.add(("rename", "new", "primary"), "new", 0.0, source="tmp")
+    operations.add(("flush", "./", "primary"), "./", 2 * file_operations.FLUSH_WITHIN_S)
+    assert operations.suspicions == {}

@@ -12,7 +12,7 @@ from itertools import groupby, islice
 from pathlib import Path
 
 from harness.analysis import log_patterns
-from harness.api.capabilities import SETUP, Point
+from harness.api.capabilities import SETUP, STARTING, Point
 from harness.api.injection import Injection
 from harness.api.observer import StatusSample
 from harness.batch.records import JournalEntry
@@ -28,8 +28,8 @@ MOST_LINES = 5000
 """Only this many lines of each log are read, because the batch waits meanwhile."""
 
 NO_SNAPSHOTS = (
-    "No server renamed or deleted a file, so snapshots and log compaction were probably not tested. Lower the "
-    "server's snapshot threshold to about 50 entries, or write more with --set workload.rate=1000."
+    "No running server renamed or deleted a file, so snapshots and log compaction were probably not tested. Lower "
+    "the server's snapshot threshold to about 50 entries, or write more with --set workload.rate=1000."
 )
 
 
@@ -73,5 +73,5 @@ def summarize(runs: Sequence[JournalEntry]) -> Section:
 def warnings(runs: Iterable[JournalEntry]) -> tuple[str, ...]:
     """Return a warning if the file operations that were traced suggest that no server took a snapshot."""
     points = [point for run in runs for point in run.summary.crash_points]
-    replaced = any(point.at in (Point.RENAME, Point.DELETE) and point.role != SETUP for point in points)
-    return (NO_SNAPSHOTS,) if points and not replaced else ()
+    operations = {point.at for point in points if point.role not in (SETUP, STARTING)}
+    return (NO_SNAPSHOTS,) if points and operations.isdisjoint((Point.RENAME, Point.DELETE)) else ()

@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness.api import Injection, Point, Role
-from harness.api.capabilities import SETUP, CrashPoint
+from harness.api.capabilities import SETUP, STARTING, CrashPoint
 from harness.api.observer import StatusSample
 from harness.batch import batch_directory
 from harness.batch.records import JournalEntry
@@ -69,6 +69,7 @@ def test_each_item_is_counted_and_saved_once_even_after_a_resume(tmp_path: Path)
         ((), False),
         ((FLUSH,), True),
         ((FLUSH, replace(FLUSH, at=Point.RENAME, role=SETUP)), True),
+        ((FLUSH, replace(FLUSH, at=Point.DELETE, role=STARTING)), True),
         ((FLUSH, replace(FLUSH, at=Point.RENAME)), False),
         ((FLUSH, replace(FLUSH, at=Point.DELETE)), False),
     ],

@@ -156,16 +156,17 @@ class CrashTracer:
         """
         self._init, self._frozen = init, False
         self._operations.forget_files()
-        seized: set[int] = set()
-        while fresh := {thread for pid in pids for thread in _threads(pid)} - seized:
+        seen, refused = set[int](), set[int]()
+        while fresh := {thread for pid in pids for thread in _threads(pid)} - seen:
             for thread in fresh:
                 try:
                     _ptrace(_SEIZE, thread, 0, _OPTIONS | _FILTER_OPTIONS * (init in pids))
-                except PermissionError:
-                    if not seized:  # otherwise the thread is traced already, because its parent is
+                except PermissionError:  # the thread may have exited, or be traced because its parent is
+                    refused.add(thread)
+                    if refused == seen | fresh:
                         raise
-            seized |= fresh
-        self._threads |= seized
+            seen |= fresh
+        self._threads |= seen
 
     def set_role(self, role: str) -> None:
         """Attribute the following operations to `role`."""

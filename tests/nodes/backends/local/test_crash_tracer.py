@@ -151,6 +151,32 @@ def test_a_process_that_never_reaches_the_crash_point_keeps_running(tmp_path: Pa
     on_cluster(miss_the_step, tmp_path, machines=2, traced=traced)
 
 
+WITHOUT_MAIN_THREAD = """
+import ctypes, os, threading, time
+def flush():
+    while "zombie" not in open("/proc/self/status").read():
+        time.sleep(0.01)
+    file = os.open(os.environ["HOME"] + "/log", os.O_RDWR | os.O_CREAT)
+    print("ready", flush=True)
+    while True:
+        os.fsync(file)
+        time.sleep(0.01)
+threading.Thread(target=flush).start()
+ctypes.CDLL(None).pthread_exit(None)
+"""
+
+
+async def crash_beside_a_zombie(cluster: LocalCluster) -> None:
+    n1, said = cluster.machines["n1"], Lines()
+    await n1.start("node", ["python3", "-c", WITHOUT_MAIN_THREAD], on_line=said)
+    await said.wait_for(b"ready")
+    assert await n1.crash_at(Point.FLUSH, count=1, power=False, within_s=20.0)
+
+
+def test_a_thread_that_has_exited_does_not_prevent_tracing(tmp_path: Path) -> None:
+    on_cluster(crash_beside_a_zombie, tmp_path, machines=1)
+
+
 async def cut_power_silently(cluster: LocalCluster) -> None:
     pair = Pair(cluster)
     await pair.start()

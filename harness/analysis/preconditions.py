@@ -80,7 +80,8 @@ def of_crash_points(points: Sequence[CrashPoint]) -> PreconditionResult:
     later = [point for point in points if point.role != SETUP]
     tested = [point.role for point in later for _ in set(point.tested)]
     met = bool(set(tested) - {STARTING})
-    text = f"the power was cut at {len(tested)} of the {2 * len(later)} moments just before or after a crash point"
+    share = f"{'only ' * (len(tested) < 2 * len(later))}{len(tested)} of the {2 * len(later)} moments"
+    text = f"the power was cut at {share} just before or after a file operation"
     if not points:
         text = "the servers made no traceable file operation on their disks"
     elif not met:

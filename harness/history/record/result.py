@@ -252,7 +252,8 @@ class RunResult(Struct, frozen=True, kw_only=True):
             what = "the run was skipped" if self.applies else "the scenario does not apply"
             return f"{what}: {self.skipped}"
         if self.verdict is Verdict.PASSED:
-            return qualify(_passed_headline(self), self.caveats)
+            searched = (fact.text for fact in self.preconditions if fact.that == "crash-points")
+            return qualify("; ".join((_passed_headline(self), *searched)), self.caveats)
         if self.interrupted and self.verdict is Verdict.INCONCLUSIVE:
             return "the run was interrupted" + ("" if self.checks else " before it could be checked")
         if not self.checks:

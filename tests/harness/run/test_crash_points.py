@@ -6,14 +6,18 @@ import sys
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from harness.analysis.preconditions import of_crash_points
+from harness.analysis.run_analysis import unchecked_result
 from harness.api import CrashPoint, Mode, Moment, Point
 from harness.history.record.recording import Recording
+from harness.history.record.run_state import RunState
 from harness.run import lifecycle
 from harness.run.crash_points import Planner
 from harness.scenario.builtin import matrix
 from harness.scenario.scenario import Scenario
+from harness.verdict import Verdict
 from harness.verify.verification import Verification
 
 
@@ -80,6 +84,12 @@ def test_a_search_passes_only_if_it_crashed_a_running_server(
 ) -> None:
     precondition = of_crash_points(points)
     assert (precondition.met, precondition.applies) == (met, applies)
+
+
+def test_the_headline_of_a_pass_says_how_few_moments_were_tested() -> None:
+    facts = (of_crash_points([point("flush log primary", 1, Point.FLUSH), point("delete log replica")]),)
+    result = unchecked_result(Scenario(name="x", mode=Mode.QUORUM), RunState(), Verdict.PASSED)
+    assert "only 1 of the 4 moments" in replace(result, preconditions=facts).headline
 
 
 @pytest.mark.parametrize(("named", "modes"), [((), [Mode.QUORUM]), (("crash-points",), list(Mode))])

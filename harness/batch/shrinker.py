@@ -108,11 +108,12 @@ class _Shrinker:
             await self._simplify()
 
     async def shrink_real(self) -> None:
-        await self._cut_tail()  # Shorten the run first, because that makes all later runs faster.
+        # Shorten the run first, because that makes all later runs faster.
+        whole, groups = self.best, group_steps(self.best.faults)
+        if 1 < len(groups) < len(whole.faults):
+            await minimize(groups, lambda few: self._fails_if_valid(_with_groups(whole, few)), self._spend)
+        await self._cut_tail()
         faults = self.best.faults
-        # There are too few tries to drop the steps of a long plan one by one.
-        if 1 < len(groups := group_steps(faults)) < len(faults):
-            await minimize(groups, lambda few: self._fails_with(tuple(itertools.chain(*few))), self._spend)
         await self._drop_faults()
         if self.best.faults != faults:
             await self._cut_tail()
@@ -134,13 +135,17 @@ class _Shrinker:
 
     async def _drop_faults(self) -> None:
         await self._try(final_power_cut=False)
-        await minimize(self.best.faults, self._fails_with, self._spend)
+        await minimize(
+            self.best.faults, lambda few: self._fails_if_valid(replace(self.best, faults=few)), self._spend
+        )
 
-    async def _fails_with(self, few: tuple[FaultStep, ...]) -> bool:
-        """Run a subset of the fault steps, unless one of them refers to a step that was dropped."""
-        dropped = {f"${step.bind}" for step in self.best.faults if step not in few}
-        valid = all(dropped.isdisjoint(step.target_parts) for step in few)
-        return valid and await self._fails(replace(self.best, faults=few))
+    async def _fails_if_valid(self, scenario: Scenario) -> bool:
+        """Run a scenario with fewer fault steps, unless one of them refers to a step that was dropped."""
+        dropped = {f"${step.bind}" for step in self.best.faults} - {
+            f"${step.bind}" for step in scenario.faults
+        }
+        valid = all(dropped.isdisjoint(step.target_parts) for step in scenario.faults)
+        return valid and await self._fails(scenario)
 
     async def _cut_script(self) -> None:
         cut_s = self.best.time_limit_s / 2
@@ -172,6 +177,17 @@ def group_steps(steps: Sequence[FaultStep]) -> list[list[FaultStep]]:
         groups[-1].append(step)
         end_s = max(end_s, step.at_s + (step.for_s or 0))
     return groups
+
+
+def _with_groups(scenario: Scenario, groups: Sequence[list[FaultStep]]) -> Scenario:
+    """Return the scenario with only these groups of its steps, and without the time that the others took."""
+    faults, saved_s = list[FaultStep](), 0.0
+    for group, following in itertools.pairwise((*group_steps(scenario.faults), scenario.faults[-1:])):
+        if group in groups:
+            faults += (replace(step, at_s=round(step.at_s - saved_s, 3)) for step in group)
+        else:
+            saved_s += following[0].at_s - group[0].at_s
+    return replace(scenario, faults=tuple(faults), time_limit_s=round(scenario.time_limit_s - saved_s, 3))
 
 
 def as_script(scenario: Scenario, recording: Path) -> tuple[Scenario, ...]:

@@ -111,7 +111,7 @@ class ProgressLog(Observer):
 
     def _write(self) -> None:
         self._written_s, now_ns, scenario = time.monotonic(), self._clock.now_ns(), self._run.scenario
-        left_s = max(0.0, scenario.time_limit_s - (now_ns - self._phase_ns) / 1e9)
+        left_s = max(0.0, scenario.time_limit_s + scenario.crash_points_s - (now_ns - self._phase_ns) / 1e9)
         recent = sorted(took_ns / 1e9 for at_ns, took_ns in self._latencies if at_ns >= now_ns - _WINDOW_NS)
         p50, p99 = (recent[int(share * len(recent))] if recent else None for share in (0.5, 0.99))
         faults = (f"{fault.fault} of {'+'.join(fault.targets)}" for fault in self._faults.values())

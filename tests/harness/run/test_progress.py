@@ -2,15 +2,17 @@
 
 import asyncio
 import itertools
+import json
 from collections import Counter
 from typing import Any
 from unittest.mock import Mock
 
 import pytest
 
-from harness.api import NodeStatus, Role
+from harness.api import Mode, NodeStatus, Role
 from harness.run import progress, status
 from harness.run.progress import LagMeter
+from harness.scenario.scenario import Scenario
 from harness.tasks import cancel_and_wait
 from tests.support.fakes.store import FakeSystem
 
@@ -34,6 +36,14 @@ def test_lag_counts_what_a_replica_has_stored_but_not_applied() -> None:
     }
     samples = [list(meter.samples(second * 10**9, answers))[1] for second in range(3)]
     assert [(sample.offset, sample.lag_s) for sample in samples] == [(30, 0), (30, 1), (30, 2)]
+
+
+def test_the_remaining_time_includes_the_search_for_crash_points() -> None:
+    scenario, file = Scenario(name="x", mode=Mode.QUORUM, time_limit_s=2, crash_points_s=60), Mock()
+    log = progress.ProgressLog(Mock(scenario=scenario), file, Mock())
+    log.on_start(Mock(now_ns=lambda: 0), simulated=False)
+    log.on_phase("run")
+    assert json.loads(file.append.call_args.args[0])["left_s"] == 62
 
 
 class Campaigning(FakeSystem):

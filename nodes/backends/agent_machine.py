@@ -79,6 +79,7 @@ class AgentMachine:
         env: Mapping[str, str] | None = None,
         on_line: OnLine | None = None,
     ) -> ProcessHandle:
+        await self._before_start()
         self._starts[name] = partial(self.start, name, argv, env=env, on_line=on_line)
         if name in self._skipped:
             return self._supervised[name]
@@ -94,6 +95,9 @@ class AgentMachine:
             raise
         self._supervised[name] = process
         return process
+
+    async def _before_start(self) -> None:
+        """Prepare the machine for a new supervised process. The default does nothing."""
 
     def supervised(self) -> Mapping[str, ProcessHandle]:
         return dict(self._supervised)

@@ -1,14 +1,14 @@
 """A machine of the backend `local`. It can inject disk faults, and crash its processes at a chosen system call."""
 
 import asyncio
-from collections.abc import AsyncIterator, Collection, Mapping, Sequence
+from collections.abc import AsyncIterator, Collection, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
 import msgspec
 
 from harness.api.capabilities import SETUP, STARTING, CrashPoint, Moment, Point, TracesFiles
-from harness.api.machine import CLIENTS, ClusterConfig, OnLine
+from harness.api.machine import CLIENTS, ClusterConfig
 from harness.errors import HarnessError
 from harness.tasks import run_to_completion
 from nodes.agent.linux import crash_tracer, files
@@ -20,7 +20,7 @@ from nodes.backends.local.fuse_disk import FuseFaults
 from nodes.backends.local.launcher import launch
 from nodes.backends.local.shaper import BridgeShaper
 from nodes.backends.local.tracer_process import TracerProcess
-from nodes.backends.process_output import ProcessHandle, ProcessTable
+from nodes.backends.process_output import ProcessTable
 
 _MOUNTS = ("mount -t tmpfs -o mode=755 tmpfs /run",)
 _UNFILTERED = {Point.WRITE, Point.WRITTEN, Point.SEND, Point.SENT, Point.REPLY, Point.ANY}
@@ -98,19 +98,11 @@ class LocalMachine(AgentMachine, FuseFaults):
             return ()
         return msgspec.convert(await self.tracer.ask("crash_points"), list[CrashPoint])
 
-    async def start(
-        self,
-        name: str,
-        argv: Sequence[str],
-        *,
-        env: Mapping[str, str] | None = None,
-        on_line: OnLine | None = None,
-    ) -> ProcessHandle:
+    async def _before_start(self) -> None:
         if self._role != SETUP:
             self.set_role(STARTING)
         if self._always_traced:
             await self._filter(self.service.hardware.powered_boot())
-        return await super().start(name, argv, env=env, on_line=on_line)
 
     async def cut_power(self) -> None:
         if self._always_traced and self.service.hardware.boot:

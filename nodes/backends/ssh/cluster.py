@@ -6,7 +6,7 @@ import itertools
 import os
 import secrets
 import socket
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from concurrent.futures import Executor, ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
@@ -23,7 +23,7 @@ from harness.api.capabilities import (
     StallsFlushes,
     Switch,
 )
-from harness.api.machine import CLIENTS, ClusterConfig, MissingCapability, OnLine
+from harness.api.machine import CLIENTS, ClusterConfig, MissingCapability
 from harness.errors import AckedError, HarnessError, NodeError, UsageError
 from harness.tasks import together
 from nodes.agent.host import MachineFacts, MachineSpec
@@ -32,7 +32,7 @@ from nodes.agent.injectors.clock import MAX_PPM
 from nodes.agent.linux.files import CHUNK_BYTES
 from nodes.agent.linux.probe import accepts, connects
 from nodes.backends.agent_machine import AgentMachine
-from nodes.backends.process_output import ProcessHandle, ProcessTable
+from nodes.backends.process_output import ProcessTable
 from nodes.backends.ssh.channel import MAX_LOGINS, AgentChannel, AgentConnection, SshTransport
 from nodes.backends.ssh.login import Login
 from nodes.backends.ssh.network import AddressHint, HostNetwork, choose_addresses, list_candidates
@@ -59,16 +59,8 @@ class SshMachine(AgentMachine):
         self.address, self.directory, self.software = spec["address"], facts["directory"], facts["software"]
         return facts
 
-    async def start(
-        self,
-        name: str,
-        argv: Sequence[str],
-        *,
-        env: Mapping[str, str] | None = None,
-        on_line: OnLine | None = None,
-    ) -> ProcessHandle:
+    async def _before_start(self) -> None:
         await self.host.ports.check()
-        return await super().start(name, argv, env=env, on_line=on_line)
 
     async def put(self, local: Path, remote: str) -> None:
         upload = secrets.token_hex(8)

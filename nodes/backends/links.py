@@ -9,15 +9,13 @@ import asyncio
 import math
 import random
 from abc import ABC, abstractmethod
+from collections import Counter
 from collections.abc import Callable, Collection, Mapping
 
 from harness.api.capabilities import PacketCounts, PacketFaults
 from harness.api.machine import Link
-from harness.api.machine import Link as Direction
 from harness.errors import HarnessError
 from harness.tasks import run_to_completion
-
-_log = math.log
 
 US = 1_000
 MS = 1_000_000
@@ -38,7 +36,7 @@ class PacketLink:
         self.cuts: set[str] = set()
         self.clogs: set[str] = set()
         self.dropped = self.held = 0
-        self.delayed = self.lost = self.duplicated = self.reordered = self.throttled = 0
+        self._counts = Counter[str]()
         self._faults: PacketFaults | None = None
         self._base_ns, self._spread_ns = base_ns, spread_ns
         self.free_ns = 0
@@ -48,13 +46,7 @@ class PacketLink:
 
     @property
     def counts(self) -> PacketCounts:
-        return PacketCounts(
-            delayed=self.delayed,
-            lost=self.lost,
-            duplicated=self.duplicated,
-            reordered=self.reordered,
-            throttled=self.throttled,
-        )
+        return PacketCounts(**self._counts)
 
     def set_faults(self, key: str, faults: PacketFaults | None) -> None:
         self.shapes.pop(key, None)
@@ -67,24 +59,24 @@ class PacketLink:
 
         This ignores partitions and clogs, which the caller must apply.
         """
-        flight_ns = self._base_ns - int(_log(1 - self._random()) * self._spread_ns)
+        flight_ns = self._base_ns - int(math.log(1 - self._random()) * self._spread_ns)
         faults = self._faults
         if faults is None:
             return (now_ns + flight_ns,)
         counted = not probe
         start_ns = now_ns
         if faults.bytes_per_s:
-            self.throttled += counted and self.free_ns > now_ns
+            self._counts["throttled"] += counted and self.free_ns > now_ns
             start_ns = max(now_ns, self.free_ns)
             start_ns += size_bytes * 1_000_000_000 // faults.bytes_per_s
             self.free_ns = start_ns
         if faults.loss and self._random() < faults.loss:
-            self.lost += counted
+            self._counts["lost"] += counted
             return ()
         first_ns = start_ns + flight_ns + self._late_ns(faults, counted=counted)
         if faults.duplicate and self._random() < faults.duplicate:
-            self.duplicated += counted
-            flight_ns = self._base_ns - int(_log(1 - self._random()) * self._spread_ns)
+            self._counts["duplicated"] += counted
+            flight_ns = self._base_ns - int(math.log(1 - self._random()) * self._spread_ns)
             return (first_ns, start_ns + flight_ns + faults.delay_ns)
         return (first_ns,)
 
@@ -92,9 +84,9 @@ class PacketLink:
         late_ns = faults.delay_ns
         if faults.jitter_ns:
             late_ns += int(self._random() * faults.jitter_ns)
-        self.delayed += counted and late_ns > 0
+        self._counts["delayed"] += counted and late_ns > 0
         if faults.reorder and self._random() < faults.reorder:
-            self.reordered += counted
+            self._counts["reordered"] += counted
             late_ns += int(self._random() * HELD_BACK_NS)
         return late_ns
 
@@ -124,7 +116,7 @@ class PacketNetwork:
     ) -> None:
         self._stream = stream
         self._latency_ns = base_ns, spread_ns
-        self._links: dict[Direction, PacketLink] = {}
+        self._links: dict[Link, PacketLink] = {}
 
     def between(self, source: str, target: str) -> PacketLink:
         """Return the link from `source` to `target`, creating it on first use."""
@@ -134,7 +126,7 @@ class PacketNetwork:
             link = self._links[source, target] = PacketLink(draws, *self._latency_ns)
         return link
 
-    async def cut(self, key: str, links: Collection[Direction]) -> None:
+    async def cut(self, key: str, links: Collection[Link]) -> None:
         for source, target in links:
             self.between(source, target).cuts.add(key)
 
@@ -142,10 +134,10 @@ class PacketNetwork:
         for link in self._links.values():
             link.cuts.discard(key)
 
-    async def dropped(self) -> dict[Direction, int]:
+    async def dropped(self) -> dict[Link, int]:
         return {name: link.dropped for name, link in self._links.items() if link.cuts}
 
-    async def shape(self, key: str, links: Collection[Direction], faults: PacketFaults) -> None:
+    async def shape(self, key: str, links: Collection[Link], faults: PacketFaults) -> None:
         for source, target in sorted(links):
             self.between(source, target).set_faults(key, faults)
 
@@ -153,10 +145,10 @@ class PacketNetwork:
         for link in self._links.values():
             link.set_faults(key, None)
 
-    async def shaped(self) -> Mapping[Direction, PacketCounts]:
+    async def shaped(self) -> Mapping[Link, PacketCounts]:
         return {name: link.counts for name, link in self._links.items() if link.shapes}
 
-    async def clog(self, key: str, links: Collection[Direction]) -> None:
+    async def clog(self, key: str, links: Collection[Link]) -> None:
         for source, target in links:
             self.between(source, target).clogs.add(key)
 
@@ -164,7 +156,7 @@ class PacketNetwork:
         for _, link in sorted(self._links.items()):
             link.unclog(key)
 
-    async def held(self) -> dict[Direction, int]:
+    async def held(self) -> dict[Link, int]:
         return {name: link.held for name, link in self._links.items() if link.clogs}
 
 

@@ -30,9 +30,6 @@ from nodes.agent.linux.programs import search_path
 from nodes.source_code import OWN_CODE, STORE, python_path
 
 _JOINED = [Path("/proc/self/ns", name) for name in ("user", "pid", "mnt")]
-_CREATED = (
-    kernel.CLONE_NEWNET | kernel.CLONE_NEWNS | kernel.CLONE_NEWPID | kernel.CLONE_NEWUTS | kernel.CLONE_NEWIPC
-)
 _MOST_DESCRIPTORS = 256
 """The launcher and PID 1 need far fewer. Closing all possible descriptors can take minutes on older kernels."""
 _STORE_COMMAND = interpreter.command("-m", STORE, imports=Imports.ONLY_GIVEN)
@@ -104,7 +101,7 @@ def _boot(name: str, control: int, log: int, ended: int, *namespaces: int) -> No
         kernel.setns(namespace, 0)
     _continue_in_child(control)
     os.setsid()
-    kernel.unshare(_CREATED)
+    kernel.unshare(kernel.NAMESPACES)
     kernel.mount("none", "/", "none", flags=kernel.MS_REC | kernel.MS_PRIVATE)
     _continue_in_child(control)
     os.closerange(3, control)

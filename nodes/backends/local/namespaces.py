@@ -20,9 +20,6 @@ from pathlib import Path
 from harness.errors import HarnessError, KilledError, MissingError
 from nodes.agent.linux import kernel
 
-_NAMESPACES = (
-    kernel.CLONE_NEWNET | kernel.CLONE_NEWNS | kernel.CLONE_NEWPID | kernel.CLONE_NEWUTS | kernel.CLONE_NEWIPC
-)
 _FORWARDED = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 _FOR_ROOT = (
@@ -130,14 +127,14 @@ def _become_init(forwarded: list[signal.Signals], alive_r: int, error_w: int, ki
 def _leave_host() -> None:
     try:
         try:
-            kernel.unshare(_NAMESPACES)
+            kernel.unshare(kernel.NAMESPACES)
         except PermissionError:
             uid, gid = os.geteuid(), os.getegid()
             kernel.unshare(kernel.CLONE_NEWUSER)
             Path("/proc/self/setgroups").write_text("deny")
             Path("/proc/self/uid_map").write_text(f"0 {uid} 1")
             Path("/proc/self/gid_map").write_text(f"0 {gid} 1")
-            kernel.unshare(_NAMESPACES)
+            kernel.unshare(kernel.NAMESPACES)
     except OSError as error:
         raise MissingError(str(error)) from error
 

@@ -13,43 +13,8 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Meta
 
-from harness.api import (
-    Applied,
-    Cluster,
-    Contract,
-    Damaged,
-    Degraded,
-    Draws,
-    Effect,
-    Elected,
-    Failover,
-    IsolationLevel,
-    KnownBadConfiguration,
-    Machine,
-    Mode,
-    NodeError,
-    NodeEvent,
-    NodeStatus,
-    OperationFailed,
-    PortOptions,
-    ProtocolSimulator,
-    Reply,
-    Restored,
-    Role,
-    SettingError,
-    Setup,
-    SetupConstraints,
-    Started,
-    SteppedDown,
-    Stored,
-    System,
-    SystemConfig,
-    Timeout,
-    Truncated,
-    Visibility,
-    Waiting,
-    contract_for,
-)
+from harness import api
+from harness.api import Draws, Effect, Failover, Mode, NodeError, Reply, Role, SettingError, SetupConstraints
 from nodes.reference import bugs
 from nodes.reference.client import Address, RefusedError, StoreClient, UnknownError
 from nodes.reference.settings import NUMBERS, Member, default_of, settings_from
@@ -84,7 +49,7 @@ LONG_TIMEOUT_MS = 2500
 """A client timeout that is long enough to wait for slow disks and nodes."""
 
 
-def draw_setup(draws: Draws, wanted: SetupConstraints) -> Setup:
+def draw_setup(draws: Draws, wanted: SetupConstraints) -> api.Setup:
     """Generate the nodes, settings and load of one scenario."""
     nodes = wanted.nodes or max(_nodes(draws, wanted), wanted.settings.get("k", 1) + 1)
     settings = {**_settings(draws, nodes, wanted), **wanted.settings}
@@ -94,7 +59,7 @@ def draw_setup(draws: Draws, wanted: SetupConstraints) -> Setup:
     if _biased_chance(draws, wanted, LONG_TIMEOUT_CHANCE, Effect.SLOWED):
         settings.setdefault("timeout_ms", LONG_TIMEOUT_MS)
     pace, quiet_s = draws.choice(_PACES)
-    return Setup(
+    return api.Setup(
         nodes=nodes,
         settings=settings,
         workload=wanted.workload or draws.choice(("append", "mixed")),
@@ -200,12 +165,15 @@ _RANGES = {
 }
 
 
-class _OtherOptions(PortOptions, frozen=True):
+class _OtherOptions(api.PortOptions, frozen=True):
     """`_Options` extends these settings with the numeric ones in `_RANGES`."""
 
     failover: Annotated[Failover, Meta(description="who chooses a new primary")] = Failover.AUTOMATIC
-    visibility: Annotated[Visibility, Meta(description="when a write becomes readable")] = Visibility.ON_ACK
-    isolation: IsolationLevel = "serializable"  # ignored, because the store runs one transaction at a time
+    visibility: Annotated[api.Visibility, Meta(description="when a write becomes readable")] = (
+        api.Visibility.ON_ACK
+    )
+    # Ignored, because the store runs one transaction at a time.
+    isolation: api.IsolationLevel = "serializable"
     sync_set: Annotated[
         Sequence[str],
         Meta(
@@ -234,7 +202,7 @@ _Options: Any = msgspec.defstruct(
 )
 
 
-class ReferenceSystem(System):
+class ReferenceSystem(api.System):
     """The reference store as a `System`. With `failover: witness`, the last node is the witness."""
 
     name = "reference"
@@ -245,8 +213,8 @@ class ReferenceSystem(System):
     examples = Path(__file__).with_name("examples")
     planted_bugs = bugs.BUGS
     known_bad_configurations = (
-        KnownBadConfiguration("primary-destroyed", Mode.ASYNC),
-        KnownBadConfiguration("primary-isolated", Mode.ASYNC),
+        api.KnownBadConfiguration("primary-destroyed", Mode.ASYNC),
+        api.KnownBadConfiguration("primary-isolated", Mode.ASYNC),
     )
     unsafe_settings = ("code",)
     crash_settings: Mapping[str, Any] = {"segment_kb": 16}
@@ -256,7 +224,7 @@ class ReferenceSystem(System):
     modes = tuple(Mode)
     reusable_clients = True
 
-    def __init__(self, config: SystemConfig) -> None:
+    def __init__(self, config: api.SystemConfig) -> None:
         super().__init__(config)
         self._settings = dict(config.settings)
         options: _OtherOptions = _Options.read(config.settings)
@@ -280,33 +248,33 @@ class ReferenceSystem(System):
             raise SettingError("mode", f"{config.mode} on {len(config.nodes)} nodes: {error}") from error
 
     @staticmethod
-    def protocol_simulator() -> ProtocolSimulator:
+    def protocol_simulator() -> api.ProtocolSimulator:
         from nodes.protocol_sim.search import StoreSimulator
 
         return StoreSimulator()
 
-    def contract(self) -> Contract:
+    def contract(self) -> api.Contract:
         settings = self._settings
-        contract = contract_for(
+        contract = api.contract_for(
             self.config.mode,
             self._data,
             k=settings.get("k", 1),
             required_nodes=tuple(settings.get("sync_set", ())),
             degrades=settings.get("degrade_after_ms", 0) > 0,
             gives_up=settings.get("give_up_after_ms", 0) > 0,
-            visibility=Visibility(settings.get("visibility", "on_ack")),
+            visibility=api.Visibility(settings.get("visibility", "on_ack")),
             failover=self._failover,
         )
         late_ms = settings.get("ship_every_ms", 0) + settings.get("apply_delay_ms", 0)
         return contract.with_reads(apply_delay_s=late_ms / 1000)
 
-    async def setup(self, cluster: Cluster) -> None:
+    async def setup(self, cluster: api.Cluster) -> None:
         self._addresses = {
             name: (machine.address, self.ports["store"]) for name, machine in cluster.machines.items()
         }
         await own_code.install(cluster, self._code(), ["nodes/reference"])
 
-    async def start(self, machine: Machine) -> None:
+    async def start(self, machine: api.Machine) -> None:
         argv, env = own_code.command(machine, self._code(), self.simulated_program)
         await machine.start("store", [*argv, *self._options(machine)], env=env)
 
@@ -319,18 +287,18 @@ class ReferenceSystem(System):
             try:
                 # Use a long timeout. A retry would fail if the first request had already taken effect.
                 await self._send_command(first, {"op": "bootstrap"}, max(ANSWER_S, deadline - loop.time()))
-            except (NodeError, OperationFailed) as error:
+            except (NodeError, api.OperationFailed) as error:
                 if loop.time() > deadline:
                     raise NodeError(str(error)) from error
                 await asyncio.sleep(0.02)
             else:
                 return
 
-    async def status(self, node: str) -> NodeStatus:
+    async def status(self, node: str) -> api.NodeStatus:
         answer = await self._status(node)
         serving = answer["role"] == "primary" and answer["serving"]
         role = Role.PRIMARY if serving else _ROLES.get(answer["role"], Role.UNKNOWN)
-        return NodeStatus(
+        return api.NodeStatus(
             role=role,
             epoch=answer["epoch"],
             flushed=answer["flushed"],
@@ -347,7 +315,7 @@ class ReferenceSystem(System):
     async def switch_over(self, node: str) -> None:
         """Ask the current primary to hand its role over to `node`."""
         if (primary := (await self._status(node)).get("primary")) is None:
-            raise OperationFailed(f"{node} follows no primary")
+            raise api.OperationFailed(f"{node} follows no primary")
         longest_s = max((timeout.seconds for timeout in self.timeouts), default=0)
         await self._send_command(primary, {"op": "switchover", "to": node}, longest_s + ANSWER_S)
 
@@ -367,7 +335,7 @@ class ReferenceSystem(System):
         """Return the store's own client, which finds the primary."""
         return self._client(None, process)
 
-    def report(self, node: str, line: bytes, origin_ns: int) -> NodeEvent | None:
+    def report(self, node: str, line: bytes, origin_ns: int) -> api.NodeEvent | None:
         try:
             data = _decode(line)
         except ValueError:
@@ -381,17 +349,17 @@ class ReferenceSystem(System):
         except (KeyError, TypeError, msgspec.ValidationError) as error:
             raise ValueError(f"an incomplete node event: {error}") from error
 
-    def log_files(self, machine: Machine) -> tuple[str, ...]:
+    def log_files(self, machine: api.Machine) -> tuple[str, ...]:
         """Return the directory in which the store saves the log entries that it has truncated."""
         return (f"{machine.directory}/store/cut",)
 
-    def _timeouts(self) -> tuple[Timeout, ...]:
+    def _timeouts(self) -> tuple[api.Timeout, ...]:
         """Return the store's timeouts. An isolated primary steps down after `lease_ms + election_ms`."""
         lease, election, *others = (
-            Timeout(name, self._settings.get(name, default_of(name)) / 1000, 0.001)
+            api.Timeout(name, self._settings.get(name, default_of(name)) / 1000, 0.001)
             for name in ("lease_ms", "election_ms", "degrade_after_ms", "give_up_after_ms")
         )
-        both = Timeout("lease_ms + election_ms", round(lease.seconds + election.seconds, 3))
+        both = api.Timeout("lease_ms + election_ms", round(lease.seconds + election.seconds, 3))
         return lease, election, both, *(timeout for timeout in others if timeout.seconds)
 
     def _client(self, node: str | None, process: int) -> "ReferenceClient":
@@ -420,12 +388,12 @@ class ReferenceSystem(System):
         try:
             await client.ask(body)
         except Exception as error:
-            kind = OperationFailed if isinstance(error, RefusedError) else NodeError
+            kind = api.OperationFailed if isinstance(error, RefusedError) else NodeError
             raise kind(f"{node}: {body['op']}: {str(error) or type(error).__name__}") from error
         finally:
             await client.close()
 
-    def _options(self, machine: Machine) -> list[str]:
+    def _options(self, machine: api.Machine) -> list[str]:
         options = ["--name", machine.name, "--data", f"{machine.directory}/store", "--events"]
         options += ["--mode", self.config.mode.value]
         for name, (host, port) in self._addresses.items():
@@ -487,7 +455,7 @@ class ReferenceClient:
         try:
             answer = await request
         except self._refused as error:
-            raise OperationFailed(str(error)) from error
+            raise api.OperationFailed(str(error)) from error
         return Reply(
             value=answer.get("value"),
             node=answer.get("node"),
@@ -507,22 +475,22 @@ _decode = msgspec.json.Decoder(dict[str, Any]).decode
 
 _ROLES = {"replica": Role.REPLICA, "witness": Role.WITNESS}
 
-_EVENTS: dict[str, type[NodeEvent]] = {
-    "stored": Stored,
-    "elected": Elected,
-    "stepped_down": SteppedDown,
-    "waiting": Waiting,
-    "truncated": Truncated,
-    "started": Started,
-    "applied": Applied,
-    "degraded": Degraded,
-    "restored": Restored,
-    "damaged": Damaged,
+_EVENTS: dict[str, type[api.NodeEvent]] = {
+    "stored": api.Stored,
+    "elected": api.Elected,
+    "stepped_down": api.SteppedDown,
+    "waiting": api.Waiting,
+    "truncated": api.Truncated,
+    "started": api.Started,
+    "applied": api.Applied,
+    "degraded": api.Degraded,
+    "restored": api.Restored,
+    "damaged": api.Damaged,
 }
 """The type of each event that a node writes to its log output, by name."""
 
 
-def _check(options: _OtherOptions, config: SystemConfig) -> None:
+def _check(options: _OtherOptions, config: api.SystemConfig) -> None:
     if unknown := [name for name in options.sync_set if name not in config.nodes]:
         raise SettingError("sync_set", f"no node is called {', '.join(unknown)}", config.nodes)
     if options.code is not None and not Path(options.code, "nodes", "reference").is_dir():

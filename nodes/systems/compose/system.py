@@ -22,22 +22,6 @@ from typing import Any
 from msgspec.structs import replace
 
 from harness import api
-from harness.api import (
-    Compose,
-    DeployedSystem,
-    Effect,
-    Evidence,
-    Failover,
-    Guarantee,
-    Mode,
-    NodeError,
-    NodeStatus,
-    OperationFailed,
-    Reply,
-    Role,
-    UsageError,
-    together,
-)
 from harness.api.servers import asking, until
 from nodes.backends.compose.backend import ComposeCluster
 from nodes.backends.compose.container import data_paths
@@ -74,7 +58,7 @@ _FAULT_SCENARIOS = {
         maintenance=True,
     )
 }
-_OPERATIONS: Mapping[str, Collection[Effect]] = {"recreate": (Effect.KILLED, Effect.SHUT_DOWN)}
+_OPERATIONS: Mapping[str, Collection[api.Effect]] = {"recreate": (api.Effect.KILLED, api.Effect.SHUT_DOWN)}
 
 
 class Primaries:
@@ -98,13 +82,13 @@ class Primaries:
             self.current, self._epochs[node] = node, max(self._epochs.values(), default=0) + 1
         self._reached_s = now_s
 
-    def status(self, node: str) -> NodeStatus:
+    def status(self, node: str) -> api.NodeStatus:
         """Return the status of a node that has just answered."""
         primary = self.writable[node] and (node == self.current or node not in self.peers)
         return (
-            NodeStatus(role=Role.PRIMARY, epoch=self._epochs[node])
+            api.NodeStatus(role=api.Role.PRIMARY, epoch=self._epochs[node])
             if primary
-            else NodeStatus(role=Role.REPLICA)
+            else api.NodeStatus(role=api.Role.REPLICA)
         )
 
 
@@ -122,16 +106,16 @@ class UrlClient:
         self._connection: Connection | None = None
         self._expires_s = 0.0
 
-    async def append(self, key: str, element: int) -> Reply:
+    async def append(self, key: str, element: int) -> api.Reply:
         self._system.keys.add(key)
         reply = await self._call(lambda connection: connection.append(key, element))
-        return Reply(node=self._system.identities.get(reply.node or ""))
+        return api.Reply(node=self._system.identities.get(reply.node or ""))
 
-    async def get(self, key: str) -> Reply:
+    async def get(self, key: str) -> api.Reply:
         """Read a list through the URL. A load balancer may return stale data from a replica."""
-        return Reply(value=(await self._call(lambda connection: connection.peek([key]))).value[0])
+        return api.Reply(value=(await self._call(lambda connection: connection.peek([key]))).value[0])
 
-    async def peek(self, keys: Sequence[str]) -> Reply:
+    async def peek(self, keys: Sequence[str]) -> api.Reply:
         """Read lists directly from the client's node, or else from the current primary."""
         node = self._node or await self._system.route(0, None)
         async with closing(self._system.deployment.connect_directly(node)) as connection:
@@ -142,7 +126,7 @@ class UrlClient:
         if connection:
             await connection.close()
 
-    async def _call(self, request: Callable[[Connection], Awaitable[Reply]]) -> Reply:
+    async def _call(self, request: Callable[[Connection], Awaitable[api.Reply]]) -> api.Reply:
         if self._connection is None or time.monotonic() >= self._expires_s:
             await self.close()
             self._connection, self._expires_s = await self._connect(), time.monotonic() + self._lifetime_s
@@ -153,11 +137,11 @@ class UrlClient:
             raise
 
 
-class ComposeSystem(DeployedSystem):
+class ComposeSystem(api.DeployedSystem):
     """The PostgreSQL, MySQL, MariaDB or Redis deployment in your own Compose file. Select it with `--compose`."""
 
     name = title = "Compose deployment"
-    modes, knows_mode = (Mode.ASYNC,), False
+    modes, knows_mode = (api.Mode.ASYNC,), False
     only_backend = "compose"
     client_class = UrlClient
     disk_mb = 2048
@@ -168,7 +152,7 @@ class ComposeSystem(DeployedSystem):
         super().__init__(config)
         api.Options.read(config.settings)
         if config.compose is None:
-            raise UsageError(
+            raise api.UsageError(
                 "this system needs a Compose file: use --compose, or the scenario field `compose`"
             )
         self._options, self.ports = config.compose, {}
@@ -185,19 +169,19 @@ class ComposeSystem(DeployedSystem):
         self._follower: asyncio.Task[None] | None = None
         self._operator: Operator | None = None
         self._settled = self._recreated = False
-        self._manual = self._options.failover is Failover.MANUAL
+        self._manual = self._options.failover is api.Failover.MANUAL
         if self._manual:
             vars(self).update(promote=self._promote, compare=self._compare)
 
     def contract(self) -> api.Contract:
         # The mode is unknown, so this is the weakest contract. The scenario's guarantee forbids every loss.
         contract = api.contract_for(
-            Mode.ASYNC, self._options.nodes or self.config.nodes, failover=self._options.failover
+            api.Mode.ASYNC, self._options.nodes or self.config.nodes, failover=self._options.failover
         )
         return replace(contract.with_reads(stale_reads=True), guarantee="never lost")
 
-    def choose_checkers(self, guarantee: Guarantee | None) -> Sequence[str]:
-        return ("durability", "dirty-read") if guarantee is Guarantee.READS_LAST else ("durability",)
+    def choose_checkers(self, guarantee: api.Guarantee | None) -> Sequence[str]:
+        return ("durability", "dirty-read") if guarantee is api.Guarantee.READS_LAST else ("durability",)
 
     def why_not_applicable(self, scenario: str, nodes: int) -> str:
         too_few = len(self.contract().nodes) < nodes
@@ -211,7 +195,7 @@ class ComposeSystem(DeployedSystem):
             "ready_s": self.config.ready_s + settle_s,
         }
 
-    def export_secrets(self) -> Mapping[str, Compose]:
+    def export_secrets(self) -> Mapping[str, api.Compose]:
         url, name = self._options.url, self._options.url_env
         if url:  # another deployment of the same command may already use the variable
             names = itertools.chain([name], map(f"{name}_{{}}".format, itertools.count(2)))
@@ -226,7 +210,7 @@ class ComposeSystem(DeployedSystem):
         self._cluster, self.deployment = cluster, Deployment(self._options, cluster)
         await self.deployment.start(self.config.ready_s)
 
-    async def discover(self) -> tuple[Mapping[str, Compose], Sequence[str]]:
+    async def discover(self) -> tuple[Mapping[str, api.Compose], Sequence[str]]:
         options, lines = await self.deployment.discover(self.config.ready_s)
         await self._prepare_operator()
         return {"compose": options}, lines
@@ -268,10 +252,10 @@ class ComposeSystem(DeployedSystem):
         for node in self._options.nodes:
             self._cluster.machines[node].locate_data(await self.deployment.servers(node))
         # In production, the kernel would have flushed the files of the first start long before a power cut.
-        await together(machine.flush_disk() for machine in self._cluster.machines.values())
+        await api.together(machine.flush_disk() for machine in self._cluster.machines.values())
         self._follower = asyncio.create_task(self._follow_url())
 
-    async def recreate(self, _: str) -> tuple[Evidence, ...]:
+    async def recreate(self, _: str) -> tuple[api.Evidence, ...]:
         """Replace all containers, whichever node is the target. The evidence names data that is left behind."""
         machines, storage = self._cluster.machines, self._cluster.storage
         pids = {name: set(await machine.alive()) for name, machine in machines.items()}
@@ -285,7 +269,7 @@ class ComposeSystem(DeployedSystem):
         await self.deployment.recreate(data_discarded=len(remarks) == len(self._options.nodes))
         return tuple(
             [
-                Evidence(
+                api.Evidence(
                     what=f"{name} was {remarks.get(name, 'recreated')}",
                     shown=pids[name].isdisjoint(await machine.alive()),
                     node=name,
@@ -295,21 +279,21 @@ class ComposeSystem(DeployedSystem):
             ]
         )
 
-    async def status(self, node: str) -> NodeStatus:
+    async def status(self, node: str) -> api.NodeStatus:
         if self._operator and node == self._operator.fenced:
             self._primaries.peers.discard(node)
             self._primaries.writable.pop(node, None)
-            return NodeStatus(role=Role.UNKNOWN, note="Acked has fenced it")
+            return api.NodeStatus(role=api.Role.UNKNOWN, note="Acked has fenced it")
         if node in self._options.nodes:
             state = await self._ask(node)
             if self._operator and not self._recreated:  # a recreated replica may have forgotten its role
                 await self._operator.watch(node, writable=state.writable, current=self._primaries.current)
                 if node != self._operator.primary:
-                    return NodeStatus(role=Role.REPLICA)
+                    return api.NodeStatus(role=api.Role.REPLICA)
             return self._primaries.status(node)
         if self._cluster.containers[node].held_down:
-            raise NodeError(f"{node} is stopped")
-        return NodeStatus(role=Role.WITNESS)
+            raise api.NodeError(f"{node} is stopped")
+        return api.NodeStatus(role=api.Role.WITNESS)
 
     def client(self, node: str) -> UrlClient:
         return UrlClient(self, partial(self._connect, node), node, math.inf)
@@ -337,13 +321,13 @@ class ComposeSystem(DeployedSystem):
         """Raise NodeError if a replica started so late that Acked did not treat it as a node."""
         for name in self._options.others or ():
             if await self.deployment.is_node(name):
-                raise NodeError(
+                raise api.NodeError(
                     f"{name} also has the data, but was not tested as a node. Name all nodes with --db-node"
                 )
 
     async def disconnect(self) -> None:
         failure = await api.cancel_and_wait(self._follower) if self._follower else None
-        await together(
+        await api.together(
             client.close() for pool in (*self._direct.values(), *self._idle.values()) for client in pool
         )
         if self._operator:
@@ -371,27 +355,27 @@ class ComposeSystem(DeployedSystem):
     async def _connect(self, wanted: str | None = None) -> Connection:
         """Return a connection that was opened through the URL, and that leads to the node `wanted` if given."""
         if wanted and wanted not in self._primaries.writable:
-            raise OperationFailed(f"{wanted} does not answer")
+            raise api.OperationFailed(f"{wanted} does not answer")
         if wanted != self._primaries.current and wanted and self._idle[wanted]:
             return self._idle[wanted].pop()
         connection, node = await self._connect_through_url()
         if wanted not in (None, node):
             await connection.close()
-            raise OperationFailed(f"the URL leads to {node}")
+            raise api.OperationFailed(f"the URL leads to {node}")
         return connection
 
     async def _connect_through_url(self) -> tuple[Connection, str]:
         connection, state = await self.deployment.connect()
         if not (node := self.identities.get(state.identity)):
             await connection.close()
-            raise OperationFailed("the URL leads to a server that Acked has not identified yet")
+            raise api.OperationFailed("the URL leads to a server that Acked has not identified yet")
         self._primaries.reached(node, time.monotonic())
         return connection, node
 
     async def _follow_url(self) -> None:
         """Keep track of the current primary, even while no client connects."""
         while True:
-            with contextlib.suppress(OperationFailed):
+            with contextlib.suppress(api.OperationFailed):
                 connection, node = await self._connect_through_url()
                 self._idle[node].append(connection)
                 if len(self._idle[node]) > IDLE_CONNECTIONS:
@@ -399,18 +383,20 @@ class ComposeSystem(DeployedSystem):
             await asyncio.sleep(0.5)
 
     async def _ask_all(self) -> None:
-        await together(until(f"the role of {node}", partial(self._ask, node)) for node in self._options.nodes)
+        await api.together(
+            until(f"the role of {node}", partial(self._ask, node)) for node in self._options.nodes
+        )
 
     async def _ask(self, node: str) -> ServerState:
         try:
             async with asking(node, *ERRORS):
                 if self._cluster.containers[node].held_down:
-                    raise NodeError("the container is stopped")
+                    raise api.NodeError("the container is stopped")
                 connection = (
                     self._direct[node].pop() if self._direct[node] else self.deployment.connect_directly(node)
                 )
                 state = await connection.describe()
-        except NodeError:
+        except api.NodeError:
             self._primaries.writable.pop(node, None)
             raise
         self._direct[node].append(connection)

@@ -13,31 +13,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from harness.api import (
-    Cluster,
-    Deployment,
-    Fix,
-    IsolationLevel,
-    Machine,
-    Mode,
-    NodeError,
-    NodeStatus,
-    OperationFailed,
-    Procedure,
-    Process,
-    ReplicaGroup,
-    Risk,
-    Role,
-    ServerSetting,
-    SettingError,
-    SystemConfig,
-    Timeout,
-    UserDirectories,
-    cancel_and_wait,
-    contract_for,
-    together,
-    wait_for_roles,
-)
+from harness import api
 from harness.api.servers import WAIT_S, endpoint
 from nodes.systems.configuration import is_on
 from nodes.systems.mysql.client import GaleraClient
@@ -61,20 +37,20 @@ _PROVIDER_PATH = f"parameters.{PROVIDER_OPTIONS}"
 class GaleraOptions(ReleaseOptions, frozen=True):
     """The `settings` section of a test scenario."""
 
-    isolation: IsolationLevel = "serializable"
+    isolation: api.IsolationLevel = "serializable"
 
 
 class GaleraSettings(BaseSettings):
     """Validated scenario settings. `provider` holds the user's `wsrep_provider_options`. Raises SettingError."""
 
-    def __init__(self, config: SystemConfig, options: GaleraOptions) -> None:
+    def __init__(self, config: api.SystemConfig, options: GaleraOptions) -> None:
         super().__init__(GALERA, config, options, _PRESETS)
         if not is_on(self.parameters.values["wsrep_on"]):
             why = "is not on, so MariaDB runs without Galera. Pass all option files, or use --system mariadb"
             raise self.parameters.refusal("wsrep_on", why)
-        mode = Mode.SEMI_SYNC_MEMORY if config.nodes[1:] else Mode.ASYNC
+        mode = api.Mode.SEMI_SYNC_MEMORY if config.nodes[1:] else api.Mode.ASYNC
         if config.mode is not mode and not self.files:
-            raise SettingError(
+            raise api.SettingError(
                 "mode", "galera is async on one node, and semi_sync_memory on several", (mode,)
             )
         written = self.parameters.written.get(PROVIDER_OPTIONS, "")
@@ -87,7 +63,7 @@ class GaleraSettings(BaseSettings):
         # Galera's quorum is a majority of the previous membership, not of all nodes. Successive crashes can
         # therefore shrink a cluster of any size to two members that still accept writes.
         contract = (
-            contract_for(mode, config.nodes)
+            api.contract_for(mode, config.nodes)
             .with_copies(quorum_shrinks=True, kill_destroys_replica_copy=True)
             .with_failover(reconnect_s=_REJOIN_S)
             .with_reads(
@@ -104,43 +80,43 @@ class GaleraSettings(BaseSettings):
             ),
         )
 
-    def describe(self, shown: Mapping[str, str]) -> Sequence[ServerSetting]:
+    def describe(self, shown: Mapping[str, str]) -> Sequence[api.ServerSetting]:
         """Describe a node's settings, given its variables. Omit provider options that the user did not set."""
         own = {**shown, PROVIDER_OPTIONS: join_options(self.provider)}
-        return [*self.parameters.describe(own), ServerSetting("version", shown["version"], "the server")]
+        return [*self.parameters.describe(own), api.ServerSetting("version", shown["version"], "the server")]
 
-    def deployment(self) -> Deployment:
+    def deployment(self) -> api.Deployment:
         cluster = f"Cluster: {', '.join(self.contract.nodes)}. Clients write to one node, as behind a proxy."
         return self.parameters.deployment([cluster], self._warnings())
 
-    def risks(self) -> Iterator[Risk]:
+    def risks(self) -> Iterator[api.Risk]:
         """Yield the risks of these settings, the most severe first."""
         yield from flush_risks(self)
         if self._no_quorum:
-            yield Risk(
+            yield api.Risk(
                 setting=PROVIDER_OPTIONS,
                 effect=f"With {' and '.join(self._no_quorum)}, a node without a quorum keeps accepting writes.",
                 fault_scenarios=("primary-isolated", "replicas-down", "primary-paused", "logs-diverge"),
                 fix={_PROVIDER_PATH: join_options(self.provider | dict.fromkeys(self._no_quorum, "false"))},
                 source=f"{_MANUAL}galera-parameters.html#pc-ignore-sb",
             )
-        yield Risk(
+        yield api.Risk(
             effect="Each clean shutdown shrinks the quorum, so the last node acknowledges writes alone. "
             "Stop the clients before you stop the second-to-last node.",
             fault_scenarios=("replicas-stopped",),
             source=f"{_MANUAL}weighted-quorum.html",
         )
-        yield Risk(
+        yield api.Risk(
             effect="The other members confirm a commit while it is only in their memory, and apply it later.",
             fault_scenarios=("flush-pending", "replicas-down"),
             source=f"{_MANUAL}tech-desc-introduction.html",
         )
         effect = "Clients that write to several nodes at once can lose updates, and read stale rows."
-        yield Risk(effect=effect, replicas=True)
+        yield api.Risk(effect=effect, replicas=True)
         effect = "An operator may bootstrap the cluster from a node that is not the most advanced."
-        yield Risk(effect=effect, replicas=True)
+        yield api.Risk(effect=effect, replicas=True)
 
-    def procedure(self, fix: Fix) -> Procedure:
+    def procedure(self, fix: api.Fix) -> api.Procedure:
         """Return the steps that apply a fix to running servers."""
         general = procedure(self, {path: value for path, value in fix.items() if path != _PROVIDER_PATH})
         if _PROVIDER_PATH not in fix:
@@ -154,11 +130,11 @@ class GaleraSettings(BaseSettings):
         afterwards = (*general.afterwards, "A node without a quorum refuses queries.")
         return replace(general, steps=(*steps, *general.steps), afterwards=afterwards)
 
-    def _timeout(self, name: str) -> Timeout:
+    def _timeout(self, name: str) -> api.Timeout:
         if not (match := _PERIOD.fullmatch(self.provider.get(name, _TIMEOUTS[name]))):
             raise self.parameters.refusal(PROVIDER_OPTIONS, f"must give {name} as a period, such as PT5S")
         parts = zip(match.groups("0"), (86_400, 3600, 60, 1), strict=True)
-        return Timeout(name, sum(float(count) * unit_s for count, unit_s in parts))
+        return api.Timeout(name, sum(float(count) * unit_s for count, unit_s in parts))
 
 
 def join_options(options: Mapping[str, str]) -> str:
@@ -199,7 +175,7 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
     # Unlike the base class, set no init_command: the driver follows it with a COMMIT, which needs a quorum.
     _operator: Mapping[str, str] = {"user": "operator"}
     _unit: asyncio.Task[None] | None = None
-    _process: Process | None = None
+    _process: api.Process | None = None
     _has_answered = False
 
     @property
@@ -207,7 +183,7 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
         """This node's address as it appears in `wsrep_incoming_addresses`."""
         return endpoint(self.machine, self._port)
 
-    async def introduce(self, machines: Sequence[Machine]) -> None:
+    async def introduce(self, machines: Sequence[api.Machine]) -> None:
         """Find the Galera library, and build the options that connect the members. Raises MissingError."""
         own = {name: endpoint(self.machine, port) for name, port in self._settings.ports.items()}
         listening = {"gmcast.listen_addr": f"tcp://{own['group']}", "ist.recv_addr": own["ist"]}
@@ -228,7 +204,7 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
         if not await self.account.has("data"):
             await self._unpack_empty()
             await self.account.replace_data("new")
-        self._marker = await self.machine.start(ReplicaGroup.MARKER, ["sleep", "infinity"])
+        self._marker = await self.machine.start(api.ReplicaGroup.MARKER, ["sleep", "infinity"])
         self.start(bootstraps=bootstraps)
 
     def start(self, *, bootstraps: bool) -> None:
@@ -249,7 +225,7 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
         """Return the status variables, which are empty while the server waits to join. Raises NodeError."""
         try:
             rows = await self.admin.execute(_STATUS)
-        except NodeError:
+        except api.NodeError:
             if self._has_answered or self._process is None or self._process.returncode is not None:
                 raise
             return {}
@@ -261,14 +237,14 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
 
     async def close(self) -> None:
         """Stop watching the server, and close the administrative connections."""
-        error = await cancel_and_wait(self._unit) if self._unit else None
+        error = await api.cancel_and_wait(self._unit) if self._unit else None
         await self.admin.close()
         if error:
             raise error
 
     async def _keep_running(self) -> None:
         while self._marker.returncode is None:
-            with contextlib.suppress(NodeError):  # the disk may be full, or the machine off
+            with contextlib.suppress(api.NodeError):  # the disk may be full, or the machine off
                 if await self._serve() in (0, -signal.SIGKILL):
                     await self._marker.stop()
             await asyncio.sleep(_RESTART_S)
@@ -306,7 +282,7 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
             if self._marker.returncode is None:
                 await process.wait()
         finally:
-            with contextlib.suppress(NodeError):  # the machine may be off
+            with contextlib.suppress(api.NodeError):  # the machine may be off
                 await process.stop(grace_s=0)
         output = b"\n".join(lines).decode(errors="replace")
         match = re.search(r"Recovered position: ([0-9a-f-]+:(-?[0-9]+)\S*)", output)
@@ -318,13 +294,13 @@ class GaleraSystem(SqlSystem[GaleraServer]):
     """MariaDB Galera Cluster. Clients write to one node, as behind a proxy."""
 
     name = "galera"
-    modes = (Mode.SEMI_SYNC_MEMORY, Mode.ASYNC)
+    modes = (api.Mode.SEMI_SYNC_MEMORY, api.Mode.ASYNC)
     read_config = GALERA.dialect.read
     refusal = REFUSAL
     failover_by = "Acked's proxy; if the quorum is lost, Acked bootstraps the cluster"
     switchover_by = "Acked's proxy"
 
-    def __init__(self, config: SystemConfig) -> None:
+    def __init__(self, config: api.SystemConfig) -> None:
         super().__init__(config)
         options = GaleraOptions.read(config.settings)
         self._settings = GaleraSettings(config, options)
@@ -334,40 +310,42 @@ class GaleraSystem(SqlSystem[GaleraServer]):
         """The members that each node listed in its last answer. The set is empty if the node refuses queries."""
         self._writer, self._epoch, self._formed = config.nodes[0], 1, False
 
-    async def setup(self, cluster: Cluster) -> None:
+    async def setup(self, cluster: api.Cluster) -> None:
         password, empty = shared_password(), DataDirectoryCache()
         for name, machine in cluster.machines.items():
             server = self._servers[name] = GaleraServer(machine, self._settings, password, empty)
-            server.account.rootless = UserDirectories.__name__ in cluster.missing
-        await together(server.set_up() for server in self._servers.values())
-        await together(server.introduce(list(cluster.machines.values())) for server in self._servers.values())
+            server.account.rootless = api.UserDirectories.__name__ in cluster.missing
+        await api.together(server.set_up() for server in self._servers.values())
+        await api.together(
+            server.introduce(list(cluster.machines.values())) for server in self._servers.values()
+        )
 
-    async def start(self, machine: Machine) -> None:
+    async def start(self, machine: api.Machine) -> None:
         bootstraps = len(self._servers) == 1 or (machine.name == self._writer and not self._formed)
         await self._servers[machine.name].boot(bootstraps=bootstraps)
 
     async def form(self) -> None:
         """Wait for all members, and flush the files that their state transfers have copied."""
-        await wait_for_roles(self)
-        await together(
+        await api.wait_for_roles(self)
+        await api.together(
             server.machine.flush(server.account.home, file_system=True) for server in self._servers.values()
         )
         self._formed = True
 
-    async def status(self, node: str) -> NodeStatus:
+    async def status(self, node: str) -> api.NodeStatus:
         """Return a node's status. A ready node becomes the writer if the current writer has left the quorum."""
         server = self._servers[node]
         try:
             shown = await server.ask()
-        except NodeError:
+        except api.NodeError:
             self._views.pop(node, None)
             raise
         quorum = shown.get("cluster_status") == "Primary"
         if not (quorum and shown["ready"] == "ON"):
             self._views[node] = set()
             copying = any(self._views.values()) and await server.account.has(_TRANSFER)
-            return NodeStatus(
-                role=Role.UNKNOWN,
+            return api.NodeStatus(
+                role=api.Role.UNKNOWN,
                 epoch=self._epoch * server.bootstraps,
                 flushed=None if server.position is None else max(0, server.position),
                 counts=False,
@@ -382,8 +360,8 @@ class GaleraSystem(SqlSystem[GaleraServer]):
         if self._formed and (not writers_view or (self._writer not in view and node in writers_view)):
             self._write_to(node)
         joining = tuple(name for name in sorted(view) if self._views.get(name) == set())
-        return NodeStatus(
-            role=Role.PRIMARY if node == self._writer else Role.REPLICA,
+        return api.NodeStatus(
+            role=api.Role.PRIMARY if node == self._writer else api.Role.REPLICA,
             epoch=self._epoch,
             applied=server.position,
             flushed=server.position,
@@ -394,12 +372,12 @@ class GaleraSystem(SqlSystem[GaleraServer]):
 
     async def route(self, turn: int, current: str | None) -> str:
         if self._views.get(self._writer) == set():
-            raise OperationFailed("no node has a quorum")
+            raise api.OperationFailed("no node has a quorum")
         return self._writer
 
     async def switch_over(self, node: str) -> None:
         if not (await self.status(node)).counts:
-            raise OperationFailed(f"{node} is not a member of a quorum")
+            raise api.OperationFailed(f"{node} is not a member of a quorum")
         self._write_to(node)
 
     async def promote(self, node: str, *, force: bool = False) -> None:
@@ -410,7 +388,7 @@ class GaleraSystem(SqlSystem[GaleraServer]):
             return
         bootstrap_node = None
         try:
-            await together(server.leave(status.flushed or 0) for server in self._servers.values())
+            await api.together(server.leave(status.flushed or 0) for server in self._servers.values())
             self._write_to(bootstrap_node := node)
         finally:
             for name, server in self._servers.items():
@@ -420,21 +398,21 @@ class GaleraSystem(SqlSystem[GaleraServer]):
         first, second = (await self.status(one)).flushed, (await self.status(other)).flushed
         return None if first is None or second is None else first - second
 
-    async def settings(self, node: str) -> Sequence[ServerSetting]:
+    async def settings(self, node: str) -> Sequence[api.ServerSetting]:
         rows = await self._servers[node].admin.execute("SHOW GLOBAL VARIABLES")
         return self._settings.describe({row["Variable_name"]: row["Value"] for row in rows})
 
-    def deployment(self) -> Deployment:
+    def deployment(self) -> api.Deployment:
         return self._settings.deployment()
 
-    def risks(self) -> Iterator[Risk]:
+    def risks(self) -> Iterator[api.Risk]:
         return self._settings.risks()
 
-    def procedure(self, fix: Fix) -> Procedure:
+    def procedure(self, fix: api.Fix) -> api.Procedure:
         return self._settings.procedure(fix)
 
     async def disconnect(self) -> None:
-        await together(server.close() for server in self._servers.values())
+        await api.together(server.close() for server in self._servers.values())
 
     def _write_to(self, node: str) -> None:
         self._writer, self._epoch = node, self._epoch + 1

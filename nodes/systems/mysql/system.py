@@ -12,21 +12,7 @@ import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, TypeVar
 
-from harness.api import (
-    CustomFaultScenario,
-    Deployment,
-    Effect,
-    Fix,
-    InjectionSpec,
-    Machine,
-    Mode,
-    NodeError,
-    OperationFailed,
-    Procedure,
-    Risk,
-    ServerSetting,
-    SystemConfig,
-)
+from harness import api
 from harness.api.servers import WAIT_S, server_timeout, until
 from nodes.systems.mysql.configuration import MARIADB, MYSQL, REFUSAL, Flavor
 from nodes.systems.mysql.risks import LATE_POWER, LATE_RESTART, find_risks, procedure
@@ -37,22 +23,22 @@ from nodes.systems.sql.system import BACKUP_OPERATIONS, BackedUpServer, BackedUp
 
 ServerT = TypeVar("ServerT", bound=BinlogServer)
 
-_APPLY_LATE = {"operate": InjectionSpec(target="replicas", options={"method": "stop_applying"})}
+_APPLY_LATE = {"operate": api.InjectionSpec(target="replicas", options={"method": "stop_applying"})}
 _FAULT_SCENARIOS = {
-    LATE_RESTART: CustomFaultScenario(
+    LATE_RESTART: api.CustomFaultScenario(
         what="all replicas lag, the primary is destroyed, and the replicas restart",
         asks="do they keep their relay logs?",
         before=_APPLY_LATE,
-        after={"kill": InjectionSpec(target="replicas")},
+        after={"kill": api.InjectionSpec(target="replicas")},
     ),
-    LATE_POWER: CustomFaultScenario(
+    LATE_POWER: api.CustomFaultScenario(
         what="all replicas lag, the primary is destroyed, and the replicas lose power",
         asks="were their relay logs flushed?",
         before=_APPLY_LATE,
-        after={"power-cut": InjectionSpec(target="replicas")},
+        after={"power-cut": api.InjectionSpec(target="replicas")},
     ),
 }
-_OPERATIONS: Mapping[str, Collection[Effect]] = {"stop_applying": ()}
+_OPERATIONS: Mapping[str, Collection[api.Effect]] = {"stop_applying": ()}
 
 
 class BinlogSystem(OperatedSystem[ServerT]):
@@ -61,11 +47,11 @@ class BinlogSystem(OperatedSystem[ServerT]):
     operations = _OPERATIONS
     fault_scenarios = _FAULT_SCENARIOS
     refusal = REFUSAL
-    modes = (Mode.ASYNC, Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY)
+    modes = (api.Mode.ASYNC, api.Mode.SEMI_SYNC, api.Mode.SEMI_SYNC_MEMORY)
     _flavor: Flavor
     _server: type[ServerT]
 
-    def __init__(self, config: SystemConfig) -> None:
+    def __init__(self, config: api.SystemConfig) -> None:
         super().__init__(config)
         options = BinlogOptions.read(config.settings)
         self._settings = BinlogSettings(self._flavor, config, options)
@@ -82,29 +68,29 @@ class BinlogSystem(OperatedSystem[ServerT]):
         for server in list(self._servers.values())[1:]:
             await until("a replica to connect", server.is_receiving)
 
-    async def settings(self, node: str) -> Sequence[ServerSetting]:
+    async def settings(self, node: str) -> Sequence[api.ServerSetting]:
         rows = await self._servers[node].admin.execute("SHOW GLOBAL VARIABLES")
         return self._settings.describe({row["Variable_name"]: row["Value"] for row in rows})
 
-    def deployment(self) -> Deployment:
+    def deployment(self) -> api.Deployment:
         return self._settings.deployment()
 
-    def risks(self) -> Iterator[Risk]:
+    def risks(self) -> Iterator[api.Risk]:
         return find_risks(self._settings)
 
-    def procedure(self, fix: Fix) -> Procedure:
+    def procedure(self, fix: api.Fix) -> api.Procedure:
         return procedure(self._settings, fix)
 
     async def stop_applying(self, node: str) -> str:
         """Make a replica lag until the next failover or restart. It still receives and acknowledges events."""
         server = self._servers[node]
         if (await server.link()).get("Replica_SQL_Running") != "Yes":
-            raise OperationFailed("the SQL thread is not running")
+            raise api.OperationFailed("the SQL thread is not running")
         await server.execute("STOP REPLICA SQL_THREAD")
         link = await server.link()
         return ", ".join(f"{name} is {link[name]}" for name in ("Replica_SQL_Running", "Replica_IO_Running"))
 
-    async def _make_server(self, machine: Machine, password: str) -> ServerT:
+    async def _make_server(self, machine: api.Machine, password: str) -> ServerT:
         server = self._server(machine, self._settings, password, self._empty)
         await server.set_up()
         return server
@@ -124,7 +110,7 @@ class MySQLServer(BinlogServer):
     programs = ("mysqld",)
     dry_run = ("--validate-config", "--log-error-verbosity=1")
 
-    async def clone(self, primary: Machine) -> None:
+    async def clone(self, primary: api.Machine) -> None:
         await self.account.run("rm", "-rf", "data")  # the disk has no room for two data directories
         await self._unpack_empty()
         await self.account.replace_data("new")
@@ -197,7 +183,7 @@ class MariaDBPrograms(BaseServer[SettingsT]):
 class MariaDBServer(MariaDBPrograms[BinlogSettings], BinlogServer, BackedUpServer):
     """The MariaDB server of one node."""
 
-    async def back_up(self, source: Machine, name: str) -> None:
+    async def back_up(self, source: api.Machine, name: str) -> None:
         snapshot = ("--single-transaction", "--master-data", "--gtid", "--result-file=partial")
         login = (f"--host={source.address}", f"--port={self._port}", "--user=operator")
         await self._run("mariadb-dump", *login, *snapshot, "acked")
@@ -210,7 +196,7 @@ class MariaDBServer(MariaDBPrograms[BinlogSettings], BinlogServer, BackedUpServe
         client = ("mariadb", "--socket=socket", "--user=operator", "--abort-source-on-error", "acked")
         while server.returncode is None:
             await asyncio.sleep(0.2)
-            with contextlib.suppress(NodeError):
+            with contextlib.suppress(api.NodeError):
                 await self._run(*client, "--execute=DO 1")
                 break
         await self._run(*client, stdin=_LOAD.format(dump=name))
@@ -218,7 +204,7 @@ class MariaDBServer(MariaDBPrograms[BinlogSettings], BinlogServer, BackedUpServe
         await self.account.replace_data("new")
         await self.account.run("rm", name)
 
-    async def demote(self, successor: Machine) -> int:
+    async def demote(self, successor: api.Machine) -> int:
         position = await super().demote(successor)
         await self.execute("SET GLOBAL gtid_slave_pos = @@gtid_binlog_pos")
         return position
@@ -252,7 +238,7 @@ class MariaDBSystem(BinlogSystem[MariaDBServer], BackedUpSystem[MariaDBServer]):
         """Turn off GTIDs on a replica until the next failover, so that it keeps its relay log when it restarts."""
         server = self._servers[node]
         if not await server.link():
-            raise OperationFailed("the node is not a replica")
+            raise api.OperationFailed("the node is not a replica")
         await server.execute("STOP REPLICA", "CHANGE MASTER TO master_use_gtid = no", "START REPLICA")
         return f"Using_Gtid is {(await server.link())['Using_Gtid']}"
 

@@ -14,30 +14,7 @@ from typing import Annotated, Any, Literal
 from msgspec import Meta
 from msgspec.structs import replace
 
-from harness.api import (
-    Cluster,
-    Contract,
-    Deployment,
-    Effect,
-    Failover,
-    Fix,
-    Machine,
-    Mode,
-    NamedProcesses,
-    NodeError,
-    NodeStatus,
-    OperationFailed,
-    Procedure,
-    Risk,
-    Role,
-    ServerSetting,
-    SettingError,
-    SystemConfig,
-    Timeout,
-    UsageError,
-    cancel_and_wait,
-    together,
-)
+from harness import api
 from harness.api.servers import WAIT_S, endpoint, output_of, timeout_s
 from nodes.systems.postgresql import patroni_configuration
 from nodes.systems.postgresql.configuration import NAMES, REFUSAL
@@ -67,7 +44,7 @@ _REJOINING = {
     "remove_data_directory_on_rewind_failure": True,
     "remove_data_directory_on_diverged_timelines": True,
 }
-_OPERATIONS: Mapping[str, Collection[Effect]] = {"cancel_waits": ()}
+_OPERATIONS: Mapping[str, Collection[api.Effect]] = {"cancel_waits": ()}
 
 
 class _Options(PostgresOptions, frozen=True):
@@ -85,9 +62,9 @@ class PatroniSystem(SqlSystem[PostgresNode]):
     failover_by = "Patroni"
     switchover_by = "patronictl switchover"
     database_processes = ("patroni", "bin/postgres", "postgres: ", *_COPIERS)
-    modes = (Mode.ASYNC, Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY)
+    modes = (api.Mode.ASYNC, api.Mode.SEMI_SYNC, api.Mode.SEMI_SYNC_MEMORY)
 
-    def __init__(self, config: SystemConfig) -> None:
+    def __init__(self, config: api.SystemConfig) -> None:
         super().__init__(config)
         options, files = _Options.read(config.settings), config.configuration
         self._alone = len(config.nodes) == 1
@@ -97,14 +74,14 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         self._chooses = bool(self._dynamic["synchronous_mode"])
         if files and self._alone and self._chooses and self._dynamic[name := "synchronous_mode_strict"]:
             why = "makes commits wait for a standby, but the cluster has none. Add --nodes 2"
-            raise SettingError("config", f"{self._own[name][1]}: {name} {why}")
+            raise api.SettingError("config", f"{self._own[name][1]}: {name} {why}")
         managed = self._dynamic["synchronous_node_count"] if self._chooses else 0
         if files:
             managed = min(managed, len(config.nodes) - 1)  # Patroni caps the count in the same way
         self._settings = PostgresSettings(
             patroni_configuration.for_postgresql(config, chooses=self._chooses),
             options,
-            Failover.AUTOMATIC,
+            api.Failover.AUTOMATIC,
             managed,
             patroni_configuration.DIALECT,
             api=8008,
@@ -115,7 +92,7 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         self._configure(self._settings, options.isolation)
         # The leader renews its lock in etcd every loop_wait. It steps down if etcd is silent for retry_timeout.
         self.timeouts = tuple(
-            Timeout(f"patroni.{name}", timeout_s(self._dynamic, name), 1)
+            api.Timeout(f"patroni.{name}", timeout_s(self._dynamic, name), 1)
             for name in ("ttl", "retry_timeout", "loop_wait")
         )
         self._password = secrets.token_hex(16)
@@ -124,7 +101,7 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         self._joining: set[str] = set()  # the nodes that Patroni is cloning or rewinding
         self._watchers: list[asyncio.Task[None]] = []
 
-    def contract(self) -> Contract:
+    def contract(self) -> api.Contract:
         """Return the guarantees of the replication mode, adjusted for Patroni.
 
         Patroni may reduce the number of synchronous standbys without telling clients. Strict mode keeps at least
@@ -142,28 +119,28 @@ class PatroniSystem(SqlSystem[PostgresNode]):
             fenced_by_supervisor=True, refuses_lagging_replicas=refuses_lagging, reconnect_s=reconnect_s
         ).with_copies(degrades_silently=degrades_silently)
 
-    async def settings(self, node: str) -> Sequence[ServerSetting]:
+    async def settings(self, node: str) -> Sequence[api.ServerSetting]:
         """Return the settings that Acked gave to Patroni, and the settings that PostgreSQL reports."""
         shown = await self._servers[node].show()
         if self._chooses:
             del shown[NAMES]  # Patroni changes this parameter during a run
         own = (
-            ServerSetting(f"patroni.{name}", json.dumps(value), origin)
+            api.ServerSetting(f"patroni.{name}", json.dumps(value), origin)
             for name, (value, origin) in self._own.items()
         )
-        forced = (ServerSetting(f"patroni.postgresql.{name}", "true", "Acked") for name in _REJOINING)
+        forced = (api.ServerSetting(f"patroni.postgresql.{name}", "true", "Acked") for name in _REJOINING)
         return [*own, *forced, *self._settings.parameters.describe(shown)]
 
-    def deployment(self) -> Deployment:
+    def deployment(self) -> api.Deployment:
         return self._settings.parameters.deployment(self._cluster, self._settings.warnings)
 
-    def risks(self) -> Iterator[Risk]:
+    def risks(self) -> Iterator[api.Risk]:
         return patroni_configuration.risks(self._dynamic, self._settings.parameters.values, alone=self._alone)
 
-    def procedure(self, fix: Fix) -> Procedure:
+    def procedure(self, fix: api.Fix) -> api.Procedure:
         return patroni_procedure(self._settings, fix, chooses=self._chooses and not self._alone)
 
-    async def setup(self, cluster: Cluster) -> None:
+    async def setup(self, cluster: api.Cluster) -> None:
         require_users(self.name, cluster)
         for name, machine in cluster.machines.items():
             for program in ("patroni", "etcd"):
@@ -171,12 +148,12 @@ class PatroniSystem(SqlSystem[PostgresNode]):
             if self._dynamic["synchronous_mode"] == "quorum":
                 await self._require_quorum_mode(machine)
             self._servers[name] = PostgresNode(machine, self._settings, self._password)
-        await together(node.find_programs() for node in self._servers.values())
+        await api.together(node.find_programs() for node in self._servers.values())
 
-    async def start(self, machine: Machine) -> None:
+    async def start(self, machine: api.Machine) -> None:
         node = self._servers[machine.name]
         self._joining.discard(machine.name)
-        etcd_runs = isinstance(machine, NamedProcesses) and await machine.find_processes("etcd")
+        etcd_runs = isinstance(machine, api.NamedProcesses) and await machine.find_processes("etcd")
         await node.admin.close()
         await node.account.make_home()
         await node.account.write("patroni.yml", json.dumps(self._configuration(node)))
@@ -190,25 +167,25 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         """Wait until all standbys stream and the replication mode is active, then create the clients' table."""
         self._watchers = [asyncio.create_task(self._watch(name)) for name in self._servers]
         while True:
-            with contextlib.suppress(NodeError):
+            with contextlib.suppress(api.NodeError):
                 if await self._replicates():
                     break
             await asyncio.sleep(_POLL_S)
         primary = self._servers[self._primary]
         await primary.admin.execute("; ".join(primary.schema()), timeout_s=WAIT_S)
-        await together(
+        await api.together(
             node.machine.flush(node.account.home, file_system=True) for node in self._servers.values()
         )
 
-    async def status(self, node: str) -> NodeStatus:
+    async def status(self, node: str) -> api.NodeStatus:
         """Query PostgreSQL. A writable server counts as a primary even if it does not hold the leader lock."""
         try:
             status = await self._servers[node].status()
-        except NodeError:
+        except api.NodeError:
             self._writable.pop(node, None)
             raise
         self._joining.discard(node)
-        if status.role is Role.PRIMARY:
+        if status.role is api.Role.PRIMARY:
             self._writable[node] = status.epoch
             self._primary = max(self._writable, key=self._writable.__getitem__)
             return replace(status, joining=tuple(sorted(self._joining)))
@@ -236,7 +213,7 @@ class PatroniSystem(SqlSystem[PostgresNode]):
             if not (refusal := answer.partition("failed, details: 412, ")[2]):
                 return
             await asyncio.sleep(_RECORD_S)
-        raise OperationFailed(refusal)
+        raise api.OperationFailed(refusal)
 
     async def compare(self, one: str, other: str) -> int | None:
         """Compare the WAL positions of two nodes. Return None if they are on different timelines."""
@@ -252,7 +229,7 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         return await self._servers[node].cancel_waits()
 
     async def disconnect(self) -> None:
-        await together(cancel_and_wait(watcher) for watcher in self._watchers)
+        await api.together(api.cancel_and_wait(watcher) for watcher in self._watchers)
         await super().disconnect()
 
     async def _run_patronictl(self, command: str, candidate: str) -> str:
@@ -273,18 +250,18 @@ class PatroniSystem(SqlSystem[PostgresNode]):
                 raise self._settings.parameters.refusal(NAMES, f"{why}. Add --nodes {admitted + 1}")
             yield f"To match the names of its test nodes, Acked set {NAMES} = '{names.for_fixed_names()}'."
 
-    async def _require_quorum_mode(self, machine: Machine) -> None:
+    async def _require_quorum_mode(self, machine: api.Machine) -> None:
         output = await output_of(machine, "patroni", "--version")
         version = output.decode(errors="replace").strip().rpartition(" ")[2]
         if version.startswith(("1.", "2.", "3.")):
             why = f"synchronous_mode: quorum needs Patroni 4, and {machine.name} has Patroni {version}"
-            raise UsageError(f"{self._own['synchronous_mode'][1]}: {why}. {_GET_PATRONI_4}")
+            raise api.UsageError(f"{self._own['synchronous_mode'][1]}: {why}. {_GET_PATRONI_4}")
 
     async def _watch(self, node: str) -> None:
         while True:
             try:
                 await self.status(node)
-            except NodeError:
+            except api.NodeError:
                 if node not in self._joining and await _is_copying_data(self.machines[node]):
                     self._joining.add(node)
             await asyncio.sleep(_POLL_S)
@@ -292,12 +269,12 @@ class PatroniSystem(SqlSystem[PostgresNode]):
     async def _replicates(self) -> bool:
         status = await self.status(self._primary)
         names = await self._servers[self._primary].admin.value("SHOW synchronous_standby_names")
-        streaming = status.role is Role.PRIMARY and len(status.replicas) == len(self._servers) - 1
+        streaming = status.role is api.Role.PRIMARY and len(status.replicas) == len(self._servers) - 1
         return streaming and not status.degraded and not (self._chooses and "*" in names)
 
     def _configuration(self, node: PostgresNode) -> dict[str, Any]:
         login = {"username": "postgres", "password": self._password}
-        api, server = (endpoint(node.machine, self.ports[name]) for name in ("api", "server"))
+        rest, server = (endpoint(node.machine, self.ports[name]) for name in ("api", "server"))
         members = [endpoint(other.machine, self.ports["etcd_client"]) for other in self._servers.values()]
         parameters = dict(self._settings.parameters.written)
         if NAMES in parameters:
@@ -305,7 +282,7 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         return {
             "scope": "acked",
             "name": node.machine.name,
-            "restapi": {"listen": api, "connect_address": api, "authentication": login},
+            "restapi": {"listen": rest, "connect_address": rest, "authentication": login},
             "etcd" if self._etcd_v2 else "etcd3": {"hosts": members},
             "watchdog": {"mode": "off"},  # a real watchdog would reset the host
             "bootstrap": {
@@ -324,15 +301,15 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         }
 
 
-async def _is_copying_data(machine: Machine) -> bool:
-    with contextlib.suppress(NodeError):
-        if isinstance(machine, NamedProcesses):
-            return any(await together(map(machine.find_processes, _COPIERS)))
+async def _is_copying_data(machine: api.Machine) -> bool:
+    with contextlib.suppress(api.NodeError):
+        if isinstance(machine, api.NamedProcesses):
+            return any(await api.together(map(machine.find_processes, _COPIERS)))
     return False
 
 
 def _etcd_command(
-    machine: Machine, machines: Iterable[Machine], ports: Mapping[str, int], *, v2: bool
+    machine: api.Machine, machines: Iterable[api.Machine], ports: Mapping[str, int], *, v2: bool
 ) -> list[str]:
     members = (f"{peer.name}=http://{endpoint(peer, ports['etcd_peer'])}" for peer in machines)
     peers, clients = (f"http://{endpoint(machine, ports[name])}" for name in ("etcd_peer", "etcd_client"))

@@ -12,23 +12,8 @@ from itertools import starmap
 
 import psycopg
 
-from harness.api import (
-    Deployment,
-    Failover,
-    Fix,
-    Machine,
-    Mode,
-    NodeError,
-    OperationFailed,
-    Procedure,
-    Process,
-    ReplicaGroup,
-    Risk,
-    ServerSetting,
-    SystemConfig,
-    UsageError,
-    sharing,
-)
+from harness import api
+from harness.api import Machine
 from harness.api.servers import FAILOVER_AFTER_S, WAIT_S, FailoverAfter
 from nodes.systems.configuration import roles
 from nodes.systems.postgresql.client import PostgresClient
@@ -65,9 +50,9 @@ class PostgresServer(PostgresNode, BackedUpServer):
     """One server, with its files in `data`. Each start rewrites the configuration and undoes ALTER SYSTEM."""
 
     _created = False
-    _process: Process
+    _process: api.Process
 
-    async def start(self, primary: Machine) -> Process:
+    async def start(self, primary: Machine) -> api.Process:
         if not await self.has_data():
             await self._create()
         parameters = self._settings.parameters.written | {
@@ -99,7 +84,7 @@ class PostgresServer(PostgresNode, BackedUpServer):
             raise
         control = await self.account.run("env", "LC_ALL=C", await self._tool("pg_controldata"), "data")
         if not (match := re.search(r"state: +shut down\n.*\n.*checkpoint location: +(\w+)/(\w+)", control)):
-            raise NodeError(f"{self.machine.name} has not shut down cleanly")
+            raise api.NodeError(f"{self.machine.name} has not shut down cleanly")
         return (int(match[1], 16) << 32) + int(match[2], 16) + _CHECKPOINT_BYTES
 
     async def kill(self) -> None:
@@ -128,7 +113,7 @@ class PostgresServer(PostgresNode, BackedUpServer):
 
     async def position(self) -> int:
         if (flushed := (await self.status()).flushed) is None:
-            raise NodeError(f"{self.machine.name} is still replaying its own WAL")
+            raise api.NodeError(f"{self.machine.name} is still replaying its own WAL")
         return flushed
 
     async def detach(self) -> None:
@@ -153,7 +138,11 @@ class PostgresServer(PostgresNode, BackedUpServer):
     async def _create(self) -> None:
         """Create the data directory. A run copies at most one from the cache, as each needs its own system ID."""
         initialize = partial(initdb, self.account, self.programs, "new")
-        if sharing.is_on() and self.machine.name == self._settings.contract.nodes[0] and not self._created:
+        if (
+            api.sharing.is_on()
+            and self.machine.name == self._settings.contract.nodes[0]
+            and not self._created
+        ):
             await DataDirectoryCache().make(self.account, "new", (self.programs,), initialize)
         else:
             await initialize()
@@ -189,40 +178,40 @@ class PostgresSystem(BackedUpSystem[PostgresServer]):
     operations = _OPERATIONS
     read_config = DIALECT.read
     refusal = REFUSAL
-    modes = tuple(mode for mode in Mode if mode is not Mode.HYBRID)
+    modes = tuple(mode for mode in api.Mode if mode is not api.Mode.HYBRID)
 
-    def __init__(self, config: SystemConfig) -> None:
+    def __init__(self, config: api.SystemConfig) -> None:
         super().__init__(config)
         options = _Options.read(config.settings)
-        self._settings = PostgresSettings(config, options, Failover(options.failover))
+        self._settings = PostgresSettings(config, options, api.Failover(options.failover))
         self._left_out = config.configuration.left_out if config.configuration else {}
         self._configure(self._settings, options.isolation)
         self._fail_over_after(options.failover_after_s)
         self._cluster = tuple(self._name_standbys()) if config.configuration else ()
 
     async def stop(self, node: str) -> None:
-        await self.machines[node].terminate(ReplicaGroup.MARKER)
+        await self.machines[node].terminate(api.ReplicaGroup.MARKER)
         await self._servers[node].stop()
 
-    def deployment(self) -> Deployment:
+    def deployment(self) -> api.Deployment:
         return self._settings.parameters.deployment(self._cluster, self._settings.warnings)
 
-    async def settings(self, node: str) -> Sequence[ServerSetting]:
+    async def settings(self, node: str) -> Sequence[api.ServerSetting]:
         """Return a server's settings. Raises UsageError if the user's files set an unknown parameter."""
         server = self._servers[node]
         shown = await server.show()
         for name in (name for name in self._left_out if name not in shown):
             if "." not in name and await server.admin.value("SELECT current_setting(%s, true) IS NULL", name):
-                raise UsageError(f"{self._left_out[name]}: the server has no parameter {name}")
+                raise api.UsageError(f"{self._left_out[name]}: the server has no parameter {name}")
         return self._settings.parameters.describe(shown)
 
-    def risks(self) -> Iterator[Risk]:
+    def risks(self) -> Iterator[api.Risk]:
         values = self._settings.parameters.values
         yield from (*commit_risks(values), *standby_risks(values))
         yield from OPERATIONAL_RISKS if self.contract().copies.count > 1 else ()
         yield UNSEEN_SETTINGS_RISK
 
-    def procedure(self, fix: Fix) -> Procedure:
+    def procedure(self, fix: api.Fix) -> api.Procedure:
         return postgresql_procedure(self._settings, fix)
 
     async def cancel_waits(self, node: str) -> str:
@@ -233,7 +222,7 @@ class PostgresSystem(BackedUpSystem[PostgresServer]):
         server = self._servers[node]
         before = await server.admin.value("SHOW synchronous_standby_names")
         if not before:
-            raise OperationFailed("synchronous_standby_names is empty already")
+            raise api.OperationFailed("synchronous_standby_names is empty already")
         await server.set_parameter("synchronous_standby_names", "")
         return f"synchronous_standby_names was {before}, and is now empty"
 

@@ -6,26 +6,8 @@ from typing import Annotated, Literal
 from msgspec import Meta
 from msgspec.structs import replace
 
-from harness.api import (
-    Cluster,
-    ConfigurableSystem,
-    Contract,
-    Deployment,
-    Failover,
-    Fix,
-    Machine,
-    Mode,
-    NodeStatus,
-    Procedure,
-    Risk,
-    Role,
-    ServerSetting,
-    SettingError,
-    SystemConfig,
-    UsageError,
-    Visibility,
-    contract_for,
-)
+from harness import api
+from harness.api import Mode, Role
 from harness.api.servers import (
     FAILOVER_AFTER_S,
     FailoverAfter,
@@ -56,7 +38,7 @@ class _Options(ReleaseOptions, frozen=True):
     )
 
 
-class RedisSystem(SystemWithBuild, ConfigurableSystem):
+class RedisSystem(SystemWithBuild, api.ConfigurableSystem):
     """A Redis primary and its replicas. The first node starts as the primary."""
 
     name = "redis"
@@ -67,7 +49,7 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
     probe_settings: Mapping[str, int] = {"wait_ms": 10_000}
     modes = (Mode.ASYNC, Mode.SEMI_SYNC_MEMORY)
 
-    def __init__(self, config: SystemConfig) -> None:
+    def __init__(self, config: api.SystemConfig) -> None:
         super().__init__(config)
         options = _Options.read(config.settings)
         self._build = Build(self.name, config.settings)
@@ -93,7 +75,7 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
         if values["min-replicas-to-write"] != "0":
             self.timeouts += (server_timeout(values, "min-replicas-max-lag"),)
         if self._wait.replicas >= len(config.nodes):
-            raise SettingError("wait", f"wait must be less than the number of nodes, {len(config.nodes)}")
+            raise api.SettingError("wait", f"wait must be less than the number of nodes, {len(config.nodes)}")
         waits = self._wait.replicas and not self._wait.ignore_count and self._failover != "sentinel"
         if config.configuration:
             self._check_files(len(config.nodes) - 1)
@@ -102,21 +84,21 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
         self._servers: dict[str, RedisServer] = {}
         self._primary_epochs: dict[str, int] = {}  # the epochs of the primaries that have not stepped down
 
-    def contract(self) -> Contract:
+    def contract(self) -> api.Contract:
         # Sentinel does not fence a replaced primary, which may then serve stale reads. SENTINEL FAILOVER can lose
         # writes, because it acts as if the primary were unreachable. The server's own FAILOVER loses none.
-        contract = contract_for(
+        contract = api.contract_for(
             self._mode,
             self.config.nodes,
             k=self._wait.replicas,
             lossy_switchover=self._failover == "sentinel",
-            visibility=Visibility.ON_APPLY,
-            failover=Failover.MANUAL if self._failover == "manual" else Failover.AUTOMATIC,
+            visibility=api.Visibility.ON_APPLY,
+            failover=api.Failover.MANUAL if self._failover == "manual" else api.Failover.AUTOMATIC,
         )
         contract = contract.with_reads(stale_reads=self._failover == "sentinel")
         return contract.with_failover(reconnect_s=self._reconnect_s)
 
-    async def setup(self, cluster: Cluster) -> None:
+    async def setup(self, cluster: api.Cluster) -> None:
         name, servers = f"{self.name}-server", {}
         for node, machine in cluster.machines.items():
             program = await self._build.program(machine, name)
@@ -128,7 +110,7 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
             self._group = OperatedGroup(servers.values(), self.contract(), silence_s=self._silence_s)
         self._servers = servers
 
-    async def start(self, machine: Machine) -> None:
+    async def start(self, machine: api.Machine) -> None:
         self._servers[machine.name].program = self._build.current(machine, f"{self.name}-server")
         await self._group.start(machine.name)
 
@@ -141,12 +123,12 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
         await self._group.form()
         await until("the replicas", online, timeout_s=None)
 
-    async def status(self, node: str) -> NodeStatus:
+    async def status(self, node: str) -> api.NodeStatus:
         """Return a server's status. Only the current primary and connected replicas report an offset."""
         info = await self._servers[node].info("replication")
         primary, epoch = await self._group.view(node)
         counts = self._group.caught_up(node) if isinstance(self._group, OperatedGroup) else None
-        status = NodeStatus(role=Role.REPLICA, epoch=epoch, counts=counts)
+        status = api.NodeStatus(role=Role.REPLICA, epoch=epoch, counts=counts)
         if info["role"] != "master":
             self._primary_epochs.pop(node, None)
             if info["master_link_status"] != "up":
@@ -169,16 +151,16 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
         info = await self._servers[node].info("server")
         return info.get("valkey_version") or info["redis_version"]
 
-    async def settings(self, node: str) -> Sequence[ServerSetting]:
+    async def settings(self, node: str) -> Sequence[api.ServerSetting]:
         """Return a server's settings. Raises UsageError if the user's files have an unknown directive."""
         server, files = self._servers[node], self.config.configuration
         for name, origin in files.left_out.items() if files else ():
             if configuration.is_parameter(name) and not await server.ask("CONFIG", "GET", name):
-                raise UsageError(f"{origin}: the server has no directive {name}")
+                raise api.UsageError(f"{origin}: the server has no directive {name}")
         shown = await server.ask("CONFIG", "GET", "*")
         return self._parameters.describe(dict(zip(shown[::2], shown[1::2], strict=True)))
 
-    def deployment(self) -> Deployment:
+    def deployment(self) -> api.Deployment:
         nodes, files = self.config.nodes, self.config.configuration
         cluster, warnings = [roles(nodes)], []
         if self._failover == "sentinel":
@@ -191,11 +173,11 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
             warnings.append(f"{self._parameters.cite('requirepass')} {why}")
         return self._parameters.deployment(cluster, warnings)
 
-    def risks(self) -> Iterator[Risk]:
+    def risks(self) -> Iterator[api.Risk]:
         waits, sentinel = self._mode is not Mode.ASYNC, self._failover == "sentinel"
         return configuration.risks(self._parameters.values, waits=waits, sentinel=sentinel)
 
-    def procedure(self, fix: Fix) -> Procedure:
+    def procedure(self, fix: api.Fix) -> api.Procedure:
         files = self.config.configuration
         return procedure(self.name, fix, renames=files is not None and "rename-command" in files.left_out)
 

@@ -5,8 +5,9 @@ faults, therefore show whether each write survived. Increments are the only exce
 that each counter is within bounds.
 """
 
+from abc import abstractmethod
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Annotated, Any
+from typing import Annotated, Any, Generic, TypeVar
 
 import msgspec
 from msgspec import Meta, Struct
@@ -125,11 +126,32 @@ class StandardOptions(Options, frozen=True):
         return Invocation(f="peek", args=((key,),), node=node)
 
 
+_Options = TypeVar("_Options", bound=StandardOptions)
+
+
+class _RandomWorkload(StandardWorkload, Generic[_Options]):
+    """Mixes the operations that `_draw` returns with reads of the most recently written keys."""
+
+    _options: _Options
+
+    def generator(self, nodes: tuple[str, ...], *, seed: int) -> Generator:
+        def step(_: Context, state: WriteState, draws: Draws) -> tuple[Step, WriteState]:
+            if state.recent and draws.chance(self._options.reads):
+                return self._options.draw_read(draws.choice(state.recent), draws, nodes), state
+            return self._draw(state, draws)
+
+        return stateful(step, WriteState(), seed=seed)
+
+    @abstractmethod
+    def _draw(self, state: WriteState, draws: Draws) -> tuple[Invocation, WriteState]:
+        """Return the next write or transaction, and the state after it."""
+
+
 class _AppendOptions(StandardOptions, frozen=True):
     lists: Annotated[int, Meta(ge=1)] = 4
 
 
-class append(StandardWorkload):  # noqa: N801 - named as in scenarios
+class append(_RandomWorkload[_AppendOptions]):  # noqa: N801 - named as in scenarios
     """Appends unique integers to lists, and reads the most recent lists.
 
     The option `lists` is the number of lists in use at a time. After `length` appends, a new list takes over.
@@ -139,28 +161,18 @@ class append(StandardWorkload):  # noqa: N801 - named as in scenarios
         self._options = _AppendOptions.read(options)
         self.operations = ("append", *self._options.read_operations)
 
-    def generator(self, nodes: tuple[str, ...], *, seed: int) -> Generator:
-        """Return appends in the order of their values, mixed with reads."""
-
-        def step(_: Context, state: WriteState, draws: Draws) -> tuple[Step, WriteState]:
-            if state.recent and draws.chance(self._options.reads):
-                return self._options.draw_read(draws.choice(state.recent), draws, nodes), state
-            key = self._list(state.value)
-            return Invocation(f="append", args=(key, state.value)), state.after(key)
-
-        return stateful(step, WriteState(), seed=seed)
-
-    def _list(self, value: int) -> str:
+    def _draw(self, state: WriteState, draws: Draws) -> tuple[Invocation, WriteState]:
         lists = self._options.lists
-        generation = value // (self._options.length * lists)
-        return padded(f"list-{generation * lists + value % lists}", self._options.key_bytes)
+        generation = state.value // (self._options.length * lists)
+        key = padded(f"list-{generation * lists + state.value % lists}", self._options.key_bytes)
+        return Invocation(f="append", args=(key, state.value)), state.after(key)
 
 
 class _MixedOptions(StandardOptions, frozen=True):
     counters: Annotated[int, Meta(ge=0)] = 4
 
 
-class mixed(StandardWorkload):  # noqa: N801 - named as in scenarios
+class mixed(_RandomWorkload[_MixedOptions]):  # noqa: N801 - named as in scenarios
     """Performs a mix of operations: put, compare-and-set, add to a set, append, transaction, increment and read.
 
     Each put and compare-and-set uses a new key, so nothing is overwritten. New sets and lists are started every
@@ -173,23 +185,13 @@ class mixed(StandardWorkload):  # noqa: N801 - named as in scenarios
         self._kinds = ("put", "cas", "add", "append", "txn", *increments)
         self.operations = (*self._kinds, *self._options.read_operations)
 
-    def generator(self, nodes: tuple[str, ...], *, seed: int) -> Generator:
-        """Return writes of all kinds in equal shares, mixed with reads."""
-
-        def step(_: Context, state: WriteState, draws: Draws) -> tuple[Step, WriteState]:
-            if state.recent and draws.chance(self._options.reads):
-                return self._options.draw_read(draws.choice(state.recent), draws, nodes), state
-            return self._write(draws.choice(self._kinds), state, draws)
-
-        return stateful(step, WriteState(), seed=seed)
-
     def final_reads(self, keys: Iterable[str], node: str) -> Iterator[Invocation]:
         """Yield reads of all `keys` and of the counters."""
         return super().final_reads((*keys, *(f"{COUNTER}{i}" for i in range(self._options.counters))), node)
 
-    def _write(self, kind: str, state: WriteState, draws: Draws) -> tuple[Invocation, WriteState]:
+    def _draw(self, state: WriteState, draws: Draws) -> tuple[Invocation, WriteState]:
         value, generation, long = state.value, state.value // self._options.length, self._options.key_bytes
-        match kind:
+        match draws.choice(self._kinds):
             case "put":
                 key = padded(f"put-{value}", long)
                 return Invocation(f="put", args=(key, value)), state.after(key)
@@ -256,7 +258,7 @@ class _ListAppendOptions(StandardOptions, frozen=True):
     steps: Annotated[int, Meta(ge=1, le=100)] = 4
 
 
-class list_append(StandardWorkload):  # noqa: N801 - named as in scenarios
+class list_append(_RandomWorkload[_ListAppendOptions]):  # noqa: N801 - named as in scenarios
     """Performs transactions that append to lists and read them, as Jepsen's workload of this name does.
 
     A transaction has up to `steps` reads and appends. `lists` lists are in use at a time, and each is retired
@@ -269,25 +271,18 @@ class list_append(StandardWorkload):  # noqa: N801 - named as in scenarios
         self._options = _ListAppendOptions.read(options)
         self.operations = ("txn", *self._options.read_operations)
 
-    def generator(self, nodes: tuple[str, ...], *, seed: int) -> Generator:
-        """Return transactions, mixed with single reads."""
+    def _draw(self, state: WriteState, draws: Draws) -> tuple[Invocation, WriteState]:
         options = self._options
-
-        def step(_: Context, state: WriteState, draws: Draws) -> tuple[Step, WriteState]:
-            if state.recent and draws.chance(options.reads):
-                return options.draw_read(draws.choice(state.recent), draws, nodes), state
-            steps: list[tuple[str, str, int | None]] = []
-            for _step in range(1 + draws.below(options.steps)):
-                number = state.value // options.length + draws.below(options.lists)
-                key = padded(f"list-{number}", options.key_bytes)
-                if draws.chance(0.5):
-                    steps.append(("get", key, None))
-                else:
-                    steps.append(("append", key, state.value))
-                    state = state.after(key)
-            return Invocation(f="txn", args=(tuple(steps),)), state
-
-        return stateful(step, WriteState(), seed=seed)
+        steps: list[tuple[str, str, int | None]] = []
+        for _ in range(1 + draws.below(options.steps)):
+            number = state.value // options.length + draws.below(options.lists)
+            key = padded(f"list-{number}", options.key_bytes)
+            if draws.chance(0.5):
+                steps.append(("get", key, None))
+            else:
+                steps.append(("append", key, state.value))
+                state = state.after(key)
+        return Invocation(f="txn", args=(tuple(steps),)), state
 
 
 class _BankOptions(StandardOptions, frozen=True):
@@ -296,7 +291,7 @@ class _BankOptions(StandardOptions, frozen=True):
     audits: Annotated[float, Meta(gt=0, lt=1)] = 0.25
 
 
-class bank(StandardWorkload):  # noqa: N801 - named as in scenarios
+class bank(_RandomWorkload[_BankOptions]):  # noqa: N801 - named as in scenarios
     """Transfers money between accounts, and reads all balances.
 
     The accounts start at 0 and may be overdrawn, so their total is always 0. A transfer also appends its id to a
@@ -310,25 +305,17 @@ class bank(StandardWorkload):  # noqa: N801 - named as in scenarios
         self._options = _BankOptions.read(options)
         self.operations = ("txn", *self._options.read_operations)
 
-    def generator(self, nodes: tuple[str, ...], *, seed: int) -> Generator:
-        """Return transfers and audits, mixed with reads of the lists of transfer ids."""
-        options = self._options
-
-        def step(_: Context, state: WriteState, draws: Draws) -> tuple[Step, WriteState]:
-            if state.recent and draws.chance(options.reads):
-                return options.draw_read(draws.choice(state.recent), draws, nodes), state
-            accounts, ids = self._keys(state.value // options.length)
-            if draws.chance(options.audits):
-                return Invocation(f="txn", args=(tuple(("get", key, None) for key in accounts),)), state
-            payer, payee = draws.shuffled(range(options.accounts))[:2]
-            amount = 1 + draws.below(MOST_AMOUNT)
-            # All transactions lock the accounts in the same order, which avoids deadlocks.
-            transfer = sorted(((payer, -amount), (payee, amount)))
-            changes = (("increment", accounts[at], by) for at, by in transfer)
-            steps = (*changes, ("append", ids[payer], state.value))
-            return Invocation(f="txn", args=(steps,)), state.after(ids[payer])
-
-        return stateful(step, WriteState(), seed=seed)
+    def _draw(self, state: WriteState, draws: Draws) -> tuple[Invocation, WriteState]:
+        accounts, ids = self._keys(state.value // self._options.length)
+        if draws.chance(self._options.audits):
+            return Invocation(f="txn", args=(tuple(("get", key, None) for key in accounts),)), state
+        payer, payee = draws.shuffled(range(self._options.accounts))[:2]
+        amount = 1 + draws.below(MOST_AMOUNT)
+        # All transactions lock the accounts in the same order, which avoids deadlocks.
+        transfer = sorted(((payer, -amount), (payee, amount)))
+        changes = (("increment", accounts[at], by) for at, by in transfer)
+        steps = (*changes, ("append", ids[payer], state.value))
+        return Invocation(f="txn", args=(steps,)), state.after(ids[payer])
 
     def final_reads(self, keys: Iterable[str], node: str) -> Iterator[Invocation]:
         """Yield one read for each bank, which returns its balances and its transfer ids atomically."""

@@ -25,7 +25,7 @@ from msgspec.structs import replace
 
 from harness import files
 from harness.batch import known_bad
-from harness.batch.fingerprint import Fingerprints
+from harness.batch.fingerprint import fingerprint
 from harness.batch.records import Batch, BatchRecord, JournalEntry, ShrunkScenario
 from harness.errors import DamagedError, UsageError
 from harness.history import json_lines
@@ -68,7 +68,7 @@ def new_record(
     return BatchRecord(
         command=command,
         digest=hashlib.sha256(msgspec.json.encode((command, identity, harness))).hexdigest()[:16],
-        tested=Fingerprints().of(*scenarios),
+        tested=fingerprint(*scenarios),
         harness=harness,
         started=now,
         updated=now,

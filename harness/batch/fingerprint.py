@@ -25,21 +25,15 @@ _CODE = re.compile(r".*\.(py|so(\.\d+)*|jar|class|js|rb|lua|sh|sql|go|rs|c|conf|
 which change while a batch runs."""
 
 
-class Fingerprints:
-    """Computes fingerprints. File hashes are cached, so an instance does not notice later changes to a file."""
+def fingerprint(*scenarios: Scenario) -> str:
+    """Return a hash of Acked, its plugins, the server binaries, and the files that the scenarios refer to.
 
-    def __init__(self) -> None:
-        self._hash = functools.cache(_hash)
-        self._servers = functools.cache(_servers)
-
-    def of(self, *scenarios: Scenario) -> str:
-        """Return a hash of Acked, its plugins, the server binaries, and the files that the scenarios refer to.
-
-        The hash cannot cover a server that is installed on another host.
-        """
-        paths = {path for each in scenarios for path in (*_named(each), *self._servers(each.system))}
-        hashes = sorted({*map(self._hash, paths), *_installed()})
-        return hashlib.sha256(" ".join(hashes).encode()).hexdigest()[:16]
+    The hash cannot cover a server that is installed on another host.
+    """
+    paths = {path for scenario in scenarios for path in _named(scenario)}
+    paths.update(*map(_servers, {scenario.system for scenario in scenarios}))
+    hashes = sorted({*map(_hash, paths), *_installed()})
+    return hashlib.sha256(" ".join(hashes).encode()).hexdigest()[:16]
 
 
 @functools.cache

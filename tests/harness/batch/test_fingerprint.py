@@ -37,7 +37,7 @@ def _project(tmp_path, monkeypatch):
 
 
 def take_fingerprint():
-    return fingerprint.Fingerprints().of(SCENARIO, replace(SCENARIO, system="redis"))
+    return fingerprint.fingerprint(SCENARIO, replace(SCENARIO, system="redis"))
 
 
 @pytest.mark.parametrize("name", [*CODE, *OTHER])

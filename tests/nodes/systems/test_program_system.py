@@ -10,7 +10,7 @@ import pytest
 
 from harness import plugins
 from harness.api import ClientProgram, Mode, System
-from harness.batch.fingerprint import Fingerprints
+from harness.batch.fingerprint import fingerprint
 from harness.cli import command_line
 from harness.history.record.run_directory import SCENARIO_FILE
 from harness.nightly.plan import load_plan
@@ -68,10 +68,10 @@ def test_a_nightly_run_names_its_test_cases_after_the_file(file: Path) -> None:
 
 def test_a_new_client_or_a_changed_file_is_other_code(file: Path) -> None:
     scenario = scenario_file.parse(SCENARIO, "a test", base=file.parent)
-    prints = {Fingerprints().of(scenario)}
+    prints = {fingerprint(scenario)}
     for path in (file, file.with_name("client")):
         path.write_text(f"{file.read_text()}\n")
-        prints.add(Fingerprints().of(scenario))
+        prints.add(fingerprint(scenario))
     assert len(prints) == 3
 
 

@@ -21,7 +21,7 @@ from harness.batch import fork_server, known_bad, simulation, workers
 from harness.batch.records import JournalEntry
 from harness.batch.simulation import SimulationReply, SimulationRequest, unchecked_result
 from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy
-from harness.batch.workers import LocalWorkers, Workers
+from harness.batch.workers import DaskWorkers, LocalWorkers
 from harness.errors import AckedError, DamagedError, HarnessError
 from harness.history import json_lines
 from harness.history.record.batch_result import SCHEDULE_SUFFIX
@@ -64,7 +64,7 @@ class Attempts:
         interrupts: Interrupts,
         *,
         hosts: Sequence[str] = (),
-        remote: Workers | None = None,
+        remote: DaskWorkers | None = None,
         command: Command = acked_run,
     ) -> None:
         self.interrupts = interrupts

@@ -18,7 +18,7 @@ import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from pathlib import Path
-from typing import IO, Any, Final, Protocol
+from typing import IO, Any, Final
 
 import msgspec
 from msgspec import Struct
@@ -38,16 +38,6 @@ MAX_WORKER_CRASHES: Final = 3
 _EXIT_S = 2.0
 
 
-class Workers(Protocol):
-    """Simulates runs in other processes, in parallel."""
-
-    async def simulate(self, request: SimulationRequest) -> SimulationReply:
-        """Simulate a run. Raises HarnessError if the workers keep crashing. The call can be canceled."""
-
-    async def close(self) -> None:
-        """Release the workers."""
-
-
 class LocalWorkers:
     """Worker processes on this host. A new worker is started whenever a request arrives and none is idle."""
 
@@ -57,7 +47,7 @@ class LocalWorkers:
         self._errors = self._scratch.path / "stderr"
 
     async def simulate(self, request: SimulationRequest) -> SimulationReply:
-        """Simulate a run. If the call is canceled, the worker is killed."""
+        """Simulate a run. Raises HarnessError if workers keep crashing. Canceling the call kills the worker."""
         self._idle = [worker for worker in self._idle if worker.returncode is None]
         for _ in range(MAX_WORKER_CRASHES):
             worker = self._idle.pop() if self._idle else await self._start()
@@ -131,7 +121,7 @@ class DaskWorkers:
         return max(1, len(self._client.nthreads()))
 
     async def simulate(self, request: SimulationRequest) -> SimulationReply:
-        """Simulate a run on the cluster."""
+        """Simulate a run on the cluster. Raises HarnessError if Dask fails."""
         try:
             call: Future[SimulationReply] = self._executor.submit(simulation.simulate_or_exit, request)
             return await asyncio.wrap_future(call)

@@ -85,21 +85,16 @@ class Spool:
     def __init__(self, *, threaded: bool = True) -> None:
         self._files: list[LineFile] = []
         self._stop = threading.Event()
-        self._thread = (
-            threading.Thread(target=self._run, name="acked-spool", daemon=True) if threaded else None
-        )
+        self._threaded = threaded
+        self._thread = threading.Thread(target=self._run, name="acked-spool", daemon=True)
 
     def __enter__(self) -> Self:
-        self.start()
+        if self._threaded:
+            self._thread.start()
         return self
 
     def __exit__(self, *_: object) -> None:
         self.close()
-
-    def start(self) -> None:
-        """Begin to write in the background."""
-        if self._thread is not None:
-            self._thread.start()
 
     def open(self, path: Path) -> LineFile:
         """Create a file. Raises DirectoryError on failure."""
@@ -123,7 +118,7 @@ class Spool:
     def close(self) -> None:
         """Close every file, then raise the first DirectoryError if there was one."""
         self._stop.set()
-        if self._thread is not None:
+        if self._thread.is_alive():
             self._thread.join()
         errors = []
         for file in self._files:

@@ -34,14 +34,12 @@ _MOST_LATENCIES = 2000
 @contextlib.contextmanager
 def record_progress(run: Recording, warn: Callable[[str], None]) -> Iterator[Observer]:
     """Yield an observer that records the run's progress and sends warnings to `warn`. May raise DirectoryError."""
-    spool = Spool()
-    log = ProgressLog(run, spool.open(run.directory / run_state.PROGRESS_FILE), warn)
-    try:
-        spool.start()
-        yield log
-    finally:
-        with contextlib.suppress(DirectoryError):  # a full disk is reported when the history is written
-            spool.close()
+    with Spool() as spool:
+        try:
+            yield ProgressLog(run, spool.open(run.directory / run_state.PROGRESS_FILE), warn)
+        finally:
+            with contextlib.suppress(DirectoryError):  # a full disk is reported when the history is written
+                spool.close()
 
 
 class ProgressLog(Observer):

@@ -178,6 +178,9 @@ def entry_of(planned: PlannedRun, summary: RunSummary, directory: Path, seconds:
         seconds=round(seconds, 3),
         generated=planned.purpose is Purpose.FUZZING,
         protocol=planned.protocol is not None,
+        commit=planned.commit,
+        expects_violation=planned.expects_violation,
+        known_bad_for=planned.known_bad_for,
         summary=replace(
             summary,
             name=planned.name,

@@ -71,6 +71,12 @@ class PlannedRun(Struct, frozen=True, kw_only=True):
     """The time after which the run is stopped as hung. The default is computed from the scenario."""
     skipped: str | None = None
     """If set, the scenario is not run, and the result is "skipped" with this reason."""
+    announcement: str = ""
+    """A line to print when the run starts."""
+    commit: str = ""
+    expects_violation: bool = False
+    known_bad_for: str = ""
+    """`JournalEntry` describes `commit`, `expects_violation` and `known_bad_for`."""
 
     def annotate(self, entry: JournalEntry) -> JournalEntry:
         """Return the run's journal entry. A subclass can override this method to add its own data."""
@@ -79,10 +85,6 @@ class PlannedRun(Struct, frozen=True, kw_only=True):
     def read_coverage(self, directory: Path, entry: JournalEntry) -> tuple[str, ...]:
         """Return the states that the run recorded in `directory` has reached, if the suite counts them."""
         return ()
-
-    def announce(self) -> str:
-        """Return the line to print when the run starts, or an empty string to print nothing."""
-        return ""
 
 
 RunT = TypeVar("RunT", bound=PlannedRun)

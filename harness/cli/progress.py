@@ -81,8 +81,8 @@ class BatchProgress:
         if planned.purpose is not Purpose.AUXILIARY:
             self._running[planned.name] = None
             self._marks[planned.test_case] = "running"
-        if line := planned.announce():
-            self.note(line)
+        if planned.announcement:
+            self.note(planned.announcement)
 
     def ended(self, planned: PlannedRun, entry: JournalEntry, spent_s: float) -> None:
         """Count a finished run. Print a line for it if it had a problem and its files were kept."""

@@ -16,8 +16,6 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple
 
-from msgspec.structs import replace
-
 from harness.batch.journal import recover_violation
 from harness.batch.known_findings import entry_for
 from harness.batch.records import Batch, JournalEntry
@@ -134,22 +132,6 @@ def _in_order(test_cases: list[PlannedTestCase], earlier: NightlyHistory) -> lis
     return [*urgent, *steady, *(test_case for one in rounds for test_case in one if test_case)]
 
 
-class ScheduledRun(PlannedRun, frozen=True, kw_only=True):
-    """A run that the nightly schedule has chosen."""
-
-    source: PlannedTestCase
-    """The test case, as the nightly plan describes it."""
-
-    def annotate(self, entry: JournalEntry) -> JournalEntry:
-        """Return the journal entry with the commit under test and the test case's expected outcome added."""
-        return replace(
-            entry,
-            commit=self.source.commit,
-            expects_violation=self.source.expects_violation,
-            known_bad_for=self.source.known_bad_for,
-        )
-
-
 class NightlySuite:
     """Supplies the runs of a nightly plan. After a resume, `nightly_run` contains the runs recorded so far."""
 
@@ -192,7 +174,7 @@ class NightlySuite:
     def _planned(self, turn: NextRun) -> PlannedRun:
         test_case, fixed = turn.test_case, turn.seed in turn.test_case.fixed_seeds
         keep = test_case.fuzz_target is None or fixed or turn.seed in self._earlier.open_seeds(test_case.name)
-        return ScheduledRun(
+        return PlannedRun(
             name=f"{test_case.name}-s{turn.seed}",
             test_case=test_case.name,
             scenario=test_case.scenario_of(turn.seed),
@@ -201,7 +183,9 @@ class NightlySuite:
             subject=None if test_case.expects_violation else test_case.test_case.system,
             due=turn.due,
             limit_s=self._plan.limit_s(test_case),
-            source=test_case,
+            commit=test_case.commit,
+            expects_violation=test_case.expects_violation,
+            known_bad_for=test_case.known_bad_for,
         )
 
     def _begun_in(self, nightly_run: Batch) -> Iterator[tuple[str, int]]:

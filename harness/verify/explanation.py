@@ -201,7 +201,8 @@ def plan_trial(planned: VerifyRun, scenario: Scenario) -> VerifyRun:
     """Return a run that repeats a test case with the fixed `scenario`. It does not affect the overall verdict."""
     name = FIX + planned.name
     scenario = replace(scenario, name=name, backend=planned.scenario.backend, expect=planned.scenario.expect)
-    return replace(planned, name=name, test_case=name, scenario=scenario, purpose=Purpose.AUXILIARY)
+    trial = replace(planned, name=name, test_case=name, scenario=scenario, purpose=Purpose.AUXILIARY)
+    return replace(trial, announcement=f"testing the suggested fix in {planned.fault}")
 
 
 def _was_checked(run: RunSummary) -> bool:

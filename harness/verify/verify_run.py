@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from harness.batch.records import JournalEntry
-from harness.batch.suite import PlannedRun, Purpose
+from harness.batch.suite import PlannedRun
 from harness.scenario.builtin.probe import PROBE
 
 _LONG_S = 20.0
@@ -21,8 +21,6 @@ class VerifyRun(PlannedRun, frozen=True, kw_only=True):
     """The name of the fault scenario or single fault that the run tests, or None for a run outside the matrix."""
     variant: str = ""
     """Distinguishes runs that inject the same fault in different ways, for example into different targets."""
-    known_bad_for: str = ""
-    """If set, this run is expected to lose writes, to show that the named fault scenario can detect a loss."""
 
     def rank_for_speed(self) -> float:
         """Return a rank that starts long runs first, so that the other runs can overlap with them."""
@@ -43,8 +41,4 @@ class VerifyRun(PlannedRun, frozen=True, kw_only=True):
         """Add the run's position in the matrix to the record of its result."""
         title = self.title or self.test_case
         run = replace(entry.summary, title=title, fault=self.fault, variant=self.variant)
-        return replace(entry, known_bad_for=self.known_bad_for, summary=run)
-
-    def announce(self) -> str:
-        """Return a line to print when the run starts. Only runs that test a corrected configuration have one."""
-        return f"testing the suggested fix in {self.fault}" if self.purpose is Purpose.AUXILIARY else ""
+        return replace(entry, summary=run)

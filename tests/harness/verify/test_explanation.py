@@ -217,7 +217,7 @@ def test_losses_come_first_and_another_violation_is_not_attributed_to_a_setting(
     explained = [(each.fault_scenario, len(each.causes)) for each in result.configuration.explanations]
     assert explained == [("primary-isolated", 1), ("all-lose-power", 0)]
     assert [run.fault for run in trials] == ["primary-isolated"]
-    assert [run.announce() for run in trials] == ["testing the suggested fix in primary-isolated"]
+    assert [run.announcement for run in trials] == ["testing the suggested fix in primary-isolated"]
 
 
 @pytest.mark.parametrize(("line", "causes"), [("PANIC: torn", 1), ("PANIC: No space left on device", 0)])

@@ -32,9 +32,6 @@ from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
 
-LENGTH_BYTES = 8
-"""The size of the length prefix that precedes each JSON message to or from a worker."""
-
 
 class SimulationRequest(Struct, frozen=True, kw_only=True):
     """A run to simulate within `limit_s` of real time. With `twice`, the run is repeated to check determinism."""
@@ -118,19 +115,13 @@ def digest(directory: Path) -> str:
     return total.hexdigest()[:16]
 
 
-def frame(message: Struct) -> bytes:
-    """Encode a message for a worker's pipe."""
-    data = msgspec.json.encode(message)
-    return len(data).to_bytes(LENGTH_BYTES) + data
-
-
 def serve() -> None:
-    """Answer the requests on standard input until it ends."""
-    requests = sys.stdin.buffer
+    """Answer the requests on standard input until it ends. Each request and each reply is one line of JSON."""
     with os.fdopen(os.dup(1), "wb") as replies:
         os.dup2(2, 1)  # prevent a plugin's output from corrupting the replies
-        while size := int.from_bytes(requests.read(LENGTH_BYTES)):
-            replies.write(frame(simulate(msgspec.json.decode(requests.read(size), type=SimulationRequest))))
+        for line in sys.stdin.buffer:
+            reply = simulate(msgspec.json.decode(line, type=SimulationRequest))
+            replies.write(msgspec.json.encode(reply) + b"\n")
             replies.flush()
 
 

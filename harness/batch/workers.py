@@ -14,6 +14,7 @@ import os
 import shutil
 import signal
 import socket
+import sys
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
@@ -25,7 +26,7 @@ from msgspec import Struct
 
 from harness import files, interpreter
 from harness.batch import fork_server, simulation
-from harness.batch.simulation import LENGTH_BYTES, SimulationReply, SimulationRequest
+from harness.batch.simulation import SimulationReply, SimulationRequest
 from harness.errors import HarnessError, MissingError, UsageError
 from harness.files import Scratch, in_memory, remove_abandoned, temporary_directory
 from harness.installation import pip_command
@@ -82,10 +83,9 @@ class LocalWorkers:
 
 async def _ask(worker: asyncio.subprocess.Process, request: SimulationRequest) -> SimulationReply:
     assert worker.stdin and worker.stdout, "a worker has pipes"
-    worker.stdin.write(simulation.frame(request))
+    worker.stdin.write(msgspec.json.encode(request) + b"\n")
     await worker.stdin.drain()
-    size = int.from_bytes(await worker.stdout.readexactly(LENGTH_BYTES))
-    return msgspec.json.decode(await worker.stdout.readexactly(size), type=SimulationReply)
+    return msgspec.json.decode(await worker.stdout.readuntil(b"\n"), type=SimulationReply)
 
 
 class DaskWorkers:
@@ -229,6 +229,7 @@ async def start(
         stdout=stdout,
         stderr=stderr,
         start_new_session=True,
+        limit=sys.maxsize,  # the longest line: a worker's reply may contain all files of a run
     )
 
 

@@ -208,25 +208,23 @@ class Recorder:
         self._next_id += 1
         return id_
 
-    def ok(self, id_: int, *, return_ns: int, reply: Reply, error: str | None = None) -> None:
-        """Record a successful operation. For a read that found nothing, `error` is the system's message."""
+    def returned(
+        self, id_: int, outcome: Outcome, *, return_ns: int, reply: Reply, error: str | None = None
+    ) -> None:
+        """Record the end of a call. `error` is the reason for FAIL or INFO, or why a read found nothing."""
         self._write(
             Line(
                 id=id_,
                 return_ns=return_ns,
-                outcome=Outcome.OK,
+                outcome=outcome,
                 value=reply.value,
                 epoch=reply.epoch,
                 offset=reply.offset,
                 degraded=reply.degraded,
                 node=reply.node,
-                error=None if error is None else _text(error),
+                error=error and error.encode("utf-8", "backslashreplace").decode(),
             )
         )
-
-    def failed(self, id_: int, *, return_ns: int, outcome: Outcome, error: str) -> None:
-        """Record an operation whose outcome is FAIL or INFO, with the reason."""
-        self._write(Line(id=id_, return_ns=return_ns, outcome=outcome, error=_text(error)))
 
     def _write(self, line: Line) -> None:
         try:
@@ -234,7 +232,3 @@ class Recorder:
         except (TypeError, ValueError, OverflowError) as error:
             raise HarnessError(f"operation {line.id} cannot be recorded: {error}") from error
         self._file.append(encoded)
-
-
-def _text(error: str) -> str:
-    return error.encode("utf-8", "backslashreplace").decode()

@@ -91,11 +91,8 @@ class Session:
         if self._abandoned:
             raise asyncio.CancelledError
         return_ns = run.clock.now_ns()
-        if reply is not None:
-            run.recorder.ok(id_, return_ns=return_ns, reply=reply, error=error)
-        else:
-            run.recorder.failed(id_, return_ns=return_ns, outcome=outcome, error=error or "")
         details = reply or Reply()
+        run.recorder.returned(id_, outcome, return_ns=return_ns, reply=details, error=error)
         operation = Operation(
             id=id_,
             process=self.process,

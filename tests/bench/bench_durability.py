@@ -28,7 +28,7 @@ from harness.api.contract import Mode, contract_for
 from harness.api.events import Cause, Elected, Medium, NodeEvent, Stored
 from harness.api.generator import Context
 from harness.api.injection import Effect, Evidence, Injection, Stall
-from harness.history.history import Invocation, Origin, Reply
+from harness.history.history import Invocation, Origin, Outcome, Reply
 from harness.history.reader import read_recorded
 from harness.history.recorder import Recorder, Spool
 from harness.scenario.workloads.standard import append
@@ -65,13 +65,15 @@ def write_history(path: Path, count: int) -> None:
                     kept.append(value)
                 epoch = 1 if index < half else 2
                 reply = Reply(node=f"n{epoch}", epoch=epoch, offset=offset)
-            recorder.ok(number, return_ns=now_ns + STEP_NS * GROUP * 4, reply=reply)
+            recorder.returned(number, Outcome.OK, return_ns=now_ns + STEP_NS * GROUP * 4, reply=reply)
         now_ns = (count + 1000) * STEP_NS
         for node in NODES:
             for read in workload.final_reads(lists, node):
                 number = recorder.call(read, process=0, call_ns=now_ns)
                 shown = [lists[key] for key in read.args[0]]
-                recorder.ok(number, return_ns=now_ns + 1, reply=Reply(node=node, value=shown))
+                recorder.returned(
+                    number, Outcome.OK, return_ns=now_ns + 1, reply=Reply(node=node, value=shown)
+                )
 
 
 def reports(path: Path, count: int) -> Iterator[NodeEvent]:

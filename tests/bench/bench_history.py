@@ -9,7 +9,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from harness.history.history import Invocation, Origin, Reply
+from harness.history.history import Invocation, Origin, Outcome, Reply
 from harness.history.reader import read_recorded
 from harness.history.recorder import Recorder, Spool
 
@@ -28,8 +28,11 @@ def main() -> None:
             for number in range(count):
                 call = Invocation(f="append", args=(f"list-{number // 100}", number))
                 id_ = recorder.call(call, process=number % 50, call_ns=number * 1000)
-                recorder.ok(
-                    id_, return_ns=number * 1000 + 500, reply=Reply(node="n1", epoch=1, offset=number)
+                recorder.returned(
+                    id_,
+                    Outcome.OK,
+                    return_ns=number * 1000 + 500,
+                    reply=Reply(node="n1", epoch=1, offset=number),
                 )
         print(f"write: {count / (time.perf_counter() - began):,.0f} operations/s")
         before, began = peak_mb(), time.perf_counter()

@@ -80,9 +80,9 @@ def record(operations: list[Operation], recorder: Recorder) -> None:
             assert recorder.call(invocation, process=op.process, call_ns=at_ns) == op.id
         elif op.outcome is Outcome.OK:
             reply = Reply(value=op.value, epoch=op.epoch, offset=op.offset, degraded=op.degraded)
-            recorder.ok(op.id, return_ns=at_ns, reply=reply)
+            recorder.returned(op.id, Outcome.OK, return_ns=at_ns, reply=reply)
         else:
-            recorder.failed(op.id, return_ns=at_ns, outcome=op.outcome, error=op.error or "")
+            recorder.returned(op.id, op.outcome, return_ns=at_ns, reply=Reply(), error=op.error or "")
 
 
 def write(operations: list[Operation], path: Path) -> None:
@@ -139,7 +139,7 @@ def test_returns_at_one_instant_keep_their_recorded_order(path) -> None:
         for process in range(4):
             recorder.call(Invocation(f="get"), process=process, call_ns=process)
         for id_ in (3, 0, 2):
-            recorder.ok(id_, return_ns=5, reply=Reply())
+            recorder.returned(id_, Outcome.OK, return_ns=5, reply=Reply())
     history = read_recorded(path)
     assert [op.id for op in history] == [op.id for op in History.of(history)] == [3, 0, 2, 1]
     assert [op.id for op in history.answered("get")] == [3, 0, 2]
@@ -182,8 +182,8 @@ def test_the_answering_node_replaces_the_one_asked(path: Path) -> None:
         recorder = Recorder(spool.open(path), ORIGIN)
         recorder.call(Invocation(f="get", node="n1"), process=0, call_ns=1)
         recorder.call(Invocation(f="get", node="n1"), process=0, call_ns=1)
-        recorder.ok(0, return_ns=2, reply=Reply(node="n2"))
-        recorder.ok(1, return_ns=2, reply=Reply())
+        recorder.returned(0, Outcome.OK, return_ns=2, reply=Reply(node="n2"))
+        recorder.returned(1, Outcome.OK, return_ns=2, reply=Reply())
     assert [op.node for op in read_recorded(path)] == ["n2", "n1"]
 
 
@@ -241,8 +241,8 @@ def test_a_value_that_json_cannot_encode_raises_a_harness_error(path: Path) -> N
         for value in (object(), "\udcff"):
             recorder.call(Invocation(f="get"), process=0, call_ns=1)
             with pytest.raises(HarnessError, match="cannot be recorded"):
-                recorder.ok(0, return_ns=1, reply=Reply(value=value))
-        recorder.failed(0, return_ns=3, outcome=Outcome.INFO, error="odd \udcff bytes")
+                recorder.returned(0, Outcome.OK, return_ns=1, reply=Reply(value=value))
+        recorder.returned(0, Outcome.INFO, return_ns=3, reply=Reply(), error="odd \udcff bytes")
     (first, *_) = read_recorded(path)
     assert first.error == "odd \\udcff bytes"
 
@@ -254,7 +254,7 @@ def test_a_full_disk_keeps_what_was_recorded(path: Path) -> None:
     with pytest.raises(DirectoryError, match="No space left"):
         for number in range(1000):
             id_ = recorder.call(Invocation(f="append", args=("k", number)), process=0, call_ns=number)
-            recorder.ok(id_, return_ns=number, reply=Reply())
+            recorder.returned(id_, Outcome.OK, return_ns=number, reply=Reply())
             file.drain()
     path.write_bytes(disk.data)
     history = read_recorded(path)
@@ -266,7 +266,7 @@ def test_a_killed_harness_leaves_a_readable_history(path: Path) -> None:
     script = f"""
 import itertools
 from pathlib import Path
-from harness.history.history import Origin
+from harness.history.history import Origin, Outcome
 from harness.history.history import Invocation, Reply
 from harness.history.recorder import Recorder
 from harness.history.recorder import Spool
@@ -274,7 +274,7 @@ with Spool() as spool:
     recorder = Recorder(spool.open(Path({str(path)!r})), Origin.now())
     for number in itertools.count():
         id_ = recorder.call(Invocation(f="append", args=("k", number)), process=0, call_ns=number)
-        recorder.ok(id_, return_ns=number, reply=Reply())
+        recorder.returned(id_, Outcome.OK, return_ns=number, reply=Reply())
 """
     child = subprocess.Popen([sys.executable, "-c", script])
     try:

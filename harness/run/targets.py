@@ -7,6 +7,7 @@ just after an election. If several nodes match, one that the fault can affect is
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import TypeVar
 
 from msgspec import Struct
@@ -63,39 +64,30 @@ class ResolvedTargets(Struct, frozen=True, kw_only=True):
     candidates: tuple[str, ...] = ()
 
 
+@dataclass(eq=False)
 class Targets:
-    """Resolves the targets of one run. A step of the scenario can name its targets for later steps to reuse.
+    """Resolves the targets of one run. A step of the scenario can name its targets for later steps to reuse."""
 
-    The callback `runs` returns whether a node's server is running. `down` returns the nodes that faults keep down.
-    `sampled` returns the last known status of each node. `ruined` returns the nodes with a damaged or wiped disk.
-    """
+    system: System
+    nodes: tuple[str, ...]
+    primary: str | None = None
+    """The last known primary."""
+    silent_s: float = SILENT_S
+    runs: Suits = _anyone
+    """Returns whether a node's server is running."""
+    down: Callable[[], Awaitable[Collection[str]]] = _nobody
+    """Returns the nodes that faults keep down."""
+    sampled: Callable[[], Iterable[tuple[str, NodeStatus | None]]] = tuple
+    """Returns the last known status of each node."""
+    ruined: Callable[[], Collection[str]] = tuple
+    """Returns the nodes with a damaged or wiped disk."""
+    epoch: int | None = None
+    """The epoch of `primary`. It is unknown until `statuses` has seen a primary."""
+    candidate: str | None = None
+    """The node that was collecting votes when the condition `voted` last became true."""
 
-    def __init__(
-        self,
-        system: System,
-        nodes: tuple[str, ...],
-        *,
-        primary: str | None = None,
-        silent_s: float = SILENT_S,
-        runs: Suits = _anyone,
-        down: Callable[[], Awaitable[Collection[str]]] = _nobody,
-        sampled: Callable[[], Iterable[tuple[str, NodeStatus | None]]] = tuple,
-        ruined: Callable[[], Collection[str]] = tuple,
-    ) -> None:
-        self._system = system
-        self._nodes = nodes
-        self.primary = primary
-        """The last known primary."""
-        self.epoch: int | None = None
-        """The epoch of `primary`. It is unknown until `statuses` has seen a primary."""
-        self.candidate: str | None = None
-        """The node that was collecting votes when the condition `voted` last became true."""
-        self._silent_s = silent_s
-        self._runs = runs
-        self._down = down
-        self._sampled = sampled
-        self._ruined = ruined
-        self._former = primary
+    def __post_init__(self) -> None:
+        self._former = self.primary
         self._bound: dict[str, tuple[str, ...]] = {}
 
     def bind(self, name: str, targets: tuple[str, ...]) -> None:
@@ -104,12 +96,12 @@ class Targets:
 
     async def statuses(self) -> Mapping[str, NodeStatus]:
         """Return the statuses of the nodes that answer promptly, and update `primary` and `epoch`."""
-        within_s = STATUS_S if self.primary is None else self._silent_s
-        statuses = await ask(self._system, self._nodes, silent_s=self._silent_s, within_s=within_s)
+        within_s = STATUS_S if self.primary is None else self.silent_s
+        statuses = await ask(self.system, self.nodes, silent_s=self.silent_s, within_s=within_s)
         if (primary := primary_of(statuses)) is not None:
             self.primary, self.epoch = primary, statuses[primary].epoch
             return statuses
-        known = {node: status for node, status in self._sampled() if status} | statuses
+        known = {node: status for node, status in self.sampled() if status} | statuses
         if (primary := primary_of(known)) is not None and known[primary].epoch >= (self.epoch or 0):
             self.primary, self.epoch = primary, known[primary].epoch
         return statuses
@@ -129,7 +121,7 @@ class Targets:
             chosen.update(set(resolved.nodes) - excluded)
         if excluded and not chosen:
             raise NodeError(f"{target} leaves no node to target")
-        return replace(resolved, nodes=tuple(node for node in self._nodes if node in chosen))
+        return replace(resolved, nodes=tuple(node for node in self.nodes if node in chosen))
 
     async def wait_until_suitable(self, nodes: Sequence[str], suits: Suits) -> None:
         """Wait up to `PRIMARY_WAIT_S` until the fault can affect one of the nodes."""
@@ -144,14 +136,14 @@ class Targets:
         """Resolve one part of a combined target such as `a+b`. `before` is the result for the preceding part."""
         if part.startswith("$"):
             nodes = await _retry(lambda: self._bound_to(part[1:]))
-        elif part in self._nodes and part not in ROLES:  # a deployment's container may be named `primary`
+        elif part in self.nodes and part not in ROLES:  # a deployment's container may be named `primary`
             nodes = (part,)
         elif part == "all":
-            nodes = self._nodes
+            nodes = self.nodes
         elif part in ("minority", "majority"):
-            minority = max(1, (len(self._nodes) - 1) // 2)
-            count = minority if part == "minority" else len(self._nodes) // 2 + 1
-            order = draws.shuffled(self._nodes)
+            minority = max(1, (len(self.nodes) - 1) // 2)
+            count = minority if part == "minority" else len(self.nodes) // 2 + 1
+            order = draws.shuffled(self.nodes)
             able = await _suitable(order, suits)
             nodes = (*able, *(node for node in order if node not in able))[:count]
         elif part in (MOST_ADVANCED, LEAST_ADVANCED):
@@ -167,15 +159,15 @@ class Targets:
             if self.candidate is None:
                 raise NodeError("there is no candidate, because no step has seen the condition `voted`")
             nodes = (self.candidate,)
-        elif part in ROLES or part in numbered_replicas(len(self._nodes)):
+        elif part in ROLES or part in numbered_replicas(len(self.nodes)):
             return await self._role(part, draws, suits)
         else:
-            raise NodeError(f"{part!r} is neither a node ({', '.join(self._nodes)}) nor a role")
+            raise NodeError(f"{part!r} is neither a node ({', '.join(self.nodes)}) nor a role")
         return replace(before, nodes=nodes)
 
     async def _unnamed(self) -> tuple[str, ...]:
         """Return the data nodes that no step has bound. The synchronous replicas come first."""
-        contract, statuses = self._system.contract(), await self.statuses()
+        contract, statuses = self.system.contract(), await self.statuses()
         reported = (node for status in statuses.values() for node in status.awaited)
         awaited = {*contract.copies.required_nodes, *reported}
         left = [node for node in contract.nodes if not any(node in bound for bound in self._bound.values())]
@@ -208,33 +200,33 @@ class Targets:
         if role in _PRIMARY:
             return (primary,)
         if role not in ROLES:
-            contract = self._system.contract()
+            contract = self.system.contract()
             required = contract.copies.required_nodes
             replicas = sorted(contract.nodes, key=lambda node: (node == primary, node not in required))
             roles = numbered_replicas(len(replicas))
             return [node for node, its_role in zip(replicas, roles, strict=False) if its_role == role]
         if role in ("spare", "needed"):
-            contract = self._system.contract()
+            contract = self.system.contract()
             replicas = [node for node in contract.nodes if node != primary]
             reported = statuses[primary].awaited if primary in statuses else ()
             awaited = (*contract.copies.required_nodes, *reported)
             spare = [node for node in replicas if node not in awaited][: contract.spare]
             return [node for node in replicas if (node in spare) is (role == "spare")]
-        others = [node for node in self._nodes if node != primary and not _is_witness(statuses.get(node))]
+        others = [node for node in self.nodes if node != primary and not _is_witness(statuses.get(node))]
         known = [node for node in others if node in statuses and statuses[node].role is Role.REPLICA]
         if role == "replicas" and known:
-            rest = [node for node in self._system.contract().nodes if node in others and node not in known]
-            known += [node for node in rest if await self._runs(node)]
+            rest = [node for node in self.system.contract().nodes if node in others and node not in known]
+            known += [node for node in rest if await self.runs(node)]
         return known or others
 
     async def _election_pending(self, role: str, statuses: Mapping[str, NodeStatus]) -> bool:
         """Return whether to wait for a new primary before resolving a role."""
-        if role == "last-primary" or self._system.contract().failover.kind is Failover.MANUAL:
+        if role == "last-primary" or self.system.contract().failover.kind is Failover.MANUAL:
             return False
         assert self.primary is not None, "a primary must be known"
         if self.primary in statuses:
             return statuses[self.primary].role is not Role.PRIMARY
-        return role != "primary" and not await self._runs(self.primary)
+        return role != "primary" and not await self.runs(self.primary)
 
     async def extremes(self, role: str) -> tuple[str, ...]:
         """Return the most or least advanced replicas, once every running node reports that it is a replica.
@@ -245,21 +237,21 @@ class Targets:
         return await _retry(lambda: self._extremes(role))
 
     async def _extremes(self, role: str) -> tuple[str, ...]:
-        down = await self._down()
-        up = tuple(node for node in self._nodes if node not in down)
-        statuses = await ask(self._system, up, silent_s=self._silent_s)
+        down = await self.down()
+        up = tuple(node for node in self.nodes if node not in down)
+        statuses = await ask(self.system, up, silent_s=self.silent_s)
         replicas = {node: status for node, status in statuses.items() if status.role is Role.REPLICA}
         others = [node for node in up if node not in replicas and not _is_witness(statuses.get(node))]
         if others or not replicas:
             silent = ", ".join(node for node in others if node not in statuses)
             why = f"{silent} did not answer" if silent else describe(statuses)
             raise NodeError(f"cannot determine which node is {role}: {why}")
-        return await extremes(role, self._system, replicas)
+        return await extremes(role, self.system, replicas)
 
     async def _new_primary(self) -> str:
         """Return the new primary. The previous primary is not asked, because it may still claim that role."""
-        others = tuple(node for node in self._nodes if node != self._former)
-        statuses = await ask(self._system, others, silent_s=self._silent_s)
+        others = tuple(node for node in self.nodes if node != self._former)
+        statuses = await ask(self.system, others, silent_s=self.silent_s)
         if (primary := primary_of(statuses)) is None:
             raise NodeError(f"no node has replaced {self._former}: {describe(statuses)}")
         return primary
@@ -269,20 +261,20 @@ class Targets:
 
         Raises NodeError unless enough logs are intact to guarantee that they contain every acknowledged write.
         """
-        contract, absent = self._system.contract(), {self.primary, *await self._down()}
-        statuses = await ask(self._system, tuple(node for node in contract.nodes if node not in absent))
+        contract, absent = self.system.contract(), {self.primary, *await self.down()}
+        statuses = await ask(self.system, tuple(node for node in contract.nodes if node not in absent))
         whole = {
             node: status
             for node, status in statuses.items()
             if status.role is Role.REPLICA
-            and (node not in self._ruined() if status.counts is None else status.counts)
+            and (node not in self.ruined() if status.counts is None else status.counts)
         }
         if not contract.cover_all_writes(whole):
             why = f"too few replicas have an intact log ({', '.join(whole) or 'none'})"
             raise NodeError(f"{OPERATOR_WAITS} {self.primary}, because {why}")
-        if group := ReplicaGroup.of(self._system):
+        if group := ReplicaGroup.of(self.system):
             await group.detach(whole)
-        best = await extremes(MOST_ADVANCED, self._system, whole)
+        best = await extremes(MOST_ADVANCED, self.system, whole)
         chosen = draws.choice([node for node in best if node in contract.copies.required_nodes] or best)
         return ResolvedTargets(nodes=(chosen,), candidates=tuple(whole))
 

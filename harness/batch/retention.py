@@ -50,21 +50,12 @@ class _Outcome(Struct, frozen=True, kw_only=True):
 
 def describe(directory: Path, started: datetime) -> KeptRun:
     """Return the size and the verdict of a run's directory."""
-    return KeptRun(
-        directory=directory.name,
-        started=started,
-        verdict=_verdict(directory),
-        size_bytes=sum(status.st_blocks * 512 for _, status in run_directory.contents(directory)),
-    )
-
-
-def _verdict(directory: Path) -> Verdict:
-    if not (file := directory / RESULTS_FILE).is_file():
-        return Verdict.INCONCLUSIVE
     try:
-        return json_lines.read_record(file, _Outcome).verdict
+        verdict = json_lines.read_record(directory / RESULTS_FILE, _Outcome).verdict
     except DamagedError:
-        return Verdict.INCONCLUSIVE
+        verdict = Verdict.INCONCLUSIVE
+    size_bytes = sum(status.st_blocks * 512 for _, status in run_directory.contents(directory))
+    return KeptRun(directory=directory.name, started=started, verdict=verdict, size_bytes=size_bytes)
 
 
 def choose_runs_to_delete(

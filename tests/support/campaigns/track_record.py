@@ -2,7 +2,7 @@
 
 A CASE selects known issues by row number in the track record, system, name or pattern; the default is all of them.
 --system keeps only the issues of that system. Each issue is retried until it gives its documented result or
-reaches its retry limit.
+reaches its retry limit. A harness error, or a violation that the issue rules out, is never retried.
 
 The exit code is 0 if every issue gave its documented result, and 1 otherwise. The other codes are those of
 `acked`.
@@ -146,7 +146,12 @@ class TrackRecordRuns:
             if (run := self._runs.get(f"{known_issue.name}-s{seed}")) is None:
                 return tries, seed
             tries.append(run)
-            if shown_by(known_issue.known, run.summary) or contradicted_by(known_issue.known, run.summary):
+            known, summary = known_issue.known, run.summary
+            if (
+                shown_by(known, summary)
+                or contradicted_by(known, summary)
+                or summary.verdict is Verdict.ERROR
+            ):
                 break
         return tries, None
 
@@ -184,7 +189,10 @@ class TrackRecordRuns:
 @click.option(
     "--third-party", is_flag=True, help="Accept third parties' wheels, as `acked system install` does."
 )
-@click.option("--soak", type=options.SECONDS, metavar="S", help="Run each safe configuration for this long.")
+@click.option("--soak", type=options.SECONDS, metavar="S", help="Only the soak tests, each for this long.")
+@click.option(
+    "--tries-factor", type=options.COUNT, default=1, metavar="N", help="Multiply each retry limit by N."
+)
 @options.repeat
 @batch_options.add()
 def command(
@@ -195,11 +203,13 @@ def command(
     install: bool,
     third_party: bool,
     soak: float | None,
+    tries_factor: int,
     repeat: int,
 ) -> int:
     if third_party and not install:
         raise UsageError("--third-party needs --install")
-    chosen = known_issues(wanted, short=short, soak_s=soak, changes=batch._replace(system=None).all_changes())
+    changes = batch._replace(system=None).all_changes()
+    chosen = known_issues(wanted, short=short, soak_s=soak, tries_factor=tries_factor, changes=changes)
     if batch.system:
         chosen = tuple(
             known_issue
@@ -224,6 +234,7 @@ def known_issues(
     *,
     short: bool = False,
     soak_s: float | None = None,
+    tries_factor: int = 1,
     changes: Sequence[Override] = (),
 ) -> tuple[KnownIssueScenario, ...]:
     """Return the installed cases that are named by number, system, name or pattern; raises UsageError."""
@@ -234,13 +245,21 @@ def known_issues(
             raise UsageError(
                 f"no case matches {word!r} (`acked list scenarios` lists all scenarios){hint(word, systems)}"
             )
-    soak = [overrides.of_set(f"time_limit_s={soak_s:g}")] if soak_s else []
+    index = {path: known for path, known in index.items() if known.ci or not short}
+    if soak_s:
+        index = {path: known for path, known in index.items() if known.soak}
+        changes = [overrides.of_set(f"time_limit_s={soak_s:g}"), *changes]
+        for word in wanted or ("*",):
+            if not any(_matches(path, word) for path in index):
+                raise UsageError(f"--soak: {word!r} matches no soak test")
     return tuple(
         KnownIssueScenario(
-            name=path.stem, known=known, scenario=load(path, known, [*(soak if known.soak else ()), *changes])
+            name=path.stem,
+            known=replace(known, tries=known.tries * tries_factor),
+            scenario=load(path, known, changes),
         )
         for path, known in index.items()
-        if (known.ci or not short) and any(_matches(path, word) for word in wanted or ("*",))
+        if any(_matches(path, word) for word in wanted or ("*",))
     )
 
 
@@ -284,6 +303,8 @@ def _row(known_issue: KnownIssueScenario, repetitions: Sequence[Sequence[Journal
         sum(run.seconds for run in tries) for tries in repetitions if shown_by(known, tries[-1].summary)
     ]
     losses = sorted((run.lost, run.acknowledged) for run in ends if run.lost is not None)
+    runs = sum(map(len, repetitions))
+    remarks = {f"in {runs} runs": runs > len(ends), "open": known.open, "new": known.new}
     return (
         known_issue.name,
         ", ".join(sorted({run.version for run in ends} - {""})) or "-",
@@ -291,7 +312,9 @@ def _row(known_issue: KnownIssueScenario, repetitions: Sequence[Sequence[Journal
         known.verdict + {True: ", a loss", False: ", no loss", None: ""}[known.loses],
         _verdicts(ends),
         "{} of {}".format(*losses[len(losses) // 2]) if losses else "-",
-        f"{len(seconds)} of {len(ends)}" + (", open" if known.open else "") + (", new" if known.new else ""),
+        ", ".join(
+            (f"{len(seconds)} of {len(ends)}", *(text for text, applies in remarks.items() if applies))
+        ),
         _spread(seconds),
     )
 

@@ -67,6 +67,8 @@ def reproduce(results: Results, repeat: int = 1, **known: Any) -> TrackRecord:
         (LOSS, [(ERROR, None)], ERROR),
         ({**LOSS, "checker": "dirty-read"}, [(FAILED, 3)], FAILED),
         ({**LOSS, "tries": 3}, [(PASSED, 0), (FAILED, 1)], PASSED),
+        ({**LOSS, "tries": 2}, [(PASSED, 0), (PASSED, 0)], FAILED),
+        ({**LOSS, "tries": 3}, [(ERROR, None)], ERROR),
         ({**LOSS, "open": "tried"}, [(PASSED, 0)], INCONCLUSIVE),
         (SAFE, [(PASSED, 0)], PASSED),
         (SAFE, [(PASSED, None)], FAILED),
@@ -104,7 +106,7 @@ def test_the_time_to_find_includes_failed_tries(tmp_path: Path) -> None:
     (tmp_path / "page.md").write_text("before\n<!-- make track-record -->\nstale\n<!-- end -->\nafter\n")
     track_record.write(tmp_path / "page.md", msgspec.json.encode(result))
     page = (tmp_path / "page.md").read_text()
-    assert r"| 1\|\<b> | contract | failed | 7 of 0 | 3 of 3 | 20 (15 to 25) |" in page
+    assert r"| 1\|\<b> | contract | failed | 7 of 0 | 3 of 3, in 6 runs | 20 (15 to 25) |" in page
     assert f"/{CASE}.yaml). Settings: " in page
     assert page.startswith("before\n") and page.endswith("after\n") and "stale" not in page
 
@@ -121,7 +123,19 @@ def test_all_installed_known_issues_load_and_can_be_chosen() -> None:
     assert {int(known_issue.name[:2]) for known_issue in known_issues()} >= set(range(1, 24))
     assert {known_issue.name[:2] for known_issue in known_issues(["2"])} == {"02"}
     assert {known_issue.scenario.system for known_issue in known_issues(["mariadb"])} == {"mariadb"}
-    soaked = known_issues(["postgresql"], soak_s=777)
-    assert all((known_issue.scenario.time_limit_s == 777) is known_issue.known.soak for known_issue in soaked)
+    assert [known_issues(["06a"], tries_factor=factor)[0].known.tries for factor in (1, 3)] == [3, 9]
     with pytest.raises(UsageError, match="did you mean 'postgresql'"):
         known_issues(["postgres"])
+
+
+def test_a_soak_runs_only_soak_tests_and_their_faults_recur() -> None:
+    soaked = known_issues(soak_s=1200)
+    assert {known_issue.name for known_issue in soaked} == {issue.name for issue in known_issues(["*-soak"])}
+    assert {known_issue.scenario.time_limit_s for known_issue in soaked} == {1200}
+    assert all(max(step.at_s for step in known_issue.scenario.faults) > 1100 for known_issue in soaked)
+
+
+@pytest.mark.parametrize("wanted", [["sqlite"], ["postgresql", "sqlite"]])
+def test_a_soak_is_refused_for_a_system_without_a_soak_test(wanted: list[str]) -> None:
+    with pytest.raises(UsageError, match="'sqlite' matches no soak test"):
+        known_issues(wanted, soak_s=1200)

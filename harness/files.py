@@ -12,9 +12,12 @@ killed. Creating a `Scratch` removes all unlocked ones from the same parent dire
 import contextlib
 import errno
 import fcntl
+import itertools
 import os
 import re
 import shutil
+import stat
+import sys
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -45,7 +48,7 @@ def write(path: Path, data: bytes) -> None:
     with explain_write_errors(path):
         part = path.with_name(f".{path.name}.part")
         try:
-            claim(path)
+            claim(note_created(path))
             part.unlink(missing_ok=True)  # do not write through a symbolic link that someone else put here
             part.write_bytes(data)
             part.replace(path)
@@ -66,6 +69,7 @@ FILE = "acked-files.txt"
 _CONTENTS = "/*"
 _PART = re.compile(r"(?<![^/])\.([^/]+)\.part$")  # the temporary name that `write` uses
 _recording: set[Path] = set()  # the directories whose manifests this process maintains
+_created: set[Path] = set()  # the paths that this process has created or replaced
 
 
 def begin(directory: Path) -> None:
@@ -75,7 +79,7 @@ def begin(directory: Path) -> None:
     manifest = directory / FILE
     if not manifest.exists() or not manifest.stat().st_size:
         try:
-            _append(manifest, f"{_line(directory.name)}\n{_line(manifest.name)}")
+            _append(note_created(manifest), f"{_line(directory.name)}\n{_line(manifest.name)}")
         except OSError:  # Do not leave an empty manifest behind if the disk is full.
             manifest.unlink(missing_ok=True)
             raise
@@ -94,13 +98,62 @@ def claim(path: Path, *, contents: bool = False) -> Path:
     """Add a file or a directory to the manifest before it is created, and return its path. Raises OSError.
 
     With `contents`, everything that is later put in the directory also belongs to Acked. Nothing is recorded if
-    the path already exists, or if it is outside the directories that were passed to `begin` or `resume`.
+    the path already exists. Outside the directories of `begin` and `resume`, it is only noted for `hand_over`.
     """
-    if _recording and not os.path.lexists(path):
-        real = path.resolve()
+    if not os.path.lexists(path):
+        real = Path(os.path.realpath(note_created(path)))
         if directory := next((parent for parent in real.parents if parent in _recording), None):
             _append(directory / FILE, "\n" + _line(real.relative_to(directory)) + _CONTENTS * contents)
     return path
+
+
+def note_created(path: Path) -> Path:
+    """Note for `hand_over` that `path` and its missing parents are about to be created, and return `path`."""
+    real = Path(os.path.realpath(path.parent), path.name)
+    if _PREFIX not in str(real):  # a worker would otherwise accumulate the paths of its temporary files
+        _created.update((real, *itertools.filterfalse(os.path.lexists, real.parents)))
+    return path
+
+
+def hand_over() -> None:
+    """Under sudo, give the invoking user what this command has created. Print a warning if that fails.
+
+    That is each noted path, and what the manifest of a noted directory lists. Modes do not change. A path is left
+    alone if it has another hard link, or if a symbolic link or a mount has appeared on the way to it.
+    """
+    uid, gid = (os.environ.get(name, "") for name in ("SUDO_UID", "SUDO_GID"))
+    if os.geteuid() != 0 or not (uid.isdecimal() and gid.isdecimal() and int(uid)):
+        return
+    paths = set(_created)
+    try:
+        for manifest in (manifest for manifest in map(Manifest, _created) if manifest.original):
+            paths.update(manifest.own(manifest.directory))
+        for path in sorted(paths, reverse=True):  # a directory stays root's until its contents are done
+            base = next(parent for parent in path.parents if parent not in paths)
+            with contextlib.suppress(FileNotFoundError, NotADirectoryError):
+                _give(path, base, int(uid), int(gid))
+    except OSError as error:
+        sys.stderr.write(f"acked: warning: some of the new files still belong to root: {error}\n")
+
+
+def _give(path: Path, base: Path, uid: int, gid: int) -> None:
+    """Change the owner of `path`. `base` is its nearest parent that existed before the command."""
+    with _pin(path) as (pinned, mount), _pin(base) as (_, base_mount):
+        status = pinned.stat()
+        has_one_name = stat.S_ISDIR(status.st_mode) or status.st_nlink == 1
+        if status.st_uid == 0 and has_one_name and pinned.readlink() == path and mount == base_mount:
+            os.chown(pinned, uid, gid)
+
+
+@contextlib.contextmanager
+def _pin(path: Path) -> Iterator[tuple[Path, list[str]]]:
+    """Yield a name that refers to this file even if `path` is replaced meanwhile, and the ID of its mount."""
+    descriptor = os.open(path, os.O_PATH | os.O_NOFOLLOW)
+    try:
+        details = Path(f"/proc/self/fdinfo/{descriptor}").read_text()
+        yield Path(f"/proc/self/fd/{descriptor}"), re.findall(r"mnt_id:.*", details)
+    finally:
+        os.close(descriptor)
 
 
 class Manifest:
@@ -129,9 +182,13 @@ class Manifest:
         """Return the paths at or below `path` that Acked did not create."""
         return [entry for entry, created in self._walk(path) if not created]
 
+    def own(self, path: Path) -> list[Path]:
+        """Return the paths at or below `path` that Acked created. A directory comes after its contents."""
+        return [entry for entry, created in self._walk(path) if created]
+
     def remove(self, path: Path) -> None:
         """Remove the files and then the empty directories that Acked created in `path`. Raises OSError."""
-        for entry in [entry for entry, created in self._walk(path) if created]:
+        for entry in self.own(path):
             with contextlib.suppress(FileNotFoundError):
                 if not entry.is_dir() or entry.is_symlink():
                     entry.unlink()

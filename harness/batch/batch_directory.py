@@ -45,7 +45,7 @@ FAILED_SCENARIOS = "failed"
 def lock(root: Path) -> Iterator[bool]:
     """Try to lock a results directory with `flock`, and yield whether that succeeded."""
     with files.explain_write_errors(root, run_directory.ELSEWHERE):
-        root.mkdir(parents=True, exist_ok=True)
+        files.claim(root).mkdir(parents=True, exist_ok=True)
         flags = os.O_CREAT | os.O_RDWR | os.O_NOFOLLOW
         descriptor = os.open(files.claim(root / ".nightly.lock"), flags, 0o644)
     try:

@@ -111,7 +111,7 @@ def _make_room(directory: Path) -> BatchRecord | None:
         raise UsageError(
             f"{directory}: not the directory of a nightly run, or damaged; choose another --name"
         )
-    directory.mkdir(exist_ok=True)
+    files.claim(directory).mkdir(exist_ok=True)
     return record
 
 

@@ -4,6 +4,7 @@ from pathlib import Path
 
 import click
 
+from harness import files
 from harness.cli import options
 from harness.cli.display import print_result
 from harness.errors import UsageError
@@ -30,7 +31,7 @@ def command(*, path: Path, target: str, out: Path | None, as_json: bool) -> int:
     if file.exists() and run.directory in file.resolve().parents:
         raise UsageError(f"{file}: already exists; name another file with --out")
     history = run.history
-    export(history, file, target)
+    export(history, files.claim(file), target)
     notes = ["the last line of the history is incomplete and was left out"] if history.truncated else []
     result = {"file": str(file), "format": target, "operations": len(history), "notes": notes}
     head = f"{file}: {plural(len(history), 'operation')}, as {target}"

@@ -93,7 +93,7 @@ def create(root: Path, name: str, seed: int, now: datetime) -> Path:
     The directory stays locked until this process and its forks exit. This function also calls `remove_leftovers`.
     """
     with explain_write_errors(root, ELSEWHERE):
-        root.mkdir(parents=True, exist_ok=True)
+        files.claim(root).mkdir(parents=True, exist_ok=True)
         _refuse_real_latest(root)
         remove_leftovers(root)
         stem = f"{now.astimezone(UTC):%Y%m%dT%H%M%SZ}-{name}-s{seed}"
@@ -107,7 +107,7 @@ def create(root: Path, name: str, seed: int, now: datetime) -> Path:
 def create_exactly(directory: Path) -> Path:
     """Like `create`, but use `directory` itself. Raises UsageError if it is not empty."""
     with explain_write_errors(directory, "; choose another --directory"):
-        directory.mkdir(parents=True, exist_ok=True)
+        files.claim(directory).mkdir(parents=True, exist_ok=True)
         if any(directory.iterdir()):
             raise UsageError(f"{directory}: not empty; a run needs a directory of its own")
         remove_leftovers(directory.parent)
@@ -134,7 +134,7 @@ def point_latest(root: Path, directory: Path) -> None:
     link = root / f".{LATEST}-{os.getpid()}-{secrets.token_hex(4)}"
     link.symlink_to(directory.name, target_is_directory=True)
     try:
-        link.replace(root / LATEST)
+        link.replace(files.note_created(root / LATEST))
     except OSError:
         link.unlink()
         raise
@@ -214,7 +214,7 @@ def _unique(root: Path, stem: str) -> Path:
     for attempt in range(1, 1000):
         directory = root / (stem if attempt == 1 else f"{stem}-{attempt}")
         with contextlib.suppress(FileExistsError):
-            directory.mkdir()
+            files.claim(directory).mkdir()
             return directory
     raise UsageError(f"{root}: too many runs are already named {stem}; choose another --results")
 

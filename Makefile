@@ -4,7 +4,7 @@
 ifneq ($(shell uname -s),Linux)
 $(error Acked needs Linux. Run it in a virtual machine or a container)
 endif
-ifneq ($(and $(filter vm test-vm,$(MAKECMDGOALS)),$(filter-out x86_64,$(shell uname -m))),)
+ifneq ($(and $(filter vm nightly-vm test-vm,$(MAKECMDGOALS)),$(filter-out x86_64,$(shell uname -m))),)
 $(error Acked's virtual machines need an x86-64 host. `make verify` does not)
 endif
 
@@ -21,8 +21,17 @@ PYTEST := pytest --numprocesses $(WORKERS)
 # Tests start thousands of interpreters. Without bytecode, each would compile Acked again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help verify vm install test test-system test-long test-newest test-vm test-planted-bugs test-known-bad \
-	databases docs constraints clean
+# Under sudo, the tools keep their caches outside the checkout, where the user could not delete them.
+ifneq ($(and $(SUDO_UID),$(filter 0,$(shell id -u))),)
+CACHES := $(shell echo ~root)/.cache/acked/checkouts/$(shell pwd -P | cksum | tr ' ' -)
+export RUFF_CACHE_DIR := $(CACHES)/ruff
+export MYPY_CACHE_DIR := $(CACHES)/mypy
+export HYPOTHESIS_STORAGE_DIRECTORY := $(CACHES)/hypothesis
+export PYTEST_ADDOPTS += -o cache_dir=$(CACHES)/pytest
+endif
+
+.PHONY: help verify vm nightly-vm fuzz install test test-system test-long test-newest test-plan test-vagrantfile \
+	test-vm test-planted-bugs test-known-bad databases soak docs constraints clean
 
 ##@ Use Acked
 
@@ -36,6 +45,12 @@ verify: install ## Test each replication mode in each fault scenario
 
 vm: install ## Do the same on three virtual machines (needs root)
 	@.ci/vm $(RUN) harness verify --backend vagrant $(ARGS)
+
+nightly-vm: install ## Run the nightly plan on virtual machines (needs root)
+	@.ci/vm $(RUN) harness nightly .ci/nightly-vms.yaml $(ARGS)
+
+fuzz: install ## Test random scenarios on the simulator
+	@$(RUN) harness fuzz $(ARGS)
 
 install: ## Install Acked into .venv
 	@.ci/host run
@@ -71,6 +86,12 @@ test-newest: install-test ## Run some of the tests on conda-forge's Python 3.14
 	@.ci/host run
 	@.ci/newest $(PYTEST_ARGS)
 
+test-plan: install ## Run the examples, the mirror and fuzzing (needs root)
+	$(RUN) harness nightly .ci/weekly.yaml --results runs/weekly $(ARGS)
+
+test-vagrantfile: install-test ## Test the Vagrantfile without virtual machines (needs root)
+	@.ci/vm $(RUN) pytest tests/nodes/backends/vagrant/test_vagrantfile.py $(PYTEST_ARGS)
+
 test-vm: install-test ## Run the tests that need virtual machines (needs root)
 	@.ci/host run
 	@ACKED_VM=1 .ci/vm $(RUN) pytest --verbose --durations=10 tests/system/vm $(PYTEST_ARGS)
@@ -81,16 +102,21 @@ test-planted-bugs: install ## Check that fuzzing finds each planted bug
 
 # ARGS="--system redis --repeat 3" selects one system, and repeats each run.
 test-known-bad: install-databases ## Check that known-bad configurations fail (needs root)
+	@.ci/host test-system
 	$(RUN) tests.support.campaigns.known_bad $(ARGS)
 
 docs: install-docs ## Build the manual in build/docs
-	$(RUN) sphinx --quiet --fail-on-warning docs build/docs
+	@.ci/as-user build $(RUN) sphinx --quiet --fail-on-warning docs build/docs
 	@echo "Manual: build/docs/index.html"
 
 # This installs the database servers. A second call resumes the first.
 databases: install-databases ## Reproduce the known issues of real databases (needs root)
 	@.ci/host databases
 	$(RUN) tests.support.campaigns.track_record --install --third-party --resume runs/databases $(ARGS)
+
+soak: install-databases ## Run safe configurations for 20 minutes each (needs root)
+	@.ci/host databases
+	$(RUN) tests.support.campaigns.track_record --install --third-party --soak 1200 $(ARGS)
 
 # The versions must support Debian 12's Python 3.11.2. Some packages require a later 3.11.
 constraints: ## Pin the newest dependencies in .ci/constraints.txt

@@ -1,7 +1,7 @@
-# Acked's own nightly run on virtual machines: every mode in every fault scenario and with every single fault.
-# A run takes about a minute, so each nightly run covers only some of the single faults, in rotation.
+# The plan of `make nightly-vm`: every mode in every fault scenario, and one mode with single faults.
+# Each test case runs once, which we estimate at an hour with KVM. The budget only leaves room for slower hosts.
 name: acked-vms
-budget: 270m
+budget: 3h
 run_limit: 15m
 keep: {size: 300M}
 matrix:
@@ -24,10 +24,13 @@ matrix:
       - bit-rot
       - clock-drift
       - clock-jump
+    exclude: ["*-replica.*", "*-holder.*"]
+    modes: [semi_sync]
     backend: [vagrant]
     set: {time_limit_s: 12}
-    rotate: true
-  - faults: [disk-full] # the store notices a full disk only when it needs a new file for its log
+    seeds: {fixed: [], new: 1}
+  - faults: ["disk-full:primary"] # the store notices a full disk only when it needs a new file for its log
+    modes: [semi_sync]
     backend: [vagrant]
     set: {time_limit_s: 12, settings.segment_kb: 16}
-    rotate: true
+    seeds: {fixed: [], new: 1}

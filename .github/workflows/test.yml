@@ -19,7 +19,8 @@ jobs:
     timeout-minutes: 70
     container: # the database tests expect Debian 12's versions, and Ubuntu's Chromium is a snap
       image: python:${{ matrix.python }}-bookworm
-      options: --privileged --init --volume /dev:/dev
+      # The Docker engine of the Compose tests needs the host's control groups, and a /tmp that is not on overlayfs.
+      options: --privileged --init --cgroupns host --volume /dev:/dev --volume /tmp
     strategy:
       fail-fast: false
       matrix:
@@ -29,5 +30,15 @@ jobs:
         with:
           persist-credentials: false
       - name: Allow user namespaces # Ubuntu's kernel refuses them to ordinary users, in containers too
-        run: echo 0 > /proc/sys/kernel/apparmor_restrict_unprivileged_userns
+        run: sysctl --ignore kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run
+
+  vagrantfile:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    container: buildpack-deps:bookworm # Ubuntu does not package Vagrant
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - run: make test-vagrantfile

@@ -1,14 +1,11 @@
 # Runs Acked nightly. Include this file in .gitlab-ci.yml, and add a pipeline schedule.
 # It needs acked/nightly.yaml, acked/requirements.txt, GitLab 17.6, and a privileged runner for the local backend.
+# To publish the reports with GitLab Pages, set the variable ACKED_PAGES to `true`.
 
-.acked:
+acked-nightly:
   image: debian:12
   rules:
     - if: $CI_PIPELINE_SOURCE == "schedule" || $CI_PIPELINE_SOURCE == "web"
-
-# GitLab publishes Pages only from a job that succeeds, so this job passes Acked's exit code to the next job.
-acked-nightly:
-  extends: .acked
   timeout: 3h # keep the plan's budget well below this
   resource_group: acked # runs must not overlap, because each is compared with the previous one
   cache:
@@ -22,30 +19,30 @@ acked-nightly:
     - python3 -m venv .venv
     - .venv/bin/pip install -r acked/requirements.txt
   script:
-    - code=0
-    - .venv/bin/acked nightly acked/nightly.yaml --name "$CI_PIPELINE_IID" || code=$?
-    - echo "ACKED_EXIT_CODE=$code" > acked.env
-    # Publish only the history page and the reports. The other files can contain secrets.
-    - mkdir -p public
-    - (cd nightly && test -f index.html &&
-      find . -maxdepth 4 -type f \( -path ./index.html -o -name report.html \) -exec cp --parents -t ../public {} +)
-      || exit "$((code?code:$?))"
-  pages: true
+    - .venv/bin/acked nightly acked/nightly.yaml --name "$CI_PIPELINE_IID"
   artifacts:
     when: always
     expire_in: 1 week
-    paths:
-      - public
+    paths: # the other files can contain secrets
+      - nightly/index.html
+      - nightly/*/report.html
+      - nightly/*/*/*/report.html
       - nightly/$CI_PIPELINE_IID/batch.json
       - nightly/$CI_PIPELINE_IID/summary.md
     reports:
       junit: nightly/$CI_PIPELINE_IID/junit.xml
-      dotenv: acked.env
 
-acked-verdict:
-  extends: .acked
+acked-pages:
+  image: debian:12
   needs: [acked-nightly]
-  variables:
-    GIT_STRATEGY: none
+  rules:
+    - if: $ACKED_PAGES == "true" && ($CI_PIPELINE_SOURCE == "schedule" || $CI_PIPELINE_SOURCE == "web")
+      when: always # also after a failure
   script:
-    - exit "$ACKED_EXIT_CODE"
+    - test -f nightly/index.html
+    - rm -rf nightly/latest
+    - mv -T nightly public
+    - find public -type f ! -name '*.html' -delete
+  pages: true
+  artifacts:
+    paths: [public]

@@ -46,7 +46,6 @@ def test_every_scenario_of_every_system_has_a_known_bad_configuration_that_the_n
     assert {each.fault_scenario for each in STORE} == fault_scenarios.of_system("reference").keys() - {
         fault_scenarios.NONE
     }
-    assert f"[{', '.join(known_bad.SYSTEMS)}]" in (ROOT / ".github/workflows/nightly.yml").read_text()
 
 
 @pytest.mark.parametrize("system", known_bad.SYSTEMS)

@@ -1,4 +1,4 @@
-# Acked's own nightly run: the fault scenarios, the example scenarios and fuzzing, on the reference store.
+# The plan of `make test-plan`: the fault scenarios, the example scenarios and fuzzing, on the reference store.
 # The last two entries run the fault scenarios and fuzzing on the file mirror.
 name: acked
 budget: 60m

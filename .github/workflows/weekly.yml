@@ -1,0 +1,47 @@
+# Runs the tests of Acked that are too slow for every push. Each job is one make target, which also works locally.
+name: weekly
+
+on:
+  schedule:
+    - cron: "17 6 * * 6"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  weekly:
+    name: ${{ matrix.target }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 340
+    container: # Debian 12 with Git and make, because the known issues depend on the versions that it ships
+      image: buildpack-deps:bookworm
+      options: --privileged --init --cgroupns host --volume /dev:/dev --volume /tmp
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - {target: verify, args: "--full --seed ${{ github.run_number }}"}
+          - {target: fuzz, args: "--budget 1h --seed ${{ github.run_number }}000000"}
+          - {target: test-plan}
+          - {target: test-long}
+          - {target: test-vm}
+          - {target: test-planted-bugs}
+          - {target: test-known-bad, args: --backend local}
+          - {target: databases, args: --tries-factor 3}
+          - {target: soak}
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - name: Allow user namespaces # Ubuntu's kernel refuses them to ordinary users, in containers too
+        run: sysctl --ignore kernel.apparmor_restrict_unprivileged_userns=0
+      - run: make ${{ matrix.target }} ARGS="${{ matrix.args }}" PYTEST_ARGS=--no-unexpected-skips
+      - uses: actions/upload-artifact@v7
+        if: ${{ !cancelled() }}
+        with:
+          name: ${{ matrix.target }}-${{ github.run_attempt }}
+          path: | # `latest` is a symbolic link, which would be uploaded as a second copy
+            runs
+            !runs/**/latest
+          if-no-files-found: ignore # pytest leaves no results

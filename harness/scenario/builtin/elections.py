@@ -47,7 +47,9 @@ def _voter_crashes(timing: ScenarioTiming) -> Iterator[FaultStep]:
     it asks for a vote in the same epoch. It crashed while the clients were paused, so its log is recent enough.
     It restarts a little before the voters, so that its election timeout expires before theirs.
     """
-    delay_ms = round(1000 * min(_timeout_s(timing) / 12, _LONGEST_DELAY_S))
+    # A real server may give up an election in which several round trips exceed its shortest timeout.
+    shortest_s = (timing.real and timing.shortest_timeout_s) or _timeout_s(timing)
+    delay_ms = round(1000 * min(_timeout_s(timing) / 12, shortest_s / 6, _LONGEST_DELAY_S))
     counted_s = 2 * (STEP_GAP_S + delay_ms / 1000)  # by then, the votes have reached the candidate
     old_back_s = counted_s + 3 * STEP_GAP_S
     voters_back_s = old_back_s + 0.3 * _timeout_s(timing)

@@ -295,6 +295,19 @@ class DiskFull(BrokenDisk):
         super().__init__({})
         self._amount, self._within_s = full.free_kb * 1024, full.within_s
         self._shown_by = None if full.free_kb else lambda probe: probe.full
+        self._exited: dict[str, bool] = {}
+        """For each real server that was running at the injection, whether it has exited by itself."""
+
+    async def _inject_on(self, world: World, name: str) -> tuple[Evidence, ...]:
+        if not isinstance(world.cluster, HasSimulatedTime) and await _runs(world, name):
+            self._exited[name] = False
+        return await super()._inject_on(world, name)
+
+    async def _count_hits(self, world: World, name: str) -> int:
+        """Also count the server's exit. A write that partly fits is short, and no system call reports an error."""
+        if self._exited.get(name) is False:
+            self._exited[name] = not await _runs(world, name) and name not in await world.down()
+        return await super()._count_hits(world, name) or int(self._exited.get(name, False))
 
     async def _unused(self, world: World, name: str) -> bool:
         return self._amount > 0 or await super()._unused(world, name)
@@ -446,11 +459,15 @@ async def restart_or_replace_disk(world: World, name: str) -> Evidence:
     return Evidence(what=f"{started.what}, {BLANK_DISK}", shown=started.shown, node=name, remark=BLANK_DISK)
 
 
+async def _runs(world: World, name: str) -> bool:
+    return bool(await database_pids(world.system, world.machine(name)))
+
+
 async def _keeps_running(world: World, name: str) -> bool:
     """Return whether the server keeps running. A server may exit soon after it starts if its disk is damaged."""
     loop = asyncio.get_running_loop()
     end = loop.time() + _EXIT_WAIT_S
-    while await database_pids(world.system, world.machine(name)):
+    while await _runs(world, name):
         try:
             await status_of(world.system, name)
         except NodeError:

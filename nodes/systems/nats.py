@@ -10,9 +10,9 @@ import json
 import re
 import secrets
 import signal
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Awaitable, Collection, Mapping, Sequence
 from functools import partial
-from typing import Annotated, Any
+from typing import Annotated, Any, TypeVar
 
 import aiohttp
 from msgspec import Meta
@@ -32,6 +32,8 @@ from harness.api.servers import (
     write_file,
 )
 from nodes.systems.releases import Build, ReleaseOptions, SystemWithBuild
+
+T = TypeVar("T")
 
 STREAM = "acked"
 DIRECT_GET = f"$JS.API.DIRECT.GET.{STREAM}"
@@ -72,12 +74,14 @@ class NatsClient:
         return api.Reply()
 
     async def get(self, key: str) -> api.Reply:
-        return api.Reply(value=await self._read(key, batched=self._batch_reads), node=self._machine.name)
+        elements = await _cancelable(self._read(key, batched=self._batch_reads))
+        return api.Reply(value=elements, node=self._machine.name)
 
     async def peek(self, keys: Sequence[str]) -> api.Reply:
         batched = self._batch_reads or len(keys) > 1
         return api.Reply(
-            value=[await self._read(key, batched=batched) for key in keys], node=self._machine.name
+            value=[await _cancelable(self._read(key, batched=batched)) for key in keys],
+            node=self._machine.name,
         )
 
     async def close(self) -> None:
@@ -89,7 +93,7 @@ class NatsClient:
     async def request(self, subject: str, body: object) -> dict[str, Any]:
         """Send one JSON request. After an error reply the outcome is unknown, unless the stream does not exist."""
         connection = await self._connected()
-        message = await connection.request(subject, json.dumps(body).encode(), timeout=_NO_TIMEOUT_S)
+        message = await _cancelable(connection.request(subject, json.dumps(body).encode(), _NO_TIMEOUT_S))
         answer: dict[str, Any] = json.loads(message.data)
         if error := answer.get("error"):
             kind = api.DoesNotExist if error.get("err_code") == _STREAM_NOT_FOUND else api.NodeError
@@ -156,6 +160,16 @@ class NatsClient:
             except api.DoesNotExist as error:
                 return error
         return api.OperationFailed(f"{self._machine.name}: {reason}")
+
+
+async def _cancelable(call: Awaitable[T]) -> T:
+    """Await a call of the driver, which ignores a cancellation that arrives while it is queueing a message."""
+    task = asyncio.ensure_future(call)
+    try:
+        return await asyncio.shield(task)
+    finally:
+        while task.cancel():
+            await asyncio.wait([task], timeout=0.1)
 
 
 def _subject(key: str) -> str:

@@ -161,3 +161,14 @@
   source: https://github.com/nats-io/nats-server/pull/7458
   verdict: passed
   loses: false
+
+18h-nats-newest-replica-never-catches-up:
+  setting: R3, sync_interval always
+  fault: the leader is isolated while it has clients, its successor restarts, and the partition heals
+  documented: A server that rejoins catches up with the stream. But the former leader rejects every attempt, because it
+    expects a snapshot first.
+  source: https://docs.nats.io/running-a-nats-service/configuration/clustering/jetstream_clustering
+  verdict: failed
+  checker: liveness
+  tries: 5
+  new: true

@@ -215,6 +215,17 @@
   verdict: passed
   loses: false
 
+08k-postgresql-patroni-stuck-handshake:
+  setting: Patroni, synchronous_mode_strict
+  fault: the primary loses power while the standbys are connecting to it, and returns
+  documented: A standby reconnects after wal_receiver_timeout. But that timeout does not cover the handshake, so the
+    standbys wait for TCP's keepalive, and all commits block.
+  source: https://www.postgresql.org/docs/15/runtime-config-replication.html#GUC-WAL-RECEIVER-TIMEOUT
+  verdict: failed
+  checker: liveness
+  tries: 3
+  new: true
+
 09-postgresql-hidden-commit:
   setting: synchronous_commit=remote_apply, both standbys
   fault: a standby is cloned while a commit waits

@@ -36,7 +36,6 @@ GROUPS = {
 BUILTINS = {
     "known_issues": "nodes.systems",
     "client": "nodes.reference.commands:main",
-    "cluster-commands": "nodes.backends.vagrant.commands:COMMANDS",
     "expectations": "checkers.expectations.table:EXPECTATIONS",
     "find-servers": "nodes.systems.releases:find_servers",
     "install": "nodes.systems.installing:install",

@@ -210,7 +210,7 @@ def test_the_engine_names_compose_only_where_it_declares_and_parses_it() -> None
 def test_only_the_command_line_prints() -> None:
     printing = []
     for module, path in modules().items():
-        if within(module, {"harness.cli", "nodes.reference", "nodes.backends.vagrant.commands"}):
+        if within(module, {"harness.cli", "nodes.reference"}):
             continue
         for node in ast.walk(ast.parse(path.read_text())):
             called = ast.unparse(node.func) if isinstance(node, ast.Call) else None

@@ -36,11 +36,6 @@ EXAMPLES = {
     "system new mydb": "Create an adapter in the directory mydb.",
     "system check ./mydb/system.py:MydbSystem": "Check that the adapter works.",
     "system install valkey 9.1.0": "Install one release of a server.",
-    "cluster up --vagrant": "Start three virtual machines.",
-    "cluster status --vagrant": "Show whether the virtual machines are running.",
-    "cluster ssh --vagrant n1": "Log in to the first virtual machine.",
-    "cluster reset --vagrant": "Discard all changes on the virtual machines.",
-    "cluster down --vagrant": "Remove the virtual machines.",
     "cluster clean --nodes-file hosts.yaml": "Clean up your hosts after a run was killed.",
     "doctor": "Check this host before the first run.",
 }

@@ -1,4 +1,4 @@
-"""Start and stop virtual machines, or clean up hosts."""
+"""Clean up your own hosts."""
 
 import asyncio
 
@@ -12,7 +12,7 @@ from harness.errors import UsageError
 from harness.scenario import scenario
 from harness.verdict import ExitCode
 
-command = click.Group(help=__doc__, commands=plugins.import_builtin("cluster-commands"))
+command = click.Group(help=__doc__)
 
 
 @command.command()

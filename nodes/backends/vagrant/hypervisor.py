@@ -53,15 +53,16 @@ class PrivateHypervisor:
         self._lock = directory / "pid"
         """The PID file of the process that creates the namespaces. It is locked while the daemon is running."""
 
-    def start(self, *, outlive: bool) -> None:
-        """Start the daemon, and wait until it answers. Raises NodeError.
-
-        Unless `outlive` is set, the kernel kills the daemon when this process exits or is killed.
-        """
+    def start(self) -> None:
+        """Start the daemon, and wait until it answers. It is killed when this process ends. Raises NodeError."""
         self._directory.mkdir()
         log = self._directory / "libvirtd.log"
-        tie = ["setsid", "--fork"] if outlive else ["setpriv", "--pdeathsig", "KILL"]
-        argv = [find(tie[0]), *tie[1:], *interpreter.command("-m", __name__, str(self._directory))]
+        argv = [
+            find("setpriv"),
+            "--pdeathsig",
+            "KILL",
+            *interpreter.command("-m", __name__, str(self._directory)),
+        ]
         with log.open("wb") as output, self._lock.open("w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
             files = [

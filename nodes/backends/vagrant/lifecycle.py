@@ -1,214 +1,300 @@
-"""Creates, resets and removes a cluster of virtual machines."""
+"""Reserves virtual machines for one command.
+
+If the user has run `vagrant up`, Acked uses those machines, and leaves them running. Otherwise it runs the same
+Vagrantfile with a private hypervisor, which ends with the command.
+"""
 
 import asyncio
 import fcntl
 import os
+import pwd
 import shutil
 import time
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
-
-import yaml
 
 from harness import files
 from harness.api.backend import Host, Hosts
-from harness.errors import NodeError, UsageError
+from harness.errors import AckedError, MissingError, NodeError, UsageError
 from harness.tasks import together
 from nodes.agent.injectors.mapped_disk import LOOP
-from nodes.backends.vagrant import command, settings, vagrant_cli
+from nodes.agent.linux.programs import last_line, search_path
+from nodes.backends.vagrant import command, records
 from nodes.backends.vagrant.hypervisor import PrivateHypervisor
-from nodes.backends.vagrant.power import Libvirt, Power
-from nodes.backends.vagrant.settings import Provider, VagrantSettings
-from nodes.backends.vagrant.vagrant_cli import OnProgress, Vagrant, VagrantHost
+from nodes.backends.vagrant.power import Power
+from nodes.backends.vagrant.project import kvm
+from nodes.backends.vagrant.records import PROJECT
+
+DATA_DISK = "/dev/disk/by-id/virtio-acked-data"
+"""The second disk of a libvirt machine, which holds only the data of the system under test."""
+
+NO_MACHINES = f"no virtual machines exist: run `vagrant up` in {PROJECT} or in a copy of it at ./vagrant"
 
 _RESERVED = "ACKED_VAGRANT_RESERVED"
-"""This environment variable tells child processes that their parent already holds the cluster's lock."""
+"""This environment variable gives child processes the `.vagrant` directory that their parent has reserved."""
 _BOOT_S = 600.0
 """The boot timeout. An emulated machine may take minutes to boot on a busy host."""
 _PATIENCE_S = 120.0
 """If Acked's helper process on a machine cannot reach the harness for this long, it heals all faults and exits."""
+_SILENCE_S = 3600.0
+"""How long Vagrant, or the build of a box, may print nothing before Acked stops it."""
 _TRY_S = 60.0
 _BETWEEN_TRIES_S = 0.5
 _TAIL_LINES = 15
-_NODES_FILE = "nodes.yaml"
-_NODES_FILE_HEAD = """\
-# Lists the virtual machines of `acked cluster up --vagrant`, so that they can be used as SSH hosts:
-# acked run SCENARIO --nodes-file nodes.yaml
-"""
+_OTHER_MACHINE = 64
+"""The exit status of a login that has reached a machine with another ID."""
+
+_PACKAGES = {
+    "ssh": "openssh-client",
+    "virsh": "libvirt-clients",
+    "libvirtd": "libvirt-daemon-system",
+    "qemu-img": "qemu-utils",
+    kvm.QEMU: "qemu-system-x86",
+    "dnsmasq": "dnsmasq-base",
+    "iptables": "iptables",
+}
+"""Maps each program that temporary machines need, apart from Vagrant, to its Debian package."""
+_NO_VAGRANT = (
+    "Vagrant is not installed. On Debian: apt-get install vagrant vagrant-libvirt. Elsewhere, Ubuntu 24.04 "
+    "included, get it from https://developer.hashicorp.com/vagrant/install"
+)
+_NO_PLUGIN = (
+    "Vagrant has no plugin for libvirt. For Debian's Vagrant: apt-get install vagrant-libvirt. For HashiCorp's "
+    "build: vagrant plugin install vagrant-libvirt, as the user who runs Acked"
+)
+_QUIET = {"VAGRANT_CHECKPOINT_DISABLE": "1", "VAGRANT_NO_COLOR": "1"}
+
+Say = Callable[[str], None]
 
 
 class VirtualMachines:
-    """A cluster of virtual machines, with all its files in `directory`."""
+    """The machines in the `.vagrant` directory `dotfiles`. The constructor raises UsageError."""
 
-    def __init__(self, config: VagrantSettings, directory: Path) -> None:
-        self.settings = config
-        self.directory = directory
-        self.private = PrivateHypervisor(directory / "hypervisor") if config.private else None
-        self.vagrant = Vagrant(config, directory, self.inside)
-        self.power: Power = Libvirt(self.inside) if config.provider is Provider.LIBVIRT else self.vagrant
-        self.ssh_config = directory / "ssh-config"
-        self.known_hosts = directory / "known_hosts"
-
-    def inside(self) -> Sequence[str]:
-        """Return the command prefix for a program that must reach the hypervisor or the machines."""
-        return self.private.inside() if self.private else ()
+    def __init__(self, dotfiles: Path) -> None:
+        self._dotfiles, directory = dotfiles, working_directory()
+        self.machines = {machine.name: machine for machine in records.read(dotfiles)}
+        self.private = _private_hypervisor() if dotfiles.parent == directory else None
+        self.ssh_config, self.known_hosts = directory / "ssh-config", directory / "known_hosts"
 
     @property
     def hosts(self) -> Hosts:
-        device = settings.DATA_DISK if self.settings.data_disk else LOOP
         return Hosts(
             hosts=tuple(
-                Host(host=name, address=settings.address(number), sudo=True, device=device)
-                for number, name in enumerate(self.settings.names, start=1)
+                Host(
+                    host=name,
+                    address=machine.address,
+                    sudo=True,
+                    device=DATA_DISK if machine.data_disk else LOOP,
+                )
+                for name, machine in self.machines.items()
             ),
             known_hosts=str(self.known_hosts),
             ssh_config=str(self.ssh_config),
             patience_s=_PATIENCE_S,
         )
 
-    def nodes_file(self) -> str:
-        """Return the content of a `--nodes-file` for these machines. Its paths are relative to `directory`."""
-        content = {
-            "sudo": True,
-            "ssh_config": self.ssh_config.name,
-            "known_hosts": self.known_hosts.name,
-            "patience_s": _PATIENCE_S,
-            "hosts": [{"host": host.host, "address": host.address} for host in self.hosts.hosts],
-        }
-        return _NODES_FILE_HEAD + yaml.safe_dump(content, sort_keys=False)
-
-    def console(self, name: str) -> list[str]:
-        """Return the last few non-blank lines of a machine's console log, or [] if there is no such log."""
-        try:
-            text = (self.directory / settings.CONSOLES / f"{name}.log").read_bytes().decode(errors="replace")
-        except FileNotFoundError:
-            return []
-        except OSError as error:
-            return [f"(the console cannot be read: {error})"]
-        return [line for line in text.splitlines() if line.strip()][-_TAIL_LINES:]
-
-    async def up(self, on_progress: OnProgress) -> None:
-        """Create or start all machines, write their SSH configuration, and take snapshots; raises NodeError."""
-        settings.save(self.settings, self.directory)
-        if self.private and not self.private.running():
-            self.private.start(outlive=not self.settings.temporary)
-        try:
-            await self.vagrant.up(on_progress)
-            hosts = await self.vagrant.ssh_hosts()
-        except NodeError as error:
-            raise self._error(str(error)) from error
-        keys = await self._host_keys(hosts)
-        self.known_hosts.write_text(vagrant_cli.render_known_hosts(hosts, keys))
-        self.ssh_config.write_text(vagrant_cli.render(hosts, self.known_hosts))
-        await together(map(self.wait_for_login, self.settings.names))
-        if not self.complete():  # take snapshots only once, before any run has changed the machines
-            on_progress("taking snapshots for `acked cluster reset`")
-            await together(self.power.snapshot(name) for name in self.settings.names)
-            (self.directory / _NODES_FILE).write_text(self.nodes_file())
-
-    def complete(self) -> bool:
-        """Return whether `up` has completed at least once."""
-        return (self.directory / _NODES_FILE).exists()
-
-    async def reset(self, name: str) -> None:
-        """Revert a machine to its snapshot, and set its clock. Takes seconds."""
-        await self.power.revert(name)
-        await self.wait_for_login(name)
-        self.dirty_marker(name).unlink(missing_ok=True)
+    def power(self, name: str) -> Power:
+        machine, owner = self.machines[name], self._dotfiles.stat().st_uid
+        if (
+            machine.provider == "virtualbox" and os.geteuid() == 0 != owner
+        ):  # each user has their own machines
+            return Power(machine, ["runuser", "--user", pwd.getpwuid(owner).pw_name, "--"])
+        return Power(machine, self._inside())
 
     def dirty_marker(self, name: str) -> Path:
         """Return the path of a file that a run creates before it uses a machine, and removes after cleanup."""
-        return self.directory / f"{name}.spoilt"
+        return working_directory() / f"{name}.dirty"
 
-    async def down(self, on_progress: OnProgress) -> None:
-        """Remove all machines and the cluster's directory."""
-        if self.private:
-            self.private.stop()
-        else:
-            await self.vagrant.destroy(on_progress)
-        with files.explain_write_errors(self.directory):
-            # Remove the subdirectories first. If that fails, the settings file remains and `down` can be retried.
-            for directory in filter(Path.is_dir, self.directory.iterdir()):
-                shutil.rmtree(directory)
-            shutil.rmtree(self.directory)
+    async def adopt(self, nodes: int) -> None:
+        """Check that the first `nodes` machines are ours and accept logins. Raises UsageError or NodeError."""
+        where, names = self._dotfiles.parent, [f"n{number}" for number in range(1, nodes + 1)]
+        if missing := [name for name in names if name not in self.machines]:
+            raise UsageError(f"{missing[0]} is not set up: run `ACKED_NODES={nodes} vagrant up` in {where}")
+        for name in names:
+            if not await self.power(name).is_marked():
+                raise UsageError(
+                    f"{name} in {where} was not created by Acked's Vagrantfile, so it is not used"
+                )
+            if not await self.power(name).is_on():
+                raise UsageError(f"{name} is not running: run `vagrant up` or `vagrant destroy` in {where}")
+        with files.explain_write_errors(self.ssh_config):
+            self.known_hosts.write_text(records.render_known_hosts(self.machines.values()))
+            self.ssh_config.write_text(records.render_ssh_config(self.machines.values(), self.known_hosts))
+        await together(self.log_in(name, within_s=_TRY_S) for name in names)
 
-    async def wait_for_login(self, name: str) -> None:
-        """Wait until a machine accepts logins, and set its clock to that of this host."""
-        deadline = time.monotonic() + _BOOT_S
-        ssh = [*self.inside(), "ssh", "-F", str(self.ssh_config), "-o", "BatchMode=yes", name]
+    async def reboot(self, name: str) -> None:
+        """Cut and restore a machine's power, which ends all faults."""
+        await self.power(name).cut()
+        await self.power(name).restore()
+        await self.log_in(name)
+        self.dirty_marker(name).unlink(missing_ok=True)
+
+    async def log_in(self, name: str, *, within_s: float = _BOOT_S) -> None:
+        """Wait until a machine accepts logins, check its ID, and set its clock. Raises NodeError.
+
+        This also flushes its file systems, so that a power cut does not lose the user's own files.
+        """
+        deadline, vagrant_id = time.monotonic() + within_s, self.machines[name].id
+        ssh = [*self._inside(), "ssh", "-F", str(self.ssh_config), "-o", "BatchMode=yes", name]
+        check_id = f"grep -qxF {vagrant_id} /etc/acked-machine || exit {_OTHER_MACHINE}"
         while True:
+            script = f"{check_id}; sudo date --utc --set=@{time.time():.3f} && sync"
             try:
-                set_clock = f"sudo date --utc --set=@{time.time():.3f}"
-                await command.check([*ssh, set_clock], label=repr(set_clock), silence_s=_TRY_S)
-                return
+                status, _, why = await command.run([*ssh, script], silence_s=_TRY_S)
             except NodeError as error:
-                if time.monotonic() > deadline:
-                    raise self._error(f"{name} accepted no login for {_BOOT_S:g} s: {error}") from error
+                status, why = 1, str(error)
+            if status == 0:
+                return
+            if status == _OTHER_MACHINE:
+                raise NodeError(f"the address of {name} belongs to another machine: run `vagrant up` again")
+            if time.monotonic() > deadline:
+                raise _with_consoles(f"{name} accepted no login for {within_s:g} s: {why.strip()}")
             await asyncio.sleep(_BETWEEN_TRIES_S)
 
-    async def _host_keys(self, hosts: Sequence[VagrantHost]) -> Mapping[str, Sequence[str]]:
-        """Return the public SSH host keys. If they are not known in advance, read them from the machines."""
-        if self.settings.host_key:
-            key = await asyncio.to_thread(Path(self.settings.host_key).read_text)
-            return {host.name: [key] for host in hosts}
-        host_keys = await together(self.vagrant.host_keys(host.name) for host in hosts)
-        return {host.name: keys for host, keys in zip(hosts, host_keys, strict=True)}
+    def _inside(self) -> Sequence[str]:
+        return self.private.inside() if self.private else ()
 
-    def _error(self, message: str) -> NodeError:
-        lines = [message]
-        for name in self.settings.names:
-            if tail := self.console(name):
-                lines += [f"the console of {name} ends:", *(f"  {line}" for line in tail)]
-        return NodeError("\n".join(lines))
+
+def cache() -> Path:
+    """Return the user's directory for boxes and for `working_directory`."""
+    return Path(os.environ.get("XDG_CACHE_HOME") or "~/.cache", "acked").expanduser().resolve()
+
+
+def working_directory() -> Path:
+    """Return the directory for the files of the command that has reserved the machines."""
+    return cache() / "cluster"
 
 
 def existing() -> VirtualMachines | None:
-    """Return the user's cluster, or None if there is none or its private hypervisor has exited."""
-    vms = _recorded()
-    return None if vms is None or (vms.private and not vms.private.running()) else vms
+    """Return the machines that this process or its parent has reserved, or else the user's. Raises UsageError."""
+    dotfiles = os.environ.get(_RESERVED) or records.find()
+    return VirtualMachines(Path(dotfiles)) if dotfiles else None
 
 
-def require() -> VirtualMachines:
-    """Return the user's cluster; raises UsageError if there is none."""
-    if (vms := existing()) is None:
-        raise UsageError("no virtual machines are up: run `acked cluster up --vagrant` first")
-    return vms
-
-
-def remove(on_progress: OnProgress) -> bool:
-    """Remove the user's cluster, or what is left of it. Return whether there was one. Raises NodeError."""
-    if (vms := _recorded()) is not None:
-        asyncio.run(vms.down(on_progress))
-    return vms is not None
+def is_emulated() -> bool:
+    """Return whether the machines that this command uses, or will create, have emulated processors."""
+    if vms := existing():
+        return any(machine.emulated for machine in vms.machines.values())
+    return not _probe_kvm().usable
 
 
 @contextmanager
-def lock_cluster() -> Iterator[bool]:
-    """Lock the cluster; raises UsageError if another command has the lock.
-
-    Yield False if a parent process already holds the lock, and True otherwise.
-    """
-    path = settings.cache() / "cluster.lock"
-    if os.environ.get(_RESERVED) == str(path):
-        yield False
+def reserve(nodes: int, say: Say) -> Iterator[None]:
+    """Find or create `nodes` machines, and keep other commands from using them. Raises an AckedError."""
+    if _RESERVED in os.environ:
+        yield
         return
-    with files.explain_write_errors(path):
-        path.parent.mkdir(parents=True, exist_ok=True)
-        lock = path.open("w")
-    with lock:
+    with ExitStack() as stack:
+        directory = working_directory()
+        with files.explain_write_errors(directory):
+            cache().mkdir(parents=True, exist_ok=True)
+            stack.enter_context(_locked(cache()))
+            shutil.rmtree(directory, ignore_errors=True)  # a killed command leaves it behind
+            directory.mkdir(mode=0o700)
+        stack.callback(shutil.rmtree, directory, ignore_errors=True)
+        if dotfiles := records.find():
+            stack.enter_context(_locked(dotfiles))  # a command under sudo has another cache
+            say(f"Using the virtual machines in {dotfiles.parent}.")
+            stack.callback(_reboot_dirty_machines, dotfiles, say)
+        else:
+            stack.callback(_private_hypervisor().stop)
+            dotfiles = _create(nodes, say)
+        asyncio.run(VirtualMachines(dotfiles).adopt(nodes))
+        os.environ[_RESERVED] = str(dotfiles)
+        stack.callback(os.environ.pop, _RESERVED)
+        yield
+
+
+@contextmanager
+def _locked(directory: Path) -> Iterator[None]:
+    descriptor = os.open(directory, os.O_RDONLY)
+    try:
         try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError as error:
             raise UsageError("another command is using the virtual machines: wait until it ends") from error
-        os.environ[_RESERVED] = str(path)
+        yield
+    finally:
+        os.close(descriptor)
+
+
+def _reboot_dirty_machines(dotfiles: Path, say: Say) -> None:
+    for name in sorted(marker.stem for marker in working_directory().glob("*.dirty")):
+        say(f"Rebooting {name}, because a run did not clean it up.")
         try:
-            yield True
-        finally:
-            del os.environ[_RESERVED]
+            asyncio.run(VirtualMachines(dotfiles).reboot(name))
+        except AckedError as error:
+            say(f"{name} was not rebooted: {error}. Run `vagrant reload` in {dotfiles.parent}.")
 
 
-def _recorded() -> VirtualMachines | None:
-    directory = settings.cluster_directory()
-    config = settings.load(directory)
-    return None if config is None else VirtualMachines(config, directory)
+def _create(nodes: int, say: Say) -> Path:
+    """Start temporary machines in the working directory, and return their `.vagrant` directory."""
+    if os.geteuid() != 0:
+        raise UsageError(f"{NO_MACHINES}, or run this command as root, which creates temporary machines")
+    began_s, directory = time.monotonic(), working_directory()
+    _require_programs()
+    say(_probe_kvm().why)
+    environment = _QUIET | {
+        "VAGRANT_CWD": str(PROJECT),
+        "VAGRANT_DOTFILE_PATH": str(directory / ".vagrant"),
+        "ACKED_NODES": str(nodes),
+        "ACKED_BOX": os.environ.get("ACKED_BOX")
+        or _build_box(say),  # the private network has no internet access
+        "ACKED_EMULATE": str(int(not _probe_kvm().usable)),
+        "ACKED_CONSOLES": str(directory),
+    }
+    say(f"Starting {nodes} virtual machines. Acked removes them when this command ends.")
+    (private := _private_hypervisor()).start()
+    argv = [*private.inside(), "vagrant", "up", "--provider", "libvirt"]
+    try:
+        asyncio.run(command.check(argv, label="vagrant up", silence_s=_SILENCE_S, env=environment))
+    except NodeError as error:
+        raise _with_consoles(str(error)) from error
+    say(f"The machines are up after {time.monotonic() - began_s:.0f} s.")
+    return directory / ".vagrant"
+
+
+def _private_hypervisor() -> PrivateHypervisor:
+    return PrivateHypervisor(working_directory() / "hypervisor")
+
+
+def _probe_kvm() -> kvm.Kvm:
+    try:
+        return kvm.probe()
+    except ValueError as error:
+        raise UsageError(str(error)) from error
+
+
+def _require_programs() -> None:
+    path = search_path()
+    lines = [] if shutil.which("vagrant", path=path) else [_NO_VAGRANT]
+    if missing := [package for name, package in _PACKAGES.items() if not shutil.which(name, path=path)]:
+        lines.append(f"virtual machines need more programs: apt-get install {' '.join(missing)}")
+    if lines:
+        raise MissingError("\n".join(lines))
+    argv = ["vagrant", "plugin", "list"]
+    plugins = asyncio.run(command.check(argv, label=" ".join(argv), silence_s=_BOOT_S, env=_QUIET))
+    if "vagrant-libvirt" not in plugins:
+        raise MissingError(_NO_PLUGIN)
+
+
+def _build_box(say: Say) -> str:
+    """Return the path of Acked's own box, which takes minutes to build the first time. Raises MissingError."""
+    packages = os.environ.get("ACKED_PACKAGES", "").split()
+    argv = ["bash", str(PROJECT / "box" / "build"), str(cache() / "boxes"), *packages]
+    status, stdout, stderr = asyncio.run(command.run(argv, silence_s=_SILENCE_S, on_line=say))
+    if status != 0:
+        raise MissingError(
+            "\n".join(stderr.strip().splitlines()[-8:]) or f"building the box failed with status {status}"
+        )
+    return last_line(stdout.encode())
+
+
+def _with_consoles(message: str) -> NodeError:
+    """Return an error that ends with the last lines of each temporary machine's console."""
+    lines = [message]
+    for console in sorted(working_directory().glob("n*.log")):
+        tail = [f"  {line}" for line in console.read_text(errors="replace").splitlines() if line.strip()]
+        lines += [f"the console of {console.stem} ends:", *tail[-_TAIL_LINES:]] if tail else []
+    return NodeError("\n".join(lines))

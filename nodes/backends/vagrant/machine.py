@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any
 
 from harness.api.capabilities import DiskFault, DiskProbe, FaultyDisk, StallsFlushes
-from harness.api.machine import CLIENTS, ClusterConfig
+from harness.api.machine import ClusterConfig
 from harness.errors import NodeError, UsageError
 from nodes.agent.host import MachineFacts, MachineSpec
 from nodes.backends.ssh.cluster import SshCluster, SshMachine
@@ -31,7 +31,7 @@ class VagrantMachine(SshMachine):
         self._vms = vms
         self._network = network
         self._injectors = self.host.injectors
-        self._off = False
+        self.off = False
         self._caching = False
         self._pending_wipes = 0
         self._earlier_counts = Counter[str]()
@@ -41,22 +41,22 @@ class VagrantMachine(SshMachine):
         return await super().create(spec, blank=blank)
 
     async def cut_power(self) -> None:
-        if self._off:
+        if self.off:
             return
         async with self._without_stalls(outage=True):
             await self._before_outage()
-            self._off = True
-        await self._vms.power.cut(self.name)
+            self.off = True
+        await self._vms.power(self.name).cut()
         await self.channel.detach()
         self.processes.abandon()
         self._drifts.clear()
         await self._network.host_down(self.name)
 
     async def restore_power(self) -> None:
-        if not self._off:
+        if not self.off:
             return
-        await self._vms.power.restore(self.name)
-        await self._vms.wait_for_login(self.name)
+        await self._vms.power(self.name).restore()
+        await self._vms.log_in(self.name)
         await self.channel.open()
         try:
             await self.create(self._spec, blank=self._pending_wipes > 0)
@@ -64,56 +64,56 @@ class VagrantMachine(SshMachine):
             await self.channel.detach()  # the next attempt opens the channel again
             raise
         self._pending_wipes = 0
-        self._off = False
+        self.off = False
         await self._network.host_up(self.name)
 
     async def powered(self) -> bool:
-        return not self._off and await self._vms.power.powered(self.name)
+        return not self.off and await self._vms.power(self.name).is_on()
 
     async def alive(self) -> Collection[int]:
-        return frozenset() if self._off else await super().alive()
+        return frozenset() if self.off else await super().alive()
 
     async def terminate(self, name: str = "", *, by: int = signal.SIGTERM) -> None:
-        if not self._off:
+        if not self.off:
             await super().terminate(name, by=by)
 
     async def find_processes(self, name: str, *, kill: bool = False) -> Collection[int]:
-        return frozenset() if self._off else await super().find_processes(name, kill=kill)
+        return frozenset() if self.off else await super().find_processes(name, kill=kill)
 
     async def kill(self) -> Collection[int]:
-        return frozenset() if self._off else await super().kill()
+        return frozenset() if self.off else await super().kill()
 
     async def pause(self) -> None:
-        if not self._off:
+        if not self.off:
             await super().pause()
 
     async def resume(self) -> None:
-        if not self._off:
+        if not self.off:
             await super().resume()
 
     async def stopped(self) -> bool:
-        return not self._off and await super().stopped()
+        return not self.off and await super().stopped()
 
     async def set_drift(self, key: str, ppm: int) -> None:
-        if not (self._off and ppm == 0):
+        if not (self.off and ppm == 0):
             await super().set_drift(key, ppm)
 
     async def wipe(self) -> None:
-        if self._off:
+        if self.off:
             self._before_wipe()
             self._pending_wipes += 1
         else:
             await super().wipe()
 
     async def disk_identity(self) -> str:
-        return f"a blank disk, number {self._pending_wipes}" if self._off else await super().disk_identity()
+        return f"a blank disk, number {self._pending_wipes}" if self.off else await super().disk_identity()
 
     async def rot(self, bits: int) -> int:
         self._require_power()
         return await super().rot(bits)
 
     async def stall_flushes(self, key: str) -> None:
-        if not self._off:
+        if not self.off:
             await super().stall_flushes(key)
 
     async def break_disk(self, key: str, fault: DiskFault, *, amount: int = 0) -> None:
@@ -123,7 +123,7 @@ class VagrantMachine(SshMachine):
 
     async def heal_disk(self, key: str) -> bool:
         async with self._without_stalls():
-            return self._off or await self._injectors.heal_disk(key)
+            return self.off or await self._injectors.heal_disk(key)
 
     async def disk_fault_counts(self) -> Mapping[DiskFault, int]:
         total = self._earlier_counts + await self._effect_counts()
@@ -143,10 +143,10 @@ class VagrantMachine(SshMachine):
             return await self._injectors.repair_disk()
 
     async def _effect_counts(self) -> Counter[str]:
-        return Counter({} if self._off else await self._injectors.disk_fault_counts())
+        return Counter({} if self.off else await self._injectors.disk_fault_counts())
 
     def _require_power(self) -> None:
-        if self._off:
+        if self.off:
             raise NodeError(f"{self.name} has no power")
 
     async def _before_outage(self) -> None:
@@ -165,34 +165,34 @@ class VagrantMachine(SshMachine):
 class VagrantCluster(SshCluster):
     """A run's cluster on virtual machines that exist already.
 
-    Before the run, a machine is reset if the previous run did not clean it up, or if its agent does not start.
+    Before the run, a machine is rebooted if the previous run did not clean it up, or if its agent does not start.
     """
 
     backend = "vagrant"
 
-    def __init__(self, config: ClusterConfig, vms: VirtualMachines) -> None:
+    def __init__(self, config: ClusterConfig, vms: VirtualMachines, patience_s: float) -> None:
         if config.ip != 4:
             raise UsageError("virtual machines have only IPv4 addresses: use ip: 4")
         super().__init__(config, vms.hosts, partial(VagrantMachine, vms=vms, network=self))
-        self.patience_s = vms.settings.patience_s
+        self.patience_s = patience_s
         self._vms = vms
         for capability in (FaultyDisk, StallsFlushes):
             del self.missing[capability.__name__]
 
     async def reach(self, source: str, target: str, *, timeout_s: float = 0.5) -> bool:
-        if source != CLIENTS and not await self.machines[source].powered():
+        if isinstance(machine := self.machines.get(source), VagrantMachine) and machine.off:
             return False
         return await super().reach(source, target, timeout_s=timeout_s)
 
     async def _open(self, machine: SshMachine) -> None:
         marker = self._vms.dirty_marker(machine.name)
-        if not marker.exists() and await self._vms.power.powered(machine.name):
+        if not marker.exists() and await self._vms.power(machine.name).is_on():
             marker.touch()
             try:
                 return await super()._open(machine)
             except NodeError:
                 await machine.channel.detach()
-        await self._vms.reset(machine.name)
+        await self._vms.reboot(machine.name)
         marker.touch()
         return await super()._open(machine)
 

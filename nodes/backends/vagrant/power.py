@@ -1,68 +1,74 @@
-"""Controls the power and the snapshots of virtual machines.
+"""Controls the power of virtual machines through their hypervisor, because Vagrant takes seconds per command."""
 
-With the libvirt provider, Acked calls virsh, which takes a fraction of a second. With other providers, it calls
-Vagrant, which takes seconds.
-"""
-
-from collections.abc import Callable, Sequence
-from typing import Protocol
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
 
 from nodes.backends.vagrant import command
 from nodes.backends.vagrant.hypervisor import URI
+from nodes.backends.vagrant.records import MachineRecord
 
-FRESH = "acked-fresh"
-"""The name of the snapshot that is taken when a cluster is first started."""
+MARK = "Acked may cut the power of this machine and erase its data disk."
+"""The description with which the Vagrantfile creates each machine."""
 
 _CALL_S = 120.0
 
 
-class Power(Protocol):
-    """Power and snapshot operations on virtual machines. Every method raises NodeError if it fails."""
+class _Commands(NamedTuple):
+    """The commands of one hypervisor, in which ID stands for the machine. `state` prints `running` if it is on."""
 
-    async def cut(self, name: str) -> None:
-        """Cut a machine's power, which may lose unflushed data. Idempotent."""
-
-    async def restore(self, name: str) -> None:
-        """Switch a machine on. Idempotent."""
-
-    async def powered(self, name: str) -> bool:
-        """Return whether a machine is on."""
-
-    async def snapshot(self, name: str) -> None:
-        """Save a machine's memory and disks, replacing the previous snapshot."""
-
-    async def revert(self, name: str) -> None:
-        """Revert a machine to its snapshot, and leave it running."""
+    program: str
+    describe: str
+    state: str
+    running: str
+    cut: str
+    start: str
 
 
-class Libvirt:
-    """Implements `Power` with virsh. `inside` returns a command prefix that enters libvirt's namespaces."""
+_HYPERVISORS: Mapping[str, _Commands] = {
+    "libvirt": _Commands(
+        program=f"virsh --quiet --connect {URI}",
+        describe="desc ID",
+        state="domstate ID",
+        running="running",
+        cut="destroy ID",
+        start="start ID",
+    ),
+    "virtualbox": _Commands(
+        program="VBoxManage",
+        describe="showvminfo ID --machinereadable",
+        state="showvminfo ID --machinereadable",
+        running='VMState="running"',
+        cut="controlvm ID poweroff",
+        start="startvm ID --type headless",
+    ),
+}
 
-    def __init__(self, inside: Callable[[], Sequence[str]]) -> None:
-        self._inside = inside
 
-    async def cut(self, name: str) -> None:
-        if await self.powered(name):
-            await self._virsh("destroy", name)
+class Power:
+    """The power of one machine. `prefix` starts each command. Every method raises NodeError if it fails."""
 
-    async def restore(self, name: str) -> None:
-        if not await self.powered(name):
-            await self._virsh("start", name)
+    def __init__(self, machine: MachineRecord, prefix: Sequence[str]) -> None:
+        self._machine, self._prefix, self._commands = machine, prefix, _HYPERVISORS[machine.provider]
 
-    async def powered(self, name: str) -> bool:
-        state = (await self._virsh("domstate", name)).strip()
-        return state not in ("shut off", "crashed")
+    async def is_marked(self) -> bool:
+        """Return whether Acked's Vagrantfile has created the machine."""
+        return MARK in await self._call(self._commands.describe)
 
-    async def snapshot(self, name: str) -> None:
-        if FRESH in (await self._virsh("snapshot-list", name, "--name")).split():
-            await self._virsh("snapshot-delete", name, FRESH)
-        await self._virsh("snapshot-create-as", name, FRESH)
+    async def is_on(self) -> bool:
+        return self._commands.running in (await self._call(self._commands.state)).splitlines()
 
-    async def revert(self, name: str) -> None:
-        await self._virsh("snapshot-revert", name, FRESH, "--running", "--force")
+    async def cut(self) -> None:
+        """Cut the power, which may lose unflushed data. Idempotent."""
+        if await self.is_on():
+            await self._call(self._commands.cut)
 
-    async def _virsh(self, verb: str, name: str, *arguments: str) -> str:
-        argv = [*self._inside(), "virsh", "--quiet", "--connect", URI, verb, f"acked_{name}", *arguments]
-        return await command.check(
-            argv, label=f"{name}: virsh {verb}", silence_s=_CALL_S, env={"LC_ALL": "C"}
-        )
+    async def restore(self) -> None:
+        """Switch the machine on. Idempotent."""
+        if not await self.is_on():
+            await self._call(self._commands.start)
+
+    async def _call(self, template: str) -> str:
+        program, name = self._commands.program.split(), self._machine.name
+        arguments = [self._machine.id if word == "ID" else word for word in template.split()]
+        argv, label = [*self._prefix, *program, *arguments], f"{name}: {program[0]} {arguments[0]}"
+        return await command.check(argv, label=label, silence_s=_CALL_S, env={"LC_ALL": "C"})

@@ -41,7 +41,7 @@ def cluster(
 ) -> Iterator[VagrantCluster]:
     async def up() -> VagrantCluster:
         made = VagrantCluster(
-            ClusterConfig(names=("n1", "n2"), directory=tmp_path_factory.mktemp("run")), vms
+            ClusterConfig(names=("n1", "n2"), directory=tmp_path_factory.mktemp("run")), vms, patience_s=240
         )
         await made.up()
         return made

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from nodes.backends.vagrant.lifecycle import VirtualMachines
-from nodes.backends.vagrant.settings import PROJECT
+from nodes.backends.vagrant.records import PROJECT
 
 RUN_S = 1800.0
 
@@ -42,19 +42,25 @@ def test_the_store_passes_under_the_faults_of_virtual_machines(tmp_path: Path, f
 
 def test_one_scenario_passes_on_all_backends(tmp_path: Path, vms: VirtualMachines) -> None:
     backends = [f"--backend={backend}" for backend in ("sim", "local", "ssh", "vagrant")]
-    options = ("--jobs=1", *backends, "--nodes-file", vms.directory / "nodes.yaml")
+    hosts = [{"host": host.host, "address": host.address} for host in vms.hosts.hosts]
+    files = {"ssh_config": str(vms.ssh_config), "known_hosts": str(vms.known_hosts)}
+    (tmp_path / "nodes.yaml").write_text(
+        json.dumps({"sudo": True, "patience_s": 120, "hosts": hosts, **files})
+    )
+    options = ("--jobs=1", *backends, "--nodes-file", "nodes.yaml")
     result = acked("verify", PROJECT / "side-by-side.yaml", *options, cwd=tmp_path)
     assert [each["example"]["verdict"] for each in result["test_cases"]] == ["passed"] * 4
 
 
-def test_dirty_machines_are_reset_before_the_next_run(tmp_path: Path, vms: VirtualMachines) -> None:
+def test_dirty_machines_are_rebooted_before_the_next_run(tmp_path: Path, vms: VirtualMachines) -> None:
     def ssh(name: str, script: str) -> int:
         return subprocess.run(["ssh", "-F", vms.ssh_config, name, script], check=False).returncode
 
-    assert ssh("n1", "sudo rm /usr/bin/python3") == 0
-    assert ssh("n2", "touch litter") == ssh("n3", "touch litter") == 0
+    for name in ("n2", "n3"):
+        assert ssh(name, "touch /dev/shm/litter mine; sync") == 0
     vms.dirty_marker("n2").touch()  # as a killed run leaves it
     (tmp_path / "calm.yaml").write_text("{name: calm, mode: sync, backend: vagrant, time_limit_s: 2}")
     assert acked("run", "calm.yaml", cwd=tmp_path)["verdict"] == "passed"
-    assert [ssh(name, "test -e litter") for name in ("n2", "n3")] == [1, 0], "only a dirty machine is reset"
-    assert not any(vms.dirty_marker(name).exists() for name in vms.settings.names)
+    assert [ssh(name, "test -e /dev/shm/litter") for name in ("n2", "n3")] == [1, 0]
+    assert ssh("n2", "test -e mine") == 0
+    assert not any(vms.dirty_marker(name).exists() for name in vms.machines)

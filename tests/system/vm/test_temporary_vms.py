@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from nodes.backends.vagrant import lifecycle, settings
+from nodes.backends.vagrant import lifecycle
 
 HOST = """
 ip -brief link; findmnt --raw --output TARGET; find /etc/libvirt /var/lib/libvirt
@@ -37,7 +37,7 @@ def test_a_signal_while_the_machines_boot_leaves_none(tmp_path: Path, ending: si
 
         def booting() -> bool:
             assert command.poll() is None
-            consoles = list(settings.cluster_directory().glob("consoles/*.log"))
+            consoles = list(lifecycle.working_directory().glob("n*.log"))
             return bool(consoles) and all(each.stat().st_mtime > began for each in consoles)
 
         try:
@@ -50,4 +50,4 @@ def test_a_signal_while_the_machines_boot_leaves_none(tmp_path: Path, ending: si
     wait_until(lambda: host() == before, "the host to be as before")
     assert lifecycle.existing() is None
     if ending is signal.SIGINT:
-        assert (command.returncode, settings.cluster_directory().exists()) == (130, False)
+        assert (command.returncode, lifecycle.working_directory().exists()) == (130, False)

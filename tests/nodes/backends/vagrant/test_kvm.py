@@ -4,7 +4,7 @@ import struct
 
 import pytest
 
-from nodes.backends.vagrant.backend import GuestRun, boot_sector, probe, verdict
+from nodes.backends.vagrant.project.kvm import GuestRun, boot_sector, probe, verdict
 
 
 def test_a_kvm_that_is_quicker_than_emulation_is_used() -> None:
@@ -40,6 +40,15 @@ def test_without_the_device_processors_are_emulated(monkeypatch: pytest.MonkeyPa
     found = probe.__wrapped__()
     assert not found.usable
     assert "/dev/kvm" in found.why
+
+
+def test_the_user_can_override_the_test(monkeypatch: pytest.MonkeyPatch) -> None:
+    for choice, usable in (("0", True), ("1", False)):
+        monkeypatch.setenv("ACKED_EMULATE", choice)
+        assert probe.__wrapped__().usable is usable
+    monkeypatch.setenv("ACKED_EMULATE", "yes")
+    with pytest.raises(ValueError, match="ACKED_EMULATE"):
+        probe.__wrapped__()
 
 
 def test_the_guest_is_a_boot_sector_with_the_requested_counts() -> None:

@@ -16,7 +16,7 @@ from nodes.backends.process_output import ProcessTable
 from nodes.backends.ssh.network import HostNetwork
 from nodes.backends.vagrant.lifecycle import VirtualMachines
 from nodes.backends.vagrant.machine import VagrantMachine
-from nodes.backends.vagrant.power import Libvirt
+from nodes.backends.vagrant.power import Power
 
 SPEC = MachineSpec(
     name="n1", address="10.0.0.1", probe_port=1, everyone=[], clients="", device="/dev/vdb", log_limit_mb=1
@@ -47,7 +47,7 @@ def machine() -> VagrantMachine:
         create_autospec(VirtualMachines, instance=True),
         create_autospec(HostNetwork, instance=True),
     )
-    vms.power = create_autospec(Libvirt, instance=True)
+    vms.power.return_value = create_autospec(Power, instance=True)
     return VagrantMachine(config, Channel(), ProcessTable("n1", config), "python3", vms=vms, network=network)
 
 

@@ -1,80 +1,65 @@
 """The Vagrantfile and the scripts beside it, as far as they go without virtual machines."""
 
+import json
 import shutil
 import subprocess
-from collections.abc import Callable, Mapping
 from pathlib import Path
 
 import pytest
 
-from nodes.backends.vagrant.settings import PROJECT, Provider, VagrantSettings
+from nodes.backends.vagrant.power import MARK
+from nodes.backends.vagrant.records import PROJECT
 
 pytestmark = pytest.mark.needs("vagrant")
 
-Validate = Callable[..., subprocess.CompletedProcess[str]]
 
-
-@pytest.fixture
-def vagrant(tmp_path: Path) -> Validate:
-    """Run `vagrant validate` with variables of the environment."""
-    program = shutil.which("vagrant")
-
-    def validate(variables: Mapping[str, str], *verb: str) -> subprocess.CompletedProcess[str]:
-        environment = {
-            "PATH": "/usr/sbin:/usr/bin:/sbin:/bin",
-            "VAGRANT_HOME": str(tmp_path / "home"),
-            **variables,
-        }
-        return subprocess.run(
-            [program, *(verb or ["validate"])],
-            capture_output=True,
-            check=False,
-            env=environment,
-            text=True,
-            cwd=tmp_path,
-        )
-
-    return validate
+def vagrant(directory: Path, *arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
+    environment = {
+        "PATH": "/usr/sbin:/usr/bin:/sbin:/bin",
+        "VAGRANT_HOME": str(directory / "home"),
+        "VAGRANT_CWD": str(PROJECT),
+        "VAGRANT_DOTFILE_PATH": str(directory / ".vagrant"),
+        "VAGRANT_CHECKPOINT_DISABLE": "1",
+        **variables,
+    }
+    argv = [shutil.which("vagrant"), *arguments]
+    return subprocess.run(argv, capture_output=True, check=False, env=environment, text=True, cwd=directory)
 
 
 @pytest.mark.parametrize(
-    "made",
-    [
-        VagrantSettings(nodes=3, provider=Provider.LIBVIRT, box="a/box"),
-        VagrantSettings(nodes=5, provider=Provider.LIBVIRT, box="https://example.org/a.box", data_disk=True),
-        VagrantSettings(nodes=7, provider=Provider.LIBVIRT, box="a/box", emulate=True, memory_mib=256),
-        VagrantSettings(nodes=9, provider=Provider.LIBVIRT, box="bento/debian-12"),
-    ],
+    "variables",
+    [{}, {"ACKED_NODES": "5", "ACKED_BOX": "https://example.org/a.box", "ACKED_EMULATE": "1"}],
+    ids=["defaults", "changed"],
 )
-def test_the_vagrantfile_is_valid(made: VagrantSettings, vagrant: Validate, tmp_path: Path) -> None:
-    done = vagrant(made.environment(tmp_path))
+def test_the_vagrantfile_is_valid(variables: dict[str, str], tmp_path: Path) -> None:
+    done = vagrant(tmp_path, "validate", **variables)
     assert done.returncode == 0, done.stderr
 
 
-@pytest.mark.parametrize("number", ["0", "100", "three"])
-def test_a_wrong_number_of_machines_is_refused(number: str, vagrant: Validate, tmp_path: Path) -> None:
-    made = VagrantSettings(nodes=3, provider=Provider.LIBVIRT, box="a/box")
-    done = vagrant({**made.environment(tmp_path), "ACKED_NODES": number})
+@pytest.mark.parametrize(("name", "value"), [("NODES", "0"), ("NODES", "100"), ("EMULATE", "yes")])
+def test_an_invalid_setting_is_refused(name: str, value: str, tmp_path: Path) -> None:
+    done = vagrant(tmp_path, "validate", **{f"ACKED_{name}": value})
     assert done.returncode != 0
-    assert number in done.stderr
+    assert f"ACKED_{name}={value}" in done.stderr
 
 
-@pytest.mark.parametrize(("provider", "advice"), [("libvirt", "box/build"), ("virtualbox", "set ACKED_BOX")])
-def test_plain_vagrant_up_says_how_to_get_a_box(
-    provider: str, advice: str, vagrant: Validate, tmp_path: Path
+@pytest.mark.parametrize(("providers", "box"), [(["libvirt"], None), (["virtualbox"], "own"), (None, "own")])
+def test_the_own_box_is_used_if_the_registry_has_none_for_libvirt(
+    providers: list[str] | None, box: str | None, tmp_path: Path
 ) -> None:
-    done = vagrant(
-        {
-            "VAGRANT_CWD": str(PROJECT),
-            "XDG_CACHE_HOME": str(tmp_path),
-            "VAGRANT_DOTFILE_PATH": str(tmp_path / "dot"),
-        },
-        "up",
-        "--provider",
-        provider,
-    )
-    assert done.returncode != 0
-    assert advice in done.stderr
+    project, registry = tmp_path / "project", tmp_path / "registry"
+    shutil.copytree(PROJECT, project)
+    (project / "box" / "build").write_text("echo building; echo own")
+    for name in ("cloud-image/debian-12", "debian/bookworm64") if providers else ():
+        (registry / name).parent.mkdir(parents=True)
+        (registry / name).write_text(json.dumps({"versions": [{"providers": [{"name": providers[0]}]}]}))
+    variables = {"VAGRANT_CWD": str(project), "VAGRANT_SERVER_URL": registry.as_uri(), "ACKED_EMULATE": "1"}
+    vagrant(tmp_path, "up", "no-such-machine", **variables)
+    assert json.loads((tmp_path / ".vagrant" / "acked.json").read_text()).get("BOX") == box
+
+
+def test_acked_and_the_vagrantfile_agree_on_the_mark() -> None:
+    assert f'"{MARK}"' in (PROJECT / "Vagrantfile").read_text()
 
 
 @pytest.mark.parametrize("script", ["provision", "box/build", "box/set-up", "box/files/etc/acked/boot"])

@@ -1,0 +1,86 @@
+"""What `acked verify` plans for virtual machines."""
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from harness.cli import batches, command_line
+from harness.history.record.recording import Recording
+from harness.run.lifecycle import perform
+from harness.scenario import scenario_file
+from harness.scenario.scenario import Scenario
+from harness.verdict import ExitCode, Verdict
+from nodes.backends.vagrant.backend import VagrantBackend
+from nodes.backends.vagrant.records import PROJECT
+
+
+def test_the_matrix_is_reduced_only_for_emulated_machines(host: Any) -> None:
+    reduced = VagrantBackend().default_matrix()  # there are no machines yet, and this host has no KVM
+    assert (reduced.modes, len(reduced.fault_scenarios)) == (("async", "semi_sync", "sync"), 6)
+    host.vagrant_up(emulated=False)
+    assert VagrantBackend().default_matrix().modes == VagrantBackend().default_matrix().fault_scenarios == ()
+
+
+def test_verify_prints_its_plan_before_it_starts_machines(
+    host: Any, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    host.vagrant_up(1, emulated=True)
+
+    def plan(*options: str) -> str:
+        argv = ["verify", "--backend", "vagrant", "--results", str(tmp_path / "runs"), *options]
+        assert command_line.main(argv) == ExitCode.USAGE, "one machine is too few"
+        return "".join(capsys.readouterr())
+
+    assert all(part in plan() for part in ("21 runs", "Without KVM", "all-lose-power", "flush-fails"))
+    assert "7 runs" in plan("--mode", "quorum")
+    assert "3 runs" in plan("--fault", "pause:primary")
+    assert "Without KVM" not in plan("--mode", "quorum", "--scenario", "none")
+
+
+def test_on_emulated_machines_a_configuration_meets_every_failure_and_its_clients_wait_longer(
+    host: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    host.vagrant_up(emulated=True)
+    (file := tmp_path / "postgresql.conf").write_text("fsync = on\n")
+    calls: list[tuple[Any, ...]] = []
+    monkeypatch.setattr(batches, "ask_server", lambda *_: ())
+    monkeypatch.setattr(batches, "execute", lambda *arguments: calls.append(arguments))
+
+    def plan(backend: str, *options: str) -> dict[str | None, Scenario]:
+        command_line.main(["verify", *(f"--backend={each}" for each in backend.split()), *options])
+        return {run.fault: run.scenario for run in calls[-1][0].suite.runs}
+
+    assert {each.operation_timeout_s for each in plan("vagrant").values()} == {1, 10}, (
+        "the probe waits longer"
+    )
+    assert plan("vagrant")["primary-destroyed"].settings == {"lease_ms": 4800, "election_ms": 6400}
+    assert plan("vagrant", "--set", "settings.lease_ms=500")["primary-destroyed"].settings == {
+        "lease_ms": 500
+    }
+    assert plan("local")["primary-destroyed"].settings == {}
+    postgresql = ("--system", "postgresql", "--config", str(file))
+    test_cases = plan("vagrant", *postgresql)
+    assert (
+        test_cases["flush-pending"].operation_timeout_s
+        == test_cases["primary-destroyed"].operation_timeout_s
+        == 5
+    )
+    assert not any("modes" in line or "Without KVM" in line for line in calls[-1][2].outline)
+    (pause,) = plan("vagrant", *postgresql, "--fault", "pause:primary")["pause"].faults
+    assert pause.for_s is not None and pause.for_s > 5
+    assert (
+        plan("vagrant", *postgresql, "--set", "operation_timeout_s=2")[
+            "primary-destroyed"
+        ].operation_timeout_s
+        == 2
+    )
+    test_cases = plan("ssh vagrant", *postgresql)
+    assert test_cases["primary-destroyed"].operation_timeout_s == 5
+    assert "flush-pending" not in test_cases, "the disks of hosts cannot fail"
+
+
+def test_the_side_by_side_scenario_passes_in_simulation(tmp_path: Path) -> None:
+    scenario = replace(scenario_file.load(PROJECT / "side-by-side.yaml"), backend="sim")
+    assert perform(Recording(tmp_path, scenario)).verdict is Verdict.PASSED

@@ -1,0 +1,128 @@
+"""Which machines a command uses, and in which state it leaves them."""
+
+import os
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from harness.errors import MissingError, NodeError, UsageError
+from nodes.backends.vagrant import lifecycle, records
+from nodes.backends.vagrant.backend import VagrantBackend
+
+
+def contents(directory: Path) -> dict[Path, tuple[int, int]]:
+    return {path: (path.stat().st_mtime_ns, path.stat().st_uid) for path in directory.rglob("*")}
+
+
+@pytest.mark.parametrize("provider", ["libvirt", "virtualbox"])
+def test_running_machines_are_used_and_left_as_they_are(host, provider):
+    host.vagrant_up(provider=provider)
+    before = contents(host.dotfiles)
+    with VagrantBackend().provision(2, print), VagrantBackend().provision(2, print):  # the second is a run
+        assert [machine.device for machine in lifecycle.existing().hosts.hosts] == [lifecycle.DATA_DISK] * 3
+    assert sorted(host.changes()) == ["clock id-n1", "clock id-n2"]
+    assert contents(host.dotfiles) == before
+    assert not lifecycle.working_directory().exists()
+
+
+@pytest.mark.parametrize(
+    ("provider", "reboot"), [("libvirt", ["destroy", "start"]), ("virtualbox", ["controlvm", "startvm"])]
+)
+def test_a_machine_that_an_interrupted_run_left_dirty_is_rebooted(host, provider, reboot):
+    host.vagrant_up(provider=provider)
+    with pytest.raises(KeyboardInterrupt), VagrantBackend().provision(3, print):
+        lifecycle.existing().dirty_marker("n2").touch()
+        raise KeyboardInterrupt
+    assert host.changes()[3:] == [f"{verb} id-n2" for verb in (*reboot, "clock")]
+    assert (host.guests / "id-n2" / "state").read_text() == "running\n"
+
+
+@pytest.mark.parametrize(
+    ("file", "text", "error", "why"),
+    [
+        ("guests/id-n1/description", "my database", UsageError, "not created by Acked's Vagrantfile"),
+        ("guests/id-n1/state", "shut off", UsageError, "n1 is not running"),
+        ("guests/id-n1/acked-machine", "id-n2", NodeError, "belongs to another machine"),
+        ("vagrant/.vagrant/machines/n1/libvirt/id", "id-other", UsageError, "has been replaced"),
+        ("vagrant/.vagrant/machines/n1/libvirt/acked.json", "{", UsageError, "acked.json: "),
+    ],
+)
+def test_a_machine_that_may_not_be_ours_is_not_touched(host, file, text, error, why):
+    host.vagrant_up(1)
+    Path(file).write_text(text)
+    with pytest.raises(error, match=why), VagrantBackend().provision(1, print):
+        pass
+    assert host.changes() == []
+
+
+def test_the_machines_of_another_vagrantfile_are_ignored(host):
+    host.vagrant_up()
+    (host.dotfiles / "acked.json").unlink()
+    assert lifecycle.existing() is None
+
+
+def test_too_few_machines_are_reported_with_the_command_that_adds_some(host):
+    host.vagrant_up(3)
+    with pytest.raises(UsageError, match="ACKED_NODES=5 vagrant up"), VagrantBackend().provision(5, print):
+        pass
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [{"host": "a\nProxyCommand x"}, {"host": "a\n"}, {"keys": ['/a"\nProxyCommand x']}, {"id": "a; reboot"}],
+)
+def test_a_record_cannot_make_root_run_a_command(host, changes):
+    host.vagrant_up(1, **changes)
+    with pytest.raises(UsageError, match="matching regex"):
+        lifecycle.existing()
+
+
+@pytest.mark.parametrize("cache", ["", "of root"])
+def test_one_command_at_a_time_has_the_machines(host, monkeypatch, tmp_path, cache):
+    host.vagrant_up()
+    with VagrantBackend().provision(3, print), monkeypatch.context() as stranger:
+        stranger.delenv("ACKED_VAGRANT_RESERVED")
+        stranger.setenv("XDG_CACHE_HOME", str(tmp_path / cache))
+        with pytest.raises(UsageError, match="another command"), VagrantBackend().provision(3, print):
+            pass
+
+
+def test_without_machines_an_ordinary_user_is_told_to_start_them(host, monkeypatch):
+    monkeypatch.setattr(os, "geteuid", lambda: 1000)
+    with pytest.raises(UsageError, match="run `vagrant up` in"), VagrantBackend().provision(3, print):
+        pass
+
+
+def test_all_missing_programs_for_temporary_machines_are_named_at_once(host, monkeypatch):
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    missing = r"(?s)hashicorp\.com/vagrant/install.*libvirt-daemon-system qemu-utils"
+    with pytest.raises(MissingError, match=missing), VagrantBackend().provision(3, print):
+        pass
+
+
+def test_vagrant_itself_is_asked_for_the_libvirt_plugin(host, monkeypatch):
+    for name in ("libvirtd", "qemu-img", "qemu-system-x86_64", "dnsmasq", "iptables"):
+        host.install(name, "")
+    host.install("vagrant", "echo No plugins installed.")
+    host.install("id", "echo 1000")  # an ordinary user's script installs nothing
+    script = Path(__file__).parents[4] / ".ci" / "host"
+    assert (
+        "vagrant-libvirt"
+        in subprocess.run([script, "vm"], capture_output=True, check=False, text=True).stderr
+    )
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    with pytest.raises(MissingError, match="plugin install"), VagrantBackend().provision(3, print):
+        pass
+
+
+@pytest.mark.needs("ssh")
+def test_openssh_accepts_the_written_configuration_and_checks_host_keys(host, tmp_path):
+    host.vagrant_up(1, host="127.0.0.1", port=2200)
+    (host.programs / "ssh").unlink()
+    machines, known_hosts = records.read(host.dotfiles), tmp_path / "known hosts"
+    Path("config").write_text(records.render_ssh_config(machines, known_hosts))
+    effective = subprocess.check_output(["ssh", "-G", "-F", "config", "n1"], text=True).splitlines()
+    expected = {"port 2200", "identityfile /my keys/a", "stricthostkeychecking true"}
+    assert {*expected, f"userknownhostsfile {known_hosts}"} <= set(effective)
+    assert records.render_known_hosts(machines) == "[127.0.0.1]:2200 ssh-ed25519 AAAA\n"

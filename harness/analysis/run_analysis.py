@@ -72,7 +72,12 @@ def analyze(recording: Recording, *, limits: Limits | None = None, live: bool = 
                 alarms = log_patterns.find_warnings(run, recording.directory, recording.mask)
                 result = replace(result, warnings=(*result.warnings, *alarms))
             return replace(
-                result, system=name, version=state.version, server=state.server, settings=state.settings
+                result,
+                system=name,
+                version=state.version,
+                server=state.server,
+                settings=state.settings,
+                required_copies=run.contract.guarantee if recording.system.knows_mode else "",
             )
 
 

@@ -36,15 +36,19 @@ from harness.history.record.batch_result import (
     BatchFinding,
     BatchResult,
     Counterexample,
+    LossesByMode,
+    ProbeAnswer,
     TestCaseResult,
     TestCaseState,
 )
-from harness.history.record.result import RootCause, first_cause_title, qualify
+from harness.history.record.result import PreconditionResult, RootCause, first_cause_title, qualify
 from harness.history.record.run_directory import TEST_CASES
 from harness.history.record.summary import RunSummary
 from harness.report import confidence, overview
 from harness.scenario.builtin.fault_scenarios import WITHOUT_FAULTS
 from harness.scenario.builtin.probe import PROBE
+from harness.scenario.builtin.steps import FaultScenario, Group
+from harness.scenario.scenario import PreconditionKind
 from harness.text import brief, clock, plural
 from harness.verdict import Verdict, merge
 
@@ -98,7 +102,7 @@ def conclude_test_case(
             name=name, group=group, state=state, headline="no run of this test case finished"
         )
     alike = [run for run in runs if state_of([run], known) is state]
-    first = min(alike, key=lambda run: run.summary.directory is None)
+    first = min(alike, key=lambda run: (-(run.summary.permitted or 0), run.summary.directory is None))
     example = hide_known(first, known)
     headline, why = overview.headline(example), overview.why(example)
     if state is TestCaseState.KNOWN:
@@ -188,6 +192,39 @@ def gaps_if_nothing_tested(
 def measurements(test_cases: Sequence[TestCaseResult]) -> list[Measurement]:
     """Return what the probes among these test cases have measured."""
     return [case.example.measurement for case in test_cases if case.example and case.example.measurement]
+
+
+def probes(runs: Sequence[RunSummary], suffix: str = "") -> Iterator[ProbeAnswer]:
+    """Yield the result of each probe. A probe is a run that measures how many copies an acknowledged write has."""
+    several = len({run.backend for run in runs}) > 1
+    for run in runs:
+        if run.measurement:
+            title = run.mode + f" on {run.backend} machines" * several + suffix
+            answer = ProbeAnswer(title=title, directory=run.directory, measurement=run.measurement)
+            alike = (peer for peer in runs if (peer.mode, peer.backend) == (run.mode, run.backend))
+            facts = (fact for peer in alike if peer.fault == "replicas-down" for fact in peer.preconditions)
+            tried = next((fact for fact in facts if fact.that == PreconditionKind.TRIED and fact.met), None)
+            if tried and any(copy.guaranteed for copy in run.measurement.copies[1:]):
+                text = f"With all replicas down, the primary {_describe_wait(tried)}."
+                answer = replace(answer, without_replicas=text, gave_up_s=tried.gave_up_s)
+            yield answer
+
+
+def describe_scenarios(tested: Mapping[str, FaultScenario]) -> LossesByMode:
+    """Return the descriptions that accompany a matrix of these fault scenarios."""
+    groups = {group.value: tuple(name for name in tested if tested[name].group is group) for group in Group}
+    return LossesByMode(
+        fault_scenarios={name: (scenario.what, scenario.asks) for name, scenario in tested.items()},
+        groups={heading: names for heading, names in groups.items() if names},
+    )
+
+
+def _describe_wait(tried: PreconditionResult) -> str:
+    if tried.gave_up_s is not None:
+        return f"gave up waiting after {tried.gave_up_s:.1f} s"
+    if tried.stepped_down_s is not None:
+        return f"stepped down after {tried.stepped_down_s:.1f} s"
+    return f"was still blocking writes after {tried.waited_s:.1f} s"
 
 
 def _findings(batch: Batch) -> Iterator[BatchFinding]:

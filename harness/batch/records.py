@@ -38,6 +38,8 @@ class NightlyTestCase(Struct, frozen=True, kw_only=True):
     """The name that the nightly plan gives to the system."""
     mode: str
     backend: str
+    in_matrix: bool = False
+    """Whether `scenario` names one of Acked's built-in fault scenarios."""
     rotation: int | None = None
     """The number of the plan entry that defines this test case, if that entry sets `rotate`. The test cases of
     such an entry are spread over several nights."""

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 from harness.batch.conclusion import UNSUCCESSFUL
+from harness.batch.records import NIGHTLY
 from harness.cli import steps
 from harness.cli.display import Colored, Display, short_path
 from harness.errors import AckedError
@@ -73,7 +74,7 @@ def show(
     runs = (case.example for case in result.test_cases)
     if versions := sorted({f"{run.system} {run.version}" for run in runs if run and run.version}):
         display.paragraph("Tested: ", ", ".join(versions))
-    if result.configuration or not any(case.row for case in result.test_cases):
+    if result.configuration or result.command == NIGHTLY or not any(case.row for case in result.test_cases):
         display.paragraph("", f"{result.headline}.")
     for line in filter(None, (result.protocol, *links, steps.report_line(directory))):
         display.say(line)
@@ -147,12 +148,12 @@ def _failures(
 ) -> Iterator[tuple[Verdict, str, list[_Field]]]:
     """Yield the verdict, the title and the fields of each failure.
 
-    In a matrix, a failure is a test case. Other batches can repeat a violation in many runs, so they show each
-    finding once.
+    In `acked verify`, a failure is a test case. Other batches can repeat a violation in many runs, so they show
+    each finding once.
     """
     failing = [case for case in result.test_cases if case.state is TestCaseState.FAILING]
     groups = [group for group in overview.needing_attention(result) if group[0].state in UNSUCCESSFUL]
-    if is_matrix := any(case.row for case in result.test_cases):
+    if is_matrix := result.command != NIGHTLY and any(case.row for case in result.test_cases):
         own_block = (
             [case] for case in failing if not case.name.endswith(PROTOCOL) and not _probe_of(case, result)
         )

@@ -33,7 +33,8 @@ from harness.history.record.batch_result import (
     TestCaseState,
 )
 from harness.nightly.history import NightlyHistory, history_of, lost_in
-from harness.report import confidence
+from harness.report import confidence, overview
+from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
 from harness.text import plural
 from harness.verdict import Verdict
 
@@ -143,7 +144,22 @@ def conclude(nightly_run: Batch, before: NightlyHistory) -> NightlyResult:
     )
     tally = f"{result.lost:,} of {result.writes:,} writes lost over {plural(result.failovers, 'failover')}"
     about = f"Nightly run {nightly_run.name}: {result.about}; {tally}"
-    return replace(result, about=about, sections=tuple(_sections(result)))
+    return _with_matrix(replace(result, about=about, sections=tuple(_sections(result))), record)
+
+
+def _with_matrix(result: NightlyResult, record: BatchRecord) -> NightlyResult:
+    """Arrange the built-in fault scenarios as in `acked verify`, if they ran on one system and one backend."""
+    planned = {case.name: case for case in record.test_cases if case.in_matrix}
+    if len({(case.system, case.backend) for case in planned.values()}) != 1:
+        return result
+    by_name = {case.name: case for case in result.test_cases}
+    matrix = [replace(by_name[name], row=case.scenario, column=case.mode) for name, case in planned.items()]
+    return replace(
+        result,
+        test_cases=(*matrix, *(case for case in result.test_cases if case.name not in planned)),
+        probes=tuple(conclusion.probes(overview.examples(matrix))),
+        answer=conclusion.describe_scenarios({case.row: FAULT_SCENARIOS[case.row] for case in matrix}),
+    )
 
 
 def _test_case(

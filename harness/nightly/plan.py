@@ -27,6 +27,7 @@ from harness.history.record import run_directory
 from harness.scenario import assembly, fields, overrides, scenario, scenario_file, yaml_document
 from harness.scenario.assembly import in_fuzzing
 from harness.scenario.builtin import fault_scenarios, known_issues, matrix, timeouts
+from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
 from harness.scenario.builtin.matrix import MatrixColumn
 from harness.scenario.fields import Reader, Readers, Validator
 from harness.scenario.generated import scenarios, target
@@ -499,7 +500,8 @@ def _identity(source: _Source, changes: Sequence[Override], system: str) -> Nigh
         "mode": part("mode", "any"),
         "backend": part("backend", implied.get("backend", scenario.DEFAULT_BACKEND)),
     }
-    return NightlyTestCase(name=".".join(parts.values()), rotation=None, **parts)
+    in_matrix = isinstance(source, _MatrixTestCase) and source.column.name in FAULT_SCENARIOS
+    return NightlyTestCase(name=".".join(parts.values()), in_matrix=in_matrix, rotation=None, **parts)
 
 
 def _files(node: YamlNode, pattern: str, other_names: Sequence[str], validator: Validator) -> list[Path]:

@@ -45,6 +45,7 @@ def render(result: BatchResult, info: RunInfo | None, with_pages: Collection[str
         words=batch_text,
         headline=re.split(r"([\w.-]+)", result.headline),
         counts=tables.counts(result),
+        modes=[] if result.configuration else list(tables.modes(result.test_cases)),
         losses=tables.losses(result.test_cases),
         waits_for=tables.waits_for(result.probes),
         backends=summary.compared_backends(examples),

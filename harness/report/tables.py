@@ -1,11 +1,13 @@
 """Computes the compact tables and the counts with which the terminal and the HTML page summarize a batch."""
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from statistics import median
 from typing import NamedTuple
 
 from harness.api.configuration import Copy, MeasuredCopy, detectable_percent
 from harness.history.record.batch_result import BatchResult, ProbeAnswer, TestCaseResult, TestCaseState
+from harness.history.record.summary import RunSummary
 from harness.scenario.builtin.probe import PROBE
 from harness.verdict import NOT_APPLICABLE, Verdict
 
@@ -36,6 +38,18 @@ class Table(NamedTuple):
         return [*sorted(symbols), *self.notes]
 
 
+class ModeSummary(NamedTuple):
+    """What one column of the matrix guarantees, and what that costs."""
+
+    mode: str
+    required_copies: str
+    latency_s: float | None
+    """The median of the runs' median latencies, in those fault scenarios that have one in every mode."""
+    losing: int
+    """The number of scenarios that lost writes, out of the `checked` scenarios."""
+    checked: int
+
+
 _ABSENT = Entry("-", legend=(f"- {NOT_APPLICABLE}",))
 
 _COUNTED_AS = {
@@ -62,9 +76,33 @@ def describe_counts(by_state: Mapping[TestCaseState, int]) -> dict[TestCaseState
 
 
 def losses(test_cases: Sequence[TestCaseResult]) -> Table:
-    """Return the number of lost writes for each scenario and mode. Only `acked verify` produces any rows."""
+    """Return the number of lost writes for each scenario and mode."""
     entries = {(case.row, case.column): _loss(case) for case in test_cases if case.row not in ("", PROBE)}
     return _table("Writes lost", entries)
+
+
+def modes(test_cases: Sequence[TestCaseResult]) -> Iterator[ModeSummary]:
+    """Yield a summary of each column of the matrix whose guarantee is known."""
+    columns: dict[str, dict[str, RunSummary]] = {}
+    for case in test_cases:
+        if (
+            case.row not in ("", PROBE)
+            and case.state.counts
+            and case.example
+            and case.example.required_copies
+        ):
+            columns.setdefault(case.column, {})[case.row] = case.example
+    # Some scenarios delay writes, so the modes are comparable only in the same scenarios.
+    timed = [{row for row, run in runs.items() if run.latency.p50} for runs in columns.values()]
+    for mode, runs in columns.items():
+        shared = [p50 for row in set.intersection(*timed) if (p50 := runs[row].latency.p50)]
+        yield ModeSummary(
+            mode=mode,
+            required_copies=next(iter(runs.values())).required_copies,
+            latency_s=median(shared) if shared else None,
+            losing=sum(bool(run.lost) for run in runs.values()),
+            checked=sum(run.lost is not None for run in runs.values()),
+        )
 
 
 def waits_for(probes: Sequence[ProbeAnswer]) -> Table:

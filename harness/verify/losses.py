@@ -6,15 +6,13 @@ from msgspec.structs import replace
 
 from harness import plugins
 from harness.api import System
-from harness.batch.conclusion import measurements
-from harness.history.record.batch_result import LossesByMode, ProbeAnswer, TestCaseResult, TestCaseState
-from harness.history.record.result import PreconditionResult, qualify
+from harness.batch.conclusion import describe_scenarios, measurements
+from harness.history.record.batch_result import LossesByMode, TestCaseResult, TestCaseState
+from harness.history.record.result import qualify
 from harness.history.record.summary import RunSummary
 from harness.report import overview, summary_text
 from harness.scenario.builtin.fault_scenarios import WITHOUT_FAULTS, of_system
 from harness.scenario.builtin.probe import PROBE
-from harness.scenario.builtin.steps import Group
-from harness.scenario.scenario import PreconditionKind
 from harness.text import plural
 from harness.verdict import Verdict
 from harness.verify.verify_run import VerifyRun
@@ -33,14 +31,9 @@ def losses_by_mode(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseRe
         return None
     named = {run.fault for run in runs}
     tested = {name: scenario for name, scenario in fault_scenarios.items() if name in named}
-    groups = {group.value: tuple(name for name in tested if tested[name].group is group) for group in Group}
     caveats = overview.caveats(test_cases)
     modes = {mode: qualify(_describe(row, test_cases, counted=False), caveats) for mode, row in rows.items()}
-    return LossesByMode(
-        modes={} if named == {PROBE} else modes,
-        fault_scenarios={name: (scenario.what, scenario.asks) for name, scenario in tested.items()},
-        groups={heading: names for heading, names in groups.items() if names},
-    )
+    return replace(describe_scenarios(tested), modes={} if named == {PROBE} else modes)
 
 
 def count_losses(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResult]) -> Iterator[str]:
@@ -86,30 +79,6 @@ def headline(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResult])
     if all(run.fault == PROBE for run in planned):
         return f"{system} with {', '.join(files)}: {'; '.join(count_losses(planned, test_cases))}"
     return f"{system} with {', '.join(files)} {_describe(planned, test_cases, counted=True)}"
-
-
-def probes(runs: Sequence[RunSummary], suffix: str = "") -> Iterator[ProbeAnswer]:
-    """Yield the result of each probe. A probe is a run that measures how many copies an acknowledged write has."""
-    several = len({run.backend for run in runs}) > 1
-    for run in runs:
-        if run.measurement:
-            title = run.mode + f" on {run.backend} machines" * several + suffix
-            answer = ProbeAnswer(title=title, directory=run.directory, measurement=run.measurement)
-            alike = (peer for peer in runs if (peer.mode, peer.backend) == (run.mode, run.backend))
-            facts = (fact for peer in alike if peer.fault == "replicas-down" for fact in peer.preconditions)
-            tried = next((fact for fact in facts if fact.that == PreconditionKind.TRIED and fact.met), None)
-            if tried and any(copy.guaranteed for copy in run.measurement.copies[1:]):
-                text = f"With all replicas down, the primary {_describe_wait(tried)}."
-                answer = replace(answer, without_replicas=text, gave_up_s=tried.gave_up_s)
-            yield answer
-
-
-def _describe_wait(tried: PreconditionResult) -> str:
-    if tried.gave_up_s is not None:
-        return f"gave up waiting after {tried.gave_up_s:.1f} s"
-    if tried.stepped_down_s is not None:
-        return f"stepped down after {tried.stepped_down_s:.1f} s"
-    return f"was still blocking writes after {tried.waited_s:.1f} s"
 
 
 def _probed(test_cases: Sequence[TestCaseResult]) -> Iterator[str]:

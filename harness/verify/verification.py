@@ -38,7 +38,7 @@ from harness.verdict import Verdict
 from harness.verify import comparison, explanation
 from harness.verify.explanation import Explainer
 from harness.verify.failover_watch import FailoverWatch
-from harness.verify.losses import count_losses, headline, losses_by_mode, probes
+from harness.verify.losses import count_losses, headline, losses_by_mode
 from harness.verify.verify_run import VerifyRun
 
 _SIMULATED = "all runs used simulated machines, not real processes"
@@ -179,7 +179,10 @@ class Verification(ListedRuns[VerifyRun]):
             headline="; ".join((*count_losses(self._tests, result.test_cases), *result.gaps[:1])),
             about=f"{result.about}, seed {plan.seed}"
             + ", every loss counts as a violation" * plan.expect_no_loss,
-            probes=(*probes([run for _, run in done]), *probes(trials, " with the fix")),
+            probes=(
+                *conclusion.probes([run for _, run in done]),
+                *conclusion.probes(trials, " with the fix"),
+            ),
             comparison=None
             if only_probes
             else comparison.compare_modes(list(_recorded(done, batch.directory)), plan.backends[0]),

@@ -74,9 +74,9 @@ class TestCaseResult(Struct, frozen=True, kw_only=True):
     group: str = ""
     """The test case's class name in JUnit reports."""
     row: str = ""
-    """In the matrix of `acked verify`: the fault scenario or fault. Empty for all other test cases."""
+    """In the matrix: the fault scenario or fault. Empty for all other test cases."""
     column: str = ""
-    """In the matrix of `acked verify`: the mode, followed by the backend if there are several."""
+    """In the matrix: the mode, followed by the backend if there are several."""
     state: TestCaseState
     headline: str
     why: str = ""

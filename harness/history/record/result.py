@@ -188,6 +188,8 @@ class RunResult(Struct, frozen=True, kw_only=True):
     """Where the initial primary's server binary came from, if known."""
     settings: tuple[ServerSetting, ...] = ()
     """The initial primary's settings that affect durability, and the settings that Acked itself needs."""
+    required_copies: str = ""
+    """The mode's guarantee, as the end of the sentence "An acknowledged write is ...". Empty if it is unknown."""
     guarantee: Guarantee | None = None
     """What the scenario demands beyond the guarantees of the replication mode."""
     backend: str = ""

@@ -92,6 +92,7 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     version: str = ""
     server: ServerOrigin | None = None
     settings: tuple[ServerSetting, ...] = ()
+    required_copies: str = ""
     fault: str | None = None
     """For a run of `acked verify`: the name of the fault scenario or fault that it tested."""
     variant: str = ""

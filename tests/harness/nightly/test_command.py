@@ -314,3 +314,23 @@ def test_a_foreign_index_page_stops_the_command_before_it_runs_anything(capsys):
     assert main(["nightly", "plan.yaml"]) == 64
     assert "Acked did not write this file" in capsys.readouterr().err
     assert {path.name: path.read_text() for path in Path("nightly").glob("[!.]*")} == {"index.html": "mine"}
+
+
+def test_the_report_of_fault_scenarios_has_the_matrix_and_summarizes_each_mode():
+    scenarios = ["primary-isolated", "primary-restarts", "s.yaml"]
+    plan([], matrix=[{"scenarios": scenarios, "modes": ["async", "sync"], "backend": "sim"}])
+    result = nightly(code=0)
+    assert [(case["row"], case["column"]) for case in result["test_cases"]] == [
+        *((row, mode) for row in scenarios[:2] for mode in ("async", "sync")),
+        *[("", "")] * 2,
+    ]
+    page = Path(result["directory"], "report.html").read_text()
+    assert 'id="matrix"' in page
+    rows = re.findall(r"<tr>.*?</tr>", page.partition('id="modes"')[2].partition("</table>")[0])
+    modes = [re.findall(r">([^<]+)<", row) for row in rows[1:]]
+    assert [(mode, losing) for mode, _, losing, _ in modes] == [
+        ("async", "1 of 2 scenarios"),
+        ("sync", "0 of 2 scenarios"),
+    ]
+    assert "whole sync set" in modes[1][3]
+    assert float(modes[0][1].removesuffix(" ms")) < float(modes[1][1].removesuffix(" ms"))  # virtual time

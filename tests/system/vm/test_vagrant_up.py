@@ -31,6 +31,8 @@ class Desktop:
     def run(self, *argv: object, sudo: bool = False, **variables: str) -> str:
         """Run a command that must succeed in the directory of the Vagrantfile, and return its output."""
         user = ["setpriv", f"--reuid={USER.pw_uid}", f"--regid={USER.pw_gid}", "--clear-groups"]
+        # The checkout and its Python may be in root's home directory, so the user may read every file.
+        user += ["--inh-caps=+dac_read_search", "--ambient-caps=+dac_read_search"]
         environment = {"PATH": os.environ["PATH"], "HOME": str(self.home), "LANG": "C.UTF-8", **variables}
         if sudo:
             user = []
@@ -38,7 +40,12 @@ class Desktop:
             environment |= {"SUDO_UID": str(USER.pw_uid), "SUDO_GID": str(USER.pw_gid)}
         prefix = [*self.hypervisor.inside(), *user, "env", f"--chdir={self.home / 'vagrant'}"]
         done = subprocess.run(
-            [*prefix, *map(str, argv)], env=environment, capture_output=True, text=True, timeout=3600, check=False
+            [*prefix, *map(str, argv)],
+            env=environment,
+            capture_output=True,
+            text=True,
+            timeout=3600,
+            check=False,
         )
         print(done.stdout, done.stderr)
         assert done.returncode == 0
@@ -59,7 +66,9 @@ def desktop() -> Iterator[Desktop]:
         desktop = Desktop(home, PrivateHypervisor(home / "hypervisor"))
         desktop.hypervisor.start()
         try:
-            desktop.run("chmod", "666", "/run/libvirt/libvirt-sock", sudo=True)  # replaces the group `libvirt`
+            desktop.run(
+                "chmod", "666", "/run/libvirt/libvirt-sock", sudo=True
+            )  # replaces the group `libvirt`
             yield desktop
         finally:
             desktop.hypervisor.stop()
@@ -95,7 +104,9 @@ def test_acked_uses_the_machines_of_vagrant_up_and_leaves_them_healthy(
 
     assert desktop.states() == ["running"] * len(NODES)
     assert {path.lstat().st_uid for path in (desktop.home / "vagrant").rglob("*")} == {USER.pw_uid}
-    leftovers = "sudo nft list ruleset; sudo dmsetup ls | grep acked; pgrep python; systemctl --failed --quiet"
+    leftovers = (
+        "sudo nft list ruleset; sudo dmsetup ls | grep acked; pgrep python; systemctl --failed --quiet"
+    )
     assert desktop.run("vagrant", "ssh", "n1", "--command", f"cat file; {leftovers}").split() == ["mine"]
 
     desktop.run("vagrant", "halt")

@@ -26,6 +26,9 @@ _IDLE_SHARE = 0.25
 _CPUS_PER_START = 2
 """After each measurement, one further run may start for this many CPUs."""
 
+_GROWTH_PERCENT_PER_S = 8.0
+"""How fast the shares may grow beyond their earlier maximum, per CPU. A cluster is nearly idle while it forms."""
+
 _SMOOTHING = 0.25
 _LEAST_FREE_MB = 300
 
@@ -40,6 +43,7 @@ class Concurrency:
         self.fixed, self._measure, self._factor = fixed, measure, _MOST_FACTOR
         self._first = self._latest = measure()
         self._idle_share, self._further_starts = 1.0, 0
+        self._allowed_percent = 100.0 * self._first.cpus
 
     def most(self, scenarios: Sequence[Scenario]) -> int:
         """Return the largest possible number of concurrent runs of such scenarios."""
@@ -50,13 +54,14 @@ class Concurrency:
         """Return whether another run may start now. `running` has the scenarios of the runs in progress."""
         if self.fixed or not running:
             return len(running) < (self.fixed or 1)
-        self._update()
+        self._update(percent := sum(map(_percent, running)))
         used_mb = max(self._first.available_mb - self._latest.available_mb, _LEAST_RUN_MB * len(running))
         available_mb = min(self._first.available_mb, self._first.limit_mb) - used_mb
         if available_mb < _LEAST_FREE_MB + 2 * used_mb / len(running):
             return False
         further = self._further_starts > 0 and any(map(_is_real, running))
-        return sum(map(_percent, running)) < 100 * self._latest.cpus * (self._factor if further else 1)
+        least = 100 * self._latest.cpus
+        return percent < (min(self._allowed_percent, least * self._factor) if further else least)
 
     def started(self) -> None:
         """Note that a run has started."""
@@ -66,13 +71,15 @@ class Concurrency:
         """Allow fewer runs from now on, because other runs have probably disturbed one."""
         self._factor = max(1.0, self._factor * 2 / 3)
 
-    def _update(self) -> None:
+    def _update(self, percent: int) -> None:
         load, before = self._measure(), self._latest
         if load.at_s - before.at_s < MEASURE_EVERY_S:
             return
         idle_share = (load.idle_s - before.idle_s) / (load.at_s - before.at_s) / load.cpus
         self._idle_share += _SMOOTHING * (idle_share - self._idle_share)
         is_idle = min(idle_share, self._idle_share) >= _IDLE_SHARE
+        if is_idle and percent >= self._allowed_percent:
+            self._allowed_percent += _GROWTH_PERCENT_PER_S * load.cpus * (load.at_s - before.at_s)
         self._latest, self._further_starts = load, is_idle * math.ceil(load.cpus / _CPUS_PER_START)
 
 

@@ -2,7 +2,7 @@
 
 If the retry passes, the run is marked as flaky. Both attempts are kept. A run is never retried if it found a
 violation, or if any lost write has no permitted cause, because the retry could hide a bug. A fuzzing run is
-retried only if the host was starved of CPU.
+retried only after an error on a host that was starved of CPU, because otherwise the next seed is as useful.
 """
 
 import asyncio
@@ -70,7 +70,7 @@ def first_attempt(entry: JournalEntry, directory: Path) -> FirstAttempt | None:
     if (run.lost or 0) > (run.permitted or 0) or any(check.verdict is Verdict.FAILED for check in run.checks):
         return None
     shortage = _shortage(directory)
-    if entry.generated and shortage is None:
+    if entry.generated and not (shortage and run.verdict is Verdict.ERROR):
         return None
     return FirstAttempt(
         verdict=run.verdict,
@@ -83,6 +83,11 @@ def first_attempt(entry: JournalEntry, directory: Path) -> FirstAttempt | None:
         f"up to {shortage.waiting:.0%} of the time",
         directory=run.directory or "",
     )
+
+
+def was_starved(entry: JournalEntry, directory: Path) -> bool:
+    """Return whether a run was inconclusive, and a lack of CPU time may be the reason."""
+    return entry.summary.verdict is Verdict.INCONCLUSIVE and _shortage(directory) is not None
 
 
 def combine(entry: JournalEntry, first: FirstAttempt, second: JournalEntry) -> JournalEntry:

@@ -21,7 +21,7 @@ from harness.batch.counterexamples import ShrinkQueue, ShrinkRequest
 from harness.batch.journal import Journal, is_violation, recover_violation
 from harness.batch.records import Batch, BatchRecord, JournalEntry
 from harness.batch.retention import Pruner
-from harness.batch.retries import Retries
+from harness.batch.retries import Retries, was_starved
 from harness.batch.suite import Budget, PlannedRun, Purpose, RecordingPolicy, Suite
 from harness.errors import AckedError
 from harness.files import remove_abandoned
@@ -166,7 +166,7 @@ class Runner:
         if planned.purpose is Purpose.FUZZING and assembly.is_simulator(planned.scenario.backend):
             self._simulated_seeds = {*earlier, asyncio.current_task()}
         entry = await self._tries.make(planned, directory)
-        if entry.summary.flaky:
+        if entry.summary.flaky or was_starved(entry, directory):
             self._settings.jobs.reduce()
         if earlier and entry.summary.directory is None and self._findings.new_keys(planned, entry):
             # Wait for runs with lower seeds, so that a finding is attributed to the lowest seed that shows it.

@@ -29,7 +29,7 @@ def ramp(
     """Return the number of runs after each measurement, on a host with two CPUs and 8 GB. No run ends."""
     load = host.Load(at_s=0, cpus=2, idle_s=0, available_mb=8000, limit_mb=limit_mb)
     jobs, running, counts = Concurrency(fixed, lambda: load), list[Scenario](), []
-    for _ in range(40):
+    for _ in range(200):
         while jobs.has_room(running):
             running.append(scenario)
             jobs.started()
@@ -46,7 +46,11 @@ def ramp(
 
 def test_runs_are_added_one_by_one_until_little_idle_time_is_left() -> None:
     counts = ramp(SERVER, cpus_per_run=0.35)
-    assert (counts[:4], counts[-1]) == ([2, 3, 4, 5], 5)
+    assert list(dict.fromkeys(counts)) == [2, 3, 4, 5]
+
+
+def test_runs_that_are_idle_at_first_do_not_all_start_at_once() -> None:
+    assert ramp(SERVER)[round(10 / MEASURE_EVERY_S)] == 4
 
 
 @pytest.mark.parametrize(("scenario", "most"), [(SERVER, 8), (OWN, 20), (SIMULATED, 2)])

@@ -179,7 +179,7 @@ class Machine(Protocol):
 
         The command is not part of the system under test: `alive` omits it, and faults that kill, stop or pause
         processes spare it. Cancelling the call kills the command. A process that outlives the command or starts a
-        new session is part of the system. Because `su -c` starts a session, change users with `setpriv` instead.
+        new session, other than through `su` or `runuser`, is part of the system.
         """
 
     @abstractmethod

@@ -92,7 +92,7 @@ class NatsClient:
 
     async def request(self, subject: str, body: object) -> dict[str, Any]:
         """Send one JSON request. After an error reply the outcome is unknown, unless the stream does not exist."""
-        connection = await self._connected()
+        connection = await _cancelable(self._connected())
         message = await _cancelable(connection.request(subject, json.dumps(body).encode(), _NO_TIMEOUT_S))
         answer: dict[str, Any] = json.loads(message.data)
         if error := answer.get("error"):
@@ -163,7 +163,7 @@ class NatsClient:
 
 
 async def _cancelable(call: Awaitable[T]) -> T:
-    """Await a call of the driver, which ignores a cancellation that arrives while it is queueing a message."""
+    """Await a call of the driver, which ignores a cancellation that arrives while it connects or queues a message."""
     task = asyncio.ensure_future(call)
     try:
         return await asyncio.shield(task)

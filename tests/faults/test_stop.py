@@ -182,6 +182,35 @@ def test_a_command_does_not_pass_for_the_server(tmp_path: Path) -> None:
     on_cluster(has_only_a_command_left, tmp_path, machines=1)
 
 
+SU = ("su", "--preserve-environment", "--shell=/bin/sh", "--command", 'exec "$0" "$@"', "root", "--")
+RUNUSER = ("/usr/sbin/runuser", "--preserve-environment", "--user", "root", "--")
+
+
+async def changes_users(cluster: LocalCluster) -> None:
+    n1 = cluster.machines["n1"]
+    for prefix in (SU, RUNUSER):
+        command = await begin_command(n1, prefix)
+        assert not await n1.alive()
+        for _ in range(20):
+            server = await n1.start("server", [*prefix, "sleep", "600"])
+            await until(lambda: has_processes(n1, 2), "the server's own process")
+            await n1.kill()
+            assert server.returncode == -signal.SIGKILL
+        await finish_command(n1, command)
+        await a_cancelled_command_ends(n1, prefix)
+        await n1.run([*prefix, "sh", "-c", "sleep 600 & setsid sleep 600 &"])
+        assert len(await n1.kill()) == 2
+
+
+async def has_processes(machine: Machine, count: int) -> bool:
+    return len(await machine.alive()) == count
+
+
+@pytest.mark.needs("privileged machines")
+def test_su_and_runuser_do_not_change_what_counts_as_the_server(tmp_path: Path) -> None:
+    on_cluster(changes_users, tmp_path, machines=1)
+
+
 async def has_daemons(cluster: LocalCluster) -> None:
     n1 = cluster.machines["n1"]
     await n1.run(["bash", "-c", "sleep 600 & setsid sleep 600 & set -m; sleep 600 &"])

@@ -33,17 +33,19 @@ Fork = Callable[[Sequence[str], Mapping[str, str], Sequence[int]], int | None]
 None if the program has not been preloaded."""
 
 _MESSAGE_BYTES = 1 << 20
+_WAKE_MS = 100
 
 
 def is_system_process(pid: int, init: int) -> bool:
     """Return whether a process exists and belongs to the system under test, rather than to a command of Acked.
 
     Commands run in the session of PID 1 (`init`), and each supervised process has its own session. A daemon that a
-    command starts belongs to the system once it has left that session or has outlived the command.
+    command starts belongs to the system once it has left that session or has outlived the command. The session
+    that `su -c` creates belongs to whoever ran `su`.
     """
     try:
-        if os.getsid(pid) != os.getsid(init):
-            return True
+        if (session := os.getsid(pid)) != os.getsid(init):
+            return not (su := _su_of(session)) or is_system_process(su, init)
         if os.getpgid(pid) == os.getpgid(init) or _command_of(pid, init):
             return False
         # The children of a cancelled command are not daemons, although a flush may delay their exit.
@@ -58,6 +60,8 @@ class Init:
     def __init__(self, control: socket.socket, fork: Fork | None) -> None:
         self._control, self._fork = control, fork
         self._children: dict[int, int] = {}
+        self._spared: Sequence[int] = ()
+        """The process groups of commands that the last fault has stopped and then continued."""
 
     def serve(self) -> None:
         """Answer requests until the control socket closes."""
@@ -68,7 +72,9 @@ class Init:
         events.register(self._control, select.POLLIN)
         events.register(woken, select.POLLIN)
         while True:
-            for fd, _ in events.poll():
+            # `su` and `runuser` stop themselves if they have seen their child stopped, even after a SIGCONT.
+            self._spared = [group for group in self._spared if _kill(-group, signal.SIGCONT)]
+            for fd, _ in events.poll(_WAKE_MS if self._spared else None):
                 if fd == woken:
                     os.read(woken, 4096)
                     self._reap()
@@ -93,7 +99,9 @@ class Init:
                 _install_filter(bytes.fromhex(request["filter"]))
                 self.send(id=request["id"], done=True)
             else:
-                _signal(request["to"], request["signal"])
+                spared = _signal(request["to"], request["signal"])
+                if request["to"] in (SYSTEM, -1):
+                    self._spared = spared
                 self.send(id=request["id"], done=True)
         finally:
             for fd in fds:
@@ -166,6 +174,14 @@ def _command_of(pid: int, init: int) -> int | None:
     return None
 
 
+def _su_of(session: int) -> int | None:
+    """Return the `su` or `runuser` whose running child leads a session."""
+    with suppress(ProcessLookupError, FileNotFoundError):
+        if _status(parent := int(_status(session, b"PPid")), b"Name") in (b"su", b"runuser"):
+            return parent
+    return None
+
+
 def _lineage(pid: int, init: int) -> list[int]:
     """Return a process and its ancestors below `init`."""
     lineage = []
@@ -178,7 +194,7 @@ def _lineage(pid: int, init: int) -> list[int]:
 
 def _status(pid: int, field: bytes) -> bytes:
     with open(f"/proc/{pid}/status", "rb") as status:  # noqa: PTH123
-        return status.read().partition(b"\n%b:" % field)[2].split()[0]
+        return (b"\n" + status.read()).partition(b"\n%b:" % field)[2].split()[0]
 
 
 def _groups() -> dict[int, list[int]]:
@@ -195,14 +211,20 @@ def _groups() -> dict[int, list[int]]:
     return dict(reversed(groups.items()))
 
 
-def _signal(to: int, number: int) -> None:
-    """Send a signal. It goes to whole groups where possible, to include children that are being forked."""
-    signals = {}
+def _signal(to: int, number: int) -> list[int]:
+    """Send a signal, and return the process groups that were spared because they belong to commands.
+
+    The signal goes to whole groups where possible, to include children that are being forked.
+    """
+    signals, spared = {}, []
     if to == SYSTEM:
         if number in (signal.SIGKILL, signal.SIGSTOP):
             _signal(-1, signal.SIGSTOP)  # this is atomic, so no process can react to what happens to another
         for group, members in _groups().items():
-            signals[-group] = number if any(is_system_process(pid, 1) for pid in members) else signal.SIGCONT
+            if any(is_system_process(pid, 1) for pid in members):
+                signals[-group] = number
+            else:
+                spared.append(group)
     else:
         signals[to] = number  # this goes first, so that a script cannot continue after its child is killed
         # A command's children may have groups of their own, as timeout(1) does.
@@ -210,8 +232,16 @@ def _signal(to: int, number: int) -> None:
             if _command_of(pid, 1) == -to and not is_system_process(pid, 1):
                 signals[-group] = number
     for target, chosen in signals.items():
-        with suppress(ProcessLookupError):
-            os.kill(target, chosen)
+        _kill(target, chosen)
+    return spared
+
+
+def _kill(target: int, number: int) -> bool:
+    try:
+        os.kill(target, number)
+    except ProcessLookupError:
+        return False
+    return True
 
 
 def main(control_fd: int, hostname: str = "", fork: Fork | None = None) -> None:

@@ -22,7 +22,7 @@ from nodes.systems.mysql.risks import flush_risks, procedure
 from nodes.systems.mysql.settings import BaseSettings
 from nodes.systems.mysql.system import MariaDBPrograms
 from nodes.systems.releases import ReleaseOptions
-from nodes.systems.sql.account import DataDirectoryCache
+from nodes.systems.sql.account import COMMAND_S, DataDirectoryCache
 from nodes.systems.sql.system import SqlSystem, shared_password
 
 _PRESETS = {"wsrep_on": "1", "innodb_flush_log_at_trx_commit": "1", "innodb_lock_wait_timeout": "3"}
@@ -280,7 +280,10 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
         process = await self.machine.start("recovery", argv, on_line=lambda _, line: lines.append(line))
         try:
             if self._marker.returncode is None:
-                await process.wait()
+                await asyncio.wait_for(process.wait(), COMMAND_S)
+        except TimeoutError:
+            self.position = None
+            raise api.NodeError(f"{self.machine.name}: recovery took more than {COMMAND_S:g} s") from None
         finally:
             with contextlib.suppress(api.NodeError):  # the machine may be off
                 await process.stop(grace_s=0)

@@ -6,9 +6,9 @@ from unittest.mock import AsyncMock, Mock
 import aiomysql
 import pytest
 
-from harness.api import Mode, SystemConfig
+from harness.api import Mode, NodeError, SystemConfig
 from nodes.systems.mysql.client import GaleraClient
-from nodes.systems.mysql.galera import GaleraSystem
+from nodes.systems.mysql.galera import GaleraServer, GaleraSystem
 from nodes.systems.sql.connections import Conflict
 
 NODES = ("n1", "n2", "n3")
@@ -47,3 +47,13 @@ def test_a_deadlock_leaves_the_outcome_of_a_commit_unknown(statement, in_transac
     client._connection = Mock(cursor=deadlock, get_transaction_status=lambda: in_transaction)
     with pytest.raises(error):
         asyncio.run(client.execute(statement))
+
+
+def test_a_recovery_that_hangs_is_stopped(monkeypatch):
+    monkeypatch.setattr("nodes.systems.mysql.galera.COMMAND_S", 0.01)
+    recovery = Mock(wait=asyncio.Event().wait, stop=AsyncMock())
+    machine = Mock(run=AsyncMock(return_value=Mock(returncode=0)), start=AsyncMock(return_value=recovery))
+    server = Mock(machine=machine, _marker=Mock(returncode=None))
+    with pytest.raises(NodeError, match="recovery took more than"):
+        asyncio.run(GaleraServer._recover(server, ["mariadbd"]))
+    recovery.stop.assert_awaited_once()

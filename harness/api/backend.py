@@ -82,6 +82,11 @@ class Backend(Plugin):
         """How many seconds to add to the timeouts for startup, injection, healing and recovery."""
         return 0.0
 
+    @property
+    def warning(self) -> str:
+        """What a reader must know about these machines to interpret a run, or "". Each run repeats it."""
+        return ""
+
     def enter(self) -> None:
         """Prepare the current process. This is called once, before any thread or event loop starts.
 

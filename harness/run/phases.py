@@ -8,6 +8,7 @@ from pathlib import Path
 
 from harness import files, host, plugins
 from harness.api import ConfigurableSystem, Generator, Machine, System, runbook, wait_for_roles
+from harness.api.backend import Backend
 from harness.api.generator import by_turns, rate, time_limit
 from harness.api.machine import LOG_CUT
 from harness.api.system import STATUS_S, DeployedSystem, find_unready, primary_of, set_up
@@ -69,6 +70,8 @@ async def up(run: RunContext) -> None:
         await unless(run.interrupts.stop.wait(), run.cluster.up())
     if run.cluster.exposed:
         run.warn(f"other hosts can write to the system ({run.cluster.exposed})")
+    if warning := plugins.make(Backend, run.scenario.backend).warning:
+        run.warn(warning)
 
 
 async def start(run: RunContext) -> None:

@@ -163,7 +163,7 @@ class NatsClient:
 
 
 async def _cancelable(call: Awaitable[T]) -> T:
-    """Await a call of the driver, which ignores a cancellation that arrives while it connects or queues a message."""
+    """Await a call of the driver, which can ignore a cancellation while it connects or queues a message."""
     task = asyncio.ensure_future(call)
     try:
         return await asyncio.shield(task)

@@ -25,6 +25,10 @@ _EMULATED_SERVER_TIMEOUT_S = 5.0
 _EMULATED_TIMEOUT_S = 11.0
 _EMULATED_RATE = 60.0
 """Operations per second. At a higher rate, an emulated CPU would have no time left for Acked's own commands."""
+_EMULATED_WARNING = (
+    "the machines have emulated processors, which raises the latency. "
+    "Built-in fault scenarios therefore use a lower write rate and longer timeouts"
+)
 
 _PATIENCE_S = 60.0
 _EMULATED_PATIENCE_S = 240.0
@@ -37,6 +41,10 @@ class VagrantBackend(Backend):
     @property
     def patience_s(self) -> float:
         return _EMULATED_PATIENCE_S if lifecycle.is_emulated() else _PATIENCE_S
+
+    @property
+    def warning(self) -> str:
+        return _EMULATED_WARNING if lifecycle.is_emulated() else ""
 
     def default_matrix(self) -> DefaultMatrix:
         if lifecycle.is_emulated():

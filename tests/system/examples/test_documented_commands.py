@@ -29,7 +29,8 @@ NOT_RUN = {
     "apt-get install redis-server": INSTALLS,
     "source .venv/bin/activate": "the test puts its own environment first in PATH",
     "sudo make verify": "it installs packages, and the nightly workflow runs the same matrix",
-    "sudo make vm": "it needs a hypervisor, and takes 40 minutes",
+    "(cd vagrant && vagrant up)": "`make test-vm` runs it",
+    ".venv/bin/acked verify --backend vagrant": "`make test-vm` runs it for two test cases",
     "sudo .venv/bin/acked verify --compose compose.yaml --url postgresql://app:secret@proxy:5000/app": (
         "tests/system/compose runs it on the Patroni example"
     ),

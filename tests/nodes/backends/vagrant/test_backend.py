@@ -19,7 +19,9 @@ from nodes.backends.vagrant.records import PROJECT
 def test_the_matrix_is_reduced_only_for_emulated_machines(host: Any) -> None:
     reduced = VagrantBackend().default_matrix()  # there are no machines yet, and this host has no KVM
     assert (reduced.modes, len(reduced.fault_scenarios)) == (("async", "semi_sync", "sync"), 6)
+    assert "emulated processors" in VagrantBackend().warning
     host.vagrant_up(emulated=False)
+    assert not VagrantBackend().warning
     assert VagrantBackend().default_matrix().modes == VagrantBackend().default_matrix().fault_scenarios == ()
 
 

@@ -56,9 +56,10 @@ def probe() -> Kvm:
         if choice not in ("0", "1"):
             raise ValueError(f"ACKED_EMULATE must be 0 (use KVM) or 1 (emulate), not {choice!r}")
         return Kvm(choice == "0", f"ACKED_EMULATE is {choice}: KVM is {'not ' * (choice == '1')}used")
-    if not os.access(DEVICE, os.R_OK | os.W_OK):
-        problem = "cannot be opened by this user" if DEVICE.exists() else "does not exist"
-        return Kvm(False, f"{DEVICE} {problem}: processors are emulated")
+    if not DEVICE.exists():
+        return Kvm(False, f"{DEVICE} does not exist: processors are emulated")
+    if not os.access(DEVICE, os.R_OK | os.W_OK):  # libvirt may still be able to open it
+        return Kvm(False, f"{DEVICE} cannot be tested by a user outside the group kvm: {_EMULATED}")
     if (qemu := shutil.which(QEMU)) is None:
         return Kvm(False, f"{QEMU} is not installed")
     with tempfile.TemporaryDirectory() as directory:

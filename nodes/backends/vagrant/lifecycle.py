@@ -14,6 +14,8 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
+import msgspec
+
 from harness import files
 from harness.api.backend import Host, Hosts
 from harness.errors import AckedError, MissingError, NodeError, UsageError
@@ -24,7 +26,7 @@ from nodes.backends.vagrant import command, records
 from nodes.backends.vagrant.hypervisor import PrivateHypervisor
 from nodes.backends.vagrant.power import Power
 from nodes.backends.vagrant.project import kvm
-from nodes.backends.vagrant.records import PROJECT
+from nodes.backends.vagrant.records import PROJECT, MachineRecord
 
 DATA_DISK = "/dev/disk/by-id/virtio-acked-data"
 """The second disk of a libvirt machine, which holds only the data of the system under test."""
@@ -32,7 +34,7 @@ DATA_DISK = "/dev/disk/by-id/virtio-acked-data"
 NO_MACHINES = f"no virtual machines exist: run `vagrant up` in {PROJECT} or in a copy of it at ./vagrant"
 
 _RESERVED = "ACKED_VAGRANT_RESERVED"
-"""This environment variable gives child processes the `.vagrant` directory that their parent has reserved."""
+"""This environment variable gives child processes the machines that their parent has checked and reserved."""
 _BOOT_S = 600.0
 """The boot timeout. An emulated machine may take minutes to boot on a busy host."""
 _PATIENCE_S = 120.0
@@ -69,11 +71,11 @@ Say = Callable[[str], None]
 
 
 class VirtualMachines:
-    """The machines in the `.vagrant` directory `dotfiles`. The constructor raises UsageError."""
+    """Machines of the `.vagrant` directory `dotfiles`."""
 
-    def __init__(self, dotfiles: Path) -> None:
+    def __init__(self, dotfiles: Path, machines: Sequence[MachineRecord]) -> None:
         self._dotfiles, directory = dotfiles, working_directory()
-        self.machines = {machine.name: machine for machine in records.read(dotfiles)}
+        self.machines = {machine.name: machine for machine in machines}
         self.private = _private_hypervisor() if dotfiles.parent == directory else None
         self.ssh_config, self.known_hosts = directory / "ssh-config", directory / "known_hosts"
 
@@ -96,9 +98,7 @@ class VirtualMachines:
 
     def power(self, name: str) -> Power:
         machine, owner = self.machines[name], self._dotfiles.stat().st_uid
-        if (
-            machine.provider == "virtualbox" and os.geteuid() == 0 != owner
-        ):  # each user has their own machines
+        if machine.provider == "virtualbox" and os.geteuid() == 0 != owner:  # each user has their own
             return Power(machine, ["runuser", "--user", pwd.getpwuid(owner).pw_name, "--"])
         return Power(machine, self._inside())
 
@@ -107,7 +107,7 @@ class VirtualMachines:
         return working_directory() / f"{name}.dirty"
 
     async def adopt(self, nodes: int) -> None:
-        """Check that the first `nodes` machines are ours and accept logins. Raises UsageError or NodeError."""
+        """Check that the machines n1 to n`nodes` exist, are ours and accept logins. Raises an AckedError."""
         where, names = self._dotfiles.parent, [f"n{number}" for number in range(1, nodes + 1)]
         if missing := [name for name in names if name not in self.machines]:
             raise UsageError(f"{missing[0]} is not set up: run `ACKED_NODES={nodes} vagrant up` in {where}")
@@ -168,8 +168,11 @@ def working_directory() -> Path:
 
 def existing() -> VirtualMachines | None:
     """Return the machines that this process or its parent has reserved, or else the user's. Raises UsageError."""
-    dotfiles = os.environ.get(_RESERVED) or records.find()
-    return VirtualMachines(Path(dotfiles)) if dotfiles else None
+    if reserved := os.environ.get(_RESERVED):
+        directory, machines = msgspec.json.decode(reserved, type=tuple[str, list[MachineRecord]])
+        return VirtualMachines(Path(directory), machines)
+    dotfiles = records.find()
+    return VirtualMachines(dotfiles, records.read(dotfiles)) if dotfiles else None
 
 
 def is_emulated() -> bool:
@@ -196,12 +199,14 @@ def reserve(nodes: int, say: Say) -> Iterator[None]:
         if dotfiles := records.find():
             stack.enter_context(_locked(dotfiles))  # a command under sudo has another cache
             say(f"Using the virtual machines in {dotfiles.parent}.")
-            stack.callback(_reboot_dirty_machines, dotfiles, say)
         else:
             stack.callback(_private_hypervisor().stop)
             dotfiles = _create(nodes, say)
-        asyncio.run(VirtualMachines(dotfiles).adopt(nodes))
-        os.environ[_RESERVED] = str(dotfiles)
+        machines = records.read(dotfiles)[:nodes]
+        asyncio.run((vms := VirtualMachines(dotfiles, machines)).adopt(nodes))
+        if not vms.private:
+            stack.callback(_reboot_dirty_machines, vms, dotfiles.parent, say)
+        os.environ[_RESERVED] = msgspec.json.encode((str(dotfiles), machines)).decode()
         stack.callback(os.environ.pop, _RESERVED)
         yield
 
@@ -219,13 +224,13 @@ def _locked(directory: Path) -> Iterator[None]:
         os.close(descriptor)
 
 
-def _reboot_dirty_machines(dotfiles: Path, say: Say) -> None:
+def _reboot_dirty_machines(vms: VirtualMachines, project: Path, say: Say) -> None:
     for name in sorted(marker.stem for marker in working_directory().glob("*.dirty")):
         say(f"Rebooting {name}, because a run did not clean it up.")
         try:
-            asyncio.run(VirtualMachines(dotfiles).reboot(name))
+            asyncio.run(vms.reboot(name))
         except AckedError as error:
-            say(f"{name} was not rebooted: {error}. Run `vagrant reload` in {dotfiles.parent}.")
+            say(f"{name} was not rebooted: {error}. Run `vagrant reload` in {project}.")
 
 
 def _create(nodes: int, say: Say) -> Path:
@@ -239,8 +244,7 @@ def _create(nodes: int, say: Say) -> Path:
         "VAGRANT_CWD": str(PROJECT),
         "VAGRANT_DOTFILE_PATH": str(directory / ".vagrant"),
         "ACKED_NODES": str(nodes),
-        "ACKED_BOX": os.environ.get("ACKED_BOX")
-        or _build_box(say),  # the private network has no internet access
+        "ACKED_BOX": _own_box(say),
         "ACKED_EMULATE": str(int(not _probe_kvm().usable)),
         "ACKED_CONSOLES": str(directory),
     }
@@ -279,8 +283,15 @@ def _require_programs() -> None:
         raise MissingError(_NO_PLUGIN)
 
 
-def _build_box(say: Say) -> str:
-    """Return the path of Acked's own box, which takes minutes to build the first time. Raises MissingError."""
+def _own_box(say: Say) -> str:
+    """Return the path of Acked's own box, which takes minutes to build the first time. Raises an AckedError.
+
+    Other boxes must be downloaded and provisioned, but the private network has no internet access.
+    """
+    if box := os.environ.get("ACKED_BOX"):
+        if not Path(box.removesuffix(".box") + ".key").is_file():
+            raise UsageError(f"ACKED_BOX={box} was not built by Acked: run `vagrant up` in {PROJECT} first")
+        return str(Path(box).resolve())
     packages = os.environ.get("ACKED_PACKAGES", "").split()
     argv = ["bash", str(PROJECT / "box" / "build"), str(cache() / "boxes"), *packages]
     status, stdout, stderr = asyncio.run(command.run(argv, silence_s=_SILENCE_S, on_line=say))

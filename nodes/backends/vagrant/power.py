@@ -14,12 +14,13 @@ _CALL_S = 120.0
 
 
 class _Commands(NamedTuple):
-    """The commands of one hypervisor, in which ID stands for the machine. `state` prints `running` if it is on."""
+    """The commands of one hypervisor, in which ID stands for the machine, and the lines that `state` may print."""
 
     program: str
     describe: str
     state: str
     running: str
+    paused: str
     cut: str
     start: str
 
@@ -30,6 +31,7 @@ _HYPERVISORS: Mapping[str, _Commands] = {
         describe="desc ID",
         state="domstate ID",
         running="running",
+        paused="paused",
         cut="destroy ID",
         start="start ID",
     ),
@@ -38,6 +40,7 @@ _HYPERVISORS: Mapping[str, _Commands] = {
         describe="showvminfo ID --machinereadable",
         state="showvminfo ID --machinereadable",
         running='VMState="running"',
+        paused='VMState="paused"',
         cut="controlvm ID poweroff",
         start="startvm ID --type headless",
     ),
@@ -59,7 +62,8 @@ class Power:
 
     async def cut(self) -> None:
         """Cut the power, which may lose unflushed data. Idempotent."""
-        if await self.is_on():
+        state = (await self._call(self._commands.state)).splitlines()
+        if self._commands.running in state or self._commands.paused in state:
             await self._call(self._commands.cut)
 
     async def restore(self) -> None:

@@ -66,9 +66,8 @@ def desktop() -> Iterator[Desktop]:
         desktop = Desktop(home, PrivateHypervisor(home / "hypervisor"))
         desktop.hypervisor.start()
         try:
-            desktop.run(
-                "chmod", "666", "/run/libvirt/libvirt-sock", sudo=True
-            )  # replaces the group `libvirt`
+            # This replaces membership of the group `libvirt`.
+            desktop.run("chmod", "666", "/run/libvirt/libvirt-sock", sudo=True)
             yield desktop
         finally:
             desktop.hypervisor.stop()
@@ -94,22 +93,26 @@ def test_acked_uses_the_machines_of_vagrant_up_and_leaves_them_healthy(
     def verify(scenario: str, *, sudo: bool) -> str:
         test_case = ("--mode", "sync", "--scenario", scenario)
         argv = (sys.executable, "-m", "harness", "verify", "--backend", "vagrant", *test_case, "--json")
-        return str(json.loads(desktop.run(*argv, sudo=sudo))["verdict"])
+        # With this box, Acked fails instead of creating temporary machines if it misses the running ones.
+        return str(json.loads(desktop.run(*argv, sudo=sudo, ACKED_BOX="none"))["verdict"])
 
     desktop.run("vagrant", "up", ACKED_BOX=str(public_box))
-    desktop.run("vagrant", "ssh", "n1", "--command", "echo mine >file")
+    for name in NODES:
+        desktop.run("vagrant", "ssh", name, "--command", "echo mine >file")
 
     assert verify("primary-destroyed", sudo=False) == "passed"
     assert verify("primary-isolated", sudo=True) == "passed"
 
     assert desktop.states() == ["running"] * len(NODES)
     assert {path.lstat().st_uid for path in (desktop.home / "vagrant").rglob("*")} == {USER.pw_uid}
-    leftovers = (
-        "sudo nft list ruleset; sudo dmsetup ls | grep acked; pgrep python; systemctl --failed --quiet"
-    )
-    assert desktop.run("vagrant", "ssh", "n1", "--command", f"cat file; {leftovers}").split() == ["mine"]
+    leftovers = "sudo nft list ruleset && sudo dmsetup ls && ! pgrep python && systemctl --failed --quiet"
+    for name in NODES:
+        output = desktop.run("vagrant", "ssh", name, "--command", f"cat file && {leftovers}")
+        assert output.splitlines() == ["mine", "No devices found"]
 
     desktop.run("vagrant", "halt")
     assert desktop.states() == ["shutoff"] * len(NODES)
+    desktop.run("vagrant", "up", "n1")
+    assert desktop.states() == ["running", "shutoff", "shutoff"]
     desktop.run("vagrant", "destroy", "--force")
     assert desktop.states() == ["not_created"] * len(NODES)

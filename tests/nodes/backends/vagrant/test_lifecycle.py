@@ -20,7 +20,7 @@ def test_running_machines_are_used_and_left_as_they_are(host, provider):
     host.vagrant_up(provider=provider)
     before = contents(host.dotfiles)
     with VagrantBackend().provision(2, print), VagrantBackend().provision(2, print):  # the second is a run
-        assert [machine.device for machine in lifecycle.existing().hosts.hosts] == [lifecycle.DATA_DISK] * 3
+        assert [machine.device for machine in lifecycle.existing().hosts.hosts] == [lifecycle.DATA_DISK] * 2
     assert sorted(host.changes()) == ["clock id-n1", "clock id-n2"]
     assert contents(host.dotfiles) == before
     assert not lifecycle.working_directory().exists()
@@ -54,6 +54,34 @@ def test_a_machine_that_may_not_be_ours_is_not_touched(host, file, text, error, 
     with pytest.raises(error, match=why), VagrantBackend().provision(1, print):
         pass
     assert host.changes() == []
+
+
+def test_a_record_that_changes_during_the_command_is_not_used(host):
+    host.vagrant_up(1)
+    with VagrantBackend().provision(1, print):
+        for file in host.dotfiles.glob("machines/n1/libvirt/*"):
+            file.write_text(file.read_text().replace("id-n1", "my-database"))
+        lifecycle.existing().dirty_marker("n1").touch()
+        assert lifecycle.existing().machines["n1"].id == "id-n1"
+    assert host.changes()[1:3] == ["destroy id-n1", "start id-n1"]
+
+
+def test_a_paused_machine_is_rebooted(host):
+    host.vagrant_up(1)
+    with VagrantBackend().provision(1, print):
+        (host.guests / "id-n1" / "state").write_text("paused\n")
+        lifecycle.existing().dirty_marker("n1").touch()
+    assert host.changes()[1:3] == ["destroy id-n1", "start id-n1"]
+
+
+def test_temporary_machines_need_a_box_that_acked_has_built(host, monkeypatch):
+    for name in ("libvirtd", "qemu-img", "qemu-system-x86_64", "dnsmasq", "iptables"):
+        host.install(name, "")
+    host.install("vagrant", "echo vagrant-libvirt")
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    monkeypatch.setenv("ACKED_BOX", "debian/bookworm64")
+    with pytest.raises(UsageError, match="not built by Acked"), VagrantBackend().provision(3, print):
+        pass
 
 
 def test_the_machines_of_another_vagrantfile_are_ignored(host):

@@ -58,6 +58,21 @@ def test_the_own_box_is_used_if_the_registry_has_none_for_libvirt(
     assert json.loads((tmp_path / ".vagrant" / "acked.json").read_text()).get("BOX") == box
 
 
+@pytest.mark.parametrize(
+    ("name", "value", "refused"),
+    [("EMULATE", "0", True), ("EMULATE", "1", False), ("NODES", "2", True), ("NODES", "4", False)],
+)
+def test_a_setting_that_existing_machines_cannot_follow_is_refused(
+    name: str, value: str, refused: bool, tmp_path: Path
+) -> None:
+    (machine := tmp_path / ".vagrant/machines/n1/libvirt").mkdir(parents=True)
+    (machine / "id").write_text("1")
+    (tmp_path / ".vagrant/acked.json").write_text(json.dumps({"NODES": "3", "EMULATE": "1"}))
+    done = vagrant(tmp_path, "up", "no-such-machine", **{f"ACKED_{name}": value})
+    assert ("Run `vagrant destroy` first" in done.stderr) == refused
+    assert (json.loads((tmp_path / ".vagrant/acked.json").read_text())[name] == value) != refused
+
+
 def test_acked_and_the_vagrantfile_agree_on_the_mark() -> None:
     assert f'"{MARK}"' in (PROJECT / "Vagrantfile").read_text()
 

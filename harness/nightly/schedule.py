@@ -13,8 +13,7 @@ In phases 2 and 3, the next run goes to the test case that has used the least ti
 
 import itertools
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator
-from typing import NamedTuple
+from collections.abc import Collection, Iterator, Sequence
 
 from harness.batch.journal import recover_violation
 from harness.batch.known_findings import entry_for
@@ -31,14 +30,6 @@ from harness.verdict import Verdict
 
 MOST_ERRORS = 3
 """After this many errors, a test case gets no more runs."""
-
-
-class NextRun(NamedTuple):
-    """The test case and seed to run next."""
-
-    test_case: PlannedTestCase
-    seed: int
-    due: bool
 
 
 class _Usage:
@@ -77,44 +68,7 @@ class _Usage:
         )
 
 
-class NightlySchedule:
-    """Chooses the next test case and seed. New seeds are derived from the name of the nightly run."""
-
-    def __init__(
-        self, test_cases: Iterable[PlannedTestCase], nightly_run: str, earlier: NightlyHistory
-    ) -> None:
-        self._accounts = {
-            case.name: _Usage(case, nightly_run, earlier) for case in _in_order(list(test_cases), earlier)
-        }
-
-    def next(self, left_s: float, busy: Collection[str] = ()) -> NextRun | None:
-        """Return the next run that fits into the time left and needs none of the `busy` backends."""
-        for account in sorted(self._accounts.values(), key=_Usage.rank):
-            seed = account.next_seed()
-            backend = account.test_case.scenario.backend
-            if seed is not None and account.run_s() < left_s and backend not in busy:
-                return NextRun(account.test_case, seed, due=seed in account.due or not account.taken)
-        return None
-
-    def start(self, turn: NextRun) -> None:
-        """Note that a run has started."""
-        self._accounts[turn.test_case.name].taken.add(turn.seed)
-
-    def finish(self, run: JournalEntry) -> None:
-        """Record a finished run. Its test case stops if the run hung, was skipped or found the planted bug."""
-        account = self._accounts[run.test_case]
-        account.taken.add(run.summary.seed)
-        account.finished += 1
-        account.spent_s += run.seconds
-        account.errors += run.summary.verdict is Verdict.ERROR
-        account.retired |= run.hung or bool(run.summary.skipped) or account.errors >= MOST_ERRORS
-        account.retired |= run.expects_violation and run.summary.verdict is Verdict.FAILED
-        if run.hung:
-            for other in self._accounts.values():
-                other.suspect |= other.test_case.test_case.system == account.test_case.test_case.system
-
-
-def _in_order(test_cases: list[PlannedTestCase], earlier: NightlyHistory) -> list[PlannedTestCase]:
+def _in_order(test_cases: Sequence[PlannedTestCase], earlier: NightlyHistory) -> list[PlannedTestCase]:
     """Order the test cases for phase 1. The rotating test cases alternate between replication modes."""
 
     def tested_at(test_case: PlannedTestCase) -> float:
@@ -133,13 +87,18 @@ def _in_order(test_cases: list[PlannedTestCase], earlier: NightlyHistory) -> lis
 
 
 class NightlySuite:
-    """Supplies the runs of a nightly plan. After a resume, `nightly_run` contains the runs recorded so far."""
+    """Supplies the runs of a nightly plan. After a resume, `nightly_run` contains the runs recorded so far.
+
+    New seeds are derived from the name of the nightly run.
+    """
 
     def __init__(self, plan: NightlyPlan, nightly_run: Batch, earlier: NightlyHistory) -> None:
         self._plan, self._earlier = plan, earlier
-        self._test_cases = {case.name: case for case in plan.test_cases}
-        self.scenarios = [case.scenario for case in self._test_cases.values()]
-        self._schedule = NightlySchedule(self._test_cases.values(), nightly_run.directory.name, earlier)
+        self.scenarios = [case.scenario for case in plan.test_cases]
+        self._accounts = {
+            case.name: _Usage(case, nightly_run.directory.name, earlier)
+            for case in _in_order(plan.test_cases, earlier)
+        }
         self._begun = list(dict.fromkeys(self._begun_in(nightly_run)))
 
     def shrunk_findings(self) -> set[tuple[str, str]]:
@@ -151,37 +110,51 @@ class NightlySuite:
         }
 
     def next(self, left_s: float, busy: Collection[str]) -> PlannedRun | None:
-        """Return the next run. After a resume, first return the runs that are already recorded."""
+        """Return the next run that fits into the time left and needs none of the `busy` backends.
+
+        After a resume, first return the runs that are already recorded.
+        """
         if self._begun:
-            name, seed = self._begun.pop(0)
-            turn = NextRun(self._test_cases[name], seed, due=True)
-        elif (chosen := self._schedule.next(left_s, busy)) is None:
-            return None
-        else:
-            turn = chosen
-        self._schedule.start(turn)
-        return self._planned(turn)
+            name, begun_seed = self._begun.pop(0)
+            self._accounts[name].taken.add(begun_seed)
+            return self._planned(self._accounts[name].test_case, begun_seed, due=True)
+        for account in sorted(self._accounts.values(), key=_Usage.rank):
+            seed = account.next_seed()
+            backend = account.test_case.scenario.backend
+            if seed is not None and account.run_s() < left_s and backend not in busy:
+                due = seed in account.due or not account.taken
+                account.taken.add(seed)
+                return self._planned(account.test_case, seed, due=due)
+        return None
 
     def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
-        """Record a finished run in the schedule, and return `entry` unchanged."""
-        self._schedule.finish(entry)
+        """Record a finished run. Its test case stops if the run hung, was skipped or found the planted bug."""
+        account = self._accounts[entry.test_case]
+        account.taken.add(entry.summary.seed)
+        account.finished += 1
+        account.spent_s += entry.seconds
+        account.errors += entry.summary.verdict is Verdict.ERROR
+        account.retired |= entry.hung or bool(entry.summary.skipped) or account.errors >= MOST_ERRORS
+        account.retired |= entry.expects_violation and entry.summary.verdict is Verdict.FAILED
+        if entry.hung:
+            for other in self._accounts.values():
+                other.suspect |= other.test_case.test_case.system == account.test_case.test_case.system
         return entry
 
     def conclude(self, batch: Batch) -> NightlyResult:
         """Return the result of the nightly run."""
         return outcome.conclude(batch, self._earlier)
 
-    def _planned(self, turn: NextRun) -> PlannedRun:
-        test_case, fixed = turn.test_case, turn.seed in turn.test_case.fixed_seeds
-        keep = test_case.fuzz_target is None or fixed or turn.seed in self._earlier.open_seeds(test_case.name)
+    def _planned(self, test_case: PlannedTestCase, seed: int, *, due: bool) -> PlannedRun:
+        keep = test_case.fuzz_target is None or seed in self._accounts[test_case.name].due
         return PlannedRun(
-            name=f"{test_case.name}-s{turn.seed}",
+            name=f"{test_case.name}-s{seed}",
             test_case=test_case.name,
-            scenario=test_case.scenario_of(turn.seed),
+            scenario=test_case.scenario_of(seed),
             purpose=Purpose.TEST if test_case.fuzz_target is None else Purpose.FUZZING,
             recording=RecordingPolicy.KEEP if keep else RecordingPolicy.DISCARD,
             subject=None if test_case.expects_violation else test_case.test_case.system,
-            due=turn.due,
+            due=due,
             limit_s=self._plan.limit_s(test_case),
             commit=test_case.commit,
             expects_violation=test_case.expects_violation,
@@ -194,13 +167,13 @@ class NightlySuite:
         Also yield runs that found a violation but are not in the journal because Acked crashed.
         """
         yield from (
-            (run.test_case, run.summary.seed) for run in nightly_run.runs if run.test_case in self._test_cases
+            (run.test_case, run.summary.seed) for run in nightly_run.runs if run.test_case in self._accounts
         )
         recorded = {run.summary.name for run in nightly_run.runs}
         for path in sorted(nightly_run.directory.glob(f"{TEST_CASES}/*/{RESULTS_FILE}")):
             run = path.parent.name.removesuffix(AGAIN)
             name, _, seed = run.rpartition("-s")
-            if name in self._test_cases and seed.isdecimal() and run not in recorded:
-                planned = self._planned(NextRun(self._test_cases[name], int(seed), due=True))
+            if name in self._accounts and seed.isdecimal() and run not in recorded:
+                planned = self._planned(self._accounts[name].test_case, int(seed), due=True)
                 if recover_violation(nightly_run.directory, planned, self._plan.known):
                     yield name, int(seed)

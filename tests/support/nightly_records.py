@@ -2,6 +2,7 @@
 
 import functools
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 
 import msgspec
 from msgspec.structs import replace
@@ -13,6 +14,8 @@ from harness.history.record.batch_result import BATCH_FILE
 from harness.history.record.result import RootCause, RunResult
 from harness.history.record.summary import summarize
 from harness.nightly.history import NightlyHistory, history_of
+from harness.nightly.plan import NightlyPlan
+from harness.nightly.schedule import NightlySuite
 from harness.report import batch_report
 from harness.verdict import Verdict
 
@@ -88,3 +91,9 @@ def write_reports(directory, result):
 
 def past(*nightly_runs):
     return functools.reduce(NightlyHistory.then, map(history_of, nightly_runs), NightlyHistory())
+
+
+def nightly_suite(test_cases, current, *earlier):
+    """Return the suite that continues the nightly run `current`, whose directory does not exist."""
+    plan = NightlyPlan(name="plan", budget_s=60, test_cases=tuple(test_cases))
+    return NightlySuite(plan, replace(current, directory=Path("/nonexistent", current.name)), past(*earlier))

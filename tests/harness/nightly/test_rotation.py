@@ -8,10 +8,9 @@ from msgspec.structs import replace
 from harness.api.contract import Mode
 from harness.nightly.outcome import conclude
 from harness.nightly.plan import PlannedTestCase
-from harness.nightly.schedule import NightlySchedule
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
-from tests.support.nightly_records import make_test_case, nightly_run, past, run, write_reports
+from tests.support.nightly_records import make_test_case, nightly_run, nightly_suite, past, run, write_reports
 
 WRONG = [
     run("a", "lost", seed=7, on=1),
@@ -27,11 +26,8 @@ def planned(name, mode="sync", rotation=1):
 
 
 def turns(test_cases, count, *earlier):
-    schedule, names = NightlySchedule(test_cases, "tonight", past(*earlier)), []
-    for _ in range(count):
-        schedule.start(turn := schedule.next(3600))
-        names.append(turn.test_case.name)
-    return names
+    suite = nightly_suite(test_cases, nightly_run("tonight"), *earlier)
+    return [suite.next(3600, ()).test_case for _ in range(count)]
 
 
 def rotating(name, *runs):

@@ -5,10 +5,9 @@ from msgspec.structs import replace
 
 from harness.api.contract import Mode
 from harness.nightly.plan import PlannedTestCase
-from harness.nightly.schedule import NightlySchedule
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
-from tests.support.nightly_records import make_test_case, nightly_run, past, run
+from tests.support.nightly_records import make_test_case, nightly_run, nightly_suite, run
 
 
 def planned(name, seconds=1, **more):
@@ -20,16 +19,13 @@ def planned(name, seconds=1, **more):
 
 
 def play(test_cases, left_s, *earlier, name="tonight", done=()):
-    schedule, turns = NightlySchedule(test_cases, name, past(*earlier)), []
+    suite, turns = nightly_suite(test_cases, nightly_run(name, *done), *earlier), []
     for each in done:
-        schedule.finish(each)
-    while turn := schedule.next(left_s):
-        schedule.start(turn)
-        schedule.finish(
-            run(turn.test_case.name, seed=turn.seed, seconds=turn.test_case.scenario.time_limit_s)
-        )
-        left_s -= turn.test_case.scenario.time_limit_s
-        turns.append((turn.test_case.name, turn.seed))
+        suite.take(suite.next(left_s, ()), each)
+    while turn := suite.next(left_s, ()):
+        suite.take(turn, run(turn.test_case, seed=turn.scenario.seed, seconds=turn.scenario.time_limit_s))
+        left_s -= turn.scenario.time_limit_s
+        turns.append((turn.test_case, turn.scenario.seed))
     return turns
 
 
@@ -78,9 +74,9 @@ def test_a_test_case_that_is_broken_or_has_found_its_bug_leaves_its_time_to_the_
 
 
 def test_a_run_needs_enough_time_and_free_machines():
-    schedule = NightlySchedule([planned("long", 60), planned("short")], "1", past())
-    assert schedule.next(30).test_case.name == "short"
-    assert schedule.next(99, busy={"local"}) is None
+    suite = nightly_suite([planned("long", 60), planned("short")], nightly_run("1"))
+    assert suite.next(30, ()).test_case == "short"
+    assert suite.next(99, busy={"local"}) is None
 
 
 def test_a_system_that_hangs_lets_the_other_systems_go_first():

@@ -222,9 +222,9 @@ def fit(fuzz_target: FuzzTarget, named: Collection[str] = ()) -> FuzzTarget:
     # If the number of copies is unknown, a random plan could destroy every copy of a write.
     if not (plugins.load(System, sample.system).knows_mode or named):
         fuzz_target = replace(fuzz_target, lacking=(*fuzz_target.lacking, WipeableDisk.__name__))
-    if impossible := [name for name in named if name not in fault_steps.possible(fuzz_target.lacking)]:
+    possible = fault_steps.possible(fuzz_target.lacking)
+    if impossible := [name for name in named if name not in possible]:
         raise UsageError(
             f"--fault {impossible[0]}: the {backend} backend cannot inject this fault on this host"
         )
-    possible = fault_steps.possible(fuzz_target.lacking)
     return replace(fuzz_target, faults=tuple(name for name in fuzz_target.faults if name in possible))

@@ -48,15 +48,13 @@ def lock(root: Path) -> Iterator[bool]:
         files.claim(root).mkdir(parents=True, exist_ok=True)
         flags = os.O_CREAT | os.O_RDWR | os.O_NOFOLLOW
         descriptor = os.open(files.claim(root / ".nightly.lock"), flags, 0o644)
-    try:
+    with os.fdopen(descriptor, "rb") as file:
         try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             yield False
         else:
             yield True
-    finally:
-        os.close(descriptor)
 
 
 def new_record(

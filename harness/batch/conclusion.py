@@ -247,7 +247,8 @@ def _gaps(batch: Batch) -> Iterator[str]:
     if not batch.record.finished:
         yield f"the {'nightly run' if batch.record.command == NIGHTLY else 'batch'} has not finished"
     yield from batch.damaged
-    yield from _mixed_builds(batch)
+    if batch.record.starts > 1:
+        yield from _mixed_builds(batch)
 
 
 def _mixed_builds(batch: Batch) -> Iterator[str]:
@@ -258,10 +259,7 @@ def _mixed_builds(batch: Batch) -> Iterator[str]:
             builds[f"{server.program} on {run.summary.backend} machines"].add(server.sha256)
         if run.summary.version:
             builds[f"the server of {run.test_case}"].add(run.summary.version)
-    if batch.record.starts > 1:
-        yield from (
-            f"{name} changed before the batch resumed" for name, seen in builds.items() if len(seen) > 1
-        )
+    yield from (f"{name} changed before the batch resumed" for name, seen in builds.items() if len(seen) > 1)
 
 
 def _warnings(runs: Iterable[JournalEntry]) -> Iterator[str]:

@@ -31,7 +31,9 @@ def fingerprint(*scenarios: Scenario) -> str:
     The hash cannot cover a server that is installed on another host.
     """
     paths = {path for scenario in scenarios for path in _named(scenario)}
-    paths.update(*map(_servers, {scenario.system for scenario in scenarios}))
+    for system in {scenario.system for scenario in scenarios}:
+        for server in plugins.import_builtin("find-servers")(system):
+            paths.update(Path(word) for word in server.detail.split(", ") if word.startswith("/"))
     hashes = sorted({*map(_hash, paths), *_installed()})
     return hashlib.sha256(" ".join(hashes).encode()).hexdigest()[:16]
 
@@ -43,11 +45,6 @@ def _installed() -> tuple[str, ...]:
     specs = filter(None, map(importlib.util.find_spec, sorted(names)))
     places = (place for spec in specs for place in spec.submodule_search_locations or [spec.origin or ""])
     return metadata.version("acked"), *(_hash(Path(place)) for place in places if place)
-
-
-def _servers(system: str) -> tuple[Path, ...]:
-    checks = plugins.import_builtin("find-servers")(system)
-    return tuple(Path(word) for check in checks for word in check.detail.split(", ") if word.startswith("/"))
 
 
 def _named(scenario: Scenario) -> Iterator[Path]:

@@ -22,7 +22,6 @@ import signal
 import socket
 import sys
 from collections.abc import Sequence
-from typing import Any
 
 import msgspec
 from msgspec import Struct
@@ -40,6 +39,7 @@ class Request(Struct, frozen=True):
 
 def serve() -> Sequence[str]:
     """Serve requests. This function returns only in the process of a script, and returns that script's argv."""
+    load = functools.cache(runpy.run_path)
     with socket.socket(fileno=os.dup(0)) as requests:
         while True:
             message, descriptors, _, _ = socket.recv_fds(requests, _REQUEST_BYTES, 3)
@@ -48,7 +48,7 @@ def serve() -> Sequence[str]:
             for descriptor in descriptors:  # `preload` may start a program
                 os.set_inheritable(descriptor, False)
             request = msgspec.json.decode(message, type=Request)
-            if preload := _load(request.argv[0]).get("preload"):
+            if preload := load(request.argv[0]).get("preload"):
                 preload(*request.preload)
             gc.freeze()  # a garbage collection in the script would otherwise copy most of the shared pages
             if _fork(descriptors[-1]) == 0:
@@ -60,11 +60,6 @@ def serve() -> Sequence[str]:
                     pass
     _start_script(*descriptors)
     return request.argv
-
-
-@functools.cache
-def _load(script: str) -> dict[str, Any]:
-    return runpy.run_path(script)
 
 
 def _start_script(replies: int, stdout: int, stderr: int) -> None:

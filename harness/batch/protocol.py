@@ -137,7 +137,12 @@ class WithProtocol:
         if not (runs or self._required):
             return result
         names, made = [run.test_case for run in self._required] or [PROTOCOL], by_test_case(runs)
-        test_cases = [conclusion.conclude_test_case(name, made[name], group=_GROUP) for name in names]
+        test_cases = []
+        for name in names:
+            test_case = conclusion.conclude_test_case(name, made[name], group=_GROUP)
+            if test_case.state is TestCaseState.PASSING:
+                test_case = replace(test_case, headline="the simulation found no violation", example=None)
+            test_cases.append(test_case)
         state = min((test_case.state for test_case in test_cases), key=TestCaseState.rank)
         line = (
             f"Protocol simulation: {state.outcome} ({plural(len(runs), 'seed')}, "
@@ -145,12 +150,6 @@ class WithProtocol:
             f"{plural(sum(run.summary.acknowledged for run in runs), 'write')})."
         )
         passed = state is TestCaseState.PASSING
-        test_cases = [
-            replace(test_case, headline="the simulation found no violation", example=None)
-            if test_case.state is TestCaseState.PASSING
-            else test_case
-            for test_case in test_cases
-        ]
         own = conclusion.conclude_batch(replace(batch, runs=runs), test_cases)
         if not result.test_cases:
             return replace(own, protocol=line, confidence={})

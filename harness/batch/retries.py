@@ -7,7 +7,7 @@ retried only after an error on a host that was starved of CPU, because otherwise
 
 import asyncio
 import math
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -101,7 +101,7 @@ def combine(entry: JournalEntry, first: FirstAttempt, second: JournalEntry) -> J
 
 def _shortage(directory: Path) -> StarvationPeriod | None:
     """Return the worst period of CPU starvation that coincided with a problem in the run, or None."""
-    times = tuple(_problem_intervals(directory))
+    times = _problem_intervals(directory)
     periods = [
         period
         for period in starvation.read(directory)
@@ -113,22 +113,19 @@ def _shortage(directory: Path) -> StarvationPeriod | None:
     return max(periods, key=lambda period: (period.late_s, period.waiting), default=None)
 
 
-def _problem_intervals(directory: Path) -> Iterator[tuple[float, float]]:
-    """Yield the time span of each failed injection, heal or recovery. If none failed, yield the whole run."""
+def _problem_intervals(directory: Path) -> list[tuple[float, float]]:
+    """Return the time span of each failed injection, heal or recovery. If none failed, return the whole run."""
     try:
         injections = json_lines.read_record(directory / RESULTS_FILE, RunResult).injections
         state = run_state.read(directory)
     except DamagedError:
         injections, state = (), None
     if state and (state.blocked or state.unexpected_exits):  # the cause is known, and it is not the host
-        return
-    known = False
+        return []
+    intervals: list[tuple[float, float]] = []
     for injection in injections:
         if injection.error or not (injection.injection_proven and injection.heal_proven):
-            known = True
-            yield injection.from_ns, injection.until_ns or float("inf")
+            intervals.append((injection.from_ns, injection.until_ns or math.inf))
     if state and state.stopped_ns is not None and state.unsettled:
-        known = True
-        yield state.stopped_ns, float("inf")
-    if not known:
-        yield 0, float("inf")
+        intervals.append((state.stopped_ns, math.inf))
+    return intervals or [(0, math.inf)]

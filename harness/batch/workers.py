@@ -91,12 +91,7 @@ async def _ask(worker: asyncio.subprocess.Process, request: SimulationRequest) -
 class DaskWorkers:
     """The workers of a Dask cluster. Dask's scheduler repeats a call whose worker crashed."""
 
-    def __init__(self, client: Any) -> None:
-        self._client = client
-        self._executor = client.get_executor(pure=False)
-
-    @classmethod
-    def connect(cls, scheduler: str) -> "DaskWorkers":
+    def __init__(self, scheduler: str) -> None:
         """Connect to a scheduler; raises UsageError, or MissingError if Dask is not installed."""
         try:
             dask: Any = importlib.import_module("distributed")
@@ -113,7 +108,8 @@ class DaskWorkers:
             raise UsageError(
                 "--scheduler: each simulation needs its own process; start the Dask workers with --nthreads 1"
             )
-        return cls(client)
+        self._client = client
+        self._executor = client.get_executor(pure=False)
 
     @property
     def count(self) -> int:
@@ -233,11 +229,11 @@ async def start(
     )
 
 
-async def kill(process: asyncio.subprocess.Process) -> int:
-    """Kill a child with its process group, unless it has ended. Return its exit status."""
+async def kill(process: asyncio.subprocess.Process) -> None:
+    """Kill a child with its process group, unless it has ended, and wait for it."""
     if process.returncode is None:
         _send(os.killpg, process.pid, signal.SIGKILL)
-    return await process.wait()
+    await process.wait()
 
 
 def require_setpriv() -> str:

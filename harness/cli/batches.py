@@ -132,7 +132,7 @@ def check(scenarios: Sequence[Scenario], chosen: BatchOptions, results: Path) ->
         assembly.backend(scenario, chosen.hosts.hosts if chosen.hosts and on_hosts else None)
     if not chosen.scheduler and (warning := host.find_ignored_code()):
         click.echo(f"acked: warning: {warning}", err=True)
-    return DaskWorkers.connect(chosen.scheduler) if chosen.scheduler else None
+    return DaskWorkers(chosen.scheduler) if chosen.scheduler else None
 
 
 def ask_server(scenario: Scenario, chosen: BatchOptions) -> tuple[Override, ...]:

@@ -86,7 +86,7 @@ def test_no_run_is_lost_when_a_worker_is_killed(cluster: Any) -> None:
         return [address for address, worker in cluster.scheduler.workers.copy().items() if worker.processing]
 
     async def main(pids: dict[str, int]) -> list[SimulationReply]:
-        workers = DaskWorkers.connect(cluster.scheduler_address)
+        workers = DaskWorkers(cluster.scheduler_address)
         victim = next(iter(pids))
         os.kill(pids[victim], signal.SIGSTOP)
         replies = asyncio.gather(*(workers.simulate(request) for _ in range(4)))
@@ -105,7 +105,7 @@ def test_no_run_is_lost_when_a_worker_is_killed(cluster: Any) -> None:
 def test_workers_with_threads_are_refused(cluster: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(distributed.Client, "nthreads", lambda client: {"one": 1, "other": 2})
     with pytest.raises(UsageError, match="--nthreads 1"):
-        DaskWorkers.connect(cluster.scheduler_address)
+        DaskWorkers(cluster.scheduler_address)
 
 
 def test_a_run_that_is_queued_in_the_cluster_does_not_count_as_hung(tmp_path: Path) -> None:

@@ -191,18 +191,16 @@ def _probe_of(test_case: TestCaseResult, result: BatchResult) -> str | None:
     causes = test_case.example.causes if test_case.example and not result.configuration else ()
     failed = [cause for cause in causes if cause.verdict is Verdict.FAILED]
     probes = (case for case in result.test_cases if case.row == PROBE and case.column == test_case.column)
-    return (
-        next((probe.name for probe in probes), None)
-        if failed and all(cause.explained_by for cause in failed)
-        else None
-    )
+    if failed and all(cause.explained_by for cause in failed):
+        return next((probe.name for probe in probes), None)
+    return None
 
 
 def _is_known(finding: BatchFinding, result: BatchResult) -> bool:
+    if isinstance(finding, NightlyFinding):
+        return bool(finding.known)
     failing = {case.name for case in result.test_cases if case.state is TestCaseState.FAILING}
-    return (
-        bool(finding.known) if isinstance(finding, NightlyFinding) else failing.isdisjoint(finding.test_cases)
-    )
+    return failing.isdisjoint(finding.test_cases)
 
 
 def _finding(finding: BatchFinding) -> Iterator[_Field]:

@@ -8,7 +8,6 @@ changes results.json, batch.json or the history.
 
 import os
 import shlex
-from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
 
@@ -81,8 +80,9 @@ def command(
     if patterns:
         check = log_patterns.search(log_patterns.logs_of_run(run.directory), patterns, run.mask)
         result = run_analysis.with_checks(result, [check])
-    difference = _compare_with_recorded(result, run.directory)
-    result = _with_warning(result, difference)
+    if difference := _compare_with_recorded(result, run.directory):
+        result = _with_warning(result, difference)
+    files.resume(run.directory)
     if difference and not run.has_history:
         result = _with_warning(result, "the reports were not rewritten, because there is no history")
     elif any(check.checker == run_analysis.READING for check in result.checks):
@@ -90,7 +90,7 @@ def command(
         result = _with_warning(result, warning)
     elif not os.access(run.directory, os.W_OK):
         result = _with_warning(result, _READ_ONLY)
-    elif failure := _rewrite(run.directory, partial(run_page.write_run, run, result)):
+    elif failure := steps.try_saving(partial(run_page.write_run, run, result)):
         verdict = merge((result.verdict, Verdict.ERROR))
         result = replace(result, verdict=verdict, error=result.error or failure)
     # Name the directory instead of its scenario file, so that `acked run` also treats it as untrusted.
@@ -100,13 +100,12 @@ def command(
 
 def _check_batch(directory: Path, *, as_json: bool, verbose: bool) -> int:
     result = _conclude_if_killed(directory) or json_lines.read_record(directory / BATCH_FILE, BatchResult)
-    problem: str | None = _READ_ONLY
-    if os.access(directory, os.W_OK) and (
-        problem := _rewrite(directory, partial(batch_report.write, directory, result))
-    ):
-        result = replace(result, verdict=merge((result.verdict, Verdict.ERROR)))
-    if problem:
-        result = replace(result, warnings=(problem, *result.warnings))
+    files.resume(directory)
+    if not os.access(directory, os.W_OK):
+        result = replace(result, warnings=(_READ_ONLY, *result.warnings))
+    elif failure := steps.try_saving(partial(batch_report.write, directory, result)):
+        verdict = merge((result.verdict, Verdict.ERROR))
+        result = replace(result, verdict=verdict, warnings=(failure, *result.warnings))
     if as_json:
         print_json(result)
     else:
@@ -132,14 +131,8 @@ def _conclude_if_killed(directory: Path) -> BatchResult | None:
     return replace(result, warnings=(advice, *result.warnings))
 
 
-def _rewrite(directory: Path, write: Callable[[], Path]) -> str | None:
-    """Write the reports, and return the error message if that fails."""
-    files.resume(directory)
-    return steps.try_saving(write)
-
-
-def _with_warning(result: RunResult, warning: str | None) -> RunResult:
-    return replace(result, warnings=(warning, *result.warnings)) if warning else result
+def _with_warning(result: RunResult, warning: str) -> RunResult:
+    return replace(result, warnings=(warning, *result.warnings))
 
 
 def _compare_with_recorded(result: RunResult, directory: Path) -> str | None:
@@ -150,7 +143,8 @@ def _compare_with_recorded(result: RunResult, directory: Path) -> str | None:
         recorded = json_lines.read_record(directory / RESULTS_FILE, RunResult)
     except DamagedError as error:
         return f"{start}; the recorded result is unreadable: {error}"
-    old, new = _outcomes(recorded), _outcomes(result)
+    old = {check.checker: check.outcome for check in recorded.checks}
+    new = {check.checker: check.outcome for check in result.checks}
     changed = [name for name in {**old, **new} if old.get(name) != new.get(name)]
     if not changed and (recorded.verdict, recorded.headline) == (result.verdict, result.headline):
         return None
@@ -158,7 +152,3 @@ def _compare_with_recorded(result: RunResult, directory: Path) -> str | None:
     return (
         f"{start} and differs from {RESULTS_FILE}{checks}, which says {recorded.verdict}: {recorded.headline}"
     )
-
-
-def _outcomes(result: RunResult) -> Mapping[str, str]:
-    return {check.checker: check.outcome for check in result.checks}

@@ -79,10 +79,9 @@ def command(*, batch: BatchOptions, path: Path, name: str | None, only_list: boo
             return ExitCode.INCONCLUSIVE
         history_page.refuse_foreign_page(root)
         remote = batches.check([test_case.scenario for test_case in plan.test_cases], batch, root)
-        plan, display = plan.fit_to_host(), Display(stderr=batch.as_json)
+        plan = plan.fit_to_host()
         try:
-            directory, record = _open(root, plan, name)
-            result = _run(plan, directory, record, batch=batch, remote=remote, display=display)
+            result = _run(root, plan, name, batch, remote)
         finally:
             failure = _write_history(root, plan, link_runs=True)
     if failure:
@@ -123,15 +122,11 @@ def _open(root: Path, plan: NightlyPlan, name: str | None) -> tuple[Path, BatchR
 
 
 def _run(
-    plan: NightlyPlan,
-    directory: Path,
-    record: BatchRecord,
-    *,
-    batch: BatchOptions,
-    remote: DaskWorkers | None,
-    display: Display,
+    root: Path, plan: NightlyPlan, name: str | None, batch: BatchOptions, remote: DaskWorkers | None
 ) -> BatchResult:
+    directory, record = _open(root, plan, name)
     hold(directory)
+    display = Display(stderr=batch.as_json)
     size = f"{plural(len(plan.test_cases), 'test case')}, budget {duration(plan.budget_s)}"
     display.say(steps.header(f"nightly run {directory.name}, {size}"))
     earlier, pruner = _recall(directory, plan, display)
@@ -140,7 +135,7 @@ def _run(
     if not record.finished:
         batches.remove_reports(directory)
         # Write index.html now, in case this process is killed. Omit links to runs, which may soon be pruned.
-        _write_history(directory.parent, plan, link_runs=False)
+        _write_history(root, plan, link_runs=False)
         _provision(suite)
         jobs = batches.choose_jobs((), batch, remote.count if remote else plan.jobs)
         if record.starts > 1:

@@ -12,7 +12,7 @@ from pathlib import Path
 import click
 
 from harness import files, masking, plugins
-from harness.api import Backend, Cluster, ClusterConfig, System, UnexpectedExit
+from harness.api import Backend, ClusterConfig, System, UnexpectedExit
 from harness.cli import batch_options, options, steps
 from harness.cli.display import Colored, Display, print_result, say
 from harness.errors import UsageError
@@ -108,21 +108,7 @@ def check(
     sys.stdout.flush()
     steps.provision([(scenario.backend, scenario.nodes)])
     backend.enter()
-    alarms = asyncio.Queue[UnexpectedExit | str]()
-    config = ClusterConfig(
-        names=scenario.machine_names,
-        directory=directory,
-        ip=scenario.ip,
-        disk_mb=assembly.disk_mb(scenario, system),
-        ports=system.ports,
-        on_port_conflict=alarms.put_nowait,
-        on_unexpected_exit=alarms.put_nowait,
-    )
-
-    async def main() -> list[conformance.StepResult]:
-        return await _run_steps(scenario, system, backend.cluster(config), alarms, display)
-
-    checked = lifecycle.on_loop_of(backend, main())
+    checked = lifecycle.on_loop_of(backend, _run_steps(scenario, system, backend, directory, display))
     steps.record_end(directory)
     verdict = merge(_VERDICTS.get(step.state, Verdict.PASSED) for step in checked)
     result = {"verdict": verdict, "steps": [step._asdict() for step in checked], "directory": str(directory)}
@@ -143,12 +129,19 @@ def _first_accepted(modes: Sequence[str], changes: Sequence[overrides.Override])
 
 
 async def _run_steps(
-    scenario: Scenario,
-    system: System,
-    cluster: Cluster,
-    alarms: asyncio.Queue[UnexpectedExit | str],
-    display: Display,
+    scenario: Scenario, system: System, backend: Backend, directory: Path, display: Display
 ) -> list[conformance.StepResult]:
+    alarms = asyncio.Queue[UnexpectedExit | str]()
+    config = ClusterConfig(
+        names=scenario.machine_names,
+        directory=directory,
+        ip=scenario.ip,
+        disk_mb=assembly.disk_mb(scenario, system),
+        ports=system.ports,
+        on_port_conflict=alarms.put_nowait,
+        on_unexpected_exit=alarms.put_nowait,
+    )
+    cluster = backend.cluster(config)
     checked = []
     async with contextlib.AsyncExitStack() as teardown:
         teardown.push_async_callback(cluster.down)

@@ -15,8 +15,8 @@ from harness.report import batch_text, junit, markdown, overview, pages, tables
 from harness.report.run_page import REPORT_FILE
 
 
-def write(directory: Path, result: BatchResult | None = None) -> Path:
-    """Write the reports from `result` or else from `batch.json`, and return the path of the page."""
+def write(directory: Path, result: BatchResult | None = None) -> None:
+    """Write the reports from `result` or else from `batch.json`."""
     result = result or json_lines.read_record(directory / BATCH_FILE, BatchResult)
     with_pages = {str(page.parent.relative_to(directory)) for page in directory.glob(f"*/*/{REPORT_FILE}")}
     if config := result.configuration:
@@ -26,7 +26,6 @@ def write(directory: Path, result: BatchResult | None = None) -> Path:
     files.write(directory / markdown.FILE, markdown.of_batch(result))
     html = render(result, run_directory.info_of(directory), with_pages)
     files.write(directory / REPORT_FILE, html.encode())
-    return directory / REPORT_FILE
 
 
 def render(result: BatchResult, info: RunInfo | None, with_pages: Collection[str]) -> str:

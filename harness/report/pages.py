@@ -65,7 +65,7 @@ def _engine() -> jinja2.Environment:
     )
     engine.globals.update(scripts=(), script=_script, timeline_scripts=_TIMELINE_SCRIPTS)
     engine.globals.update(meaning=meaning, findings_of=_findings_of, without_cause=_without_cause)
-    engine.globals.update(symbols=SYMBOLS, Verdict=Verdict)
+    engine.globals.update(symbols=SYMBOLS)
     engine.filters.update(
         seconds=summary_text.seconds,
         milliseconds=summary_text.milliseconds,

@@ -3,7 +3,7 @@
 import contextlib
 import os
 import shlex
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 from urllib.parse import quote
@@ -35,18 +35,11 @@ _MAIN_FILES = {
 }
 
 
-class PageLink(Struct, frozen=True):
-    """A relative URL and its link text."""
-
-    href: str
-    text: str
-
-
 class RunFiles(Struct, frozen=True, kw_only=True):
-    """Links to those files of a run that exist."""
+    """Links to those files of a run that exist. Each mapping has the relative URL for each link text."""
 
-    main: tuple[PageLink, ...] = ()
-    logs: tuple[PageLink, ...] = ()
+    main: Mapping[str, str] = {}
+    logs: Mapping[str, str] = {}
     private: bool = False
     """True in a nightly run. Its pages are published without the other files, so they must not link to them."""
 
@@ -62,23 +55,12 @@ def files_of(directory: Path) -> RunFiles:
         if progress.command == "nightly":
             return RunFiles(private=True)
 
-    def link(path: Path, text: str) -> PageLink:
-        return PageLink(quote(os.fsencode(path.relative_to(directory))), text)
-
-    logs = [*sorted(directory.glob(f"{run_directory.LOGS}/*/*")), directory / run_directory.ERROR_FILE]
-    main = {text: directory / name for text, name in _MAIN_FILES.items()}
+    paths = [*sorted(directory.glob(f"{run_directory.LOGS}/*/*")), directory / run_directory.ERROR_FILE]
+    logs = [path.relative_to(directory) for path in paths if path.is_file()]
     return RunFiles(
-        main=tuple(link(path, text) for text, path in main.items() if path.is_file()),
-        logs=tuple(
-            link(path, "/".join(path.relative_to(directory).parts[-2:])) for path in logs if path.is_file()
-        ),
+        main={text: name for text, name in _MAIN_FILES.items() if (directory / name).is_file()},
+        logs={"/".join(log.parts[-2:]): quote(os.fsencode(log)) for log in logs},
     )
-
-
-def to_batch(directory: Path) -> PageLink | None:
-    """Return a link to the report of the batch (set of runs) that contains this run, or None if there is none."""
-    in_batch = (directory.parent.parent / PROGRESS_FILE).exists()
-    return PageLink("../../report.html", "all test cases") if in_batch else None
 
 
 def commands(directory: Path, scenario: Scenario | None) -> Iterator[tuple[str, str]]:
@@ -114,7 +96,7 @@ class RunPage(Struct, frozen=True, kw_only=True):
     commands: tuple[tuple[str, str], ...]
     knows_mode: bool = True
     files: RunFiles = RunFiles()
-    back: PageLink | None = None
+    in_batch: bool = False
     sequence: Chart | None = None
     """The sequence chart. Only a failed run has one."""
     sequence_error: str | None = None
@@ -176,7 +158,7 @@ def load(recording: Recording, result: RunResult | None = None) -> RunPage:
         started_ns=state.started_ns if state else None,
         commands=tuple(commands(directory, scenario)),
         files=files_of(directory),
-        back=to_batch(directory),
+        in_batch=(directory.parent.parent / PROGRESS_FILE).exists(),
         sequence=chart,
         sequence_error=sequence_error,
     )

@@ -51,26 +51,23 @@ def plan_test_cases(plan: Plan) -> Iterator[VerifyRun]:
     modes = [mode for mode in MODES if not plan.modes or mode in plan.modes]
     if len(modes) < 2 or not plan.by_default or plan.examples or plan.scenarios:
         return
-    yield from (_test_case(plan, mode) for mode in modes)
-
-
-def _test_case(plan: Plan, mode: Mode) -> VerifyRun:
-    name = f"{mode}-{_TEST_CASE}"
-    scenario = Scenario(
-        name=name,
-        description=f"Measures the latency of writes in mode {mode}, for the comparison of modes.",
-        system=plan.system,
-        mode=mode,
-        nodes=plan.nodes,
-        backend=plan.backends[0],
-        clients=16,  # With this many clients, a blocked write does not delay the next one.
-        rate=50.0,
-        time_limit_s=3.5,
-        seed=seed_of(plan.seed, _TEST_CASE),  # all modes get the same simulated hardware
-        faults=(_NEAR, _FAR, _STILL_FAR, _SLOW, _DEAD),
-        expect={"loss": "none"} if plan.expect_no_loss else {},
-    )
-    return VerifyRun(name=name, test_case=name, scenario=scenario)
+    for mode in modes:
+        name = f"{mode}-{_TEST_CASE}"
+        scenario = Scenario(
+            name=name,
+            description=f"Measures the latency of writes in mode {mode}, for the comparison of modes.",
+            system=plan.system,
+            mode=mode,
+            nodes=plan.nodes,
+            backend=plan.backends[0],
+            clients=16,  # With this many clients, a blocked write does not delay the next one.
+            rate=50.0,
+            time_limit_s=3.5,
+            seed=seed_of(plan.seed, _TEST_CASE),  # all modes get the same simulated hardware
+            faults=(_NEAR, _FAR, _STILL_FAR, _SLOW, _DEAD),
+            expect={"loss": "none"} if plan.expect_no_loss else {},
+        )
+        yield VerifyRun(name=name, test_case=name, scenario=scenario)
 
 
 def compare_modes(done: Sequence[tuple[VerifyRun, RunResult]], backend: str) -> Comparison | None:

@@ -24,14 +24,7 @@ from harness.run.status import ask, describe_status_errors
 from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
 from harness.tasks import cancel_and_wait
-from harness.verify.conformance_subject import (
-    ANSWER_S,
-    KEY,
-    AdapterError,
-    StepUnsupportedError,
-    SystemUnderTest,
-    describe,
-)
+from harness.verify.conformance_subject import ANSWER_S, KEY, AdapterError, SystemUnderTest, describe
 
 BRIEF_S = 0.2
 """The time that a request is given to reach a server."""
@@ -91,7 +84,7 @@ async def check_adapter(
             result, blocked = StepResult(name, *error.args), name
         except _Missing as error:
             result = StepResult(name, "missing", str(error))
-        except (StepUnsupportedError, api.MissingError) as error:
+        except api.MissingError as error:
             result, blocked = StepResult(name, "not tried", str(error)), name if vital else None
         except Exception as error:
             detail = describe(error) + _place(error, system)
@@ -284,7 +277,7 @@ async def _kill(subject: SystemUnderTest) -> str:
     node = subject.killed = subject.primary
     machine = subject.cluster.machines[node]
     if not isinstance(machine, api.Killable):
-        raise StepUnsupportedError("these machines cannot kill processes")
+        raise api.MissingError("these machines cannot kill processes")
     if not await machine.kill() or await subject.status(node) is not None:
         raise AdapterError(
             f"{node} survives a kill: start the server with `machine.start`, and make `status` query the server"
@@ -435,7 +428,7 @@ async def _order(subject: SystemUnderTest) -> str:
     if not (manual and plugins.implements(system, System.compare)) or len(replicas) < 2:
         return "Acked does not rank this system's replicas for a promotion"
     if not isinstance(cluster, api.Switch):
-        raise StepUnsupportedError("this network cannot be partitioned")
+        raise api.MissingError("this network cannot be partitioned")
     behind, ahead = replicas[:2]
 
     async def ordered() -> str:

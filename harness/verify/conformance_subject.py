@@ -36,10 +36,6 @@ class AdapterError(Exception):
     """The adapter does not implement the interface correctly."""
 
 
-class StepUnsupportedError(Exception):
-    """The backend lacks a capability, such as pausing processes, that a step of the check needs."""
-
-
 class SystemUnderTest:
     """A running cluster, with methods that invoke its adapter and validate the responses."""
 
@@ -94,7 +90,7 @@ class SystemUnderTest:
         """Keep the processes of these nodes stopped during the block."""
         named = (self.cluster.machines[node] for node in nodes)
         if not (machines := [process for process in named if isinstance(process, api.Pausable)]):
-            raise StepUnsupportedError("these machines cannot be paused")
+            raise api.MissingError("these machines cannot be paused")
         try:
             await together(machine.pause() for machine in machines)
             self.loop_watchdog.limit_s = PAUSED_BLOCK_S

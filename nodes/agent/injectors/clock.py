@@ -16,14 +16,16 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from nodes.agent.linux import kernel
+
 MAX_PPM = 100_000
 """The kernel allows a drift of 10% in either direction."""
 SAVED = "clocks"
 """The name of the file with the original state."""
 
 _ADJ_FREQUENCY, _ADJ_TICK = 0x0002, 0x4000
-_MODES_AT, _FREQ_AT, _TICK_AT, _SIZE = 0, 16, 88, 208
-"""Offsets in struct timex, and its size, on 64-bit machines."""
+_TIMEX = struct.Struct("=I12xq64xq112x")
+"""The modes, the frequency and the tick in struct timex, on 64-bit machines."""
 
 _TOLERANCE_NS = 10_000_000
 """The wall clock is not restored if its error is smaller than this, because that may be natural drift."""
@@ -100,26 +102,18 @@ def _ahead_ns() -> int:
 
 
 def _speed() -> _Speed:
-    request = _timex(bytearray(_SIZE))
-    return _Speed(
-        struct.unpack_from("=q", request, _TICK_AT)[0], struct.unpack_from("=q", request, _FREQ_AT)[0]
-    )
+    return _adjtimex(0, _Speed(0, 0))
 
 
 def _adjust(speed: _Speed) -> None:
-    request = bytearray(_SIZE)
-    struct.pack_into("=I", request, _MODES_AT, _ADJ_TICK | _ADJ_FREQUENCY)
-    struct.pack_into("=q", request, _TICK_AT, speed.tick)
-    struct.pack_into("=q", request, _FREQ_AT, speed.frequency)
-    _timex(request)
+    _adjtimex(_ADJ_TICK | _ADJ_FREQUENCY, speed)
 
 
-def _timex(request: bytearray) -> bytearray:
-    libc = ctypes.CDLL(None, use_errno=True)
-    if libc.adjtimex((ctypes.c_char * _SIZE).from_buffer(request)) < 0:
-        code = ctypes.get_errno()
-        raise OSError(code, f"adjtimex: {os.strerror(code)}")
-    return request
+def _adjtimex(modes: int, speed: _Speed) -> _Speed:
+    request = ctypes.create_string_buffer(_TIMEX.pack(modes, speed.frequency, speed.tick))
+    kernel.check(kernel.libc.adjtimex(request), "adjtimex")
+    _, frequency, tick = _TIMEX.unpack_from(request.raw)
+    return _Speed(tick, frequency)
 
 
 def _time_services() -> Iterator[int]:

@@ -42,17 +42,17 @@ _RESOLVE_NO_SYMLINKS = 0x04
 _RESOLVE_IN_ROOT = 0x10
 _OPEN_HOW = struct.Struct("=QQQ")
 
-_libc = ctypes.CDLL(None, use_errno=True)
+libc = ctypes.CDLL(None, use_errno=True)
 
 
 def unshare(flags: int) -> None:
     """Move this process into new namespaces. A new PID namespace applies only to children created afterwards."""
-    _check(_libc.unshare(ctypes.c_int(flags)), "unshare")
+    check(libc.unshare(ctypes.c_int(flags)), "unshare")
 
 
 def setns(fd: int, flags: int) -> None:
     """Move the calling thread into the namespace that `fd` refers to."""
-    _check(_libc.setns(ctypes.c_int(fd), ctypes.c_int(flags)), "setns")
+    check(libc.setns(ctypes.c_int(fd), ctypes.c_int(flags)), "setns")
 
 
 @contextmanager
@@ -97,7 +97,7 @@ def open_in_root(root: int, path: str, *, links: bool) -> int:
 
 def _open_path(root: int, path: str, resolve: int) -> int:
     how = _OPEN_HOW.pack(os.O_PATH | os.O_CLOEXEC, 0, resolve)
-    fd: int = _libc.syscall(
+    fd: int = libc.syscall(
         ctypes.c_long(_OPENAT2), ctypes.c_int(root), os.fsencode(path), how, ctypes.c_size_t(len(how))
     )
     if fd < 0:
@@ -107,36 +107,36 @@ def _open_path(root: int, path: str, resolve: int) -> int:
 
 def open_process(pid: int) -> int:
     """Return a pidfd for a process. Unlike a process id, it is never reused for another process."""
-    return _check(_libc.syscall(*map(ctypes.c_long, (_PIDFD_OPEN, pid, 0))), "pidfd_open")
+    return check(libc.syscall(*map(ctypes.c_long, (_PIDFD_OPEN, pid, 0))), "pidfd_open")
 
 
 def kill_process(fd: int) -> None:
     """Send SIGKILL to a process, given its pidfd from `open_process`."""
     arguments = map(ctypes.c_long, (_PIDFD_SEND_SIGNAL, fd, signal.SIGKILL, 0, 0))
-    _check(_libc.syscall(*arguments), "pidfd_send_signal")
+    check(libc.syscall(*arguments), "pidfd_send_signal")
 
 
 def memory_file() -> int:
     """Return a descriptor of a new file that exists only in memory."""
-    return _check(_libc.memfd_create(b"acked", ctypes.c_uint(_MFD_CLOEXEC)), "memfd_create")
+    return check(libc.memfd_create(b"acked", ctypes.c_uint(_MFD_CLOEXEC)), "memfd_create")
 
 
 def mount(source: str, target: str, filesystem: str, *, flags: int = 0, data: str = "") -> None:
     """Mount a file system, or change the propagation of a mount."""
-    result = _libc.mount(
+    result = libc.mount(
         source.encode(), target.encode(), filesystem.encode(), ctypes.c_ulong(flags), data.encode()
     )
-    _check(result, f"mount {filesystem} on {target}")
+    check(result, f"mount {filesystem} on {target}")
 
 
 def unmount(target: str) -> None:
     """Detach a mount now. The kernel frees it when its last user is gone."""
-    _check(_libc.umount2(target.encode(), _MNT_DETACH), f"unmount {target}")
+    check(libc.umount2(target.encode(), _MNT_DETACH), f"unmount {target}")
 
 
 def die_with_parent() -> None:
     """Have the kernel kill this process when its parent thread exits. The parent must still be running."""
-    _check(_libc.prctl(_PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL), 0, 0, 0), "prctl PR_SET_PDEATHSIG")
+    check(libc.prctl(_PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL), 0, 0, 0), "prctl PR_SET_PDEATHSIG")
 
 
 def parent_namespace(fd: int) -> int:
@@ -163,10 +163,11 @@ def stop_ext4(fd: int) -> None:
 
 def flush_file_system(fd: int) -> None:
     """Flush the file system that contains `fd`, and no other."""
-    _check(_libc.syncfs(ctypes.c_int(fd)), "syncfs")
+    check(libc.syncfs(ctypes.c_int(fd)), "syncfs")
 
 
-def _check(result: int, what: str) -> int:
+def check(result: int, what: str) -> int:
+    """Return the result of a call into `libc`. If it is negative, raise an OSError that names `what`."""
     if result < 0:
         code = ctypes.get_errno()
         raise OSError(code, f"{what}: {os.strerror(code)}")

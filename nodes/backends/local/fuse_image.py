@@ -381,8 +381,6 @@ _PERF_EVENT_OPEN = {"x86_64": 298, "aarch64": 241}
 _ATTRIBUTES = struct.Struct("=IIQ24xQ16x")  # type, size, config and flags of struct perf_event_attr
 _TYPE_TRACEPOINT, _INHERIT, _FD_CLOEXEC, _SET_FILTER = 2, 0x2, 0x8, 0x4008_2406
 
-_libc = ctypes.CDLL(None, use_errno=True)
-
 
 class Calls(NamedTuple):
     """How many ext4 flushes have ended and begun, and how many system calls failed with EIO and with ENOSPC."""
@@ -440,9 +438,8 @@ def _tracepoint_id(event: str) -> int:
 def _open_counter(event: str, condition: str, pid: int) -> int:
     attributes = _ATTRIBUTES.pack(_TYPE_TRACEPOINT, _ATTRIBUTES.size, _tracepoint_id(event), _INHERIT)
     call = ctypes.c_long(_PERF_EVENT_OPEN[platform.machine()])
-    fd: int = _libc.syscall(call, attributes, *map(ctypes.c_long, (pid, -1, -1, _FD_CLOEXEC)))
-    if fd < 0:
-        raise OSError(ctypes.get_errno(), f"perf_event_open: {os.strerror(ctypes.get_errno())}")
+    arguments = map(ctypes.c_long, (pid, -1, -1, _FD_CLOEXEC))
+    fd = kernel.check(kernel.libc.syscall(call, attributes, *arguments), "perf_event_open")
     if condition:
         fcntl.ioctl(fd, _SET_FILTER, condition.encode() + b"\0")
     return fd

@@ -30,7 +30,7 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import NamedTuple
 
-from nodes.agent.linux import kernel
+from nodes.agent.linux import kernel, procfs
 from nodes.agent.linux.file_operations import FileOperations, Key, pattern_of
 from nodes.agent.linux.init import is_system_process
 
@@ -157,7 +157,7 @@ class CrashTracer:
         self._init, self._frozen = init, False
         self._operations.forget_files()
         seen, refused = set[int](), set[int]()
-        while fresh := {thread for pid in pids for thread in _threads(pid)} - seen:
+        while fresh := {thread for pid in pids for thread in procfs.threads(pid)} - seen:
             for thread in fresh:
                 try:
                     _ptrace(_SEIZE, thread, 0, _OPTIONS | _FILTER_OPTIONS * (init in pids))
@@ -384,13 +384,6 @@ def _proc_forms(address: str) -> tuple[str, ...]:
 def _hex(packed: bytes) -> str:
     words = (packed[at : at + 4] for at in range(0, len(packed), 4))
     return "".join(f"{int.from_bytes(word, sys.byteorder):08X}" for word in words)
-
-
-def _threads(pid: int) -> list[int]:
-    try:
-        return [int(task.name) for task in Path(f"/proc/{pid}/task").iterdir()]
-    except (FileNotFoundError, ProcessLookupError):
-        return []
 
 
 def _print(**message: object) -> None:

@@ -84,6 +84,14 @@ def _belongs(pid: str, namespace: int) -> bool:
         fd = parent
 
 
+def threads(pid: int) -> list[int]:
+    """Return the thread ids of a process, or none if it has exited."""
+    try:
+        return [int(task.name) for task in Path(f"/proc/{pid}/task").iterdir()]
+    except (FileNotFoundError, ProcessLookupError):
+        return []
+
+
 def thread_states(pid: int) -> frozenset[str]:
     """Return the states of the live threads of a process."""
     states = set()

@@ -71,11 +71,6 @@ def script_of(pid: int) -> str:
     return "\n".join(texts)
 
 
-def threads_of(pids: Collection[int]) -> list[int]:
-    """Return the thread ids of stopped processes."""
-    return [int(task.name) for pid in pids for task in Path(f"/proc/{pid}/task").iterdir()]
-
-
 def listening_ports(pids: Collection[int]) -> set[int]:
     """Return the TCP ports on which these processes of one container listen."""
     sockets = {target for pid in pids for _, target in _descriptors(pid)}

@@ -16,7 +16,7 @@ from harness.api import ClusterConfig, DiskFault, MissingError, NodeError, toget
 from harness.tasks import run_to_completion
 from nodes.agent.linux import kernel, procfs
 from nodes.agent.linux.disk import Ext4Disk
-from nodes.backends.compose.container import Container, data_paths, threads_of
+from nodes.backends.compose.container import Container, data_paths
 from nodes.backends.compose.engine import Engine
 from nodes.backends.compose.network import AddressSwitch
 from nodes.backends.external import ExternalMachine
@@ -130,7 +130,8 @@ class ContainerMachine(ExternalMachine, FuseFaults):
             was_paused, self._watched_pid = self._paused, pids[0]
             try:
                 await self.pause()
-                await self._fuse.ask("watch", *threads_of(await self.alive()))
+                threads = [thread for pid in await self.alive() for thread in procfs.threads(pid)]
+                await self._fuse.ask("watch", *threads)
             finally:
                 if not was_paused:
                     await self.resume()

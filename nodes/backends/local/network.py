@@ -12,6 +12,7 @@ resumes promptly when the partition is healed.
 """
 
 import asyncio
+import itertools
 import json
 import socket
 import time
@@ -66,9 +67,15 @@ class BridgeCable:
 
         The kernel drops packets briefly after the interfaces come up, and TCP takes a second to resend a lost SYN.
         """
-        await feed(cable_batch(self._port, boot.pid), "ip", "-batch", "-")
+        port = self._port
+        create = (
+            f"link add {port.interface} type veth peer name {INTERFACE} address {port.mac} netns {boot.pid}\n"
+            f"link set {port.interface} addrgenmode none\n"
+            f"link set {port.interface} master {BRIDGE} up"
+        )
+        await feed(create, "ip", "-batch", "-")
         await self._on_new_pair()
-        addresses = machine_batch(self._port, self._everyone, versions=ip_versions())
+        addresses = machine_batch(port, self._everyone, versions=ip_versions())
         await run_setup(boot, "ip", "-batch", "-", stdin=addresses, failure="has no network")
         await wait_until_open(boot.name, partial(self._is_open, boot))
 
@@ -111,15 +118,6 @@ def bridge_batch(everyone: Collection[BridgePort], *, versions: Collection[int])
     clients = next(port for port in everyone if port.name == CLIENTS)
     create = f"link add {BRIDGE} address {clients.mac} type bridge mcast_snooping 0"
     return "\n".join([create, *_addresses(BRIDGE, clients, everyone, versions)])
-
-
-def cable_batch(port: BridgePort, pid: int) -> str:
-    """Return the `ip` commands that connect the bridge to the network namespace of process `pid`."""
-    return (
-        f"link add {port.interface} type veth peer name {INTERFACE} address {port.mac} netns {pid}\n"
-        f"link set {port.interface} addrgenmode none\n"
-        f"link set {port.interface} master {BRIDGE} up"
-    )
 
 
 def machine_batch(port: BridgePort, everyone: Collection[BridgePort], *, versions: Collection[int]) -> str:
@@ -202,23 +200,43 @@ table bridge acked {{
 """
 
 
-class BridgeSwitch(KeyedSwitch):
+class NftSwitch(KeyedSwitch):
+    """Blocks links by adding pairs of addresses to the sets `links` and `probed` of the table `bridge acked`."""
+
+    _addresses: Mapping[str, Collection[str]]
+    _applied = frozenset[Link]()
+
+    async def _dropped_by_address(self) -> dict[tuple[str, ...], int]:
+        listing = json.loads(await feed("", "nft", "-j", "list", "set", "bridge", "acked", "links"))
+        (elements,) = (entry["set"].get("elem", []) for entry in listing["nftables"] if "set" in entry)
+        return {tuple(item["elem"]["val"]["concat"]): item["elem"]["counter"]["packets"] for item in elements}
+
+    async def _apply(self, links: frozenset[Link]) -> None:
+        await nft(
+            *self._commands("add", links - self._applied), *self._commands("delete", self._applied - links)
+        )
+        self._applied = links
+
+    def _commands(self, verb: str, links: Collection[Link]) -> Iterator[str]:
+        for link, name in itertools.product(sorted(links), ("links", "probed")):
+            yield f"{verb} element bridge acked {name} {{ {', '.join(map(' . '.join, self._pairs(link)))} }}"
+
+    def _pairs(self, link: Link) -> Iterable[tuple[str, str]]:
+        return itertools.product(self._addresses[link[0]], self._addresses[link[1]])
+
+
+class BridgeSwitch(NftSwitch):
     """Injects partitions with nftables. Each change to the set of blocked links is atomic."""
 
     def __init__(self, ports: Mapping[str, BridgePort]) -> None:
         super().__init__(ports)
         self.ports = ports
-        self._applied: frozenset[Link] = frozenset()
+        self._addresses = {name: [port.mac] for name, port in ports.items()}
 
     async def dropped(self) -> Mapping[Link, int]:
-        listing = json.loads(await feed("", "nft", "-j", "list", "set", "bridge", "acked", "links"))
-        (elements,) = (entry["set"].get("elem", []) for entry in listing["nftables"] if "set" in entry)
         names = {port.mac: name for name, port in self.ports.items()}
-        counts = {}
-        for element in elements:
-            source, target = element["elem"]["val"]["concat"]
-            counts[names[source], names[target]] = element["elem"]["counter"]["packets"]
-        return counts
+        counts = await self._dropped_by_address()
+        return {(names[source], names[target]): count for (source, target), count in counts.items()}
 
     async def _create_table(self) -> None:
         await nft(_TABLE)
@@ -228,17 +246,10 @@ class BridgeSwitch(KeyedSwitch):
         self._applied = frozenset()
         await nft("table bridge acked", "delete table bridge acked")  # create it first, in case it is missing
 
-    async def _apply(self, links: frozenset[Link]) -> None:
-        await nft(
-            *self._commands("add", links - self._applied), *self._commands("delete", self._applied - links)
-        )
-        self._applied = links
-
-    def _commands(self, verb: str, links: Iterable[Link]) -> Iterator[str]:
+    def _commands(self, verb: str, links: Collection[Link]) -> Iterator[str]:
+        yield from super()._commands(verb, links)
         for link in sorted(links):
             source, target = (self.ports[name] for name in link)
-            for name in ("links", "probed"):
-                yield f"{verb} element bridge acked {name} {{ {source.mac} . {target.mac} }}"
             if target.name == CLIENTS:
                 yield f"{verb} element bridge acked flooded_to_clients {{ {source.mac} }}"
             else:

@@ -139,8 +139,8 @@ class _Server(abc.ABC):
     """The administrative commands of one node. They raise NodeError."""
 
     def __init__(self, deployment: Deployment, node: str, keys: Collection[str]) -> None:
-        self._deployment, self._node, self._keys = deployment, node, keys
-        self.admin = AdminPool(node, lambda: cast(SqlClient, deployment.connect_directly(node)), Exception)
+        self._connect, self._node, self._keys = partial(deployment.connect_directly, node), node, keys
+        self.admin = AdminPool(node, lambda: cast(SqlClient, self._connect()), Exception)
 
     @abc.abstractmethod
     async def is_replica(self) -> bool:
@@ -160,10 +160,7 @@ class _Server(abc.ABC):
 
     async def position(self) -> int:
         """Return the number of writes that the replica has. Unlike an offset, this is valid after a restart."""
-        async with (
-            asking(self._node, *ERRORS),
-            closing(self._deployment.connect_directly(self._node)) as connection,
-        ):
+        async with asking(self._node, *ERRORS), closing(self._connect()) as connection:
             return sum(map(len, (await connection.peek(list(self._keys))).value))
 
 
@@ -281,10 +278,7 @@ class _Redis(_Server):
         await self._ask("REPLICAOF", address, str(port))
 
     async def _ask(self, *command: str) -> str:
-        async with (
-            asking(self._node, *ERRORS),
-            closing(self._deployment.connect_directly(self._node)) as connection,
-        ):
+        async with asking(self._node, *ERRORS), closing(self._connect()) as connection:
             return str(await cast(RedisClient, connection).execute(*command))
 
 

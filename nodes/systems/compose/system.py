@@ -84,12 +84,9 @@ class Primaries:
 
     def status(self, node: str) -> api.NodeStatus:
         """Return the status of a node that has just answered."""
-        primary = self.writable[node] and (node == self.current or node not in self.peers)
-        return (
-            api.NodeStatus(role=api.Role.PRIMARY, epoch=self._epochs[node])
-            if primary
-            else api.NodeStatus(role=api.Role.REPLICA)
-        )
+        if self.writable[node] and (node == self.current or node not in self.peers):
+            return api.NodeStatus(role=api.Role.PRIMARY, epoch=self._epochs[node])
+        return api.NodeStatus(role=api.Role.REPLICA)
 
 
 class UrlClient:
@@ -245,7 +242,9 @@ class ComposeSystem(api.DeployedSystem):
     async def form(self) -> None:
         self._cluster.report_exits()
         self._settled = await self.deployment.wait_until_settled()
-        await self._ask_all()
+        await api.together(
+            until(f"the role of {node}", partial(self._ask, node)) for node in self._options.nodes
+        )
         await self._prepare_operator()
         if len(writable := {node for node, accepts in self._primaries.writable.items() if accepts}) > 1:
             self._primaries.peers = writable
@@ -381,11 +380,6 @@ class ComposeSystem(api.DeployedSystem):
                 if len(self._idle[node]) > IDLE_CONNECTIONS:
                     await self._idle[node].pop(0).close()
             await asyncio.sleep(0.5)
-
-    async def _ask_all(self) -> None:
-        await api.together(
-            until(f"the role of {node}", partial(self._ask, node)) for node in self._options.nodes
-        )
 
     async def _ask(self, node: str) -> ServerState:
         try:

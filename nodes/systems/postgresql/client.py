@@ -39,15 +39,12 @@ class PostgresConnection:
             await asyncio.sleep(0.001)
             self._libpq.consume_input()
         results: list[PGresult] = []
-        if cancel_after_s is None:
-            await self._collect(results)
-        else:
-            try:
-                async with asyncio.timeout(cancel_after_s):
-                    await self._collect(results)
-            except TimeoutError:
-                await self._opened.cancel_safe()
+        try:
+            async with asyncio.timeout(cancel_after_s):
                 await self._collect(results)
+        except TimeoutError:
+            await self._opened.cancel_safe()
+            await self._collect(results)
         self._raise_first_error(results)
         return self._rows(results[0])
 

@@ -140,7 +140,7 @@ def _find_missing_evidence(facts: RunFacts) -> Iterator[Finding]:
     elif final_primary is None:
         if facts.run.guarantee or not facts.run.left_down:
             yield inconclusive_finding("there was no primary at the end whose state could be read")
-    elif unread := ledger.operations(acknowledged & ~ledger.covered):
+    elif unread := ledger.unread():
         title = (
             f"the final reads of {final_primary} left out the keys of {plural(unread, 'acknowledged write')}"
         )

@@ -47,13 +47,12 @@ class Review(Struct, frozen=True, kw_only=True):
         cls, facts: RunFacts, trace: WriteTrace, classification: Classification, lost_ns: int | None
     ) -> "Review":
         """Return the review of a loss. `lost_ns` is None if no change of primary can have caused the loss."""
+        review = cls(facts=facts, trace=trace, classification=classification)
         if lost_ns is None or not (switchover := _switchover_ending_term(facts, trace.write, lost_ns)):
-            return cls(facts=facts, trace=trace, classification=classification)
+            return review
         causes = tuple(dict.fromkeys((switchover.id, *classification.injections)))
         classification = replace(classification, injections=causes)
-        return cls(
-            facts=facts, trace=trace, classification=classification, switchover=switchover, lost_ns=lost_ns
-        )
+        return replace(review, classification=classification, switchover=switchover, lost_ns=lost_ns)
 
     def status_of(self, evidence: BlackBoxLoss) -> LossStatus | None:
         """Return the status that the black-box rules would give to the loss if this were the evidence."""

@@ -21,6 +21,7 @@ from checkers.evidence.fault_effects import active_injections, crashed_nodes, pr
 from checkers.evidence.primaries import SAMPLE_NS
 from checkers.evidence.text import at, last_fault, with_explanation
 from harness.api import Diagnosis, Effect, ExplanationStep, Finding, Medium, Mode, Role, decisive, violation
+from harness.api.runbook import affected_nodes
 from harness.history.history import Outcome
 
 CLAUSE = "unique-epochs"
@@ -114,9 +115,7 @@ class SampledEpochs:
             self._contract.copies.replica_storage is Medium.DISK and self._contract.mode is not Mode.ASYNC
         )
         faults = active_injections(self._run.injections, since_ns=0, until_ns=by_ns + SAMPLE_NS)
-        return {
-            node for fault in faults if fault.has_effect(Effect.DISK_FAILED) for node in fault.targets
-        } | {
+        return set(affected_nodes(faults, [Effect.DISK_FAILED])) | {
             destruction.node
             for destruction in self._facts.destructions
             if destruction.from_ns <= by_ns + SAMPLE_NS and (destruction.disk or not flushes)

@@ -159,16 +159,10 @@ def _may_replicate_from_client(facts: RunFacts, copies: Sequence[MeasuredCopy]) 
 def _guarantees(contract: Contract, primary: str | None) -> Iterator[MeasuredCopy]:
     wording = "yes, or one more replica's" if contract.copies.any_majority else "yes"
     yield MeasuredCopy(copy=Copy.PRIMARY_DISK, nodes=1, guaranteed=1, guarantee=wording)
-    replicas, named = (
-        len(contract.nodes) - 1,
-        [node for node in contract.copies.required_nodes if node != primary],
-    )
-    for copy in (Copy.REPLICA_MEMORY, Copy.REPLICA_DISK) if replicas else ():
-        count = (
-            0
-            if (copy, contract.copies.replica_storage) == (Copy.REPLICA_DISK, Medium.MEMORY)
-            else contract.copies.count - 1
-        )
+    replicas, in_memory = len(contract.nodes) - 1, contract.copies.count - 1
+    on_disk = 0 if contract.copies.replica_storage is Medium.MEMORY else in_memory
+    named = [node for node in contract.copies.required_nodes if node != primary]
+    for copy, count in ((Copy.REPLICA_MEMORY, in_memory), (Copy.REPLICA_DISK, on_disk)) if replicas else ():
         guarantee = _describe_replicas(count, replicas, named) if count else "no"
         yield MeasuredCopy(copy=copy, nodes=replicas, guaranteed=count, guarantee=guarantee)
 

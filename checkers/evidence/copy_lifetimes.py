@@ -78,14 +78,12 @@ def _copies_on_node(facts: RunFacts, node: str, epoch: int, offsets: Ints) -> It
     after = -1
     for incident in (*_incidents(facts, node, epoch), None):
         until = NEVER if incident is None else incident.until
-        stored = {
-            medium: _first_stored(facts, node, epoch, offsets, medium=medium, within=(after, until))
-            for medium in Medium
-        }
+        in_memory = _first_stored(facts, node, epoch, offsets, medium=Medium.MEMORY, within=(after, until))
+        on_disk = _first_stored(facts, node, epoch, offsets, medium=Medium.DISK, within=(after, until))
         after = until
         for index, offset in enumerate(numbers):
-            disk[index] = min(disk[index], stored[Medium.DISK][index])
-            memory[index] = min(memory[index], stored[Medium.MEMORY][index], disk[index])
+            disk[index] = min(disk[index], on_disk[index])
+            memory[index] = min(memory[index], in_memory[index], disk[index])
             if memory[index] == NEVER:
                 continue
             on_disk_ns = None if disk[index] == NEVER else disk[index]
@@ -107,7 +105,7 @@ def _incidents(facts: RunFacts, node: str, epoch: int) -> list[_Incident]:
     therefore counts only for the offsets at which the truncated log had entries of `epoch`.
     """
     incidents = []
-    for position, truncation in facts.reports.truncations(node):
+    for position, truncation in facts.reports.truncations[node]:
         reach = facts.lineage.reach(truncation.epoch, epoch)
         last = truncation.last if reach is None else min(truncation.last, reach)
         incidents.append(

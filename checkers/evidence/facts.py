@@ -92,8 +92,7 @@ class RunFacts:
     @cached_property
     def final_primary_epoch(self) -> int | None:
         """The final primary's last epoch as primary, or None if it reported no election."""
-        final_primary = self.run.final_primary
-        last = self.lineage.last.get(final_primary) if final_primary is not None else None
+        last = self.lineage.last.get(self.run.final_primary or "")
         return last.epoch if last else None
 
     def may_forget(self, before: Elected, after: Elected) -> bool:

@@ -10,6 +10,7 @@ from msgspec import Struct
 
 from harness.api import Effect, Injection, RecordedRun, Role
 from harness.api.injection import BLANK_DISK, DAMAGE, UNRELIABLE_DISK
+from harness.api.runbook import affected_nodes
 
 FOREVER = (1 << 62) - 1
 
@@ -125,12 +126,8 @@ def proven_interval(injection: Injection) -> tuple[int, int] | None:
 
 def possibly_down_nodes(injections: Iterable[Injection], at_ns: int) -> frozenset[str]:
     """Return the nodes that may have been killed or paused at `at_ns`."""
-    return frozenset(
-        node
-        for injection in active_injections(injections, since_ns=at_ns, until_ns=at_ns)
-        if injection.has_effect(Effect.KILLED, Effect.PARTLY_KILLED, Effect.PAUSED)
-        for node in injection.targets
-    )
+    active = active_injections(injections, since_ns=at_ns, until_ns=at_ns)
+    return frozenset(affected_nodes(active, (Effect.KILLED, Effect.PARTLY_KILLED, Effect.PAUSED)))
 
 
 def crashed_nodes(run: RecordedRun, since_ns: int, until_ns: int) -> frozenset[str]:

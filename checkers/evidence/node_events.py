@@ -28,7 +28,8 @@ class NodeEventIndex:
         self._all_ns = [event.at_ns for event in events]
         self._stored: dict[tuple[str, Medium, int], list[Stored]] = defaultdict(list)
         self._positions: dict[tuple[str, Medium, int], array[int]] = defaultdict(lambda: array("q"))
-        self._truncated: dict[str, list[tuple[int, Truncated]]] = defaultdict(list)
+        self.truncations: dict[str, list[tuple[int, Truncated]]] = defaultdict(list)
+        """The truncations of each node, each with its position."""
         self._times: dict[str, list[int]] = defaultdict(list)
         self._starts: dict[str, list[int]] = defaultdict(list)
         self._degraded: dict[tuple[str, int], list[Degraded]] = defaultdict(list)
@@ -41,14 +42,11 @@ class NodeEventIndex:
             elif isinstance(event, Started):
                 self._starts[event.node].append(len(times) - 1)
             elif isinstance(event, Truncated):
-                self._truncated[event.node].append((position, event))
+                self.truncations[event.node].append((position, event))
             elif isinstance(event, Degraded):
                 self._degraded[event.node, event.epoch].append(event)
-
-    @property
-    def nodes(self) -> tuple[str, ...]:
-        """Return the nodes that reported anything, sorted."""
-        return tuple(sorted(self._times))
+        self.nodes = tuple(sorted(self._times))
+        """The nodes that reported anything."""
 
     def epochs(self, node: str, medium: Medium) -> tuple[int, ...]:
         """Return the epochs of the entries that the node reported on `medium`, in ascending order."""
@@ -57,10 +55,6 @@ class NodeEventIndex:
     def position(self, time_ns: int) -> int:
         """Return the position of the last event at or before `time_ns`, or -1 if there is none."""
         return bisect_right(self._all_ns, time_ns) - 1
-
-    def truncations(self, node: str) -> tuple[tuple[int, Truncated], ...]:
-        """Return the node's truncations, each with its position."""
-        return tuple(self._truncated.get(node, ()))
 
     def degraded_states(
         self, node: str | None, epoch: int | None, *, from_ns: int, until_ns: int

@@ -164,7 +164,9 @@ def _plan_findings(
         if not (injection.idle and (generated or injection.step in optional)):
             late = _is_late(injection, stopped_ns)
             yield from _injection_findings(injection, late=late, generated=generated)
-        yield from _heal_findings(injection)
+        if injection.injected_ns is not None and not injection.heal_proven:
+            title = f"nothing shows that {_label(injection)} was healed"
+            yield inconclusive_finding(title, *_missed(injection.healed))
     faults = [injection for injection in injections if not injection.compared]
     if (generated or optional) and faults and all(each.idle or _is_late(each, stopped_ns) for each in faults):
         missed = (what for injection in faults for what in _missed(injection.injected))
@@ -222,12 +224,6 @@ def _injection_findings(injection: Injection, *, late: bool, generated: bool) ->
         yield inconclusive_finding(f"nothing shows that {what} took effect", *_missed(injection.injected))
     elif late and not generated and not injection.compared:
         yield inconclusive_finding(f"{what} was injected only after the clients had stopped")
-
-
-def _heal_findings(injection: Injection) -> Iterator[Finding]:
-    if injection.injected_ns is not None and not injection.heal_proven:
-        title = f"nothing shows that {_label(injection)} was healed"
-        yield inconclusive_finding(title, *_missed(injection.healed))
 
 
 def _label(injection: Injection) -> str:

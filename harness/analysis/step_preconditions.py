@@ -11,7 +11,6 @@ from functools import cached_property
 from statistics import median
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from harness.api.checker import RecordedRun
 from harness.api.injection import Effect, Injection
@@ -47,18 +46,12 @@ class Observed(Struct, frozen=True):
 def of_run(run: RecordedRun, recording: Recording) -> Iterator[PreconditionResult]:
     """Evaluate all preconditions of a recorded run, and yield the results in chronological order."""
     steps, injections = recording.steps, {fault.id: fault for fault in run.injections if not fault.compared}
-    due = [
-        (
-            precondition,
-            injection,
-            during,
-            (injection.healing_ns or run.stopped_ns) if during else injection.from_ns,
-        )
-        for id_, step in enumerate(steps)
-        if (injection := injections.get(id_))
-        for during, preconditions in ((False, step.before), (True, step.during))
-        for precondition in preconditions
-    ]
+    due: list[tuple[Precondition, Injection, bool, int]] = []
+    for id_, step in enumerate(steps):
+        if injection := injections.get(id_):
+            healing_ns = injection.healing_ns or run.stopped_ns
+            due += [(precondition, injection, False, injection.from_ns) for precondition in step.before]
+            due += [(precondition, injection, True, healing_ns) for precondition in step.during]
     if due:
         writes = [op for op in run.history if op.process >= 0 and run.workload.writes(op)]
         observed = Observed(run.injections, writes, recording.statuses)
@@ -155,8 +148,8 @@ class _Window:
     def seconds(self, at_ns: int) -> float:
         return round(max(0, at_ns - self.from_ns) / 1e9, 3)
 
-    def fact(self, text: str, *, met: bool) -> PreconditionResult:
-        return PreconditionResult(that=self.precondition.that, met=met, text=text)
+    def fact(self, text: str, *, met: bool, applies: bool = True) -> PreconditionResult:
+        return PreconditionResult(that=self.precondition.that, met=met, text=text, applies=applies)
 
     def counted(self, text: str, count: int) -> PreconditionResult:
         met = count >= self.precondition.count
@@ -206,7 +199,7 @@ def _replaced(window: _Window) -> PreconditionResult:
             else "no write without its replicas"
         )
         text = f"the primary acknowledged {writes}, and no replica replaced it"
-        return replace(window.fact(text, met=False), applies=False)
+        return window.fact(text, met=False, applies=False)
     waited = f"in the {window.seconds(window.until_ns):.0f} s {window.when}"
     return window.fact(f"no failover happened {waited}; --failover-timeout sets the wait", met=False)
 
@@ -320,7 +313,7 @@ def _needed_room(window: _Window) -> PreconditionResult:
     nodes, count = ", ".join(window.injection.intended_targets), len(window.acknowledged())
     if window.injection.idle and count >= window.precondition.count:
         text = f"{nodes} acknowledged {plural(count, 'write')} on its full disk, and needed no new space"
-        return replace(window.fact(text, met=False), applies=False)
+        return window.fact(text, met=False, applies=False)
     if window.injection.injection_proven and not window.injection.spared:
         return window.fact(f"{nodes} needed more space on its full disk", met=True)
     return _took_effect(window)
@@ -330,7 +323,7 @@ def _just_voted(window: _Window) -> PreconditionResult:
     """Check that a fault took effect after the votes for a new primary, but before its first write."""
     count = len(window.acknowledged())
     text = f"the new primary had acknowledged {plural(count, 'write')} before {_label(window.injection)}"
-    return replace(window.fact(text, met=not count), applies=not count)
+    return window.fact(text, met=not count, applies=not count)
 
 
 def _longer_log(window: _Window) -> PreconditionResult:
@@ -347,7 +340,7 @@ def _longer_log(window: _Window) -> PreconditionResult:
     new = len(window.acknowledged())
     text = f"clients left {plural(old, 'write')} pending {window.when}, and a successor acknowledged {new}"
     if new >= max(old, 1):
-        return replace(window.fact(f"{text}, so the old log was not longer", met=False), applies=False)
+        return window.fact(f"{text}, so the old log was not longer", met=False, applies=False)
     return window.fact(text, met=new > 0)
 
 

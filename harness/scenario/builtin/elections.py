@@ -15,11 +15,11 @@ from harness.api.contract import Contract, Mode
 from harness.scenario.builtin.steps import (
     BRIEF_S,
     DELAY,
-    SOME_WRITES,
     STEP_GAP_S,
     FaultScenario,
     Group,
     ScenarioTiming,
+    writes_acknowledged,
     writes_attempted,
 )
 from harness.scenario.scenario import NOTHING, Condition, FaultStep, Precondition, PreconditionKind
@@ -68,7 +68,7 @@ def _voter_crashes(timing: ScenarioTiming) -> Iterator[FaultStep]:
                 when=Condition.VOTED,
                 during=(Precondition(PreconditionKind.JUST_VOTED, since=old),),
             ),
-            _isolate("candidate", counted_s, end_s, bind=winner, during=(_writes_after(voters),)),
+            _isolate("candidate", counted_s, end_s, bind=winner, during=(writes_acknowledged(after=voters),)),
             # The kill alone keeps the voters down afterwards, so that a slow boot cannot delay their return.
             _step(
                 "power-cut", f"${voters}", counted_s + STEP_GAP_S, old_back_s - STEP_GAP_S, otherwise=NOTHING
@@ -82,7 +82,7 @@ def _majority_restarts(timing: ScenarioTiming) -> Iterator[FaultStep]:
     """Raise the epoch by two elections before all nodes restart. Only kills are used, so no flush is tested."""
     turn_s, rejoined = 2 * STEP_GAP_S, tuple[Precondition, ...]()
     for number, name in enumerate(("old-1", "old-2")):
-        replaced = Precondition(PreconditionKind.ACKNOWLEDGED, since=name, count=SOME_WRITES)
+        replaced = writes_acknowledged(since=name)
         at_s = number * turn_s
         yield _step(
             "kill", "primary", at_s, at_s + STEP_GAP_S, bind=name, before=rejoined, during=(replaced,)
@@ -107,7 +107,7 @@ def _longer_log_returns(timing: ScenarioTiming) -> Iterator[FaultStep]:
             bind=new,
             before=(Precondition(PreconditionKind.ACKNOWLEDGED, since=old),),
             quiet=True,
-            during=(_writes_after(old),),
+            during=(writes_acknowledged(after=old),),
         )
         rejoined = _rejoined(new)
     yield from _change_majorities(timing, "power-cut", 3, attempts * (end_s + STEP_GAP_S), rejoined)
@@ -132,11 +132,12 @@ def _change_majorities(
             at_s + turn_s + BRIEF_S * (not last),
             bind=absent,
             before=before,
-            during=(_writes_after(majority),) * last,
+            during=(writes_acknowledged(after=majority),) * last,
         )
         yield crash(f"all - ${absent}{still_down}", at_s + STEP_GAP_S, at_s + BRIEF_S, bind=majority)
         many = replace(writes_attempted(None, 4 * timing.calm_s), after=majority, count=_SNAPSHOT_WRITES)
-        before = (_writes_after(majority), many) if number == times - 2 else (_writes_after(majority),)
+        written = writes_acknowledged(after=majority)
+        before = (written, many) if number == times - 2 else (written,)
         at_s, still_down = at_s + turn_s, f" - ${absent}"
 
 
@@ -162,12 +163,8 @@ def _minority(timing: ScenarioTiming, primary: str) -> str:
     return "+".join((primary, *["replica"] * (timing.contract.spare - 1)))
 
 
-def _writes_after(name: str) -> Precondition:
-    return Precondition(PreconditionKind.ACKNOWLEDGED, after=name, count=SOME_WRITES)
-
-
 def _rejoined(name: str) -> tuple[Precondition, ...]:
-    return Precondition(PreconditionKind.CAUGHT_UP, of=name, after=name), _writes_after(name)
+    return Precondition(PreconditionKind.CAUGHT_UP, of=name, after=name), writes_acknowledged(after=name)
 
 
 def _without_quorum(contract: Contract) -> str:

@@ -35,6 +35,7 @@ from harness.scenario.builtin.steps import (
     destroyed_at_s,
     pin,
     without_successor,
+    writes_acknowledged,
     writes_attempted,
 )
 from harness.scenario.scenario import Condition, FaultStep, Precondition, PreconditionKind, Repeat
@@ -215,7 +216,7 @@ def _replica_lags(timing: ScenarioTiming) -> Iterator[FaultStep]:
     yield FaultStep(
         fault="partition", target=target, at_s=0, for_s=destroyed_at_s(LAG_S), bind="lag", options=_ISOLATED
     )
-    lagging = Precondition(PreconditionKind.ACKNOWLEDGED, since="lag", count=SOME_WRITES)
+    lagging = writes_acknowledged(since="lag")
     if timing.failover_timeout_s:
         # A deployment may wait for this replica, or need some seconds to choose another synchronous replica.
         lagging = replace(writes_attempted("lag", timing.beyond_s), count=1000)
@@ -235,9 +236,7 @@ def _flush_pending(timing: ScenarioTiming) -> Iterator[FaultStep]:
         target="needed" if waits else "replicas",
         at_s=slow_s,
         for_s=cut_s + STEP_GAP_S - slow_s,
-        before=(Precondition(PreconditionKind.ACKNOWLEDGED, since="lag", count=SOME_WRITES),)
-        if spares
-        else (),
+        before=(writes_acknowledged(since="lag"),) if spares else (),
         optional=True,  # no delay is needed if the replica never flushes
         bind="slow",
         options={"delay_ms": round(delay_s * 1000)},
@@ -318,6 +317,8 @@ def _disk_fills(timing: ScenarioTiming) -> Iterator[FaultStep]:
     yield FaultStep(fault="kill", target="$full", at_s=full_s, for_s=BRIEF_S, optional=True)
 
 
+_failover = partial(FaultScenario, nodes=2, failover=True)
+
 FAULT_SCENARIOS: Mapping[str, FaultScenario] = {
     PROBE: FaultScenario(
         group=Group.NONE,
@@ -338,39 +339,32 @@ FAULT_SCENARIOS: Mapping[str, FaultScenario] = {
         asks="was every acknowledged write flushed to disk?",
         steps=_all_lose_power,
     ),
-    "primary-destroyed": FaultScenario(
+    "primary-destroyed": _failover(
         what="the primary is destroyed before it has replicated its latest writes",
         asks="did a replica have every acknowledged write?",
         steps=_primary_destroyed,
-        nodes=2,
-        failover=True,
     ),
-    "primary-isolated": FaultScenario(
+    "primary-isolated": _failover(
         group=Group.NETWORK,
         what="the primary is isolated for longer than its timeouts, then destroyed",
         asks="does the primary stop waiting for its replicas?",
         steps=_primary_isolated,
-        nodes=2,
-        failover=True,
     ),
-    "replicas-down": FaultScenario(
+    "replicas-down": _failover(
         what="all replicas are down for longer than the primary's timeouts, then the primary is destroyed and "
         "the replicas return",
         asks="does the primary stop waiting for replicas that have disconnected?",
         steps=_replicas_down,
-        nodes=2,
-        failover=True,
     ),
-    "replica-lags": FaultScenario(
+    "replica-lags": _failover(
         group=Group.NETWORK,
         what="a replica lags, and the primary is destroyed",
         asks="is an up-to-date replica promoted?",
         steps=_replica_lags,
         ruled_out=_without_lag,
         nodes=3,
-        failover=True,
     ),
-    "flush-pending": FaultScenario(
+    "flush-pending": _failover(
         group=Group.DISKS,
         what="the replicas that have the latest writes lose power during a flush, "
         "the primary is destroyed, and the replicas return",
@@ -378,25 +372,19 @@ FAULT_SCENARIOS: Mapping[str, FaultScenario] = {
         steps=_flush_pending,
         operation_timeout_s=(PENDING_CLIENTS + 1) * PENDING_MS / 1000,
         most_clients=PENDING_CLIENTS,
-        nodes=2,
-        failover=True,
     ),
-    "primary-paused": FaultScenario(
+    "primary-paused": _failover(
         what="the primary is paused until a new primary accepts writes, then resumes",
         asks="is the old primary fenced?",
         steps=_primary_paused,
         ruled_out=without_successor,
-        nodes=2,
-        failover=True,
     ),
-    "logs-diverge": FaultScenario(
+    "logs-diverge": _failover(
         group=Group.NETWORK,
         what="the primary is isolated, a new primary accepts writes and restarts, and the partition heals",
         asks="is a divergent log truncated correctly?",
         steps=_logs_diverge,
         ruled_out=without_successor,
-        failover=True,
-        nodes=2,
     ),
     "flush-fails": FaultScenario(
         group=Group.DISKS,

@@ -1,6 +1,7 @@
 """Defines the fault scenarios for routine maintenance, such as a switchover, a rolling restart or a rebuild."""
 
 from collections.abc import Iterator, Mapping
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -20,6 +21,7 @@ from harness.scenario.builtin.steps import (
     destroyed_at_s,
     pin,
     without_successor,
+    writes_acknowledged,
     writes_attempted,
 )
 from harness.scenario.scenario import Condition, FaultStep, Precondition, PreconditionKind
@@ -43,17 +45,12 @@ _TURN_S = BRIEF_S + STEP_GAP_S
 
 
 def _switchover(timing: ScenarioTiming) -> Iterator[FaultStep]:
-    yield _delay(
-        timing,
-        0,
-        LAG_S + STEP_GAP_S,
-        Precondition(PreconditionKind.ACKNOWLEDGED, after="switchover", count=SOME_WRITES),
-    )
+    yield _delay(timing, 0, LAG_S + STEP_GAP_S, writes_acknowledged(after="switchover"))
     yield FaultStep(
         fault="switchover",
         target="$lag",
         at_s=LAG_S,
-        before=(Precondition(PreconditionKind.ACKNOWLEDGED, since="lag", count=SOME_WRITES),),
+        before=(writes_acknowledged(since="lag"),),
         when=Condition.ACKNOWLEDGED,
         bind="switchover",
     )
@@ -79,7 +76,7 @@ def _rolling_restart(timing: ScenarioTiming) -> Iterator[FaultStep]:
     yield replace(
         _stop(at_s + STEP_GAP_S, BRIEF_S, "last"),
         target="$lag",
-        before=(Precondition(PreconditionKind.ACKNOWLEDGED, since="lag", count=SOME_WRITES),),
+        before=(writes_acknowledged(since="lag"),),
     )
 
 
@@ -170,31 +167,29 @@ def _kill(target: str, at_s: float, for_s: float, name: str) -> FaultStep:
     )
 
 
+_maintenance = partial(FaultScenario, group=Group.MAINTENANCE)
+
 MAINTENANCE: Mapping[str, FaultScenario] = {
-    "switchover": FaultScenario(
-        group=Group.MAINTENANCE,
+    "switchover": _maintenance(
         what="the primary hands over its role under load, while the new primary lags slightly",
         asks="does the old primary stop acknowledging writes first?",
         steps=_switchover,
         nodes=2,
         switchover=True,
     ),
-    "rolling-restart": FaultScenario(
-        group=Group.MAINTENANCE,
+    "rolling-restart": _maintenance(
         what="the nodes are restarted cleanly one at a time, ending with the primary",
         asks="does a shutdown acknowledge pending writes too early, or drop writes?",
         steps=_rolling_restart,
     ),
-    "replicas-stopped": FaultScenario(
-        group=Group.MAINTENANCE,
+    "replicas-stopped": _maintenance(
         what="the replicas stop cleanly one by one, the primary is destroyed, and the replicas return",
         asks="does the primary end up acknowledging writes without any replica?",
         steps=_replicas_stopped,
         nodes=2,
         failover=True,
     ),
-    "stale-node-returns": FaultScenario(
-        group=Group.MAINTENANCE,
+    "stale-node-returns": _maintenance(
         what="the primary crashes, a new primary accepts writes, all servers crash, and the old primary returns "
         "first",
         asks="does stale data overwrite newer data?",
@@ -203,8 +198,7 @@ MAINTENANCE: Mapping[str, FaultScenario] = {
         nodes=2,
         failover=True,
     ),
-    "replica-rebuilt": FaultScenario(
-        group=Group.MAINTENANCE,
+    "replica-rebuilt": _maintenance(
         what="a replica is wiped, and the primary crashes during the rebuild and returns with its disk",
         asks="is the incomplete replica promoted?",
         steps=_replica_rebuilt,

@@ -134,6 +134,11 @@ def writes_attempted(since: str | None, seconds: float, of: str | None = None) -
     )
 
 
+def writes_acknowledged(*, since: str | None = None, after: str | None = None) -> Precondition:
+    """Return a precondition: several writes were acknowledged `since` a step began, or `after` it ended."""
+    return Precondition(PreconditionKind.ACKNOWLEDGED, since=since, after=after, count=SOME_WRITES)
+
+
 def pin(until_s: float, *preconditions: Precondition) -> FaultStep:
     """Return a step named `old` that keeps some clients connected to the current primary."""
     return FaultStep(

@@ -96,13 +96,7 @@ class script(StandardWorkload):  # noqa: N801 - named as in scenarios
         lines: dict[int, list[_Call]] = {}
         for call in sorted(self._calls, key=lambda call: call.at_ns):
             lines.setdefault(call.by, []).append(call)
-        listed = _Listed(
-            lines={by: tuple(calls) for by, calls in lines.items()},
-            places={},
-            left=len(self._calls),
-            span_ns=self._until_ns,
-            start_ns=None,
-        )
+        listed = _Listed(lines=lines, left=len(self._calls), span_ns=self._until_ns)
         return in_order([*generated, listed])
 
     def final_reads(self, keys: Iterable[str], node: str) -> Iterator[Invocation]:
@@ -141,11 +135,11 @@ def _written(invocation: Invocation) -> Iterator[tuple[str, str]]:
 class _Listed(Struct, frozen=True, kw_only=True):
     """The calls of each worker, and the index of each worker's next call."""
 
-    lines: Mapping[int, tuple[_Call, ...]]
-    places: Mapping[int, int]
+    lines: Mapping[int, Sequence[_Call]]
+    places: Mapping[int, int] = {}
     left: int
     span_ns: int
-    start_ns: int | None
+    start_ns: int | None = None
 
     def next(self, context: Context) -> tuple[Step, Generator]:
         start_ns = context.now_ns if self.start_ns is None else self.start_ns

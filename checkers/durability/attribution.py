@@ -36,8 +36,6 @@ class Attribution(Struct, frozen=True, kw_only=True):
     write: LedgerRow
     """The write that serves as the example."""
     classification: Classification
-    kind: str
-    """The last part of the finding's key."""
     alone: Alone | None
     faults: Sequence[Injection]
     """The faults that explain the loss, and those that were active at the acknowledgement."""
@@ -57,6 +55,19 @@ class Attribution(Struct, frozen=True, kw_only=True):
         acked_ns = self.write.end_ns
         return [fault for fault in self.faults if fault.from_ns > acked_ns or fault.id in self.onsets_ns]
 
+    @property
+    def kind(self) -> str:
+        """The last part of the finding's key: the classification's kind, refined to tell defects apart."""
+        classification, later = self.classification, self.later_faults
+        if classification.election:
+            degraded = classification.cause is ViolationKind.HOLDER_UNHEARD and self.write.degraded
+            return f"degraded-{classification.kind}" if degraded else classification.kind
+        if self.alone and classification.cause is ViolationKind.COPY_REMAINED:
+            return "acknowledged-while-cut-off"
+        power_cut = later and later[0].has_effect(Effect.MEMORY_LOST)
+        restarted = not (self.successor or classification.copies)
+        return f"{classification.kind}+power-cut" if power_cut and restarted else classification.kind
+
 
 def attribute(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Attribution:
     """Return the attribution of the operations `ids`, which were lost in the same way as `first`."""
@@ -66,10 +77,9 @@ def attribute(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Attrib
     lost = replace(first, write=alone or first.write)
     remained = classification.cause in (ViolationKind.COPY_REMAINED, ViolationKind.NO_FAILOVER)
     required = classification.match.nodes if remained and not alone else frozenset()
-    attribution = Attribution(
+    return Attribution(
         write=lost.write,
         classification=classification,
-        kind=classification.kind,
         alone=_why_alone(facts, alone) if alone else None,
         faults=_faults(facts, lost),
         required=required,
@@ -77,7 +87,6 @@ def attribute(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Attrib
         successor=None if reported else _successor(facts, lost.write),
         onsets_ns=late_onsets_ns(facts, lost.write),
     )
-    return replace(attribution, kind=_kind(attribution))
 
 
 def late_onsets_ns(facts: RunFacts, write: LedgerRow) -> dict[int, int]:
@@ -151,19 +160,6 @@ def certain_ns(facts: RunFacts, write: LedgerRow, classification: Classification
         return max(election.at_ns, write.end_ns)  # A deposed primary may acknowledge after the election.
     successor = None if classification.copies else _successor(facts, write)
     return successor.end_ns if successor else facts.read_ns(write.key)
-
-
-def _kind(attribution: Attribution) -> str:
-    """Return the classification's kind, refined by the circumstances that tell different defects apart."""
-    classification, later = attribution.classification, attribution.later_faults
-    if classification.election:
-        degraded = classification.cause is ViolationKind.HOLDER_UNHEARD and attribution.write.degraded
-        return f"degraded-{classification.kind}" if degraded else classification.kind
-    if attribution.alone and classification.cause is ViolationKind.COPY_REMAINED:
-        return "acknowledged-while-cut-off"
-    power_cut = later and later[0].has_effect(Effect.MEMORY_LOST)
-    restarted = not (attribution.successor or classification.copies)
-    return f"{classification.kind}+power-cut" if power_cut and restarted else classification.kind
 
 
 def _crash_of(facts: RunFacts, write: LedgerRow, nodes: Set[str]) -> Injection | None:

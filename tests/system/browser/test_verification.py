@@ -102,7 +102,8 @@ def test_a_full_matrix_fits_the_first_screen_beside_the_violations(
     page.set_viewport_size({"width": 1280, "height": 800})
     assert page.locator("#matrix td.passed").count() >= 16 * 6
     assert page.locator(".attention").count() == violations
-    for part in page.locator(".verdict, .attention, #matrix").all():
+    assert page.locator("#modes").count() == 1
+    for part in page.locator(".verdict, #matrix, " + (".attention" if violations else "#modes")).all():
         expect(part).to_be_in_viewport(ratio=0.99)
     assert page.locator("details[open]").count() == 0
     audit(page)

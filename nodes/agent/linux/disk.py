@@ -46,7 +46,10 @@ class DataDisk(Protocol):
         """Return the shell commands that mount the disk. Run them only in a private mount namespace."""
 
     def lose_power(self, root: Path) -> None:
-        """Drop all unflushed data. `root` is the root directory of the running machine."""
+        """Drop all unflushed data. `root` is the root directory of the running machine.
+
+        Stop all its threads first, because a concurrent fsync may succeed although its data is dropped.
+        """
 
     async def wait_until_released(self) -> None:
         """Wait until the kernel has released the disk. Call this after the machine was switched off."""

@@ -164,6 +164,7 @@ class Hardware:
                 await cable.pull()
         try:
             if boot.running:
+                procfs.stop_threads(self.pids())
                 await asyncio.to_thread(self._disk.lose_power, boot.root)
         except OSError as error:
             failure = error if boot.running else None

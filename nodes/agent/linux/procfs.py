@@ -1,6 +1,8 @@
-"""Reads the state of processes from /proc, to verify that a kill or a pause took effect."""
+"""Finds processes and their threads in /proc, to stop them and to verify that a kill or a pause took effect."""
 
 import os
+import signal
+from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
@@ -38,6 +40,20 @@ def all_stopped(states: dict[int, frozenset[str]]) -> bool:
     """
     held = {_IN_FUSE, "D"} if any(_IN_FUSE in of_one for of_one in states.values()) else set()
     return all(of_one <= _STOPPED | held for of_one in states.values())
+
+
+def stop_threads(pids: Iterable[int]) -> None:
+    """Ensure that no thread of these processes returns from a system call. This does not wait for them to stop.
+
+    A SIGSTOP for a whole process goes to one thread, and the others keep running until that thread is scheduled.
+    """
+    for pid in pids:
+        signaled: set[int] = set()
+        while remaining := set(threads(pid)) - signaled:
+            for thread in remaining:
+                with suppress(ProcessLookupError):
+                    kernel.check(kernel.libc.tgkill(pid, thread, signal.SIGSTOP), "tgkill")
+            signaled |= remaining
 
 
 def identity(pid: int) -> tuple[tuple[int, ...], str]:

@@ -177,7 +177,10 @@ class ContainerMachine(ExternalMachine, FuseFaults):
     async def _switch_off(self) -> None:
         self._powered = False
         if self._mounted:
-            _send(signal.SIGSTOP, await self.alive())
+            stopped: set[int] = set()
+            while running := set(await self.alive()) - stopped:  # a process may have forked meanwhile
+                procfs.stop_threads(running)
+                stopped |= running
             # Disconnect before the kill, because a machine without power does not close its connections.
             await together(
                 (

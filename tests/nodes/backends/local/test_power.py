@@ -4,18 +4,20 @@ import signal
 import socket
 import sys
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
 from harness.api.capabilities import Killable, Pausable, PowerControl, WipeableDisk
 from harness.api.machine import CLIENTS
 from harness.errors import HarnessError
-from nodes.agent.linux import kernel
+from nodes.agent.linux import kernel, procfs
 from nodes.agent.linux.disk import Ext4Disk
 from nodes.backends.local.backend import LocalCluster
 from nodes.source_code import OWN_CODE
 from tests.support.backends.local_cluster import Lines, on_cluster, until
 from tests.support.backends.machine_checks import LISTEN, existing, raises_node_error
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.needs("power cuts")
 
@@ -429,3 +431,33 @@ async def restarted(cluster: LocalCluster) -> None:
 
 def test_the_flushes_of_an_adapter_save_no_other_file_and_no_other_machine(tmp_path: Path) -> None:
     on_cluster(restarted, tmp_path, machines=2)
+
+
+BLOCKED_MAIN_THREAD = """
+import ctypes, signal, threading
+threading.Thread(target=signal.pause).start()
+libc, stack, vfork = ctypes.CDLL(None), ctypes.create_string_buffer(1 << 16), 0x4000
+libc.clone(libc.pause, ctypes.byref(stack, len(stack)), vfork | signal.SIGCHLD, None)
+"""
+
+
+async def what_runs_when_the_disk_stops(cluster: LocalCluster) -> None:
+    n1, stop_ext4 = cluster.machines["n1"], kernel.stop_ext4
+    await n1.start("server", [sys.executable, "-c", BLOCKED_MAIN_THREAD])
+    async with asyncio.timeout(60):
+        while len(pids := await n1.alive()) < 2:
+            await asyncio.sleep(0.01)
+    (server,) = (pid for pid in pids if len(procfs.threads(pid)) == 2)
+
+    def stop_after_the_thread(fd: int) -> None:
+        wait_until(lambda: "T" in procfs.thread_states(server), "the second thread stops", 20)
+        stop_ext4(fd)
+
+    with mock.patch.object(kernel, "stop_ext4", side_effect=stop_after_the_thread) as stop:
+        await as_power(cluster).cut_power()
+    stop.assert_called_once()
+
+
+def test_a_power_cut_stops_every_thread_although_the_main_thread_cannot_run(tmp_path: Path) -> None:
+    """A running thread could acknowledge a write, because fsync may succeed falsely while ext4 shuts down."""
+    on_cluster(what_runs_when_the_disk_stops, tmp_path, machines=1)

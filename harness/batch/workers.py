@@ -196,7 +196,7 @@ class Jobs:
                 out, err = (
                     stack.enter_context(files.claim(path).open("wb")) for path in (job.stdout, job.stderr)
                 )
-                if not (self._server and self._requests and self._server.returncode is None):
+                if not (self._server and self._requests and _is_running(self._server)):
                     await self.close()
                     self._requests, stdin = socket.socketpair(type=socket.SOCK_SEQPACKET)
                     argv = interpreter.command("-m", fork_server.__name__)
@@ -250,6 +250,15 @@ def last_lines(path: Path) -> str:
     except OSError:
         return ""
     return " | ".join(line.strip() for line in text.splitlines()[-5:] if line.strip())
+
+
+def _is_running(process: asyncio.subprocess.Process) -> bool:
+    """Ask the kernel, because asyncio learns of an exit only after a delay."""
+    flags = os.WEXITED | os.WNOHANG | os.WNOWAIT
+    try:
+        return process.returncode is None and os.waitid(os.P_PID, process.pid, flags) is None
+    except ChildProcessError:
+        return False
 
 
 def _send(kill: Callable[[int, int], None], target: int, number: int) -> None:

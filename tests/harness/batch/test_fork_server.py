@@ -88,7 +88,12 @@ def test_a_job_inherits_what_was_preloaded_and_nothing_from_other_jobs(tmp_path:
     assert second == {"preloaded": ["a", "b", "c"], "own_session": True, "descriptors": 4, "mark": None}
 
 
-def test_a_killed_server_ends_its_jobs_and_is_replaced(tmp_path: Path) -> None:
+def test_a_killed_server_ends_its_jobs_and_is_replaced(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # On a busy host, the next job may start before asyncio has noticed the exit.
+    monkeypatch.setattr(asyncio.subprocess.Process, "returncode", None)
+
     async def main(run: Run) -> None:
         assert (await run("kill-server")).returncode == -signal.SIGKILL
         assert (await run("next")).returncode == 7

@@ -26,6 +26,9 @@ from collections.abc import Sequence
 import msgspec
 from msgspec import Struct
 
+PID_PREFIX = b"pid "
+"""Marks the line with the pid. If the script's process crashes early, its exit status is the first line."""
+
 _PR_SET_PDEATHSIG = 1
 _REQUEST_BYTES = 1 << 17
 
@@ -76,7 +79,7 @@ def _start_script(replies: int, stdout: int, stderr: int) -> None:
         os.dup2(descriptor, standard)
         os.close(descriptor)
     # A client that has not received the pid could not stop the script.
-    os.write(replies, b"%d\n" % os.getpid())
+    os.write(replies, PID_PREFIX + b"%d\n" % os.getpid())
     if not os.read(replies, 1):
         os._exit(1)
     os.close(replies)

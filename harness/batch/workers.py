@@ -35,8 +35,8 @@ from harness.run.interrupts import Interrupted, Interrupts, unless
 MAX_WORKER_CRASHES: Final = 3
 """A run ends with an error after this many workers have crashed while simulating it."""
 
-
 _EXIT_S = 2.0
+_FORK_S = 120.0
 
 
 class LocalWorkers:
@@ -206,8 +206,14 @@ class Jobs:
                 descriptors = (theirs.fileno(), out.fileno(), err.fileno())
                 with contextlib.suppress(ConnectionError):  # the missing reply is reported below
                     socket.send_fds(self._requests, [msgspec.json.encode(job.script)], descriptors)
-            if pid := await replies.readline():
-                return int(pid)
+            try:
+                async with asyncio.timeout(_FORK_S):
+                    reply = await replies.readline()
+            except TimeoutError as error:
+                await self.close()
+                raise HarnessError(f"the run's process did not start within {_FORK_S:g} s") from error
+            if reply.startswith(fork_server.PID_PREFIX):
+                return int(reply.removeprefix(fork_server.PID_PREFIX))
             # The server may have crashed, in which case the next job must find that it has exited.
             await asyncio.wait([asyncio.create_task(self._server.wait())], timeout=_EXIT_S)
         raise HarnessError(

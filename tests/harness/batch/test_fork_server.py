@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from harness import interpreter
+from harness.batch import workers
 from harness.batch.fork_server import Request
 from harness.batch.workers import Job, JobResult, Jobs
 from harness.errors import HarnessError
@@ -24,6 +25,10 @@ import json, os, random, signal, sys
 def preload(name):
     if name == "broken":
         raise ImportError("a broken installation")
+    if name == "hangs":
+        signal.pause()
+    if name == "early-exit":
+        os.setsid = lambda: os._exit(1)
     if name == "no-fork":
         fork = os.fork
         def fail_once():
@@ -106,6 +111,24 @@ def test_a_server_that_cannot_preload_is_an_error_with_its_output(tmp_path: Path
         with pytest.raises(HarnessError, match="ImportError: a broken installation"):
             await run("first", "broken")
         assert (await run("next")).returncode == 7
+
+    with_jobs(tmp_path, main, Interrupts())
+
+
+def test_a_server_that_hangs_is_replaced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def main(run: Run) -> None:
+        with monkeypatch.context() as patch, pytest.raises(HarnessError, match="did not start within"):
+            patch.setattr(workers, "_FORK_S", 0.1)
+            await run("first", "hangs")
+        assert (await run("next")).returncode == 7
+
+    with_jobs(tmp_path, main, Interrupts())
+
+
+def test_an_early_exit_status_is_not_taken_for_a_pid(tmp_path: Path) -> None:
+    async def main(run: Run) -> None:
+        with pytest.raises(HarnessError, match="did not start"):
+            await run("first", "early-exit")
 
     with_jobs(tmp_path, main, Interrupts())
 

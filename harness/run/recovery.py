@@ -20,6 +20,7 @@ from harness.api import Effect, Injection, NodeError, NodeStatus, Role, System, 
 from harness.api.fault import effects_of
 from harness.api.system import MOST_ADVANCED, primary_of
 from harness.errors import PluginError
+from harness.history.history import Invocation
 from harness.history.record import node_events, starvation
 from harness.run import hangs, phases
 from harness.run.context import RunContext
@@ -152,9 +153,13 @@ async def _recover(run: RunContext) -> None:
             if plugins.implements(run.system, System.primary_lags):
                 await _recover_primary(run, session)
                 return
+            began_ns = run.clock.now_ns()
             state.final_primary, end = await _write_again(run, session)
             if run.system.contract().copies.degrades:
-                await _await_protection(run, session, end - loop.time())
+                protected = await _regains_protection(run, session, run.last_writes, end - loop.time())
+                if not protected and (extra_s := _grant_extra_time(run, began_ns)):
+                    protected = await _regains_protection(run, session, run.first_writes, extra_s)
+                state.protected = protected
             settling = await _settle(run, session, max(STILL_S, end - loop.time()))
             state.unsettled, state.settled, state.catching_up = settling
             state.recovered = True  # set last, so that an interrupted wait leaves the outcome unknown
@@ -188,11 +193,19 @@ async def _recover_primary(run: RunContext, session: Session) -> None:
         run.warn(f"{', '.join(silent)} did not rejoin within {run.scenario.recovery_s:g} s")
     wait_s = max(REACH_S, end - loop.time())
     state.final_primary = await write_until_acknowledged(run, session, run.recovery_writes, wait_s)
-    with contextlib.suppress(TimeoutError):  # the writes that have not arrived by then are lost
-        async with asyncio.timeout(wait_s):
-            while await run.system.primary_lags(state.final_primary):  # noqa: ASYNC110
-                await asyncio.sleep(_PAUSE_S)
+    began_ns, catches_up = run.clock.now_ns(), partial(_catches_up, run.system, state.final_primary)
+    if not await catches_up(wait_s) and (extra_s := _grant_extra_time(run, began_ns)):
+        await catches_up(extra_s)  # the writes that have not arrived by then are lost
     state.recovered, state.settled = True, None
+
+
+async def _catches_up(system: System, primary: str, wait_s: float) -> bool:
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(wait_s):
+            while await system.primary_lags(primary):  # noqa: ASYNC110
+                await asyncio.sleep(_PAUSE_S)
+        return True
+    return False
 
 
 async def _write_again(
@@ -228,15 +241,15 @@ def _grant_extra_time(run: RunContext, since_ns: int) -> float:
     return extra_s
 
 
-async def _await_protection(run: RunContext, session: Session, wait_s: float) -> None:
-    """Write until the system acknowledges a write with its usual number of copies, and record whether it did."""
+async def _regains_protection(
+    run: RunContext, session: Session, writes: deque[Invocation], wait_s: float
+) -> bool:
+    """Write until the system acknowledges a write with its usual number of copies, and return whether it did."""
     try:
-        run.state.final_primary = await write_until_acknowledged(
-            run, session, run.last_writes, wait_s, degraded=False
-        )
-        run.state.protected = True
+        run.state.final_primary = await write_until_acknowledged(run, session, writes, wait_s, degraded=False)
     except NodeError:
-        run.state.protected = False
+        return False
+    return True
 
 
 async def _settle(run: RunContext, session: Session, wait_s: float) -> Settling:

@@ -3,6 +3,7 @@
 import time
 
 import pytest
+from msgspec.structs import replace
 
 from harness.api import NodeError, Verdict
 from harness.history.record import starvation
@@ -15,22 +16,60 @@ from tests.support.fakes.store import FakeSystem
 class Late(FakeSystem):
     """After the fault, the nodes in `silent` do not answer until `released` is set."""
 
-    def __init__(self, silent):
+    def __init__(self, silent=()):
         super().__init__()
         self.silent, self.released = silent, False
 
+    def is_late(self):
+        return len(self.starts) > len(self.nodes) and not self.released
+
     async def status(self, node):
-        if node in self.silent and len(self.starts) > len(self.nodes) and not self.released:
+        if node in self.silent and self.is_late():
             raise NodeError(f"{node} does not answer")
         return await super().status(node)
 
 
-@pytest.mark.parametrize("silent", [["n2"], ["n1", "n2", "n3"]], ids=["one replica", "all nodes"])
+class Degraded(Late):
+    """After the fault, the primary keeps too few copies until `released` is set."""
+
+    def contract(self):
+        contract = super().contract()
+        return replace(contract, copies=replace(contract.copies, degrades=True))
+
+    async def status(self, node):
+        return replace(await super().status(node), degraded=self.is_late())
+
+
+class Lagging(Late):
+    """After the fault, the primary does not apply its writes until `released` is set."""
+
+    applied = False
+
+    async def primary_lags(self, primary):
+        self.applied = not self.is_late()
+        return not self.applied
+
+    async def peek(self, client, node, keys):
+        reply = await super().peek(client, node, keys)
+        hidden = len(self.starts) > len(self.nodes) and not self.applied
+        return replace(reply, value=[[] for _ in keys]) if hidden else reply
+
+
+SYSTEMS = {
+    "one replica": lambda: Late(["n2"]),
+    "all nodes": lambda: Late(["n1", "n2", "n3"]),
+    "too few copies": Degraded,
+    "lagging primary": Lagging,
+}
+
+
+@pytest.mark.parametrize("system", SYSTEMS)
 @pytest.mark.parametrize("starved_s", [0, 30])
-def test_an_overloaded_host_extends_the_wait(tmp_path, monkeypatch, silent, starved_s):
+def test_an_overloaded_host_extends_the_wait(tmp_path, monkeypatch, system, starved_s):
     monkeypatch.setattr(recovery, "STILL_S", 0.1)
+    monkeypatch.setattr(recovery, "REACH_S", 0.1)
     fake = FakeRun(tmp_path, KILL)
-    fake.system, fake.workload.checkers = Late(silent), ("liveness",)
+    fake.system, fake.workload.checkers = SYSTEMS[system](), (*fake.workload.checkers, "liveness")
 
     def read(directory):
         """Acked reads the periods only when the first wait has ended."""

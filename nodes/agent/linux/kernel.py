@@ -37,6 +37,7 @@ _MFD_CLOEXEC = 0x1
 _PIDFD_SEND_SIGNAL = 424
 _PIDFD_OPEN = 434
 _OPENAT2 = 437
+_TGKILL = {"x86_64": 234, "aarch64": 131}.get(os.uname().machine)
 _RESOLVE_NO_XDEV = 0x01
 _RESOLVE_NO_SYMLINKS = 0x04
 _RESOLVE_IN_ROOT = 0x10
@@ -114,6 +115,12 @@ def kill_process(fd: int) -> None:
     """Send SIGKILL to a process, given its pidfd from `open_process`."""
     arguments = map(ctypes.c_long, (_PIDFD_SEND_SIGNAL, fd, signal.SIGKILL, 0, 0))
     check(libc.syscall(*arguments), "pidfd_send_signal")
+
+
+def stop_thread(pid: int, thread: int) -> None:
+    """Send SIGSTOP to one thread of a process. musl, and glibc before 2.30, have no function for this call."""
+    arguments = map(ctypes.c_long, (pid, thread, signal.SIGSTOP))
+    check(libc.syscall(ctypes.c_long(_TGKILL), *arguments) if _TGKILL else libc.tgkill(*arguments), "tgkill")
 
 
 def memory_file() -> int:

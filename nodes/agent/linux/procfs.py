@@ -1,7 +1,6 @@
 """Finds processes and their threads in /proc, to stop them and to verify that a kill or a pause took effect."""
 
 import os
-import signal
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
@@ -52,7 +51,7 @@ def stop_threads(pids: Iterable[int]) -> None:
         while remaining := set(threads(pid)) - signaled:
             for thread in remaining:
                 with suppress(ProcessLookupError):
-                    kernel.check(kernel.libc.tgkill(pid, thread, signal.SIGSTOP), "tgkill")
+                    kernel.stop_thread(pid, thread)
             signaled |= remaining
 
 

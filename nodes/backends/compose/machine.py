@@ -6,6 +6,7 @@ containers first started.
 """
 
 import asyncio
+import itertools
 import os
 import signal
 from collections.abc import Callable, Collection, Coroutine, Iterable, Sequence
@@ -21,6 +22,8 @@ from nodes.backends.compose.engine import Engine
 from nodes.backends.compose.network import AddressSwitch
 from nodes.backends.external import ExternalMachine
 from nodes.backends.local.fuse_disk import FuseFaults
+
+_STOPS_PER_RESUME = 250
 
 
 class ContainerMachine(ExternalMachine, FuseFaults):
@@ -93,14 +96,18 @@ class ContainerMachine(ExternalMachine, FuseFaults):
 
     async def pause(self) -> None:
         # `docker pause` fails during a slow flush, and with cgroup v1 its processes would survive a killed run.
-        self._paused = True
+        self._paused, attempts = True, itertools.count(1)
         while (pids := await self.alive()) and not await self.stopped():
-            _send(signal.SIGSTOP, pids)
+            # A parent that is blocked in vfork cannot stop while its child is stopped, so resume them sometimes.
+            resumes = self._powered and next(attempts) % _STOPS_PER_RESUME == 0
+            _send(signal.SIGCONT if resumes else signal.SIGSTOP, pids)
             await asyncio.sleep(0.002)
 
     async def resume(self) -> None:
         self._paused = False
-        _send(signal.SIGCONT, reversed(await self.alive()))  # `su` stops itself if it sees a stopped child
+        pids = await self.alive()
+        if self._powered:  # during a power cut, a server could acknowledge a write that its disk has dropped
+            _send(signal.SIGCONT, reversed(pids))  # `su` stops itself if it sees a stopped child
 
     async def stopped(self) -> bool:
         states = {pid: procfs.thread_states(pid) for pid in await self.alive()}

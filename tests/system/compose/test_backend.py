@@ -77,16 +77,29 @@ def test_a_kill_keeps_unflushed_data_a_power_cut_drops_it_and_a_wipe_drops_every
     assert {path.name: path.read_text() for path in Path("data").iterdir()} == {"dump.rdb": "production"}
 
 
-def test_a_durable_server_passes_under_every_fault_and_its_password_is_in_no_file():
+def test_a_durable_server_passes_under_the_faults_that_it_tolerates_and_its_password_is_in_no_file():
     sidecar = {"image": "acked-example", "command": "sleep 1d", "init": True, "network_mode": "service:db"}
     write_compose(db=redis(secrets=["key"]), sidecar=sidecar)
-    faults = [{name: {}} for name in ("pause", "stop", "kill", "power-cut", "slow-disk", "flush-error")]
+    faults = [{name: {}} for name in ("pause", "stop", "kill", "power-cut", "slow-disk")]
     output = acked("run", write_scenario("all", {"partition": {"shape": "clients-cut-off"}}, *faults), code=0)
-    assert json.loads(Path("runs/latest/results.json").read_text())["faults"]["proved"] == 7
+    assert json.loads(Path("runs/latest/results.json").read_text())["faults"]["proved"] == 6
     assert "Z ***\n" in Path("runs/latest/logs/db/container.log").read_text() and PASSWORD not in output
     assert [
         path for path in Path("runs").rglob("*") if path.is_file() and PASSWORD.encode() in path.read_bytes()
     ] == []
+
+
+def test_a_flush_error_reaches_the_server_and_the_verdict_says_whether_it_recovered():
+    """Redis exits after a failed flush. It can restart only while the kernel still caches the unwritten page."""
+    write_compose(db=redis())
+    subprocess.run([*ACKED, "run", write_scenario("error", {"flush-error": {}})], check=False)
+    result = json.loads(Path("runs/latest/results.json").read_text())
+    log = Path("runs/latest/logs/db/container.log").read_text()
+    _, after_the_error = log.split("Can't persist AOF for fsync error", 1)
+    assert result["faults"]["proved"] == 1
+    assert result["verdict"] == (
+        "inconclusive" if "reading the append only file" in after_the_error else "passed"
+    )
 
 
 @pytest.mark.parametrize("storage", sample(STORAGE, {"anonymous", "bind"}))

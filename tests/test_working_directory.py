@@ -43,7 +43,7 @@ LINES = {
     "system new mine": 0,
     "list schemas run": 0,
     **dict.fromkeys(("list checkers", "list faults", "list modes"), 0),
-    **dict.fromkeys(("system client", "cluster ssh", "system install none 1"), 64),
+    **dict.fromkeys(("system client", "cluster clean", "system install none 1"), 64),
     "list scenarios absent": 64,
 }
 """Commands with their exit codes. They start workers, test cases and a shrinker.

@@ -13,7 +13,7 @@ from typing import Any
 from nodes.reference.client import RefusedError, StoreClient, UnknownError
 from nodes.reference.settings import StrictParser, nodes
 
-NODES_VARIABLE = "ACKED_NODES"
+NODES_VARIABLE = "ACKED_STORE_NODES"
 REFUSED = 1
 UNKNOWN = 2
 _CLIENT_OPTIONS = ("nodes", "node", "on", "timeout", "command")

@@ -2,7 +2,7 @@
 
 The results in each directory determine which pictures are replaced:
 
-    report.png      make verify
+    report.png      the results from which vm-report.html was made
     failed-*.png    acked run docs/examples/lagging-replica.yaml --set settings.bug=promote-the-shortest-log
     clean-run.png   acked run docs/examples/many-failovers.yaml
     history.png     several runs of `acked nightly`, the newest ones with that bug in one test case

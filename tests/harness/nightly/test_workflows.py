@@ -98,6 +98,12 @@ def test_our_plan_for_vms_runs_the_whole_matrix_and_ends_before_its_budget():
     assert {(case.fixed_seeds, case.new_seeds) for case in test_cases} == {((), 1)}
 
 
+def test_the_plan_of_the_published_report_is_the_first_entry_of_our_plan():
+    published, whole = (ROOT / f".ci/{name}-vms.yaml" for name in ("matrix", "nightly"))
+    assert plan.load_plan(published).test_cases
+    assert yaml.safe_load(published.read_text())["matrix"] == yaml.safe_load(whole.read_text())["matrix"][:1]
+
+
 def test_github_compares_two_nightly_runs_and_publishes_a_failed_one():
     jobs = yaml.safe_load((READY / "github.yml").read_text().replace("${{ env.RUN_NAME }}", "2.1"))["jobs"]
     restore, nightly_run, save, summary, reports = jobs["nightly"]["steps"][2:]

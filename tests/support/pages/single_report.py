@@ -1,0 +1,14 @@
+"""Writes the report of a batch as one file, without links to its runs: `single_report DIRECTORY PAGE`."""
+
+import sys
+from pathlib import Path
+
+from harness.history import json_lines
+from harness.history.record import run_directory
+from harness.history.record.batch_result import BATCH_FILE, BatchResult
+from harness.report import batch_report
+
+if __name__ == "__main__":
+    directory, page = map(Path, sys.argv[1:])
+    result = json_lines.read_record(directory / BATCH_FILE, BatchResult)
+    page.write_text(batch_report.render(result, run_directory.info_of(directory), with_pages=()), "utf-8")

@@ -20,6 +20,7 @@ from harness import files
 from harness.api.backend import Host, Hosts
 from harness.errors import AckedError, MissingError, NodeError, UsageError
 from harness.tasks import together
+from harness.text import plural
 from nodes.agent.injectors.mapped_disk import LOOP
 from nodes.agent.linux.programs import last_line, search_path
 from nodes.backends.vagrant import command, records
@@ -248,7 +249,7 @@ def _create(nodes: int, say: Say) -> Path:
         "ACKED_EMULATE": str(int(not _probe_kvm().usable)),
         "ACKED_CONSOLES": str(directory),
     }
-    say(f"Starting {nodes} virtual machines. Acked removes them when this command ends.")
+    say(f"Starting {plural(nodes, 'virtual machine')}, which Acked removes when this command ends.")
     (private := _private_hypervisor()).start()
     argv = [*private.inside(), "vagrant", "up", "--provider", "libvirt"]
     try:

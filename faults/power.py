@@ -40,6 +40,7 @@ class PowerCut(base.TriggeredFault, NodeFault):
     effects = (Effect.KILLED, Effect.MEMORY_LOST)
     in_fuzzing = FuzzSpec(injection=base.draw_crash, crash=True, triggered=True)
     in_matrix = Column(variants=variants_for("primary", "replica", "holder", "all"))
+    internal_options = (*NodeFault.internal_options, "volatile_cache")  # the evidence says whether it applied
     _crash_points = tuple(Point)
 
     def __init__(self, options: Mapping[str, Any]) -> None:

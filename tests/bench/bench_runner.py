@@ -10,7 +10,6 @@ also generates, times and records each write. The rows take turns, so that a bus
 import asyncio
 import contextlib
 import os
-import socket
 import statistics
 import subprocess
 import sys
@@ -34,6 +33,7 @@ from harness.scenario.scenario import Scenario
 from harness.scenario.workloads.standard import append
 from nodes.systems.postgresql import client as postgresql
 from nodes.systems.redis.client import RedisClient
+from tests.support.ports import free_ports
 
 ROUNDS, WRITES = 5, 5000
 
@@ -218,8 +218,7 @@ async def compare(server: Server, clients: int) -> None:
 
 
 def main(system: str, clients: str = "10", loop: str = "asyncio") -> None:
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
+    (port,) = free_ports(1)
     server = {"nothing": NoServer(), "redis": Redis(port), "postgresql": Postgres(port)}[system]
     with running(server), asyncio.Runner(loop_factory=__import__(loop).new_event_loop) as runner:
         runner.run(compare(server, int(clients)))

@@ -2,7 +2,6 @@
 
 import contextlib
 import json
-import socket
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -10,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from nodes.mirror.network import Connection
+from tests.support.ports import free_ports
 from tests.support.waiting import wait_until
 
 A, B, WITNESS = "127.0.0.1", "127.0.0.2", "127.0.0.3"
@@ -20,8 +20,7 @@ class Pair:
     """Two sides and their witness, below one directory. `fields` go into their files."""
 
     def __init__(self, directory: Path, **fields: Any) -> None:
-        with socket.create_server((A, 0)) as free:
-            self.port: int = free.getsockname()[1]
+        (self.port,) = free_ports(1)
         self.directory = directory
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
         # The long lease keeps a busy host from deposing the primary.

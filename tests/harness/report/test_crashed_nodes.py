@@ -19,16 +19,22 @@ time_limit_s: {time_limit_s}
 ready_s: 1000
 recovery_s: 1
 faults: {faults}
+settings: {settings}
 """
 
 
 def run(
-    directory: Path, system: str, *, time_limit_s: float = 2, faults: str = "[]"
+    directory: Path, system: str, *, time_limit_s: float = 2, faults: str = "[]", settings: str = "{}"
 ) -> tuple[int, dict[str, Any]]:
     scenario = directory / "scenario.yaml"
     scenario.write_text(
         SCENARIO.format(
-            name=system.lower(), store=STORE, system=system, time_limit_s=time_limit_s, faults=faults
+            name=system.lower(),
+            store=STORE,
+            system=system,
+            time_limit_s=time_limit_s,
+            faults=faults,
+            settings=settings,
         )
     )
     done = subprocess.run(
@@ -65,7 +71,8 @@ def test_a_node_that_exits_at_its_start_is_not_waited_for(tmp_path: Path) -> Non
 
 
 def test_a_node_killed_from_outside_is_named(tmp_path: Path) -> None:
-    status, result = run(tmp_path, "Killed")
+    # The long lease keeps a busy host from deposing the primary, which has only one replica left.
+    status, result = run(tmp_path, "Killed", settings="{lease_ms: 30000, election_ms: 40000}")
     assert (status, result["verdict"]) == (2, "inconclusive"), "a node is missing in the end"
     (unexpected_exit,) = result["unexpected_exits"]
     assert (unexpected_exit["node"], unexpected_exit["process"], unexpected_exit["status"]) == (

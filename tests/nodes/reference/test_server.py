@@ -18,7 +18,8 @@ import pytest
 from nodes.reference.client import NodeConnection, RefusedError, StoreClient, UnknownError
 from nodes.reference.log import FRAME
 from nodes.reference.wire import MAX_FRAME, pack_json
-from tests.support.reference.loopback import eventually, free_ports
+from tests.support.ports import free_ports
+from tests.support.reference.loopback import eventually
 
 pytestmark = pytest.mark.slow
 

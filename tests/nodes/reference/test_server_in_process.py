@@ -16,7 +16,8 @@ from nodes.reference.host import ThreadedHost
 from nodes.reference.server import Server
 from nodes.reference.settings import Member, Mode, NodeSettings
 from nodes.reference.storage import FatalError, Storage
-from tests.support.reference.loopback import eventually, free_ports
+from tests.support.ports import free_ports
+from tests.support.reference.loopback import eventually
 
 
 class Made:

@@ -1,11 +1,9 @@
 """A service that Acked reaches only by its connection string: real servers on loopback, which the test runs."""
 
 import asyncio
-import contextlib
 import json
 import os
 import shutil
-import socket
 import subprocess
 import sys
 import tempfile
@@ -22,15 +20,9 @@ from harness.api import ClusterConfig, UsageError
 from harness.api.system import set_up
 from harness.scenario import scenario_file
 from nodes.backends.external import ExternalCluster
+from tests.support.ports import free_ports
 
 pytestmark = pytest.mark.needs("PostgreSQL", "mariadbd")
-
-
-def free_ports(count: int) -> list[int]:
-    with contextlib.ExitStack() as stack:
-        return [
-            stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)
-        ]
 
 
 def run(directory: Path, url: str, mode: str, command: list[str], time_limit_s: float = 10) -> Any:

@@ -3,7 +3,6 @@
 import contextlib
 import re
 import shutil
-import socket
 import subprocess
 import sys
 import tempfile
@@ -12,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.ports import free_ports
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.needs("FUSE", "/usr/bin/python3")
@@ -29,8 +29,7 @@ def directory() -> Iterator[Path]:
 
 
 def test_the_counter_goes_on_after_a_takeover_and_from_a_backup(directory: Path) -> None:
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
+    (port,) = free_ports(1)
     text = PAGE.replace("10.0.0.", "127.0.0.").replace("740", str(port)).replace("/srv", f"{directory}/1")
     text = text.replace("lease_ms = 800", "lease_ms = 2000")  # or a busy host deposes the primary
     _, counter, settings, protect, start, choose, restore = re.findall(

@@ -16,6 +16,7 @@ from harness.history.record.recording import Recording
 from harness.history.record.result import RunResult
 from harness.run import lifecycle
 from harness.scenario.builtin import matrix
+from harness.scenario.builtin.elections import ELECTIONS
 from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
 from harness.scenario.builtin.matrix import MatrixColumn
 from harness.scenario.scenario import FaultStep, PreconditionKind, Scenario, node_names
@@ -67,6 +68,7 @@ SWEEP = [
     for failover in FAILOVERS
     for nodes in (3, 5)
     if fault_scenario != "crash-points"  # the simulator has no tracer
+    if failover == "automatic" or fault_scenario not in ELECTIONS  # the matrix has no such test cases
     if not FAULT_SCENARIOS[fault_scenario].ruled_out(
         contract_for(mode, node_names(nodes), failover=Failover(failover))
     )

@@ -613,4 +613,4 @@ def test_a_known_bad_configuration_that_passes_gives_exit_code_1(
     behave(monkeypatch, {})
     monkeypatch.setattr(command_line, "main", functools.partial(command_line.main, command=known_bad.command))
     code, out, _ = acked("--backend=local", "--scenario=primary-destroyed", "--repeat=2", "--json")
-    assert (code, [test_case["ticked"] for test_case in json.loads(out)["test_cases"]]) == (1, [2])
+    assert (code, [test_case["missed"] for test_case in json.loads(out)["test_cases"]]) == (1, [2])

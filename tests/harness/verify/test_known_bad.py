@@ -23,7 +23,7 @@ from harness.scenario.builtin.matrix import Plan
 from harness.scenario.scenario import Scenario
 from harness.verify.verification import Verification, VerifyResult
 from harness.verify.verify_run import VerifyRun
-from tests.support.campaigns.known_bad import ControlRuns, ControlsResult
+from tests.support.campaigns.known_bad import KnownBadResult, KnownBadRuns
 from tests.support.campaigns.known_bad_configurations import BY_SYSTEM, STORE, KnownBad
 from tests.support.effort import size
 from tests.support.fakes.batch import batch, entry
@@ -50,28 +50,32 @@ def test_every_scenario_of_every_system_has_a_known_bad_configuration_that_the_n
 
 @pytest.mark.parametrize("system", known_bad.SYSTEMS)
 def test_each_system_accepts_its_known_bad_configurations_and_their_scenarios_apply(system: str) -> None:
-    assert {run.skipped for run in ControlRuns(Plan(system=system)).runs} == {None}
+    assert {run.skipped for run in KnownBadRuns(Plan(system=system)).runs} == {None}
 
 
-SIMULATED = [control for control in STORE if control.fault_scenario != fault_scenarios.CRASH_POINTS]
+SIMULATED = [
+    configuration for configuration in STORE if configuration.fault_scenario != fault_scenarios.CRASH_POINTS
+]
 """The simulator has no tracer, so `test_crash_points.py` runs that configuration on real processes."""
 
 
-@pytest.mark.parametrize("control", SIMULATED, ids=lambda control: control.fault_scenario)
+@pytest.mark.parametrize("configuration", SIMULATED, ids=lambda configuration: configuration.fault_scenario)
 def test_each_known_bad_configuration_of_the_store_is_caught_in_simulation(
-    tmp_path: Path, control: KnownBad
+    tmp_path: Path, configuration: KnownBad
 ) -> None:
-    suite = ControlRuns(Plan(backends=("sim",), fault_scenarios=(control.fault_scenario,)), repeat=size(1, 3))
-    runs = [run for run in suite.runs if int(run.name[:2]) == STORE.index(control) + 1]
+    suite = KnownBadRuns(
+        Plan(backends=("sim",), fault_scenarios=(configuration.fault_scenario,)), repeat=size(1, 3)
+    )
+    runs = [run for run in suite.runs if int(run.name[:2]) == STORE.index(configuration) + 1]
     assert runs
     for run in runs:
         (tmp_path / run.name).mkdir()
         result = lifecycle.perform(Recording(tmp_path / run.name, run.scenario))
-        assert result.verdict is FAILED and (result.lost or not control.loses), result.headline
+        assert result.verdict is FAILED and (result.lost or not configuration.loses), result.headline
 
 
-def conclude(fault_scenario: str, *ends: tuple[Verdict, int | None], repeat: int = 2) -> ControlsResult:
-    suite = ControlRuns(Plan(fault_scenarios=(fault_scenario,)), repeat=repeat)
+def conclude(fault_scenario: str, *ends: tuple[Verdict, int | None], repeat: int = 2) -> KnownBadResult:
+    suite = KnownBadRuns(Plan(fault_scenarios=(fault_scenario,)), repeat=repeat)
     assert len({run.scenario.seed for run in suite.runs}) == repeat
     runs = (entry(suite.runs[0].test_case, verdict, lost=lost) for verdict, lost in ends)
     return suite.conclude(batch(*(replace(run, expects_violation=True) for run in runs)))
@@ -95,13 +99,13 @@ def test_a_known_bad_configuration_must_be_caught_in_every_run(
 ) -> None:
     result = conclude(fault_scenario, (FAILED, 3), *second)
     (test_case,) = result.test_cases
-    assert (result.verdict, (test_case.caught, test_case.inconclusive, test_case.ticked)) == (verdict, counts)
+    assert (result.verdict, (test_case.caught, test_case.inconclusive, test_case.missed)) == (verdict, counts)
 
 
 @pytest.mark.parametrize("plan", [Plan(system="sqlite"), Plan(fault_scenarios=("none",))])
 def test_a_choice_without_a_known_bad_configuration_is_refused(plan: Plan) -> None:
-    with pytest.raises(UsageError, match="has no control"):
-        ControlRuns(plan)
+    with pytest.raises(UsageError, match="has no known-bad configuration"):
+        KnownBadRuns(plan)
 
 
 def test_the_page_shows_a_pass_mark_and_nothing_of_an_unfinished_batch(tmp_path: Path) -> None:
@@ -118,14 +122,14 @@ def test_the_page_shows_a_pass_mark_and_nothing_of_an_unfinished_batch(tmp_path:
     )
 
 
-def verify(fault_scenario: str, verdict: Verdict, **control: Any) -> VerifyResult:
+def verify(fault_scenario: str, verdict: Verdict, **fields: Any) -> VerifyResult:
     """Conclude a matrix in which `async` ends as given on local machines. `quorum` is failed there."""
     modes = (Mode.ASYNC, Mode.SYNC, Mode.QUORUM)
     suite = Verification(
         Plan(modes=modes, fault_scenarios=(fault_scenario, "primary-restarts"), backends=("local", "sim"))
     )
     special = (
-        entry(f"async-{fault_scenario}-local", verdict, **control),
+        entry(f"async-{fault_scenario}-local", verdict, **fields),
         entry(f"async-{fault_scenario}-sim", lost=5),
         entry(f"quorum-{fault_scenario}-local", FAILED),
     )

@@ -31,85 +31,87 @@ from tests.support.campaigns import suite_command
 from tests.support.campaigns.known_bad_configurations import BY_SYSTEM, KnownBad
 from tests.support.campaigns.provoked_run import ProvokedRun
 
-COLUMNS = ("fault_scenario", "control", "caught", "inconclusive", "ticked")
+COLUMNS = ("fault_scenario", "configuration", "caught", "inconclusive", "missed")
 
 _WORDS = {TestCaseState.PASSING: "caught", TestCaseState.FAILING: "wrongly passed"}
 
 
-class ControlOutcome(TestCaseResult, frozen=True, kw_only=True):
+class KnownBadOutcome(TestCaseResult, frozen=True, kw_only=True):
     """The results of one known-bad configuration. Runs that were skipped or ended in an error are not counted."""
 
     fault_scenario: str
-    control: str
+    configuration: str
     caught: int
     inconclusive: int
-    ticked: int
+    missed: int
 
 
-class ControlsResult(BatchResult, frozen=True, kw_only=True):
+class KnownBadResult(BatchResult, frozen=True, kw_only=True):
     """The result for all known-bad configurations of a system. It passes if every run detected the problem."""
 
-    test_cases: tuple[ControlOutcome, ...]
+    test_cases: tuple[KnownBadOutcome, ...]
 
 
-class ControlRuns(ListedRuns[ProvokedRun]):
+class KnownBadRuns(ListedRuns[ProvokedRun]):
     """Runs the known-bad configurations for the plan's system and scenarios `repeat` times. Raises UsageError."""
 
     def __init__(self, plan: Plan, changes: Sequence[Override] = (), *, repeat: int = 1) -> None:
         declared = BY_SYSTEM.get(plan.system)
         if not declared:
-            raise UsageError(f"--system {plan.system}: it has no controls")
+            raise UsageError(f"--system {plan.system}: it has no known-bad configurations")
         if missing := set(plan.fault_scenarios) - {each.fault_scenario for each in declared}:
-            raise UsageError(f"--scenario {min(missing)}: {plan.system} has no control for that")
+            raise UsageError(
+                f"--scenario {min(missing)}: {plan.system} has no known-bad configuration for that"
+            )
         self._repeat = repeat
-        self._controls = {
+        self._configurations = {
             f"{number:02}-{each.mode}-{each.fault_scenario}": each
             for number, each in enumerate(declared, 1)
             if each.fault_scenario in plan.fault_scenarios or not plan.fault_scenarios
         }
         super().__init__(
-            _plan_run(name, control, replace(plan, seed=seed), changes)
+            _plan_run(name, configuration, replace(plan, seed=seed), changes)
             for seed in range(plan.seed, plan.seed + repeat)
-            for name, control in self._controls.items()
+            for name, configuration in self._configurations.items()
         )
 
-    def conclude(self, batch: Batch) -> ControlsResult:
+    def conclude(self, batch: Batch) -> KnownBadResult:
         """Return the result of the campaign, which fails if a known-bad configuration passed."""
         runs = by_test_case(batch.runs)
-        test_cases = [self._outcome(name, runs[name]) for name in self._controls]
+        test_cases = [self._outcome(name, runs[name]) for name in self._configurations]
         result = conclusion.conclude_batch(batch, test_cases)
         caught = sum(test_case.state is TestCaseState.PASSING for test_case in test_cases)
-        headline = f"{caught} of {plural(len(test_cases), 'control')} caught in every run"
+        headline = f"{caught} of {plural(len(test_cases), 'configuration')} caught in every run"
         rows = tuple(tuple(str(getattr(test_case, column)) for column in COLUMNS) for test_case in test_cases)
         result = replace(
             result,
             headline="; ".join((headline, *result.gaps[:1])),
             warnings=(),  # the weaknesses cause them
-            sections=(Section("Controls", columns=COLUMNS, rows=rows),),
+            sections=(Section("Known-bad configurations", columns=COLUMNS, rows=rows),),
         )
-        return ControlsResult(**asdict(result))
+        return KnownBadResult(**asdict(result))
 
-    def _outcome(self, name: str, runs: Sequence[JournalEntry]) -> ControlOutcome:
-        control = self._controls[name]
-        states = [(_state(control, run.summary), run.summary) for run in runs]
+    def _outcome(self, name: str, runs: Sequence[JournalEntry]) -> KnownBadOutcome:
+        configuration = self._configurations[name]
+        states = [(_state(configuration, run.summary), run.summary) for run in runs]
         unmade = [(TestCaseState.NOT_RUN, None)] * (self._repeat - len(runs))
         state, example = min((*states, *unmade), key=lambda each: each[0].rank())
         counts = Counter(each for each, _ in states)
         found = example and f"{_WORDS.get(state, 'not caught')}: {example.skipped or example.headline}"
-        return ControlOutcome(
+        return KnownBadOutcome(
             name=name,
-            group="controls",
+            group="known-bad",
             state=state,
             headline=found or f"only {len(runs)} of {plural(self._repeat, 'run')} were made",
             runs=len(runs),
             alike=counts[state],
             seconds=round(sum(run.seconds for run in runs), 1),
             example=example,
-            fault_scenario=control.fault_scenario,
-            control=str(control),
+            fault_scenario=configuration.fault_scenario,
+            configuration=str(configuration),
             caught=counts[TestCaseState.PASSING],
             inconclusive=counts[TestCaseState.INCONCLUSIVE],
-            ticked=counts[TestCaseState.FAILING],
+            missed=counts[TestCaseState.FAILING],
         )
 
 
@@ -126,18 +128,21 @@ def command(*, batch: BatchOptions, fault_scenarios: tuple[str, ...], seed: int,
     usual = scenario.SIMULATOR if assembly.can_simulate(system) else scenario.DEFAULT_BACKEND
     backend = batch.backend or (scenario.HOSTS_BACKEND if batch.hosts else usual)
     plan = matrix.Plan(system=system, backends=(backend,), fault_scenarios=fault_scenarios, seed=seed)
-    suite = ControlRuns(plan, batch.changes, repeat=repeat)
-    return batches.execute(suite, batch, SuiteDefaults("controls", seed, suite.runs, len(suite.runs)))
+    suite = KnownBadRuns(plan, batch.changes, repeat=repeat)
+    return batches.execute(suite, batch, SuiteDefaults("known-bad", seed, suite.runs, len(suite.runs)))
 
 
-def _plan_run(name: str, control: KnownBad, plan: Plan, changes: Sequence[Override]) -> ProvokedRun:
-    if control.fault_scenario == CRASH_POINTS and plan.backends == (scenario.SIMULATOR,):
+def _plan_run(name: str, configuration: KnownBad, plan: Plan, changes: Sequence[Override]) -> ProvokedRun:
+    if configuration.fault_scenario == CRASH_POINTS and plan.backends == (scenario.SIMULATOR,):
         plan = replace(plan, backends=(scenario.DEFAULT_BACKEND,))  # the simulator has no tracer
     plan = replace(
-        plan, modes=(control.mode,), fault_scenarios=(control.fault_scenario,), expect_no_loss=control.loses
+        plan,
+        modes=(configuration.mode,),
+        fault_scenarios=(configuration.fault_scenario,),
+        expect_no_loss=configuration.loses,
     )
     plan, _ = matrix.fit_to_backends(plan, configured=False)
-    weakness = overrides.of_value(f"the control {name}", "settings", control.settings)
+    weakness = overrides.of_value(f"the configuration {name}", "settings", configuration.settings)
     (test_case,) = Verification(plan, (weakness, *changes)).runs
     return ProvokedRun(
         name=f"{name}-s{plan.seed}",
@@ -148,9 +153,9 @@ def _plan_run(name: str, control: KnownBad, plan: Plan, changes: Sequence[Overri
     )
 
 
-def _state(control: KnownBad, run: RunSummary) -> TestCaseState:
+def _state(configuration: KnownBad, run: RunSummary) -> TestCaseState:
     """Return PASSING if the expected problem was detected, and FAILING if the run passed."""
-    if run.lost if control.loses else run.verdict is Verdict.FAILED:
+    if run.lost if configuration.loses else run.verdict is Verdict.FAILED:
         return TestCaseState.PASSING
     if run.skipped and run.applies:
         return TestCaseState.SKIPPED

@@ -16,7 +16,7 @@ import msgspec
 
 from harness.history.record.batch_result import BATCH_FILE
 from harness.scenario.builtin import fault_scenarios
-from tests.support.campaigns.known_bad import ControlOutcome, ControlsResult
+from tests.support.campaigns.known_bad import KnownBadOutcome, KnownBadResult
 from tests.support.campaigns.known_bad_configurations import BY_SYSTEM
 from tests.support.pages.marked_parts import replace_part
 
@@ -63,30 +63,31 @@ def write(page: Path, directory: Path) -> None:
 def _rows(directory: Path) -> Iterator[tuple[int, str]]:
     for system in SYSTEMS:
         measured = [_finished(directory / f"{system}-{host}") for host in HOSTS]
-        for control in BY_SYSTEM[system]:
+        for configuration in BY_SYSTEM[system]:
             statistics = " | ".join(
-                _figure(test_cases.get((control.fault_scenario, str(control)))) for test_cases in measured
+                _figure(test_cases.get((configuration.fault_scenario, str(configuration))))
+                for test_cases in measured
             )
-            place = list(fault_scenarios.of_system(system)).index(control.fault_scenario)
-            yield place, f"| `{control.fault_scenario}` | {system}: `{control}` | {statistics} |"
+            place = list(fault_scenarios.of_system(system)).index(configuration.fault_scenario)
+            yield place, f"| `{configuration.fault_scenario}` | {system}: `{configuration}` | {statistics} |"
 
 
-def _finished(batch: Path) -> dict[tuple[str, str], ControlOutcome]:
+def _finished(batch: Path) -> dict[tuple[str, str], KnownBadOutcome]:
     """Return a batch's test cases by fault scenario and configuration, or nothing if the batch is unfinished."""
     if not (batch / BATCH_FILE).is_file():
         return {}
-    result = msgspec.json.decode((batch / BATCH_FILE).read_bytes(), type=ControlsResult)
+    result = msgspec.json.decode((batch / BATCH_FILE).read_bytes(), type=KnownBadResult)
     return {
-        (test_case.fault_scenario, test_case.control): test_case
+        (test_case.fault_scenario, test_case.configuration): test_case
         for test_case in result.test_cases
         if not (result.interrupted or result.gaps)
     }
 
 
-def _figure(test_case: ControlOutcome | None) -> str:
+def _figure(test_case: KnownBadOutcome | None) -> str:
     if test_case is None:
         return "not measured"
-    others = {"inconclusive": test_case.inconclusive, "**missed**": test_case.ticked}
+    others = {"inconclusive": test_case.inconclusive, "**missed**": test_case.missed}
     others["without a verdict"] = test_case.runs - test_case.caught - sum(others.values())
     return ", ".join(
         (

@@ -45,21 +45,27 @@ class ClockDrift(NodeFault):
             raise SettingError("ppm", "ppm cannot be 0: the clocks would not drift")
 
     async def _inject_on(self, world: World, name: str) -> Evidence:
-        async with world.alone(name, "clocks"):
-            before = await _rate_ppm(world, name)
-            self._touched.add(name)
-            await as_capability(world.machine(name), Clocks).set_drift(self.key, self._ppm)
-            return _rate_evidence(name, await _rate_ppm(world, name) - before, self._ppm)
+        self._touched.add(name)
+        return await self._drift(world, name, self._ppm) or _without_power(name, healed=False)
 
     async def _heal_on(self, world: World, name: str) -> Evidence:
         if name not in self._touched:
             return Evidence(what=f"{name} had not been touched", shown=True)
-        async with world.alone(name, "clocks"):
-            before = await _rate_ppm(world, name)
-            await as_capability(world.machine(name), Clocks).set_drift(self.key, 0)
-            evidence = _rate_evidence(name, await _rate_ppm(world, name) - before, -self._ppm)
+        evidence = await self._drift(world, name, 0) or _without_power(name, healed=True)
         self._touched.discard(name)
         return evidence
+
+    async def _drift(self, world: World, name: str, ppm: int) -> Evidence | None:
+        clocks = as_capability(world.machine(name), Clocks)
+        async with world.alone(name, "clocks"):
+            before = await _rate_ppm(clocks)
+            await clocks.set_drift(self.key, ppm)
+            after = await _rate_ppm(clocks)
+        if before is None or after is None:
+            return None
+        measured_ppm, expected_ppm = after - before, ppm or -self._ppm
+        what = f"{name}: its clock rate changed by {measured_ppm:+.0f} ppm"
+        return Evidence(what=what, shown=abs(measured_ppm - expected_ppm) <= abs(expected_ppm) / 10)
 
 
 def _draw_jump(draws: Draws, nodes: int) -> InjectionSpec:
@@ -91,35 +97,41 @@ class ClockJump(NodeFault):
 
     async def _inject_on(self, world: World, name: str) -> Evidence:
         self._touched.add(name)
-        return await self._jump(world, name, self._by_ns)
+        return await self._jump(world, name, self._by_ns) or _without_power(name, healed=False)
 
     async def _heal_on(self, world: World, name: str) -> Evidence:
         if name not in self._touched:
             return Evidence(what=f"{name} had not been touched", shown=True)
         self._touched.discard(name)
-        return await self._jump(world, name, -self._by_ns)
+        return await self._jump(world, name, -self._by_ns) or _without_power(name, healed=True)
 
-    async def _jump(self, world: World, name: str, by_ns: int) -> Evidence:
+    async def _jump(self, world: World, name: str, by_ns: int) -> Evidence | None:
         clocks = as_capability(world.machine(name), Clocks)
         async with world.alone(name, "clocks"):
             before = await clocks.read_clocks()
             await clocks.jump_clock(by_ns)
             after = await clocks.read_clocks()
+        if before is None or after is None:
+            return None
         ahead_ns = (after.wall_ns - before.wall_ns) - (after.monotonic_ns - before.monotonic_ns)
         what = f"{name}: the wall clock jumped by {ahead_ns / 1e9:+.3f} s relative to the monotonic clock"
         steady = after.monotonic_ns >= before.monotonic_ns
         return Evidence(what=what, shown=steady and abs(ahead_ns - by_ns) < abs(by_ns) // 10)
 
 
-async def _rate_ppm(world: World, name: str) -> float:
-    """Measure how much faster a machine's monotonic clock runs than the harness's, in parts per million."""
-    loop, clocks = asyncio.get_running_loop(), as_capability(world.machine(name), Clocks)
-    begin_s, first = loop.time(), await clocks.read_clocks()
+async def _rate_ppm(clocks: Clocks) -> float | None:
+    """Measure the drift of a machine's monotonic clock in parts per million, or return None if it has no power.
+
+    The reference is the machine's own raw clock, because the latency of a remote call can exceed the drift.
+    """
+    first = await clocks.read_clocks()
     await asyncio.sleep(_MEASURE_S)
-    passed_s, last = loop.time() - begin_s, await clocks.read_clocks()
-    return ((last.monotonic_ns - first.monotonic_ns) / 1e9 / passed_s - 1) * _MILLION
+    last = await clocks.read_clocks()
+    if first is None or last is None:
+        return None
+    return ((last.monotonic_ns - first.monotonic_ns) / (last.raw_ns - first.raw_ns) - 1) * _MILLION
 
 
-def _rate_evidence(name: str, measured_ppm: float, expected_ppm: int) -> Evidence:
-    what = f"{name}: its clock rate changed by {measured_ppm:+.0f} ppm"
-    return Evidence(what=what, shown=abs(measured_ppm - expected_ppm) <= abs(expected_ppm) / 10)
+def _without_power(name: str, *, healed: bool) -> Evidence:
+    """An unmeasured injection is unproven. A heal needs no measurement, because a boot resets the clocks."""
+    return Evidence(what=f"{name} has no power, so its clocks cannot be read", shown=healed)

@@ -204,15 +204,17 @@ class PowerControl(Protocol):
 
 
 class ClockReading(Struct, frozen=True, kw_only=True):
-    """A reading of a machine's two clocks. The wall clock counts nanoseconds since 1970."""
+    """A reading of a machine's clocks. The wall clock counts nanoseconds since 1970."""
 
     monotonic_ns: int
     wall_ns: int
+    raw_ns: int
+    """A monotonic clock that no fault affects, such as Linux's CLOCK_MONOTONIC_RAW."""
 
 
 @runtime_checkable
 class Clocks(Protocol):
-    """A machine whose clocks can be changed independently."""
+    """A machine whose clocks can be changed independently. The changes outlast a power cut."""
 
     async def set_drift(self, key: str, ppm: int) -> None:
         """Speed up all clocks by `ppm` parts per million. A negative value slows them down.
@@ -223,8 +225,8 @@ class Clocks(Protocol):
     async def jump_clock(self, by_ns: int) -> None:
         """Move the wall clock forward or back. The monotonic clock is not affected."""
 
-    async def read_clocks(self) -> ClockReading:
-        """Read the clocks."""
+    async def read_clocks(self) -> ClockReading | None:
+        """Read the clocks. Return None if that is impossible because the machine has no power."""
 
 
 @runtime_checkable

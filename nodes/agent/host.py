@@ -29,7 +29,7 @@ from nodes.agent import cleanup
 from nodes.agent.firewall import Firewall
 from nodes.agent.injector_service import Injectors
 from nodes.agent.injectors import clock
-from nodes.agent.injectors.mapped_disk import MappedDisk
+from nodes.agent.injectors.mapped_disk import LOOP, MappedDisk
 from nodes.agent.linux import files, kernel, probe
 from nodes.agent.linux.boot import launch_with_unshare
 from nodes.agent.linux.disk import DataDisk, DirectoryDisk, Ext4Disk, why_no_ext4
@@ -363,14 +363,16 @@ class HostService:
 
     def _choose_disk(self, device: str, size_mb: int) -> tuple[DataDisk, dict[str, str]]:
         directory = self._directory / "machine"
-        if device and os.geteuid() == 0:
-            return MappedDisk(directory, device, size_mb), missing_capabilities(None)
+        mapped = bool(device) and os.geteuid() == 0
+        allocated = mapped and (device != LOOP or directory.exists())  # the directory exists after a reboot
         # Check the free space in advance, because running out of space later would look like a disk fault.
-        if (free_bytes := shutil.disk_usage(self._directory).free) < size_mb << 20:
+        if not allocated and (free_bytes := shutil.disk_usage(self._directory).free) < size_mb << 20:
             raise NodeError(
                 f"{self._directory} has {free_bytes >> 20} MiB free, and {size_mb} MiB are needed: "
-                "free some space, or choose another `directory`"
+                "free some space, lower `disk_mb`, or choose another `directory`"
             )
+        if mapped:
+            return MappedDisk(directory, device, size_mb), missing_capabilities(None)
         why = why_no_ext4(self._directory)
         return DirectoryDisk(directory) if why else Ext4Disk(directory, size_mb), missing_capabilities(why)
 

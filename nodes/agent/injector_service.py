@@ -2,7 +2,6 @@
 
 import asyncio
 import os
-import time
 from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 from typing import Any, TypeVar, TypeVarTuple
@@ -57,8 +56,8 @@ class Injectors:
         return await self._run(netem.counts, self._interfaces, links)
 
     async def read_clocks(self) -> dict[str, int]:
-        """Return the current values of the monotonic clock and the wall clock."""
-        return await self._run(lambda: {"monotonic_ns": time.monotonic_ns(), "wall_ns": time.time_ns()})
+        """Return the fields of a `ClockReading`."""
+        return await self._run(clock.read)
 
     async def jump_clock(self, by_ns: int) -> None:
         """Move the wall clock."""

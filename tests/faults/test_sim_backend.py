@@ -511,6 +511,38 @@ def test_a_fault_lacks_evidence_if_its_injector_does_nothing(
     idle(tmp_path, scenario)
 
 
+def test_a_drift_is_measured_although_the_latency_of_calls_varies(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def scenario(world: FaultCoordinator) -> None:
+        machine, latencies_s = world.cluster.machines["n1"], iter([0.001, 0.005, 0.003, 0.001] * 2)
+        read_clocks = machine.read_clocks
+
+        async def read_late() -> Any:
+            await asyncio.sleep(next(latencies_s))
+            return await read_clocks()
+
+        monkeypatch.setattr(machine, "read_clocks", read_late)
+        fault = plugins.load(Fault, "clock-drift")({})
+        assert all_shown(await fault.inject(world, ("n1",)))
+        assert all_shown(await fault.heal(world, ("n1",)))
+
+    idle(tmp_path, scenario)
+
+
+@pytest.mark.parametrize("name", ["clock-drift", "clock-jump"])
+def test_without_power_a_clock_fault_is_unproven_but_can_be_healed(
+    tmp_path: Path, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def scenario(world: FaultCoordinator) -> None:
+        monkeypatch.setattr(world.cluster.machines["n1"], "read_clocks", lambda: asyncio.sleep(0))
+        fault = plugins.load(Fault, name)({})
+        assert not all_shown(await fault.inject(world, ("n1",)))
+        assert all_shown(await fault.heal(world, ("n1",)))
+
+    idle(tmp_path, scenario)
+
+
 def test_overlapping_faults_of_one_disk_heal_one_by_one(tmp_path: Path) -> None:
     async def scenario(world: FaultCoordinator) -> None:
         one, other = (plugins.load(Fault, "slow-disk")({}) for _ in range(2))

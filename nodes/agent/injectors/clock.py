@@ -27,6 +27,7 @@ _ADJ_FREQUENCY, _ADJ_TICK = 0x0002, 0x4000
 _TIMEX = struct.Struct("=I12xq64xq112x")
 """The modes, the frequency and the tick in struct timex, on 64-bit machines."""
 
+_READINGS = 5
 _TOLERANCE_NS = 10_000_000
 """The wall clock is not restored if its error is smaller than this, because that may be natural drift."""
 _TIME_SERVICES = frozenset({"chronyd", "ntpd", "openntpd", "systemd-timesyn", "phc2sys"})
@@ -58,6 +59,16 @@ def why_not() -> str | None:
 def boot_id() -> str:
     """Return the unique id of this boot of this kernel."""
     return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+
+
+def read() -> dict[str, int]:
+    """Read the clocks several times, and return the quickest reading, because the others may be preempted."""
+    readings = {}
+    for _ in range(_READINGS):
+        raw_ns = time.clock_gettime_ns(time.CLOCK_MONOTONIC_RAW)
+        reading = {"raw_ns": raw_ns, "monotonic_ns": time.monotonic_ns(), "wall_ns": time.time_ns()}
+        readings[time.clock_gettime_ns(time.CLOCK_MONOTONIC_RAW) - raw_ns] = reading
+    return readings[min(readings)]
 
 
 def jump(directory: Path, by_ns: int) -> None:

@@ -206,7 +206,7 @@ class SimulatedMachine(SimulatedDiskFaults):
 
     async def read_clocks(self) -> ClockReading:
         clock, now_ns = self._kernel.clock, self._loop.time_ns()
-        return ClockReading(monotonic_ns=clock.read_ns(now_ns), wall_ns=clock.wall_ns(now_ns))
+        return ClockReading(monotonic_ns=clock.read_ns(now_ns), wall_ns=clock.wall_ns(now_ns), raw_ns=now_ns)
 
 
 def _program(argv: Sequence[str]) -> tuple[Program, tuple[str, ...]]:

@@ -82,13 +82,16 @@ class SshMachine(AgentMachine):
         drifts = {**self._drifts, key: ppm}
         if abs(total := sum(drifts.values())) > MAX_PPM:
             raise NodeError(f"{self.name}: its kernel allows a clock drift of {MAX_PPM} ppm, not {total}")
-        await self.host.injectors.drift_clocks(total)
+        await self._apply_drift(total)
         self._drifts = drifts
+
+    async def _apply_drift(self, ppm: int) -> None:
+        await self.host.injectors.drift_clocks(ppm)
 
     async def jump_clock(self, by_ns: int) -> None:
         await self.host.injectors.jump_clock(by_ns)
 
-    async def read_clocks(self) -> ClockReading:
+    async def read_clocks(self) -> ClockReading | None:
         return ClockReading(**await self.host.injectors.read_clocks())
 
 

@@ -31,6 +31,8 @@ from nodes.backends.vagrant.records import PROJECT, MachineRecord
 
 DATA_DISK = "/dev/disk/by-id/virtio-acked-data"
 """The second disk of a libvirt machine, which holds only the data of the system under test."""
+_DATA_DISK_MB = 256
+"""The size that the Vagrantfile gives that disk."""
 
 NO_MACHINES = f"no virtual machines exist: run `vagrant up` in {PROJECT} or in a copy of it at ./vagrant"
 
@@ -80,15 +82,15 @@ class VirtualMachines:
         self.private = _private_hypervisor() if dotfiles.parent == directory else None
         self.ssh_config, self.known_hosts = directory / "ssh-config", directory / "known_hosts"
 
-    @property
-    def hosts(self) -> Hosts:
+    def hosts(self, disk_mb: int = _DATA_DISK_MB) -> Hosts:
+        """Return the machines as SSH hosts. Those without a data disk of the given size use a loop device."""
         return Hosts(
             hosts=tuple(
                 Host(
                     host=name,
                     address=machine.address,
                     sudo=True,
-                    device=DATA_DISK if machine.data_disk else LOOP,
+                    device=DATA_DISK if machine.data_disk and disk_mb == _DATA_DISK_MB else LOOP,
                 )
                 for name, machine in self.machines.items()
             ),

@@ -7,7 +7,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from harness.api.capabilities import DiskFault, DiskProbe, FaultyDisk, StallsFlushes
+from harness.api.capabilities import ClockReading, DiskFault, DiskProbe, FaultyDisk, StallsFlushes
 from harness.api.machine import ClusterConfig
 from harness.errors import NodeError, UsageError
 from nodes.agent.host import MachineFacts, MachineSpec
@@ -19,8 +19,8 @@ from nodes.backends.vagrant.lifecycle import VirtualMachines
 class VagrantMachine(SshMachine):
     """A virtual machine, which Acked controls through an agent process on it.
 
-    A power cut ends the agent and all disk and clock faults. Until power is restored, this class answers calls
-    without contacting the agent.
+    A power cut ends the agent and all disk faults. Until power is restored, this class answers calls without
+    contacting the agent. A boot resets the clocks, so this class then applies the clock faults again.
     """
 
     seal = "a virtual disk that belongs to the cluster and is blank when a run begins"
@@ -34,6 +34,7 @@ class VagrantMachine(SshMachine):
         self.off = False
         self._caching = False
         self._pending_wipes = 0
+        self._jumped_ns = 0
         self._earlier_counts = Counter[str]()
 
     async def create(self, spec: MachineSpec, *, blank: bool = True) -> MachineFacts:
@@ -49,7 +50,6 @@ class VagrantMachine(SshMachine):
         await self._vms.power(self.name).cut()
         await self.channel.detach()
         self.processes.abandon()
-        self._drifts.clear()
         await self._network.host_down(self.name)
 
     async def restore_power(self) -> None:
@@ -65,7 +65,12 @@ class VagrantMachine(SshMachine):
             raise
         self._pending_wipes = 0
         self.off = False
+        jumped_ns = self._jumped_ns  # any later jump goes directly to the agent
         await self._network.host_up(self.name)
+        if jumped_ns:
+            await super().jump_clock(jumped_ns)
+        if ppm := sum(self._drifts.values()):
+            await self._apply_drift(ppm)
 
     async def powered(self) -> bool:
         return not self.off and await self._vms.power(self.name).is_on()
@@ -94,9 +99,17 @@ class VagrantMachine(SshMachine):
     async def stopped(self) -> bool:
         return not self.off and await super().stopped()
 
-    async def set_drift(self, key: str, ppm: int) -> None:
-        if not (self.off and ppm == 0):
-            await super().set_drift(key, ppm)
+    async def _apply_drift(self, ppm: int) -> None:
+        if not self.off:
+            await super()._apply_drift(ppm)
+
+    async def jump_clock(self, by_ns: int) -> None:
+        self._jumped_ns += by_ns
+        if not self.off:
+            await super().jump_clock(by_ns)
+
+    async def read_clocks(self) -> ClockReading | None:
+        return None if self.off else await super().read_clocks()
 
     async def wipe(self) -> None:
         if self.off:
@@ -173,7 +186,7 @@ class VagrantCluster(SshCluster):
     def __init__(self, config: ClusterConfig, vms: VirtualMachines, patience_s: float) -> None:
         if config.ip != 4:
             raise UsageError("virtual machines have only IPv4 addresses: use ip: 4")
-        super().__init__(config, vms.hosts, partial(VagrantMachine, vms=vms, network=self))
+        super().__init__(config, vms.hosts(config.disk_mb), partial(VagrantMachine, vms=vms, network=self))
         self.patience_s = patience_s
         self._vms = vms
         for capability in (FaultyDisk, StallsFlushes):

@@ -40,9 +40,20 @@ def test_the_store_passes_under_the_faults_of_virtual_machines(tmp_path: Path, f
     assert [each["state"] for each in result["test_cases"]] == ["passing"]
 
 
+def test_clock_faults_overlap_a_power_cut_on_a_disk_of_another_size(tmp_path: Path) -> None:
+    faults = [
+        {"clock-drift": {}, "target": "n3", "at_s": 1},
+        {"clock-jump": {}, "target": "n3", "at_s": 1, "for_s": 7},
+        {"power-cut": {}, "target": "n3", "at_s": 5, "for_s": 5},
+    ]
+    scenario = {"name": "overlap", "mode": "async", "disk_mb": 512, "time_limit_s": 35, "faults": faults}
+    (tmp_path / "overlap.yaml").write_text(json.dumps(scenario))
+    assert acked("run", "overlap.yaml", "--backend", "vagrant", cwd=tmp_path)["verdict"] == "passed"
+
+
 def test_one_scenario_passes_on_all_backends(tmp_path: Path, vms: VirtualMachines) -> None:
     backends = [f"--backend={backend}" for backend in ("sim", "local", "ssh", "vagrant")]
-    hosts = [{"host": host.host, "address": host.address} for host in vms.hosts.hosts]
+    hosts = [{"host": host.host, "address": host.address} for host in vms.hosts().hosts]
     files = {"ssh_config": str(vms.ssh_config), "known_hosts": str(vms.known_hosts)}
     (tmp_path / "nodes.yaml").write_text(
         json.dumps({"sudo": True, "patience_s": 120, "hosts": hosts, **files})

@@ -20,7 +20,8 @@ def test_running_machines_are_used_and_left_as_they_are(host, provider):
     host.vagrant_up(provider=provider)
     before = contents(host.dotfiles)
     with VagrantBackend().provision(2, print), VagrantBackend().provision(2, print):  # the second is a run
-        assert [machine.device for machine in lifecycle.existing().hosts.hosts] == [lifecycle.DATA_DISK] * 2
+        for disk_mb, device in ((256, lifecycle.DATA_DISK), (32, "loop"), (512, "loop")):
+            assert [machine.device for machine in lifecycle.existing().hosts(disk_mb).hosts] == [device] * 2
     assert sorted(host.changes()) == ["clock id-n1", "clock id-n2"]
     assert contents(host.dotfiles) == before
     assert not lifecycle.working_directory().exists()

@@ -2,7 +2,7 @@
 
 import asyncio
 from pathlib import Path
-from unittest.mock import create_autospec
+from unittest.mock import call, create_autospec
 
 import pytest
 
@@ -82,6 +82,26 @@ def test_counts_and_a_pending_wipe_survive_an_outage(machine: VagrantMachine, wi
         assert (await machine.disk_fault_counts())[DiskFault.SLOW] == 4
 
     asyncio.run(outage())
+
+
+@pytest.mark.parametrize("healed", [False, True])
+def test_a_boot_applies_the_clock_faults_that_are_still_active(machine: VagrantMachine, healed: bool) -> None:
+    async def outage() -> None:
+        await machine.create(SPEC)
+        await machine.jump_clock(7)
+        await machine.set_drift("k", 500)
+        await machine.cut_power()
+        machine.host.injectors.reset_mock()
+        assert await machine.read_clocks() is None
+        if healed:
+            await machine.jump_clock(-7)
+            await machine.set_drift("k", 0)
+        await machine.restore_power()
+
+    asyncio.run(outage())
+    assert machine.host.injectors.mock_calls == (
+        [] if healed else [call.jump_clock(7), call.drift_clocks(500)]
+    )
 
 
 def test_a_write_cache_keeps_its_flushed_writes_before_the_hypervisor_cuts_the_power(

@@ -38,13 +38,18 @@ def new_directory(results: Path, name: str, seed: int, *, exactly: Path | None =
     directory = (
         run_directory.create_exactly(exactly) if exactly else run_directory.create(results, name, seed, now)
     )
-    files.write_json(directory / "run.json", run_directory.describe(seed, command_words(), now))
+    record_start(directory, seed, now)
     return directory.resolve()
 
 
 def command_words() -> list[str]:
     """Return the command line that repeats the current command."""
     return [*click.get_current_context().find_root().command_path.split(), *sys.argv[1:]]
+
+
+def record_start(directory: Path, seed: int, started: datetime) -> None:
+    """Record the command line, the host and the versions in `run.json`."""
+    files.write_json(directory / "run.json", run_directory.describe(seed, command_words(), started))
 
 
 def record_end(directory: Path) -> None:

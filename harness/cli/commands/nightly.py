@@ -133,6 +133,7 @@ def _run(
     nightly_run = batch_directory.read(directory)
     suite = NightlySuite(plan, nightly_run, earlier)
     if not record.finished:
+        steps.record_start(directory, 0, record.started)  # only the runs have seeds
         batches.remove_reports(directory)
         # Write index.html now, in case this process is killed. Omit links to runs, which may soon be pruned.
         _write_history(root, plan, link_runs=False)

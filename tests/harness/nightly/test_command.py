@@ -90,6 +90,8 @@ def test_a_killed_nightly_run_resumes_and_the_next_nightly_run_finds_a_planted_b
     good = nightly(code=0)
     assert (good["runs"], states(good)) == (2, ["passing", "passing"])
     assert "resumed 1 time" in good["about"]
+    report = Path("nightly/latest/report.html").read_text()
+    assert "<dt>Command</dt>" in report and "(not finished)" not in report
     assert batch_directory.read(Path("nightly/latest")).runs[0] == finished
 
     planted = {"settings": {"bug": "ack-before-replica-flush"}}

@@ -227,13 +227,17 @@ def work(
         return asyncio.run(runner.work())
 
 
-def save(result: BatchResult) -> BatchResult:
-    """Write the reports and return the result. If writing fails, the error is added to the result."""
+def save(result: BatchResult, *, ends_now: bool = True) -> BatchResult:
+    """Write the reports and return the result. If writing fails, the error is added to the result.
+
+    `ends_now` is false if an earlier command finished the batch, so that its end time is kept.
+    """
     directory, saved = Path(result.directory), result
 
     def write() -> None:
         nonlocal saved
-        steps.record_end(directory)
+        if ends_now:
+            steps.record_end(directory)
         saved = replace(result, failed_scenarios_directory=conclusion.save(result))
         files.write_json(directory / BATCH_FILE, saved)
         batch_report.write(directory)

@@ -4,7 +4,9 @@ import re
 import sys
 import traceback
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import ExitStack
 from datetime import UTC, datetime
+from functools import partial
 from importlib import metadata
 from pathlib import Path
 
@@ -61,11 +63,17 @@ def record_end(directory: Path) -> None:
 def provision(needs: Iterable[tuple[str, int]]) -> None:
     """Create the machines that a command's runs share. `needs` has a (backend, node count) pair for each run.
 
-    The machines are removed when the command ends, even after an error. Raises an AckedError if creation fails.
+    If an earlier call created too few machines, they are replaced. The machines are removed when the command ends,
+    even after an error. Raises an AckedError if creation fails.
     """
+    context = click.get_current_context()
+    provisioned: dict[str, tuple[int, ExitStack]] = context.meta.setdefault(__name__, {})
     for name, nodes in dict(sorted(needs)).items():
-        backend = plugins.make(Backend, name)
-        click.get_current_context().with_resource(backend.provision(nodes, lambda text: say(text, err=True)))
+        count, machines = provisioned.get(name) or (0, context.with_resource(ExitStack()))
+        if nodes > count:
+            machines.close()
+            machines.enter_context(plugins.make(Backend, name).provision(nodes, partial(say, err=True)))
+            provisioned[name] = nodes, machines
 
 
 def open_run(path: Path, *, trust: bool) -> Recording:

@@ -45,7 +45,7 @@ PROTOCOL_EVERY = 10
 )
 @click.option("--seed", "first", type=options.SEED, default=1, help="The first seed.")
 @click.option(
-    "--nodes", type=click.IntRange(2, 99), help="Number of nodes in each cluster. [default: random]"
+    "--nodes", type=click.IntRange(2, 99), help="Cluster size. [default: random; 3 with ssh or vagrant]"
 )
 @options.config
 @options.deployment

@@ -153,7 +153,7 @@ def _run(
         # Remove the links to deleted runs. A nightly run that was killed has no report to rewrite.
         with contextlib.suppress(AckedError):
             batch_report.write(older)
-    return batches.save(suite.conclude(nightly_run))
+    return batches.save(suite.conclude(nightly_run), ends_now=not record.finished)
 
 
 def _write_history(root: Path, plan: NightlyPlan, *, link_runs: bool) -> str | None:

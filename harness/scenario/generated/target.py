@@ -66,6 +66,8 @@ def fuzz_target(
     assigned = _assigned(changes, accepted[0])
     if assembly.is_deployment(system):
         nodes = accepted[0].nodes
+    elif assembly.is_remote(backend):  # all seeds share the same machines
+        nodes = nodes or base.nodes or NODES
     return replace(
         base,
         system=system,

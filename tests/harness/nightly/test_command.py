@@ -120,7 +120,9 @@ def test_a_killed_nightly_run_resumes_and_the_next_nightly_run_finds_a_planted_b
 
     Path("known.yaml").write_text(f"known: [{{finding: {finding['key']}, issue: 1, reason: planted}}]")
     plan(planted, known="known.yaml")
+    start_and_end = Path("nightly/latest/run.json").read_text()
     assert states(nightly("--name", bad["nightly_run"], code=0)) == ["known"]
+    assert Path("nightly/latest/run.json").read_text() == start_and_end
     assert not Path("nightly/latest/failed").exists()
 
 

@@ -3,15 +3,17 @@
 from pathlib import Path
 from typing import Any
 
+import click
 import pytest
 from msgspec.structs import replace
 
-from harness.cli import batches, command_line
+from harness.cli import batches, command_line, steps
 from harness.history.record.recording import Recording
 from harness.run.lifecycle import perform
 from harness.scenario import scenario_file
 from harness.scenario.scenario import Scenario
 from harness.verdict import ExitCode, Verdict
+from nodes.backends.vagrant import lifecycle
 from nodes.backends.vagrant.backend import VagrantBackend
 from nodes.backends.vagrant.records import PROJECT
 
@@ -39,6 +41,16 @@ def test_verify_prints_its_plan_before_it_starts_machines(
     assert "7 runs" in plan("--mode", "quorum")
     assert "3 runs" in plan("--fault", "pause:primary")
     assert "Without KVM" not in plan("--mode", "quorum", "--scenario", "none")
+
+
+def test_a_command_reserves_more_machines_when_a_later_step_needs_them(host: Any) -> None:
+    host.vagrant_up(5)
+    with click.Context(click.Command("nightly")):
+        for needed, reserved in ((3, 3), (5, 5), (2, 5)):
+            steps.provision([("vagrant", needed), ("vagrant", 1)])
+            vms = lifecycle.existing()
+            assert vms and len(vms.machines) == reserved
+    assert not lifecycle.working_directory().exists()
 
 
 def test_on_emulated_machines_a_configuration_meets_every_failure_and_its_clients_wait_longer(

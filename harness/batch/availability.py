@@ -202,7 +202,8 @@ class _MachineTrial:
 def fit(fuzz_target: FuzzTarget, named: Collection[str] = ()) -> FuzzTarget:
     """Return the fuzzing options, minus any faults that the chosen backend cannot inject on this host.
 
-    Raises UsageError if the backend or the system cannot run here, or if a fault in `named` cannot be injected.
+    The caller must have provisioned the backend. Raises UsageError if the backend or the system cannot run here,
+    or if a fault in `named` cannot be injected.
     """
     backend = fuzz_target.backend
     if assembly.is_simulator(backend):

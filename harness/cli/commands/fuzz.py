@@ -45,7 +45,7 @@ PROTOCOL_EVERY = 10
 )
 @click.option("--seed", "first", type=options.SEED, default=1, help="The first seed.")
 @click.option(
-    "--nodes", type=click.IntRange(2, 99), help="Cluster size. [default: random; 3 with ssh or vagrant]"
+    "--nodes", type=click.IntRange(2, 99), help="Cluster size. [default: random, or 3 with vagrant]"
 )
 @options.config
 @options.deployment
@@ -57,6 +57,7 @@ def command(*, batch: BatchOptions, seeds: int | None, first: int, **what: Any) 
     batch, _ = batches.with_server_settings(batch, system=system, backend=backend, nodes=nodes)
     fuzz_target = target.fuzz_target(system=system, backend=batch.backend, changes=batch.changes, **what)
     batches.check_backend(fuzz_target.backend, batch)
+    steps.provision([(fuzz_target.backend, fuzz_target.nodes or NODES)])
     fuzz_target = availability.fit(fuzz_target, what["faults"])
     simulated = assembly.is_simulator(fuzz_target.backend)
     if seeds is None and batch.budget_s is None:

@@ -79,6 +79,8 @@ def command(*, batch: BatchOptions, path: Path, name: str | None, only_list: boo
             return ExitCode.INCONCLUSIVE
         history_page.refuse_foreign_page(root)
         remote = batches.check([test_case.scenario for test_case in plan.test_cases], batch, root)
+        fuzzed = (case.scenario for case in plan.test_cases if case.fuzz_target)
+        steps.provision((scenario.backend, scenario.nodes) for scenario in fuzzed)
         plan = plan.fit_to_host()
         try:
             result = _run(root, plan, name, batch, remote)

@@ -14,14 +14,13 @@ def test_a_fuzz_target_without_options_is_the_default_fuzz_target() -> None:
     assert target.fuzz_target() == FuzzTarget()
 
 
-@pytest.mark.parametrize("backend", ["ssh", "vagrant"])
-def test_all_seeds_have_the_same_number_of_nodes_if_the_runs_share_machines(backend: str) -> None:
+def test_all_seeds_have_the_same_number_of_nodes_if_the_runs_share_machines() -> None:
     def sizes(fuzz_target: FuzzTarget) -> set[int]:
         return {scenario(seed, fuzz_target).nodes for seed in range(1, 21)}
 
     assert len(sizes(target.fuzz_target(backend="local"))) > 1
-    assert sizes(target.fuzz_target(backend=backend)) == {3}
-    assert sizes(target.fuzz_target(backend=backend, nodes=5)) == {5}
+    assert sizes(target.fuzz_target(backend="vagrant")) == {3}
+    assert sizes(target.fuzz_target(backend="vagrant", nodes=5)) == {5}
 
 
 def test_explicit_options_override_the_fuzz_target_of_a_planted_bug() -> None:

@@ -53,6 +53,18 @@ def test_a_command_reserves_more_machines_when_a_later_step_needs_them(host: Any
     assert not lifecycle.working_directory().exists()
 
 
+@pytest.mark.parametrize("command", ["fuzz --backend vagrant --nodes 5", "nightly plan.yaml"])
+def test_fuzzing_reserves_its_machines_before_it_checks_which_faults_they_support(
+    host: Any, command: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    host.vagrant_up(3)
+    Path("plan.yaml").write_text(
+        "{budget: 1h, matrix: [{generated: all, backend: vagrant, set: {nodes: 5}}]}"
+    )
+    assert command_line.main(command.split()) == ExitCode.USAGE
+    assert "ACKED_NODES=5 vagrant up" in capsys.readouterr().err
+
+
 def test_on_emulated_machines_a_configuration_meets_every_failure_and_its_clients_wait_longer(
     host: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

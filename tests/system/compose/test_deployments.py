@@ -66,9 +66,11 @@ def test_the_verdict_depends_on_the_setting(deployment, variable, scenario, lose
 @pytest.mark.long
 def test_a_primary_that_is_never_fenced_prevents_a_pass(monkeypatch):
     monkeypatch.setenv("SYNCHRONOUS", "true")
-    assert "split brain: pg1 and pg" in verify(
-        *REPMGR, "--scenario=primary-paused", "--failover-timeout=40", code=2
-    )
+    # A pause does not reliably cause a failover, because repmgrd can hang until the paused primary resumes.
+    partition = {"partition": {"shape": "primary-isolated"}, "at_s": 3, "for_s": 40}
+    Path("s.yaml").write_text(json.dumps({"name": "never-fenced", "time_limit_s": 45, "faults": [partition]}))
+    output = acked("run", "s.yaml", "--compose", REPMGR[0], "--url", REPMGR[1], "--images", IMAGE, code=2)
+    assert "split brain: pg1 and pg" in output
 
 
 @pytest.mark.long

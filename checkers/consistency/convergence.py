@@ -87,7 +87,9 @@ def _final_views(run: RecordedRun) -> dict[str, dict[str, Any]]:
     """Return the final value of each key on each node. If a key was read repeatedly, use the last result."""
     views: dict[str, dict[str, Any]] = {}
     for read in run.history:
-        if read.node in run.contract.nodes and is_final_read(read, node=read.node, stopped_ns=run.stopped_ns):
+        if read.node in run.contract.nodes and is_final_read(
+            read, node=read.node, stopped_ns=run.final_reads_ns
+        ):
             for key, value in zip(read.args[0], read.value or (), strict=False):
                 views.setdefault(key, {})[read.node] = value
     return views

@@ -18,16 +18,14 @@ A primary that degraded (continued with fewer replicas) must resume full replica
 unless a disk was destroyed. If too few disks remain for an election, the cluster may stay down, but one of its
 nodes must report what it is waiting for, or that its disk is damaged.
 
-A server that keeps exiting after the faults were healed is a violation, even if the other nodes serve the clients.
-`harness.api.crash_loops` has the conditions. Any other exit of a server that then stays down, or that Acked has to
-restart, makes the result inconclusive. In a simulation, one exit is a violation unless the node had a disk fault.
+Servers that crash or do not return are reported by the check `servers`. If such a server may be the reason why the
+cluster did not recover, the result of this check is inconclusive.
 
 The check passes only if the cluster has recovered.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
-from checkers.evidence.facts import RunFacts
 from checkers.evidence.text import at, fault_step, names
 from harness.api import (
     Applied,
@@ -45,29 +43,21 @@ from harness.api import (
     RecordedRun,
     Started,
     SteppedDown,
-    UnexpectedExit,
     Waiting,
-    crash_loops,
     decisive,
     inconclusive_result,
     not_applicable,
     result_of,
     runbook,
+    server_failures,
     violation,
 )
 from harness.api.checker import in_order
 from harness.api.injection import UNRELIABLE_DISK
 from harness.api.runbook import DESTROYS_DATA, affected_nodes
-from harness.text import plural
 
 REPORT_WITHIN_S = 10.0
 """If a run allows fewer seconds than this for recovery, a node need not report what it is waiting for."""
-
-TCP_PAUSE_S = 120.0
-"""The longest interval between two TCP retransmissions on Linux."""
-
-RESUME_S = 3.0
-"""The extra time allowed for servers to resume work after their reconnection timeouts have expired."""
 
 
 class Liveness(Checker):
@@ -79,19 +69,9 @@ class Liveness(Checker):
         rescue = run.rescue
         agreed = run.settled is not False and not run.catching_up
         came_back = run.recovered and agreed and run.protected is not False
-        awaits_operator = any({sample.node: sample.needs_operator for sample in run.statuses}.values())
-        slow = _slow_starters(run)  # a server may exit because its peer is still starting
-        explained = came_back or awaits_operator or slow
-        if run.recovery_expected and not explained and (loops := _crashes(run).loops()):
-            return self._failed_recovery(run, loops)
-        if came_back and run.restarted:
-            restarted = f"the cluster recovered only after Acked had restarted {names(run.restarted)}"
-            return inconclusive_result(self.name, f"{restarted}: {run.unexpected_exits[-1].description}")
         if came_back and rescue is None:
             nodes = "all nodes agreed" if run.settled else "all nodes answered"
             return result_of(self.name, f"writes were acknowledged after the last heal, and {nodes}")
-        if (crash := _spontaneous_exit(run)) is not None:
-            return self._violation(run, "no-crash", f"not all nodes recovered: {crash.description}")
         exemption, events = _why_recovery_is_optional(run), _before_rescue(run)
         why = runbook.reason(_effective_contract(run), run.injections, events, counted=run.counted)
         if exemption is not None and (why is None or not came_back):
@@ -113,7 +93,7 @@ class Liveness(Checker):
                 return result_of(self.name, f"{promoted}, and all nodes agreed again")
             return inconclusive_result(self.name, f"{promoted}, but nothing shows that all nodes recovered")
         within = f"within {run.recovery_s:g} s after the faults were healed"
-        if slow:
+        if slow := _slow_starters(run):
             return inconclusive_result(
                 self.name, f"{names(slow)} may have been slow to start; try a longer recovery_s"
             )
@@ -128,7 +108,7 @@ class Liveness(Checker):
                 run,
                 f"writes were acknowledged after the last heal; {names(refusing)} may be down after a disk fault",
             )
-        if run.unexpected_exits:
+        if _lacks_a_server(run):
             return inconclusive_result(self.name, _describe_exits(run))
         if run.recovered is False and run.final_primary is not None:
             gone = f"{run.final_primary} answers, but the table or key that clients write to is gone"
@@ -149,25 +129,7 @@ class Liveness(Checker):
         """Return the result if the cluster was allowed not to recover in full. Such a result is never a pass."""
         if not run.recovery_expected or (run.recovered and run.settled is not False and not run.catching_up):
             return not_applicable(self.name, why)
-        return inconclusive_result(self.name, _describe_exits(run) if run.unexpected_exits else why)
-
-    def _failed_recovery(
-        self, run: RecordedRun, loops: Mapping[str, Sequence[UnexpectedExit]]
-    ) -> CheckResult:
-        exits, faults = loops[min(loops)], _crashes(run).faults()[-3:]
-        title = f"the recovery failed, because {names(loops)} kept exiting"
-        if unreadable := RunFacts(run).ledger.unread():
-            title += f", which left {plural(unreadable, 'acknowledged write')} unreadable"
-        title += f": {exits[-1].description}"
-        diagnosis = Diagnosis(
-            clause=crash_loops.CLAUSE,
-            title=title,
-            sentence="The servers ran before the faults, and the guarantees cover these faults. After they were "
-            f"healed, the server on {min(loops)} exited {len(exits)} times.",
-            steps=in_order((*map(fault_step, faults), decisive(exits[0].at_ns, exits[0].description))),
-            injections=tuple(fault.id for fault in reversed(faults)),
-        )
-        return result_of(self.name, title, [violation(title, diagnosis=diagnosis)])
+        return inconclusive_result(self.name, _describe_exits(run) if _lacks_a_server(run) else why)
 
     def _violation(self, run: RecordedRun, clause: str, title: str) -> CheckResult:
         faults = [fault for fault in run.injections if not (fault.compared or fault.never_injected)]
@@ -178,15 +140,18 @@ class Liveness(Checker):
         return result_of(self.name, title, [violation(title, *lines, diagnosis=diagnosis)])
 
 
-def _crashes(run: RecordedRun) -> crash_loops.Crashes:
-    return crash_loops.Crashes(
-        run.unexpected_exits, run.contract, run.injections, run.stopped_ns, run.recovery_s
-    )
+def _lacks_a_server(run: RecordedRun) -> bool:
+    """Return whether a server exited, and may not have returned in time."""
+    last_heal_ns = max((fault.healing_ns or 0 for fault in run.injections if not fault.compared), default=0)
+    for ending in run.unexpected_exits:
+        answers = (sample for sample in run.statuses if sample.node == ending.node and sample.role)
+        if ending.at_ns >= last_heal_ns or not any(sample.at_ns > ending.at_ns for sample in answers):
+            return True
+    return False
 
 
 def _describe_exits(run: RecordedRun) -> str:
-    summary = f"not all nodes recovered: {run.unexpected_exits[0].description}"
-    return f"{summary}; the cause may be {cause}" if (cause := _crashes(run).other_cause()) else summary
+    return f"not all nodes recovered: {run.unexpected_exits[-1].description}"
 
 
 def _slow_starters(run: RecordedRun) -> set[str]:
@@ -221,39 +186,29 @@ def _may_still_recover(run: RecordedRun) -> str | None:
     """Return why a correct cluster may have needed more time, or None."""
     if run.catching_up:
         return f"{names(run.catching_up)} had not yet caught up"
-    healed = [(fault, fault.until_ns / 1e9) for fault in run.injections if fault.until_ns and not fault.idle]
-    if not (run.contract.failover.reconnect_s and healed and _has_primary(run)):
+    if not _has_primary(run):
         return None
-    heard_s = max(
-        until_s + fault.has_effect(Effect.NETWORK_CUT) * min(until_s - fault.from_ns / 1e9, TCP_PAUSE_S)
-        for fault, until_s in healed
-    )
-    began_s = max(run.stopped_ns / 1e9, *(until_s for _, until_s in healed))
-    needed_s = heard_s + run.contract.failover.reconnect_s + RESUME_S - began_s
+    needed_s = server_failures.reconnection_s(run.contract, run.injections, run.stopped_ns)
     return f"the servers may need {needed_s:.0f} s to reconnect" if needed_s > run.recovery_s else None
 
 
 def _diagnosis(run: RecordedRun, clause: str, title: str, faults: Sequence[Injection]) -> Diagnosis:
     refusing = {event.node for event in run.events if isinstance(event, Damaged)}
-    if crash := _spontaneous_exit(run):
-        refusing &= {crash.node}
-        title = f"{crash.node} exited by itself, and the cluster did not recover in full"
-        sentence = f"At {at(crash.at_ns)} {crash.description}."
-        faults = [fault for fault in faults if fault.from_ns <= crash.at_ns]
-        steps = [decisive(crash.at_ns, crash.description)]
-    else:
-        healed_ns = max((fault.until_ns or 0 for fault in faults), default=0)
-        healed = f"All faults were healed by {at(healed_ns)}" if faults else "No fault affected the cluster"
-        sentence = f"{healed}, but {_describe_stuck_state(run)}."
-        steps = [ExplanationStep(healed_ns, "the last fault is healed")] if faults else []
-        steps.append(decisive(None, title))
+    healed_ns = max((fault.until_ns or 0 for fault in faults), default=0)
+    healed = f"All faults were healed by {at(healed_ns)}" if faults else "No fault affected the cluster"
+    sentence = f"{healed}, but {_describe_stuck_state(run)}."
+    for absence in run.absences:
+        if absence.reason:
+            sentence += f" {absence.node} reported: {absence.reason}"
+    steps = [ExplanationStep(healed_ns, "the last fault is healed")] if faults else []
+    steps.append(decisive(None, title))
     return Diagnosis(
         clause=clause,
         title=title,
         sentence=sentence,
         steps=in_order((*map(fault_step, faults[-3:]), *steps)),
         injections=tuple(injection.id for injection in reversed(faults[-3:])),
-        possible_causes=("retention/readable-disk",) if refusing else (),
+        possible_causes=("retention/readable-disk",) if refusing else (server_failures.CHECK,),
     )
 
 
@@ -290,15 +245,6 @@ def _why_recovery_is_optional(run: RecordedRun) -> str | None:
         len(able) < contract.copies.count or not able.issuperset(contract.copies.required_nodes)
     ):
         return f"an acknowledgement needs {names(refusing)}, which may be down after a disk fault"
-    return None
-
-
-def _spontaneous_exit(run: RecordedRun) -> UnexpectedExit | None:
-    """Return the first process that certainly exited by itself on a node without a disk fault, or None."""
-    faulty_disks = affected_nodes(run.injections, (*DESTROYS_DATA, Effect.DISK_FAILED))
-    for crash in run.unexpected_exits:
-        if not run.external_kills_possible and crash.status > 0 and crash.node not in faulty_disks:
-            return crash
     return None
 
 

@@ -154,7 +154,7 @@ def read_ledger(run: RecordedRun) -> Ledger:
             shared = [op.id, op.process, op.call_ns, *[-1 if field is None else field for field in reply]]
             for key, value in elements:
                 numbers.fromlist([keys.setdefault(key, len(keys)), value, *shared])
-        elif is_final_read(op, node=run.final_primary, stopped_ns=run.stopped_ns):
+        elif is_final_read(op, node=run.final_primary, stopped_ns=run.final_reads_ns):
             reads.append(op)
     columns = {
         name: np.asarray(numbers)[index :: len(_COLUMNS)].copy() for index, name in enumerate(_COLUMNS)

@@ -13,6 +13,7 @@ from functools import cache, partial
 
 from harness import plugins
 from harness.analysis import grouping, log_patterns, preconditions
+from harness.api import server_failures
 from harness.api.checker import (
     Checker,
     CheckResult,
@@ -186,6 +187,7 @@ HARNESS_CHECK_DESCRIPTIONS: Mapping[str, str] = {
     preconditions.NAME: (
         "Checks that the run tested something: writes were acknowledged, and all faults took effect."
     ),
+    server_failures.CHECK: "Checks that no server crashed, and that every server returned and replicated again.",
     log_patterns.NAME: "Searches the nodes' logs for messages that must not appear.",
     "expectations": "Checks the additional expectations that the scenario declares.",
 }

@@ -11,21 +11,17 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 
 from harness.api.capabilities import SETUP, STARTING, CrashPoint, Point
-from harness.api.checker import CheckResult, Finding, RecordedRun, inconclusive_finding, result_of
+from harness.api.checker import CheckResult, Finding, inconclusive_finding, result_of
 from harness.api.injection import Effect, Evidence, Injection
 from harness.api.machine import describe_unexpected_exits
 from harness.api.runbook import SWITCHOVER
 from harness.api.system import OPERATOR_WAITS
-from harness.history.history import Outcome
 from harness.history.record.result import FaultTally, PreconditionResult
 from harness.history.record.run_state import RunState
 from harness.scenario.scenario import FaultStep
 from harness.text import plural
 
 NAME = "preconditions"
-
-_START_NS = 10 * 10**9
-"""A server crashed at start-up if it exited within this time after a heal had started it."""
 
 
 def check_preconditions(
@@ -39,26 +35,22 @@ def check_preconditions(
     generated: bool = False,
     recovery_expected: bool = True,
     killed: bool = False,
-    crash: str = "",
 ) -> CheckResult:
     """Return `passed` if the run tested something, and otherwise `inconclusive` with the reasons.
 
     `acknowledged` is the number of acknowledged client writes, and `planned` the number of planned faults.
     `optional` contains the ids of the optional faults. `state` is None if the harness was killed during the run.
-    `killed` is True if it was killed at any time before it saved a verdict. `crash` comes from `describe_crash`.
+    `killed` is True if it was killed at any time before it saved a verdict.
     """
-    recovery = list(_recovery_findings(state, expected=recovery_expected))
     findings = (
         *_state_findings(state, acknowledged, killed=killed),
-        # A crash comes early, because it also explains why faults and preconditions failed.
-        *([inconclusive_finding(crash, *recovery.pop(0).lines)] if crash and recovery else ()),
         *_plan_findings(state, injections, planned, optional, generated=generated),
         *(
             inconclusive_finding(f"a precondition was not met: {precondition.text}")
             for precondition in preconditions
             if precondition.applies and not precondition.met
         ),
-        *recovery,
+        *_recovery_findings(state, expected=recovery_expected),
     )
     faults = [injection for injection in injections if not injection.compared]
     healed = sum(map(_is_proved, faults))
@@ -93,28 +85,6 @@ def of_crash_points(points: Sequence[CrashPoint]) -> PreconditionResult:
             "; no running server created, renamed or deleted a file, so snapshots were probably not tested"
         )
     return PreconditionResult(that="crash-points", met=met, text=text, applies=bool(points))
-
-
-def describe_crash(run: RecordedRun, acknowledged: int) -> str:
-    """Describe the servers that crashed and never answered a client again, or return "" if there are none."""
-    if not run.unexpected_exits or run.recovered is None or (run.recovered and run.settled):
-        return ""
-    answered_ns = {op.node: op.call_ns for op in run.history if op.outcome is Outcome.OK}
-    exits = {each.node: each for each in run.unexpected_exits if each.at_ns > answered_ns.get(each.node, 0)}
-    if not exits:
-        return ""
-    starts = [
-        (fault.targets, fault.healing_ns) for fault in run.injections if fault.has_effect(Effect.KILLED)
-    ]
-    at_start = all(
-        any(node in nodes and at_ns and 0 <= crash.at_ns - at_ns < _START_NS for nodes, at_ns in starts)
-        for node, crash in exits.items()
-    )
-    servers = f"{len(exits)} of {plural(len({*run.contract.nodes, *exits}), 'server')}"
-    crashed, reason = "crashed at start-up" if at_start else "crashed", exits[min(exits)].description
-    if run.recovered or run.final_primary:
-        return f"{servers} {crashed} and did not recover: {reason}"
-    return f"{servers} {crashed}, and {plural(acknowledged, 'acknowledged write')} cannot be read: {reason}"
 
 
 def tally(

@@ -13,10 +13,18 @@ import msgspec
 from msgspec.structs import replace
 
 from harness import host, plugins
-from harness.analysis import checking, grouping, log_patterns, preconditions, statistics, step_preconditions
+from harness.analysis import (
+    checking,
+    grouping,
+    log_patterns,
+    preconditions,
+    servers,
+    statistics,
+    step_preconditions,
+)
 from harness.analysis.checking import detect_damaged_history, out_of_memory, run_catching_errors
 from harness.analysis.grouping import steps_of
-from harness.api import System, checker, crash_loops
+from harness.api import System, checker, server_failures
 from harness.api.checker import (
     Answer,
     CheckResult,
@@ -146,6 +154,7 @@ def build_recorded_run(recording: Recording, state: RunState, limits: Limits) ->
         stalled_primary=state.stalled_primary,
         inspections=state.inspections,
         unexpected_exits=state.unexpected_exits,
+        absences=state.absences,
         restarted=state.restarted,
         external_kills_possible=not assembly.is_simulator(scenario.backend),
         sealed=state.sealed,
@@ -160,6 +169,7 @@ def build_recorded_run(recording: Recording, state: RunState, limits: Limits) ->
         limits=limits,
         stopped_ns=stopped_ns,
         final_cut_ns=state.final_cut_ns,
+        reread_ns=state.reread_ns,
         cut_short=state.cut_short or state.stopped_ns is None,
         recovery_expected=scenario.recovery_expected,
     )
@@ -200,7 +210,6 @@ def _run_checks(run: RecordedRun, recording: Recording, *, killed: bool) -> RunR
         generated=scenario.generated,
         recovery_expected=run.recovery_expected,
         killed=killed,
-        crash=preconditions.describe_crash(run, measured.acknowledged),
     )
     checks = [precondition_check]
     installed = state.installed if state else checking.third_party()
@@ -208,6 +217,10 @@ def _run_checks(run: RecordedRun, recording: Recording, *, killed: bool) -> RunR
     for check in checking.run_checkers(run, scenario.checkers, installed, usual):
         earlier = early.get(check.checker, check)
         checks.append(earlier if earlier.verdict is Verdict.FAILED or not check.applies else check)
+    if run.unexpected_exits or run.absences:
+        check_servers = partial(servers.check_servers, acknowledged=measured.acknowledged)
+        check_twice = partial(checker.apply_undeclared_faults, check_servers, run)
+        checks.append(run_catching_errors(server_failures.CHECK, check_twice))
     if scenario.expect:
         answered = partial(check_expectations, scenario.expect, results=tuple(checks))
         checks.append(
@@ -253,7 +266,7 @@ def _conclude(
         injections=tuple(run.injections),
         warnings=(*state.warnings, *cut),
     )
-    if any(cause.clause == crash_loops.CLAUSE for cause in result.causes):
+    if run.absences:  # the other checks only repeat that they lack a server
         result = replace(result, causes=tuple(cause for cause in result.causes if not _is_unexplained(cause)))
     elif state.final_primary is None and (state.error or state.recovered is None):
         result = replace(result, causes=tuple(_without_redundant_causes(result)))

@@ -45,6 +45,25 @@ class NamedProcesses(Protocol):
         """Within the block, `Machine.start` starts nothing for these names, and returns their latest process."""
 
 
+class Activity(NamedTuple):
+    """What a machine's processes have done recently. Two samples show whether a server makes progress."""
+
+    lines: Collection[str]
+    """The last lines of output, without their timestamps."""
+    disk: str
+    """A digest that changes whenever a process reads or writes a file."""
+    last_error: str
+    """The last error in the output, or else its last line."""
+
+
+@runtime_checkable
+class ShowsActivity(Protocol):
+    """A machine that can tell a server that starts slowly from one that is stuck."""
+
+    async def activity(self) -> Activity:
+        """Sample the activity of the system's processes. Raises NodeError."""
+
+
 @runtime_checkable
 class Pausable(Protocol):
     """A machine on which the system's processes can be stopped and resumed."""

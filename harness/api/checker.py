@@ -23,6 +23,7 @@ from harness.api.events import NodeEvent
 from harness.api.injection import Effect, Injection
 from harness.api.machine import UnexpectedExit
 from harness.api.observer import StatusSample
+from harness.api.server_failures import Absence
 from harness.api.system import Inspection
 from harness.api.workload import Workload
 from harness.errors import SettingError
@@ -119,6 +120,8 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
     """When the clients stopped, or `final_cut_ns` if that is later. The final reads begin after this time."""
     final_cut_ns: int = 0
     """The time at which the power of all nodes was cut, if the scenario ends that way. Recovery follows it."""
+    reread_ns: int = 0
+    """If the final reads were repeated because the primary had changed, the time of the last repetition."""
     cut_short: bool = False
     """An interrupt or an error stopped the clients, so faults may have ended early or never been injected."""
     statuses: Sequence[StatusSample] = ()
@@ -145,6 +148,8 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
     """The largest difference between the clocks of two nodes or clients."""
     unexpected_exits: tuple[UnexpectedExit, ...] = ()
     """The system's processes that exited without being killed by a fault."""
+    absences: tuple[Absence, ...] = ()
+    """The servers that had not returned, or did not replicate again, when the recovery phase ended."""
     restarted: tuple[str, ...] = ()
     """The nodes whose server Acked restarted during recovery, because it had exited."""
     external_kills_possible: bool = True
@@ -168,6 +173,11 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
     @cached_property
     def _derived(self) -> dict[Any, Any]:
         return {}
+
+    @property
+    def final_reads_ns(self) -> int:
+        """The time after which reads show the final state."""
+        return max(self.stopped_ns, self.reread_ns)
 
     @property
     def rescue(self) -> Injection | None:

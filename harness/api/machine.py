@@ -36,7 +36,7 @@ OnMachineLine = Callable[[str, int, bytes], None]
 
 
 class UnexpectedExit(Struct, frozen=True, kw_only=True):
-    """Records that a supervised process exited, although Acked neither stopped it nor was waiting for it."""
+    """Records that a server's process crashed, or exited although Acked neither stopped it nor waited for it."""
 
     node: str
     process: str
@@ -48,12 +48,22 @@ class UnexpectedExit(Struct, frozen=True, kw_only=True):
     """A line near the end of the process's output that explains the exit."""
     log: str = ""
     """The path of the process's log, relative to the run's directory."""
+    crashed_by: str = ""
+    """`panic`, `assertion`, or the name of a fatal signal such as `SIGSEGV`. Empty if the exit was no crash."""
+    shortage: str = ""
+    """A shortage that was measured at the exit and may explain it, such as "a lack of memory"."""
+    child: bool = False
+    """Whether the process that crashed was a descendant of `process`, which may itself still be running."""
+    intended: bool = False
+    """Whether `System.intended_exits` declares this exit. The harness sets this field."""
 
     @property
     def description(self) -> str:
         """What happened, in one line without the time."""
         if self.process == MACHINE:
             what = f"the machine {self.node} crashed, and all its processes ended"
+        elif self.child:
+            what = f"a child process of {self.process} on {self.node} {_ending(self.status)}"
         else:
             what = f"{self.process} on {self.node} {_ending(self.status)}"
         detail = f": {self.last_line}" if self.last_line else ""

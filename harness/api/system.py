@@ -351,6 +351,13 @@ class System(Plugin):
     Some faults kill only these processes, so `start` must not restart a coordinator that is still running.
     """
 
+    intended_exits: Sequence[str] = ()
+    """Regular expressions for the exits that are part of the server's design, such as those of fencing.
+
+    They are searched in the line that Acked quotes for an exit. A matching exit is no crash and no finding, but
+    the server must still return after the faults.
+    """
+
     # Information for the report
 
     async def version(self, node: str) -> str:

@@ -65,7 +65,7 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
             estimate = confidence.from_runs([summarize(result, directory=None)])
             yield " ".join((f"  confidence     {estimate.sentence or estimate.tally}.", *estimate.weaknesses))
     yield from (f"  warning: {warning}" for warning in result.warnings)
-    yield from (f"  crashed: {line}" for line in describe_unexpected_exits(result.unexpected_exits))
+    yield from (f"  exited: {line}" for line in describe_unexpected_exits(result.unexpected_exits))
 
 
 def finding(result: RunResult) -> Iterator[str]:

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import itertools
+import re
 import socket
 import traceback
 from collections import deque
@@ -59,6 +60,9 @@ T = TypeVar("T")
 
 class RunContext:
     """The cluster, the system, the open files and the progress of one run. `state` is saved for the analysis."""
+
+    last_own_write: Invocation | None = None
+    """The last write with which Acked itself tested the system, and that the primary acknowledged."""
 
     def __init__(
         self,
@@ -242,7 +246,9 @@ class RunContext:
     def _on_unexpected_exit(self, unexpected_exit: UnexpectedExit) -> None:
         at_ns = unexpected_exit.at_ns - self.clock.origin.monotonic_ns
         last_line = self.mask.text(unexpected_exit.last_line)
-        self.state.unexpected_exits += (replace(unexpected_exit, at_ns=at_ns, last_line=last_line),)
+        intended = any(re.search(pattern, last_line) for pattern in self.system.intended_exits)
+        unexpected_exit = replace(unexpected_exit, at_ns=at_ns, last_line=last_line, intended=intended)
+        self.state.unexpected_exits += (unexpected_exit,)
         self.died.set()
         # An exit during startup is reported as an error, and a crash loop warns only once.
         if self.started.is_set() and not (self.simulated or unexpected_exit.node in self.state.restarted):

@@ -12,17 +12,22 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from harness import plugins
+from harness.api.server_failures import Absence, AbsenceKind
 from harness.api.system import System, primary_of
 from harness.api.workload import Workload
 from harness.errors import NodeError
 from harness.history.history import History, Invocation, Outcome, Reply
 from harness.history.reader import read_recorded
 from harness.history.record.run_directory import HISTORY_FILE
+from harness.run import recovery
 from harness.run.context import RunContext
 from harness.run.readiness import looping_nodes
 from harness.run.session import ABSENT_CONFIRMATIONS, CallResult, Session, harness_session
 from harness.run.status import ask
 from harness.tasks import together
+
+ROUNDS = 3
+"""How often the final reads are made if the primary keeps changing."""
 
 ATTEMPTS = 5
 PATIENCE_S = 10.0
@@ -37,7 +42,32 @@ DAMAGE_LINES = 10
 
 
 async def read(run: RunContext) -> None:
-    """Read all keys on all nodes concurrently, and check that the primary did not change meanwhile."""
+    """Read all keys on all nodes concurrently. If the primary changes meanwhile, recover and read again."""
+    state = run.state
+    for attempts_left in reversed(range(ROUNDS)):
+        failures, primary = await _read_all(run)
+        if state.final_primary in (None, primary):
+            break
+        if attempts_left and state.recovered and not state.absences and not run.interrupts.stop.is_set():
+            await recovery.recover_again(run)
+            continue
+        run.mark_inconclusive(
+            f"the primary changed from {state.final_primary} to {primary or 'no node'} during the final reads"
+        )
+        state.final_primary = None
+        state.settled = False
+        break
+    run.mark_inconclusive(*failures)
+    state.absences = tuple(absence for absence in state.absences if not _is_disproved(run, absence))
+
+
+def _is_disproved(run: RunContext, absence: Absence) -> bool:
+    """Return whether a server that did not report its status has answered the final reads."""
+    return absence.kind is AbsenceKind.SILENT and absence.node in run.readable
+
+
+async def _read_all(run: RunContext) -> tuple[list[str], str | None]:
+    """Return why nodes could not be read, and the primary after the reads."""
     run.history_file.check()
     run.history_file.drain()
     state = run.state
@@ -51,12 +81,7 @@ async def read(run: RunContext) -> None:
         failures = await run.with_grace(reads)
         primary = primary_of(await run.with_grace(ask(run.system, run.nodes)))
     run.readable = {node for node, failure in zip(nodes, failures, strict=True) if keys and not failure}
-    run.mark_inconclusive(*filter(None, failures))
-    if state.final_primary not in (None, primary):
-        run.mark_inconclusive(
-            f"the primary changed from {state.final_primary} to {primary or 'no node'} during the final reads"
-        )
-        state.final_primary, state.settled = None, False
+    return list(filter(None, failures)), primary
 
 
 async def read_promoted(run: RunContext, node: str) -> None:

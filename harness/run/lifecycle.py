@@ -130,6 +130,7 @@ def _note_block(run: RunContext) -> None:
     if error := run.loop_watchdog.error:
         state = run.state
         state.error = state.recovered = state.settled = state.protected = None
+        state.absences = ()
         state.blocked = state.cut_short = True
         state.interrupted = run.interrupts.stop.is_set()
         run.fail(error)

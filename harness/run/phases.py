@@ -135,10 +135,10 @@ async def _first_write(run: RunContext, session: Session) -> str:
     except TimeoutError as error:
         why = f"starting took more than {ready_s:g} s" if limit.expired() else str(error) or "timed out"
         raise NodeError("; ".join((why, *(await find_unready(run.system) if formed else ())))) from error
-    writes = tuple(run.first_writes)
+    run.state.first_start_s = ready_s - (end - loop.time())
     primary = await write_until_acknowledged(run, session, run.first_writes, max(0.0, end - loop.time()))
     if not run.simulated:
-        await wait_for_copies(run, writes[-len(run.first_writes) - 1], primary, end - loop.time())
+        await wait_for_copies(run, primary, end - loop.time())
     return primary
 
 

@@ -13,9 +13,9 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from harness import plugins
-from harness.api import Contract
+from harness.api import Contract, server_failures
+from harness.api.capabilities import NamedProcesses
 from harness.api.contract import Failover
-from harness.api.crash_loops import Crashes
 from harness.api.system import STATUS_S, DeployedSystem, NodeStatus, Role, System, primary_of
 from harness.api.workload import Element
 from harness.errors import HarnessError, NodeError, UsageError
@@ -138,9 +138,11 @@ async def write_until_acknowledged(
                     deadline_s = round(deadline_s - left_s, 1)
                     break
                 if (primary := primary_of(statuses)) is not None and writes:
-                    answer = await session.perform(writes.popleft())
+                    write = writes.popleft()
+                    answer = await session.perform(write)
                     reason = _rejection_reason(answer, primary, statuses[primary], degraded=degraded)
                     if reason is None:
+                        run.last_own_write = write
                         return primary
                     complaint = reason
                     absent_replies = [*absent_replies, primary] if answer.absent else []
@@ -158,18 +160,20 @@ async def write_until_acknowledged(
     raise NodeError(message)
 
 
-async def wait_for_copies(run: RunContext, write: Invocation, primary: str, deadline_s: float) -> None:
-    """Wait until an acknowledged write is visible on every replica, so that no fault starts before they join.
+async def wait_for_copies(run: RunContext, primary: str, deadline_s: float) -> None:
+    """Wait until Acked's last write is visible on every replica, so that no fault starts before they join.
 
     Replicas are skipped if they cannot be read, or if they are configured to apply writes late. Missing the
     deadline causes only a warning, because it is up to the checkers to report a write that never arrives.
     """
     if plugins.implements(run.system, System.open_copy) or run.system.contract().reads.apply_delay_s:
         return
-    element, lacking = run.workload.writes(write)[0], [node for node in run.nodes if node != primary]
+    assert run.last_own_write, "the primary has acknowledged a write"
+    element = run.workload.writes(run.last_own_write)[0]
+    lacking = [node for node in run.nodes if node != primary]
     end = asyncio.get_running_loop().time() + deadline_s
     while lacking:
-        if not (why := await _why_unseen(run, element, lacking[0])):
+        if not (why := await why_unseen(run, element, lacking[0])):
             del lacking[0]
         elif asyncio.get_running_loop().time() >= end:
             run.warn(f"the clients started before the first write was visible on {lacking.pop(0)}: {why}")
@@ -177,7 +181,7 @@ async def wait_for_copies(run: RunContext, write: Invocation, primary: str, dead
             await asyncio.sleep(PAUSE_S)
 
 
-async def _why_unseen(run: RunContext, element: Element, node: str) -> str:
+async def why_unseen(run: RunContext, element: Element, node: str) -> str:
     """Return why a written element is not visible on a node, or "" if it is. These reads are not recorded."""
     reads = [read for read in run.workload.final_reads([element[0]], node) if read.f == "peek"]
     async with harness_session(run, least_timeout_s=STATUS_S) as session:
@@ -203,32 +207,48 @@ def restarts_servers(run: RunContext) -> bool:
     """Return whether Acked restarts the servers that have exited, to find out whether they keep exiting."""
     # A user's deployment has its own restart policy.
     applies = run.scenario.recovery_expected and not (run.simulated or isinstance(run.system, DeployedSystem))
-    return applies and bool(run.state.unexpected_exits) and not _crashes(run).other_cause()
+    return applies and bool(run.state.unexpected_exits)
 
 
 def looping_nodes(run: RunContext) -> tuple[str, ...]:
     """Return the nodes whose server is in a crash loop."""
-    return tuple(_crashes(run).loops()) if restarts_servers(run) else ()
-
-
-def _crashes(run: RunContext) -> Crashes:
-    exits, stopped_ns = run.state.unexpected_exits, run.state.final_cut_ns or run.state.stopped_ns or 0
-    return Crashes(
-        exits, run.system.contract(), run.injections.injections, stopped_ns, run.scenario.recovery_s
-    )
+    if not restarts_servers(run):
+        return ()
+    stopped_ns = run.state.final_cut_ns or run.state.stopped_ns or 0
+    faults = server_failures.faults_before_recovery(run.injections.injections, stopped_ns)
+    healed_ns = max((stopped_ns, *(fault.until_ns or 0 for fault in faults)))
+    exits = run.state.unexpected_exits
+    return server_failures.crash_loops(exits, since_ns=healed_ns, recovery_s=run.scenario.recovery_s)
 
 
 async def crashed_nodes(run: RunContext) -> tuple[str, ...]:
-    """Return the nodes whose server has crashed, and that have no process left that could restart it.
+    """Return the nodes whose server has exited, and that have no process left that could restart it.
 
     The result is empty in a simulation, where time is virtual.
     """
-    died = set() if run.simulated else {crash.node for crash in run.state.unexpected_exits}
-    dead: list[str] = []
+    if run.simulated:
+        return ()
+    died = {ending.node for ending in run.state.unexpected_exits}
+    dead = []
     for node in filter(died.__contains__, run.nodes):
         with contextlib.suppress(NodeError):  # an unreachable machine may still be alive
-            dead += [] if await run.cluster.machines[node].alive() else [node]
+            if not await run.cluster.machines[node].alive() or await _has_only_daemons(run, node):
+                dead.append(node)
     return tuple(dead)
+
+
+async def _has_only_daemons(run: RunContext, node: str) -> bool:
+    """Return whether the processes that the adapter started have failed, and what they left does not answer."""
+    machine = run.cluster.machines[node]
+    if not isinstance(machine, NamedProcesses):
+        return False
+    statuses = {name: process.returncode for name, process in machine.supervised().items()}
+    servers = run.system.database_processes or statuses
+    if any(status is None for name, status in statuses.items() if name in servers):
+        return False
+    # After an exit with status 0, the server itself may be starting as a daemon.
+    has_failed = any(status for name, status in statuses.items() if name in servers)
+    return has_failed and not await ask(run.system, (node,))
 
 
 async def _cannot_recover(run: RunContext, statuses: Mapping[str, NodeStatus]) -> bool:

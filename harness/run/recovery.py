@@ -2,7 +2,7 @@
 
 If the system does not guarantee to elect a primary by itself, the harness acts as a human operator and promotes a
 node. `harness.api.runbook` decides when that is needed. The promotion is recorded like a fault injection.
-The harness also restarts servers that exit, as `harness.api.crash_loops` describes.
+The harness also restarts servers that exit, as `harness.run.absences` describes.
 """
 
 import asyncio
@@ -18,11 +18,13 @@ from msgspec.structs import replace
 from harness import plugins
 from harness.api import Effect, Injection, NodeError, NodeStatus, Role, System, runbook
 from harness.api.fault import effects_of
-from harness.api.system import MOST_ADVANCED, primary_of
+from harness.api.server_failures import AbsenceKind
+from harness.api.system import MOST_ADVANCED, DeployedSystem, primary_of
 from harness.errors import PluginError
 from harness.history.history import Invocation
 from harness.history.record import node_events, starvation
 from harness.run import hangs, phases
+from harness.run.absences import RecoveryWatch, restart_crashed_servers
 from harness.run.context import RunContext
 from harness.run.nemesis import INJECT_S
 from harness.run.readiness import (
@@ -30,10 +32,8 @@ from harness.run.readiness import (
     DataMissingError,
     NodeProgress,
     Settling,
-    crashed_nodes,
     dead_nodes,
     looping_nodes,
-    restarts_servers,
     settle,
     write_until_acknowledged,
 )
@@ -50,29 +50,63 @@ _STARVED_S = 10.0
 """If the host was short of CPU time for this long during a wait, the wait is extended by twice that time."""
 
 _PAUSE_S = 0.2
-_RESTART_S = 0.5
-"""How long a server stays down before Acked restarts it. Its adapter may restart it in the meantime."""
 
 
 async def recover(run: RunContext) -> None:
     """Wait for the system to recover, and record how far it got."""
     run.history_file.check()
     with run.phase("recover"):
-        # In a simulation, an extra task would change the history.
-        restarts = None if run.simulated else asyncio.create_task(_restart_crashed_servers(run))
-        try:
+        if run.simulated:  # an extra task would change the history
             await run.with_grace(_recover(run))
-        finally:
-            if restarts and (error := await cancel_and_wait(restarts)):
-                run.warn("a server that had exited could not be restarted", error)
+        else:
+            await _recover_and_watch(run)
+
+
+async def _recover_and_watch(run: RunContext) -> None:
+    """Wait for recovery while restarting servers that exit, and then record the servers that are absent."""
+    # A user's deployment has its own restart policy, and reports its own absences.
+    if isinstance(run.system, DeployedSystem) or not run.scenario.recovery_expected:
+        await run.with_grace(_recover(run))
+        return
+    watch = RecoveryWatch(run)
+    tasks = [asyncio.create_task(restart_crashed_servers(run)), asyncio.create_task(watch.observe())]
+    try:
+        await run.with_grace(_recover(run))
+        run.state.absences = await run.with_grace(watch.find_absences())
+    finally:
+        for task in tasks:
+            error = await cancel_and_wait(task)
+            if isinstance(error, Exception):
+                run.fail(error)
+
+
+async def recover_again(run: RunContext) -> None:
+    """Wait for recovery once more, because the primary has changed without a fault."""
+    run.warn("the primary changed during the final reads, so Acked repeated them")
+    run.state.reread_ns = run.clock.now_ns()
+    _forget_recovery(run)
+    await recover(run)
+
+
+def _forget_recovery(run: RunContext) -> None:
+    """Reset what the last recovery has recorded, and share out the unused writes for the next one."""
+    unused = (*run.first_writes, *run.recovery_writes, *run.last_writes)
+    run.first_writes.clear()
+    run.recovery_writes = deque(unused[::2])
+    run.last_writes = deque(unused[1::2])
+    state = run.state
+    state.recovered = state.protected = state.final_primary = None
+    state.settled = False
+    state.counted = ()
 
 
 async def cut_power(run: RunContext) -> None:
     """Cut and restore the power of all nodes, so that the next reads show what is on the disks."""
-    state, unused = run.state, (*run.first_writes, *run.recovery_writes, *run.last_writes)
-    run.recovery_writes, run.last_writes, run.rejoined_late = deque(unused[::2]), deque(unused[1::2]), True
-    state.last_primary, state.settled, state.counted, state.inspections = state.final_primary, False, (), {}
-    state.recovered = state.protected = state.final_primary = None
+    state = run.state
+    state.last_primary = state.final_primary
+    state.inspections = {}
+    run.rejoined_late = True
+    _forget_recovery(run)
     schedule = dataclasses.replace(
         phases.new_schedule(run), plan=run.final_plan, first_id=run.next_injection_id()
     )
@@ -129,21 +163,10 @@ async def check_adapter_health(run: RunContext) -> None:
     except PluginError:
         if failed:
             state.recovered = state.settled = state.protected = None
+            state.absences = tuple(
+                absence for absence in state.absences if absence.kind is AbsenceKind.EXITED
+            )
         raise
-
-
-async def _restart_crashed_servers(run: RunContext) -> None:
-    """Restart each server that has exited, until it is in a crash loop. Runs until it is canceled."""
-    await run.died.wait()
-    while True:
-        crashed = await crashed_nodes(run)
-        await asyncio.sleep(min(_RESTART_S, run.scenario.recovery_s / 40))
-        for node in await crashed_nodes(run):
-            if node in crashed and restarts_servers(run) and node not in looping_nodes(run):
-                run.state.restarted = tuple(sorted({*run.state.restarted, node}))
-                await run.world.hold(node)
-                with contextlib.suppress(NodeError):  # an adapter may report that the server has exited again
-                    await run.world.release(node)
 
 
 async def _recover(run: RunContext) -> None:
@@ -233,8 +256,7 @@ def _grant_extra_time(run: RunContext, since_ns: int) -> float:
     if run.simulated:
         return 0
     run.spool.drain()
-    periods = (period for period in starvation.read(run.directory) if period.from_ns >= since_ns)
-    if (starved_s := sum(period.until_ns - period.from_ns for period in periods) / 1e9) < _STARVED_S:
+    if (starved_s := starvation.total_s(run.directory, since_ns)) < _STARVED_S:
         return 0
     extra_s = round(2 * starved_s)
     run.warn(f"the host was short of CPU time, so the system was given {extra_s:g} s more to recover")

@@ -6,6 +6,7 @@ generic adapter, which is named `program`.
 """
 
 import functools
+import re
 from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
@@ -143,12 +144,29 @@ def _system(scenario: Scenario, settings: Mapping[str, Any]) -> System:
     is_sequence = isinstance(built.timeouts, tuple | list)
     if not is_sequence or not all(isinstance(timeout, Timeout) for timeout in built.timeouts):
         raise UsageError(f"the `timeouts` of {built.name} must be a tuple of Timeout, not {built.timeouts!r}")
+    _check_intended_exits(built)
     with plugins.translate_errors(f"the contract of {type(built).__name__}"):
         mode = built.contract().mode
     if mode != scenario.mode and scenario.config is None:
         why = f"with these nodes and settings, {built.name} has the mode {mode}, not {scenario.mode}"
         raise SettingError("mode", why, (mode,))
     return built
+
+
+def _check_intended_exits(system: System) -> None:
+    if isinstance(system.intended_exits, str):
+        raise UsageError(f"the `intended_exits` of {system.name} must be a list of regular expressions")
+    for pattern in system.intended_exits:
+        try:
+            matches_everything = re.search(pattern, "")
+        except (re.error, TypeError) as error:
+            raise SettingError(
+                "intended_exits", f"{pattern!r} is not a regular expression: {error}"
+            ) from error
+        if matches_everything:
+            raise SettingError(
+                "intended_exits", f"{pattern!r} matches every exit; quote the server's message"
+            )
 
 
 def disk_mb(scenario: Scenario, system: System) -> int:

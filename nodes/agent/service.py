@@ -44,7 +44,7 @@ class MachineService:
 
         self.disk = disk
         self.hardware = Hardware(name, disk, cable, launch=launch, mounts=mounts, on_loss=on_loss)
-        self.processes = Supervisor(self.hardware, emit)
+        self.processes = Supervisor(self.hardware, emit, disk.directory)
         self.files = MachineFiles(name, self.root)
         self.injecting = asyncio.Lock()
         """Held while a thread injects a fault."""
@@ -60,11 +60,11 @@ class MachineService:
 
     async def cut_power(self) -> None:
         """Switch the machine off, and wait until the last output of its processes has been sent."""
-        await self.processes.end_by(self.hardware.switch_off())
+        await self.processes.end_without_power(self.hardware.switch_off())
 
     async def wipe(self) -> None:
         """Replace the disk with a blank one. A running machine restarts, and a machine without power stays off."""
-        await self.processes.end_by(self.hardware.replace_disk())
+        await self.processes.end_without_power(self.hardware.replace_disk())
 
     async def disk_identity(self) -> str:
         """Return an identifier that changes whenever the disk is formatted."""

@@ -15,6 +15,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, BinaryIO
 
+from harness.api.capabilities import Activity
 from harness.api.injection import Stall
 from harness.api.machine import ClusterConfig, CommandResult, OnLine
 from harness.errors import DirectoryError, NodeError
@@ -26,6 +27,7 @@ from nodes.agent.linux.disk import LONGEST_STALL_S
 from nodes.agent.linux.files import CHUNK_BYTES, MachineFiles
 from nodes.agent.linux.programs import last_line
 from nodes.agent.service import MachineService
+from nodes.backends.exit_reasons import find_last_error, without_timestamps
 from nodes.backends.flush_stalls import StallTimes
 from nodes.backends.process_output import ProcessHandle, ProcessTable
 
@@ -142,6 +144,14 @@ class AgentMachine:
 
     async def alive(self) -> Collection[int]:
         return frozenset(await self.service.processes.alive())
+
+    async def activity(self) -> Activity:
+        lines = self.processes.recent_lines()
+        return Activity(
+            lines={without_timestamps(line) for line in lines},
+            disk=await self.service.processes.disk_activity(),
+            last_error=find_last_error(lines),
+        )
 
     async def terminate(self, name: str = "", *, by: int = signal.SIGTERM) -> None:
         if by:

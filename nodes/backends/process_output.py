@@ -16,11 +16,17 @@ from pathlib import Path
 from typing import Any
 
 from harness import files
-from harness.api.crash_loops import OTHER_CAUSES
 from harness.api.machine import LOG_CUT, MACHINE, ClusterConfig, OnLine, UnexpectedExit
 from harness.errors import DirectoryError, NodeError
 from nodes.agent.linux.boot import KILLED
 from nodes.agent.linux.processes import Supervisor
+from nodes.backends.exit_reasons import (
+    FATAL_SIGNALS,
+    PANIC_STATUSES,
+    find_child_crash,
+    find_crash,
+    find_exit_reason,
+)
 
 LONGEST_LINE_BYTES = 1 << 20
 
@@ -31,25 +37,12 @@ _SHOWN_CHARACTERS = 1 << 10
 _PAUSE_NS = 5_000_000_000
 """If a process prints again after a silence this long, its earlier output is not searched for an exit reason."""
 
+_ADDRESS_IN_USE = re.compile(
+    r"address (is )?(already )?in use|EADDRINUSE|AddrInUse|\bport .*(in use|taken)", re.I
+)
+
 _GO_PANIC = re.compile(rb"\n(?:panic|fatal error): .*\n")
 """The first line of a Go program's crash. The stack traces that follow it can be longer than `_TAIL_BYTES`."""
-
-_REASONS = (
-    re.compile(
-        r"^(panic|fatal error): |^Fatal Python error: |^thread .* panicked at |^terminate called |^F\d{4,8} "
-        r"|[Aa]ssertion\b.* fail|==> .* is not true|^# +SIG[A-Z]+ \(0x"
-    ),
-    re.compile(
-        r"unrecognized|unknown (variable|option|field)|not defined|invalid value|^caused by|"
-        + "|".join(OTHER_CAUSES.values()),
-        re.IGNORECASE,
-    ),
-    re.compile(
-        r"\b(FATAL|PANIC|ERROR|FTL|panic)[]:](?! Aborting)|^[\w.$]+(Error|Exception):|^Exception in thread "
-        r'|level"?[:=] ?"?(fatal|panic)|\d C \| |crashed by signal|^SIG[A-Z]+: |^(?i:fatal)\b|\d\S* +FATAL '
-    ),
-)
-"""Patterns for the line that explains an exit, in order of preference: crashes, specific causes, error markers."""
 
 
 class LineBuffer:
@@ -162,17 +155,6 @@ class LogStream:
             self._log = None
 
 
-def find_exit_reason(lines: Sequence[str]) -> str:
-    """Return the line that best explains why a server exited. The last line often only states that it exited."""
-    unindented = [line for line in reversed(lines) if not line.startswith(" ")]
-    matches = (line for pattern in _REASONS for line in unindented if pattern.search(line))
-    reason = next(matches, lines[-1] if lines else "")
-    # Rust and C++ give the message on the next line.
-    if re.match(r"thread .*:$|terminate called after ", reason):
-        return " ".join(line.strip() for line in lines[lines.index(reason) :][:2])
-    return reason
-
-
 def open_log(
     path: Path, *, recorder: OnLine | None, on_line: OnLine | None, limit_mb: int
 ) -> tuple[LogStream, LogStream]:
@@ -234,10 +216,10 @@ class ProcessHandle:
             self.watchers += 1
             await self._supervisor.stop(self.number, grace_s)
 
-    def reason(self) -> str:
-        """Return the output line that best explains the exit. After SIGKILL, return the last line of stderr."""
-        out, err = self.streams
-        return err.last_line if self.returncode == KILLED else find_exit_reason([*out.lines, *err.lines])
+    @property
+    def lines(self) -> list[str]:
+        """The last lines of standard output, followed by those of standard error."""
+        return [line for stream in self.streams for line in stream.lines]
 
     def on_exit(self, status: int) -> None:
         if not self._status.done():
@@ -276,14 +258,27 @@ class ProcessTable:
             case {"event": "output", "process": number, "stream": stream, "data": b""}:
                 self._processes[number].streams[stream].end()
             case {"event": "output", "process": number, "stream": stream, "data": data}:
-                self._processes[number].streams[stream].take(at_ns or time.monotonic_ns(), data)
+                process = self._processes[number]
+                process.streams[stream].take(at_ns or time.monotonic_ns(), data)
+                if fatal_signal := find_child_crash(data):
+                    self._report(self._describe_exit(process, -fatal_signal, {"ports": ()}, child=True))
             case {"event": "exit", "process": number, "status": status, "unexpected": unexpected}:
                 process = self._processes[number]
                 process.on_exit(status)
-                if unexpected and not process.watchers:
-                    self._report(process.name, status, process.reason(), self._log(process.name))
+                ending = self._describe_exit(process, status, event)
+                if (unexpected and not process.watchers) or _is_certain_crash(ending):
+                    self._report(ending)
+            case {"event": "orphan", "process": number, "status": status}:
+                ending = self._describe_exit(self._processes[number], status, event, child=True)
+                if _is_certain_crash(ending):
+                    self._report(ending)
             case {"event": "lost", "text": text}:
-                self._report(MACHINE, KILLED, text, "")
+                now_ns = time.monotonic_ns()
+                self._report(
+                    UnexpectedExit(
+                        node=self.machine, process=MACHINE, at_ns=now_ns, status=KILLED, last_line=text
+                    )
+                )
             case {"event": "port_conflict", "text": text} if self._config.on_port_conflict:
                 self._config.on_port_conflict(text)
 
@@ -297,14 +292,45 @@ class ProcessTable:
         lines = ((process.name, process.streams[1].last_line) for process in self._processes)
         return "".join(f"; the last output of {name}: {line}" for name, line in lines if line)
 
+    def recent_lines(self) -> list[str]:
+        """Return the last output of the latest process of each name."""
+        latest = {process.name: process for process in self._processes}
+        return [line for process in latest.values() for line in process.lines]
+
     def _log(self, process: str) -> str:
         return f"logs/{self.machine}/{process}.log"
 
-    def _report(self, process: str, status: int, line: str, log: str) -> None:
-        if (on_unexpected_exit := self._config.on_unexpected_exit) is not None:
-            now = time.monotonic_ns()
-            on_unexpected_exit(
-                UnexpectedExit(
-                    node=self.machine, process=process, at_ns=now, status=status, last_line=line, log=log
-                )
-            )
+    def _describe_exit(
+        self, process: ProcessHandle, status: int, event: Mapping[str, Any], *, child: bool = False
+    ) -> UnexpectedExit:
+        """Describe an exit. An event without measurements means that Acked has caused the exit."""
+        lines = process.lines
+        shortage = event.get("shortage", "")
+        if any(map(_ADDRESS_IN_USE.search, lines)):
+            taken = sorted(set(self._config.ports.values()).intersection(event.get("ports", ())))
+            if taken and not shortage:
+                shortage = f"a port conflict, because a socket was using the port {taken[0]}"
+        return UnexpectedExit(
+            node=self.machine,
+            process=process.name,
+            at_ns=time.monotonic_ns(),
+            status=status,
+            # After SIGKILL, earlier errors did not cause the exit.
+            last_line=process.streams[1].last_line if status == KILLED else find_exit_reason(lines),
+            log=self._log(process.name),
+            crashed_by=find_crash(lines, status) if "ports" in event else "",
+            shortage=shortage,
+            child=child,
+        )
+
+    def _report(self, ending: UnexpectedExit) -> None:
+        if self._config.on_unexpected_exit is not None:
+            self._config.on_unexpected_exit(ending)
+
+
+def _is_certain_crash(ending: UnexpectedExit) -> bool:
+    """Return whether the exit status confirms a crash, which is reported even if Acked expected the exit."""
+    if ending.crashed_by == "SIGPIPE":  # helper programs commonly end this way when their server is stopped
+        return False
+    by_signal = -ending.status in FATAL_SIGNALS or ending.status - 128 in FATAL_SIGNALS
+    return bool(ending.crashed_by) and (by_signal or ending.status in PANIC_STATUSES)

@@ -43,6 +43,10 @@ class _Options(api.Options, frozen=True, kw_only=True):
         api.System.disk_mb
     )
     key_bytes: Annotated[int, Meta(ge=0, description="the length to which `disk-fills` may pad keys")] = 0
+    intended_exits: Annotated[
+        Sequence[str],
+        Meta(description="regular expressions for the errors with which the server exits by design"),
+    ] = ()
     directory: Annotated[str, Meta(description="the base of `./` paths, relative to this YAML file")] = "."
 
 
@@ -85,6 +89,7 @@ class ProgramSystem(api.System):
             options.disk_mb,
         )
         self.key_bytes = options.key_bytes
+        self.intended_exits = options.intended_exits
         super().__init__(config)
         vars(self).update({name: method for name, method in optional.items() if name in options.requests})
         self.ports = api.PortOptions().chosen_ports(**options.ports)

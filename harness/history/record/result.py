@@ -8,6 +8,7 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
+from harness.api import server_failures
 from harness.api.capabilities import CrashPoint
 from harness.api.checker import CheckResult, ExplanationStep
 from harness.api.configuration import Copy, Measurement, ServerSetting
@@ -255,7 +256,9 @@ class RunResult(Struct, frozen=True, kw_only=True):
             return f"{what}: {self.skipped}"
         if self.verdict is Verdict.PASSED:
             searched = (fact.text for fact in self.preconditions if fact.that == "crash-points")
-            return qualify("; ".join((_passed_headline(self), *searched)), self.caveats)
+            return qualify(
+                "; ".join((_passed_headline(self), *searched, *_tolerated_crashes(self))), self.caveats
+            )
         if self.interrupted and self.verdict is Verdict.INCONCLUSIVE:
             return "the run was interrupted" + ("" if self.checks else " before it could be checked")
         if not self.checks:
@@ -273,6 +276,12 @@ def _forbidden(result: RunResult) -> str:
     lost = lost_of(result.lost or 0, result.acknowledged)
     what = "it" if result.forbidden == result.lost else f"{result.forbidden:,} of these losses"
     return f"{lost}, and {'the scenario' if result.guarantee else result.mode} forbids {what}"
+
+
+def _tolerated_crashes(result: RunResult) -> Iterator[str]:
+    checks = (check for check in result.checks if check.checker == server_failures.CHECK)
+    if count := sum(check.statistics.get("tolerated_crashes", 0) for check in checks):
+        yield f"a server crashed {plural(count, 'time')} after a fault of its own disk or clock"
 
 
 def _passed_headline(result: RunResult) -> str:

@@ -15,6 +15,7 @@ from harness.api.capabilities import CrashPoint
 from harness.api.configuration import ServerSetting
 from harness.api.machine import UnexpectedExit
 from harness.api.observer import StatusSample
+from harness.api.server_failures import Absence
 from harness.api.system import Inspection, ServerOrigin
 from harness.history import json_lines
 from harness.history.record.result import Latency, Saturation
@@ -32,6 +33,7 @@ class RunState(Struct, kw_only=True):
     started_ns: int | None = None
     stopped_ns: int | None = None
     final_cut_ns: int = 0
+    reread_ns: int = 0
     first_primary: str | None = None
     last_primary: str | None = None
     recovered: bool | None = None
@@ -59,6 +61,9 @@ class RunState(Struct, kw_only=True):
     warnings: tuple[str, ...] = ()
     caveats: tuple[str, ...] = ()
     unexpected_exits: tuple[UnexpectedExit, ...] = ()
+    absences: tuple[Absence, ...] = ()
+    first_start_s: float = 0.0
+    """How long the servers took from their first start until each of them had a role."""
     restarted: tuple[str, ...] = ()
     saturation: Saturation | None = None
     crash_points: tuple[CrashPoint, ...] = ()

@@ -88,6 +88,12 @@ async def watch(clock: Clock, file: LineFile) -> None:
                 file.append(msgspec.json.encode(starved))
 
 
+def total_s(directory: Path, since_ns: int) -> float:
+    """Return for how long the host was starved after `since_ns`."""
+    periods = (period for period in read(directory) if period.from_ns >= since_ns)
+    return sum(period.until_ns - period.from_ns for period in periods) / 1e9
+
+
 def read(directory: Path) -> Iterator[StarvationPeriod]:
     """Yield the recorded periods of starvation."""
     if (directory / FILE).exists():

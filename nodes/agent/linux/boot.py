@@ -59,6 +59,8 @@ class Boot:
         self.pid = pid
         self.root = Path(f"/proc/{pid}/root")
         self.ending = False
+        self.on_orphan_exit: Callable[[int], None] = lambda status: None
+        """Receives the status of each failed process that had outlived its parent, such as a daemon."""
         self.pid_namespace = Path(f"/proc/{pid}/ns/pid").stat().st_ino
         self._environment = {"PATH": search_path(), "HOME": str(home), "LANG": "C.UTF-8"}
         self._wait = wait
@@ -166,6 +168,8 @@ class Boot:
                 if "exit" in message:
                     if (status := self._exits.pop(message["id"], None)) is not None:
                         status.set_result(message["exit"])
+                elif "orphan" in message:
+                    self.on_orphan_exit(message["orphan"])
                 elif (reply := self._replies.get(message["id"])) is not None and not reply.done():
                     reply.set_result(message)
         except BlockingIOError:

@@ -10,7 +10,8 @@ Requests arrive on the socket CONTROL_FD. Each request and each reply is one JSO
     {"id", "signal", "to"}                         kill(to, signal) -> {"id", "done"}, even if the process is gone
     {"id", "filter"}                               install a seccomp program, in hexadecimal -> {"id", "done"}
 
-At startup, this program sends {"init": PID}, where PID is its id in the host's PID namespace. All other pids are
+If a process that has outlived its parent fails, this program sends {"orphan": STATUS}.
+At startup, it sends {"init": PID}, where PID is its id in the host's PID namespace. All other pids are
 those of the machine's PID namespace. The machine shuts down when the socket closes.
 """
 
@@ -126,6 +127,8 @@ class Init:
             while (ended := os.waitpid(-1, os.WNOHANG))[0]:
                 if (identity := self._children.pop(ended[0], None)) is not None:
                     self.send(id=identity, exit=os.waitstatus_to_exitcode(ended[1]))
+                elif status := os.waitstatus_to_exitcode(ended[1]):
+                    self.send(orphan=status)
 
 
 def _execute(argv: list[str], env: dict[str, str], supervised: bool, fds: list[int]) -> int:

@@ -1,10 +1,14 @@
 """Starts, supervises, kills and pauses the processes of a machine, which is the set of namespaces of one node.
 
 A supervised process is one that was started with `Supervisor.start`. The harness assigns it a number, and receives
-two kinds of events about it:
+three kinds of events about it:
 
     {"event": "output", "process", "stream", "data"}        stream 0 is stdout, 1 is stderr; empty data is EOF
     {"event": "exit", "process", "status", "unexpected"}    unexpected is true if Acked did not cause the exit
+    {"event": "orphan", "process", "status"}                a daemon that the process left behind has failed
+
+If the process may have failed by itself, an exit or orphan event also has the keys `shortage`, which describes a
+lack of memory or disk space that was measured at that moment, and `ports`, which lists the TCP ports in use.
 """
 
 import asyncio
@@ -13,10 +17,11 @@ import time
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 from harness.errors import NodeError
-from nodes.agent.linux import procfs
+from nodes.agent.linux import procfs, shortages
 from nodes.agent.linux.boot import KILLED, Boot, OutputPipe, run_command, spawn
 from nodes.agent.linux.hardware import Hardware
 from nodes.agent.linux.init import SYSTEM, is_system_process
@@ -36,6 +41,10 @@ class _Supervised:
     boot: Boot
     pid: int
     pipes: Sequence[OutputPipe]
+    oom_kills: int
+    """The host's count of processes killed for lack of memory, when this process started."""
+    signals: set[int] = field(default_factory=set)
+    """The signals that Acked has sent to the process."""
     expect_kill: bool = False
     expect_exit: bool = False
     exited: asyncio.Event = field(default_factory=asyncio.Event)
@@ -48,9 +57,11 @@ class Supervisor:
     The commands of `run` are not part of the system. They are never listed, and only `freeze` stops them.
     """
 
-    def __init__(self, hardware: Hardware, emit: Emit) -> None:
+    def __init__(self, hardware: Hardware, emit: Emit, disk_directory: Path) -> None:
         self._hardware = hardware
         self._emit = emit
+        self._disk_directory = disk_directory
+        self._losing_power = False
         self._running: dict[int, _Supervised] = {}
         self._by_name: dict[str, _Supervised] = {}
 
@@ -72,7 +83,9 @@ class Supervisor:
                 pipe.close()
             self._emit({"event": "exit", "process": number, "status": KILLED, "unexpected": False})
             raise
-        self._running[number] = self._by_name[name] = _Supervised(boot, child.pid, pipes)
+        process = _Supervised(boot, child.pid, pipes, shortages.count_oom_kills())
+        self._running[number] = self._by_name[name] = process
+        boot.on_orphan_exit = partial(self._on_orphan_exit, number, process)
         child.status.add_done_callback(lambda status: self._on_exit(number, status.result()))
 
     async def stop(self, number: int, grace_s: float) -> None:
@@ -139,7 +152,9 @@ class Supervisor:
             return
         pids = list(self._named(boot, name).values()) if name else [SYSTEM]
         for process in self._running.values():
-            process.expect_exit |= not name or process.pid in pids
+            if not name or process.pid in pids:
+                process.expect_exit = True
+                process.signals.add(number)
         for pid in pids:
             await boot.signal(pid, number)
 
@@ -157,6 +172,18 @@ class Supervisor:
             await process.exited.wait()
             for pipe in process.pipes:
                 await pipe.closed.wait()
+
+    async def end_without_power(self, action: Awaitable[None]) -> None:
+        """Like `end_by`, for an action that removes the disk first. A crash that follows is Acked's doing."""
+        self._losing_power = True
+        try:
+            await self.end_by(action)
+        finally:
+            self._losing_power = False
+
+    async def disk_activity(self) -> str:
+        """Return a digest that changes whenever a process of the system reads or writes a file."""
+        return await asyncio.to_thread(procfs.disk_activity, sorted(self._states()))
 
     async def pause(self) -> None:
         """Pause all processes with SIGSTOP, and wait until the kernel shows every thread as stopped."""
@@ -231,7 +258,30 @@ class Supervisor:
         killed = (process.expect_kill and status == KILLED) or not process.boot.running
         # If a process exits with status 0 and other processes remain, assume that it has started a daemon.
         unexpected = not (killed or process.expect_exit or (status == 0 and self._states()))
-        if unexpected:
-            for pipe in process.pipes:
-                pipe.drain()
-        self._emit({"event": "exit", "process": number, "status": status, "unexpected": unexpected})
+        by_itself = not killed and (unexpected or status != 0) and -status not in process.signals
+        measurements = self._measure(process, status) if by_itself else {}
+        self._emit(
+            {"event": "exit", "process": number, "status": status, "unexpected": unexpected, **measurements}
+        )
+
+    def _on_orphan_exit(self, number: int, process: _Supervised, status: int) -> None:
+        if status != KILLED and -status not in process.signals:
+            self._emit(
+                {"event": "orphan", "process": number, "status": status, **self._measure(process, status)}
+            )
+
+    def _measure(self, process: _Supervised, status: int) -> dict[str, Any]:
+        """Forward the last output of a process that has failed, and return the measurements for its event."""
+        for pipe in process.pipes:
+            pipe.drain()
+        if self._losing_power:
+            return {}
+        shortage = ""
+        was_killed = status in (KILLED, 128 - KILLED)
+        if shortages.lacks_memory() or (was_killed and shortages.count_oom_kills() > process.oom_kills):
+            shortage = "a lack of memory"
+        elif shortages.is_full(self._disk_directory.parent):
+            shortage = "a lack of disk space on the host"
+        elif shortages.is_full(Path(f"{process.boot.root}{self._disk_directory}")):
+            shortage = "a lack of space on the node's disk; try a larger disk_mb"
+        return {"shortage": shortage, "ports": shortages.ports_in_use(process.boot.pid)}

@@ -1,6 +1,9 @@
 """Finds processes and their threads in /proc, to stop them and to verify that a kill or a pause took effect."""
 
+import hashlib
 import os
+import re
+import stat
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
@@ -82,6 +85,30 @@ def direct_flush(init: int) -> int | None:
     return None
 
 
+def disk_activity(pids: Iterable[int]) -> str:
+    """Return a digest of the storage counters of these processes, and of the state of their open files.
+
+    The file offsets reveal reads from the page cache, which the counters omit.
+    """
+    facts: list[object] = []
+    for pid in pids:
+        with suppress(OSError):  # the process has ended, or the kernel keeps no counters
+            counters = Path(f"/proc/{pid}/io").read_text()
+            facts += re.findall(r"^(?:read|write)_bytes: ([1-9]\d*)", counters, re.MULTILINE)
+        with suppress(OSError):
+            facts += filter(None, map(_describe_open_file, sorted(Path(f"/proc/{pid}/fd").iterdir())))
+    return hashlib.sha256(repr(facts).encode()).hexdigest()
+
+
+def _describe_open_file(link: Path) -> tuple[object, ...]:
+    with suppress(OSError):  # the file has been closed
+        status = link.stat()
+        if stat.S_ISREG(status.st_mode):
+            offset = (link.parents[1] / "fdinfo" / link.name).read_text().partition("\n")[0]
+            return status.st_ino, status.st_size, status.st_mtime_ns, offset
+    return ()
+
+
 def _belongs(pid: str, namespace: int) -> bool:
     try:
         fd = os.open(f"/proc/{pid}/ns/pid", os.O_RDONLY)
@@ -113,8 +140,8 @@ def thread_states(pid: int) -> frozenset[str]:
     try:
         for thread in Path(f"/proc/{pid}/task").iterdir():
             # The thread's name is in parentheses and may contain any character. The state follows the name.
-            stat = (thread / "stat").read_text(errors="replace")
-            state = stat[stat.rindex(")") + 2]
+            line = (thread / "stat").read_text(errors="replace")
+            state = line[line.rindex(")") + 2]
             states.add(_IN_FUSE if state == "D" and _waits_for_fuse(thread) else state)
     except (FileNotFoundError, ProcessLookupError):
         pass  # a thread or the process ended meanwhile

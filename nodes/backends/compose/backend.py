@@ -23,9 +23,9 @@ from typing import ClassVar, NamedTuple
 from harness import files
 from harness.api import Backend, ClusterConfig, FaultyDisk, SystemConfig, UnexpectedExit, sharing, together
 from harness.api.compose import COMPOSE, Compose
-from harness.api.crash_loops import CONTAINER
 from harness.api.machine import CLIENTS, Check, require
 from harness.api.planning import DefaultMatrix
+from harness.api.server_failures import CONTAINER
 from harness.errors import MissingError, NodeError, UsageError
 from harness.masking import Mask
 from harness.tasks import cancel_and_wait
@@ -38,10 +38,10 @@ from nodes.backends.compose.container import Container
 from nodes.backends.compose.engine import Engine, remove_abandoned_groups
 from nodes.backends.compose.machine import ContainerMachine
 from nodes.backends.compose.network import AddressSwitch
+from nodes.backends.exit_reasons import find_exit_reason
 from nodes.backends.local import namespaces
 from nodes.backends.local.fuse_disk import FuseDisk, why_no_fuse
 from nodes.backends.local.network import PROBE_PORT
-from nodes.backends.process_output import find_exit_reason
 
 _LOG_LINES = 4
 """How many lines of each container's log an error message quotes."""

@@ -7,7 +7,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from harness.api.capabilities import ClockReading, DiskFault, DiskProbe, FaultyDisk, StallsFlushes
+from harness.api.capabilities import Activity, ClockReading, DiskFault, DiskProbe, FaultyDisk, StallsFlushes
 from harness.api.machine import ClusterConfig
 from harness.errors import NodeError, UsageError
 from nodes.agent.host import MachineFacts, MachineSpec
@@ -77,6 +77,11 @@ class VagrantMachine(SshMachine):
 
     async def alive(self) -> Collection[int]:
         return frozenset() if self.off else await super().alive()
+
+    async def activity(self) -> Activity:
+        if self.off:
+            raise NodeError(f"{self.name} has no power")
+        return await super().activity()
 
     async def terminate(self, name: str = "", *, by: int = signal.SIGTERM) -> None:
         if not self.off:

@@ -1,0 +1,287 @@
+"""The check `servers`, which reports servers that crashed, did not return, or did not replicate again.
+
+No adapter or scenario can deselect this check. It has a result only if a run recorded an exit or an absence.
+
+Each unexpected exit is classified by the first of these rules that applies:
+
+1. The adapter declares the exit as intended. It is no finding.
+2. A fault had affected the disk or the clock of the same node. A crash is then tolerated and counted, and an
+   orderly exit is no finding. A power cut is not such a fault.
+3. A measured shortage on the host explains the exit. The run is inconclusive.
+4. A fatal signal, a panic or a failed assertion ended the process. This is a violation.
+5. The exit is part of normal operation: a fault killed a process that this one needs, the server's own manager
+   stopped or restarted it, or the adapter repaired the server. It is no finding.
+6. Any other exit makes the run inconclusive. In a simulation it is a violation, because nothing else can cause it.
+
+An absence is a violation if the guarantees cover the faults, and nothing else may explain it.
+"""
+
+import re
+from collections.abc import Iterator, Sequence
+
+from harness.api import server_failures
+from harness.api.checker import (
+    CheckResult,
+    Diagnosis,
+    ExplanationStep,
+    Finding,
+    RecordedRun,
+    decisive,
+    in_order,
+    result_of,
+)
+from harness.api.injection import Effect, Injection
+from harness.api.machine import MACHINE, UnexpectedExit
+from harness.api.server_failures import CHECK, CONTAINER, MAY_STOP_A_SERVER, Absence, AbsenceKind
+from harness.text import plural
+from harness.verdict import Verdict, merge
+
+CRASH = "crash"
+TOLERATED_CRASH = "tolerated-crash"
+HOST_SHORTAGE = "host-shortage"
+UNEXPLAINED_EXIT = "unexplained-exit"
+UNEXPLAINED_ABSENCE = "unexplained-absence"
+
+ABSENCE_CLAUSES = {
+    AbsenceKind.EXITED: "failed-recovery",
+    AbsenceKind.SILENT: "no-answer",
+    AbsenceKind.NOT_REPLICATING: "replication-stopped",
+}
+"""The clause of the violation for each kind of absence."""
+
+_EXIT_VERDICTS = {
+    CRASH: Verdict.FAILED,
+    TOLERATED_CRASH: Verdict.PASSED,
+    HOST_SHORTAGE: Verdict.INCONCLUSIVE,
+    UNEXPLAINED_EXIT: Verdict.INCONCLUSIVE,
+}
+
+_FAULTS_SHOWN = 3
+_KEY_WORDS = 8
+_NOT_IN_KEYS = re.compile(
+    r"[\w.@-]*/[\w.@/-]*|\w*\d\w*|\b[a-f]{6,}\b"
+    r"|\b(Mon|Tue|Wed|Thu|Fri|Sat|Sun|Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec|UTC)\b"
+)
+"""Paths, numbers, node names, ids and dates, which differ between two occurrences of the same error."""
+_BEFORE_MESSAGE = re.compile(r"^.*?\b(panicked at|panic|fatal( error)?|error|assertion)\b", re.IGNORECASE)
+
+
+def check_servers(run: RecordedRun, *, acknowledged: int) -> CheckResult:
+    """Classify the exits and the absences of a run. `acknowledged` is the number of acknowledged writes."""
+    findings = list(_absence_findings(run, acknowledged))
+    findings += _exit_findings(run)
+    verdict = merge((Verdict.PASSED, *(finding.verdict for finding in findings)))
+    titles = (finding.title for finding in findings if finding.verdict is verdict)
+    summary = next(titles, f"{plural(len(run.unexpected_exits), 'exit')}, but no crash")
+    tolerated = [ending for ending in run.unexpected_exits if _classify_exit(run, ending) == TOLERATED_CRASH]
+    return result_of(CHECK, summary, findings, statistics={"tolerated_crashes": len(tolerated)})
+
+
+def _classify_exit(run: RecordedRun, ending: UnexpectedExit) -> str | None:
+    """Return the clause of the finding for an exit, or None if the exit is no finding."""
+    if ending.intended:
+        return None
+    if _permitting_fault(run, ending):
+        return TOLERATED_CRASH if ending.crashed_by else None
+    if ending.shortage:
+        return HOST_SHORTAGE
+    # Acked causes a SIGPIPE if it kills the reader of a pipe.
+    if ending.crashed_by and not (ending.crashed_by == "SIGPIPE" and _is_during_kill(run, ending)):
+        return CRASH
+    if run.first_primary is None or _is_normal_operation(run, ending):  # a failed start is the run's error
+        return None
+    return UNEXPLAINED_EXIT if run.external_kills_possible else CRASH
+
+
+def _permitting_fault(run: RecordedRun, ending: UnexpectedExit) -> Injection | None:
+    """Return the last fault after which the server on this node may stop."""
+    for fault in reversed(run.injections):
+        if fault.from_ns > ending.at_ns or set(fault.effects or ()).isdisjoint(MAY_STOP_A_SERVER):
+            continue
+        # A server can notice a fault without a failed request, for example by asking for the free space.
+        if ending.node in fault.targets or (ending.node in fault.spared and _is_active(fault, ending.at_ns)):
+            return fault
+    return None
+
+
+def _is_active(fault: Injection, at_ns: int) -> bool:
+    return fault.from_ns <= at_ns and (fault.until_ns is None or at_ns <= fault.until_ns)
+
+
+def _is_during_kill(run: RecordedRun, ending: UnexpectedExit) -> bool:
+    kills = (fault for fault in run.injections if fault.has_effect(Effect.KILLED, Effect.PARTLY_KILLED))
+    return any(
+        ending.node in kill.targets and kill.from_ns <= ending.at_ns <= (kill.healing_ns or ending.at_ns)
+        for kill in kills
+    )
+
+
+def _is_normal_operation(run: RecordedRun, ending: UnexpectedExit) -> bool:
+    if ending.process == MACHINE:
+        return False
+    has_manager = ending.process == CONTAINER or server_failures.was_stopped_by_signal(ending)
+    return _is_during_kill(run, ending) or (has_manager and ending.node not in run.restarted)
+
+
+def _exit_findings(run: RecordedRun) -> Iterator[Finding]:
+    groups: dict[tuple[str, str], list[UnexpectedExit]] = {}
+    for ending in run.unexpected_exits:
+        clause = _classify_exit(run, ending)
+        if clause and not _is_reported_as_absence(run, ending, clause):
+            signature = "" if clause == HOST_SHORTAGE else _signature(ending)
+            groups.setdefault((clause, signature), []).append(ending)
+    for (clause, signature), exits in groups.items():
+        first = exits[0]
+        faults = [fault for fault in _faults(run) if fault.from_ns <= first.at_ns]
+        faults = _faults_to_show(faults, first.node)
+        verb = "crashed" if clause in (CRASH, TOLERATED_CRASH) else "stopped"
+        title = f"a server {verb}: {first.description}"
+        sentence = _explain_exit_finding(run, first, clause)
+        if exits[1:]:
+            sentence += f" This happened {len(exits)} times, on {_names([ending.node for ending in exits])}."
+        outcome = decisive(first.at_ns, first.description, signature)
+        diagnosis = Diagnosis(
+            clause=clause,
+            title=title,
+            sentence=sentence,
+            steps=in_order((*(_fault_step(fault, first.node) for fault in faults), outcome)),
+            injections=tuple(fault.id for fault in reversed(faults)),
+            possible_causes=("retention/readable-disk",),
+        )
+        yield Finding(verdict=_EXIT_VERDICTS[clause], title=title, diagnosis=diagnosis)
+
+
+def _is_reported_as_absence(run: RecordedRun, ending: UnexpectedExit, clause: str) -> bool:
+    """Return whether the finding for a crash loop already covers this exit."""
+    for absence in run.absences:
+        if absence.kind is AbsenceKind.EXITED and absence.node == ending.node:
+            last = _last_exit(run, absence)
+            same_error = last is not None and _signature(last) == _signature(ending)
+            is_violation = _classify_absence(run, absence)[0] in ABSENCE_CLAUSES.values()
+            return same_error and (is_violation or clause not in (CRASH, TOLERATED_CRASH))
+    return False
+
+
+def _explain_exit_finding(run: RecordedRun, ending: UnexpectedExit, clause: str) -> str:
+    if fault := _permitting_fault(run, ending):
+        return f"A server may stop after {fault.fault} on its own node, so this is no violation."
+    if clause == HOST_SHORTAGE:
+        return f"The cause may be {ending.shortage}."
+    if clause == CRASH:
+        return f"No fault had affected the disk or the clock of {ending.node}."
+    if cause := server_failures.explain_exit(ending):
+        return f"The cause may be {cause}."
+    return "Acked does not know why. If the server exits by design, declare that in `intended_exits`."
+
+
+def _signature(ending: UnexpectedExit) -> str:
+    """Return the end of the finding's key: how the process ended, and the first words of its error."""
+    if ending.crashed_by.startswith("SIG"):  # the last output before a signal is arbitrary
+        return ending.crashed_by.lower()
+    if server_failures.was_stopped_by_signal(ending):
+        return "signal"
+    message = _BEFORE_MESSAGE.sub("", _NOT_IN_KEYS.sub(" ", ending.last_line))
+    words = re.findall(r"[a-z]{2,}", message.lower())[:_KEY_WORDS]
+    return f"{ending.crashed_by or 'exit'}/{'-'.join(words)}".removesuffix("/")
+
+
+def _absence_findings(run: RecordedRun, acknowledged: int) -> Iterator[Finding]:
+    groups: dict[object, list[Absence]] = {}
+    for absence in run.absences:
+        similarity = absence.kind, _classify_absence(run, absence), _absence_signature(run, absence)
+        groups.setdefault(similarity, []).append(absence)
+    for absences in groups.values():
+        yield _absence_finding(run, absences, acknowledged)
+
+
+def _absence_finding(run: RecordedRun, absences: Sequence[Absence], acknowledged: int) -> Finding:
+    """Return one finding for several servers that are absent in the same way."""
+    first = absences[0]
+    last_exit = _last_exit(run, first)
+    clause, cause = _classify_absence(run, first)
+    title = _describe_absences(first.kind, _names([absence.node for absence in absences]), first.waited_s)
+    if run.final_primary is None and acknowledged:
+        title += f", which left {plural(acknowledged, 'acknowledged write')} unreadable"
+    if reason := last_exit.description if last_exit else first.reason:
+        title += f": {reason}"
+    signature = _absence_signature(run, first)
+    if cause:
+        sentence = f"The cause may be {cause}."
+        signature = f"{first.kind}/{signature}".removesuffix("/")
+    else:
+        sentence = "The servers worked before the faults, and the guarantees cover these faults."
+    faults = _faults_to_show(_faults(run), first.node)
+    outcome = decisive(last_exit.at_ns if last_exit else None, reason or title, signature)
+    diagnosis = Diagnosis(
+        clause=clause,
+        title=title,
+        sentence=sentence,
+        steps=in_order((*(_fault_step(fault, first.node) for fault in faults), outcome)),
+        injections=tuple(fault.id for fault in reversed(faults)),
+    )
+    return Finding(
+        verdict=Verdict.INCONCLUSIVE if cause else Verdict.FAILED, title=title, diagnosis=diagnosis
+    )
+
+
+def _absence_signature(run: RecordedRun, absence: Absence) -> str:
+    last_exit = _last_exit(run, absence)
+    return _signature(last_exit) if last_exit else ""
+
+
+def _describe_absences(kind: AbsenceKind, nodes: str, waited_s: float) -> str:
+    if kind is AbsenceKind.EXITED:
+        return f"the recovery failed, because {nodes} kept exiting"
+    if kind is AbsenceKind.SILENT:
+        return f"the recovery failed, because {nodes} did not answer for {waited_s:.0f} s"
+    return f"{nodes} did not replicate again within {waited_s:.0f} s"
+
+
+def _classify_absence(run: RecordedRun, absence: Absence) -> tuple[str, str]:
+    """Return the clause of the finding, and what may explain the absence. The latter is "" for a violation."""
+    # A server may exit or wait because a peer is missing, so the explanations of all absent servers count.
+    down = [other for other in run.absences if other.kind is not AbsenceKind.NOT_REPLICATING]
+    related = [absence, *down]
+    exits = [ending for other in related if (ending := _last_exit(run, other))]
+    shortages = [other.shortage for other in related] + [ending.shortage for ending in exits]
+    causes = [other.other_cause for other in related] + [
+        server_failures.explain_exit(ending) for ending in exits
+    ]
+    absent = [other.node for other in down]
+    if uncovered := server_failures.why_not_covered(
+        absence.node, absence.kind, _faults(run), run.contract, absent=absent
+    ):
+        return UNEXPLAINED_ABSENCE, uncovered
+    if shortage := next(filter(None, shortages), ""):
+        return HOST_SHORTAGE, shortage
+    if cause := next(filter(None, causes), ""):
+        return UNEXPLAINED_ABSENCE, cause
+    return ABSENCE_CLAUSES[absence.kind], ""
+
+
+def _last_exit(run: RecordedRun, absence: Absence) -> UnexpectedExit | None:
+    if absence.kind is not AbsenceKind.EXITED:
+        return None
+    return next((ending for ending in reversed(run.unexpected_exits) if ending.node == absence.node), None)
+
+
+def _faults(run: RecordedRun) -> list[Injection]:
+    return server_failures.faults_before_recovery(run.injections, run.stopped_ns)
+
+
+def _faults_to_show(faults: Sequence[Injection], node: str) -> list[Injection]:
+    """Return the last faults on a node. A fault on another node is shown only if there are none."""
+    own = [fault for fault in faults if node in fault.targets]
+    return (own or list(faults))[-_FAULTS_SHOWN:]
+
+
+def _fault_step(fault: Injection, node: str) -> ExplanationStep:
+    text = f"{fault.fault} of {_names(fault.targets)}" if fault.targets else fault.fault
+    for evidence in fault.injected:
+        if evidence.node == node and evidence.remark:
+            text += f" ({evidence.remark})"
+    return ExplanationStep(fault.from_ns, text)
+
+
+def _names(nodes: Sequence[str]) -> str:
+    return ", ".join(sorted(set(nodes)))

@@ -1,0 +1,155 @@
+"""Finds the line in a server's output that explains why the server ended, and recognizes crashes.
+
+The last line often states only that the server has exited, or is the end of a stack trace. The functions here take
+the recent lines of one start of the server, oldest first.
+"""
+
+import re
+import signal
+from collections.abc import Sequence
+
+from harness.api.server_failures import OPERATOR_STEP, ROUTINE_LINE
+
+PANIC = "panic"
+ASSERTION = "assertion"
+
+FATAL_SIGNALS = {
+    int(number): number.name
+    for number in (
+        *(signal.SIGSEGV, signal.SIGABRT, signal.SIGBUS, signal.SIGILL),
+        *(signal.SIGFPE, signal.SIGSYS, signal.SIGTRAP, signal.SIGPIPE),
+    )
+}
+"""The signals that a process causes itself, by number."""
+
+PANIC_STATUSES = (2, 101)
+"""The exit statuses of a Go program and of a Rust program after a panic."""
+
+_ASSERTION = re.compile(
+    r"[Aa]ssertion\b.* fail|\bAssertionError\b|==> .* is not true|\bTRAP: (failed Assert|FailedAssertion)"
+    r"|\bCheck failed: |\b(Invariant|Fatal assertion) (failure|\d+)"
+)
+_PANIC = re.compile(
+    r"^(panic|fatal error): |^Fatal Python error: |\bpanicked at |^terminate called |^F\d{4,8} |\bPANIC[]:]"
+    r'|level"?[:=] ?"?panic|^thread \d+ panic: |Sanitizer: '
+    r"|^(Kernel pid terminated|Runtime terminating during boot|init terminating in do_boot)"
+)
+_HANDLED_SIGNAL = re.compile(
+    r"^(?:# +)?(SIG(?:SEGV|ABRT|BUS|ILL|FPE))(?:: | \(0x)|(?:crashed by|got) signal:? (4|6|7|8|11)\b"
+)
+"""A server's own report of a fatal signal, after which it may exit with an ordinary status."""
+
+_FATAL = re.compile(
+    r"\b(FATAL|FTL|CRITICAL)[]:]|^(?i:fatal)\b|\d\S* +FATAL |level\"?[:=] ?\"?fatal|\d C \| |\"s\":\"F\""
+    r"|^[\w.$]+(Error|Exception):|^Exception in thread |^Caused by: "
+)
+_ERROR = re.compile(
+    r"\b(ERROR|ERR)\b(?!\]? Aborting)|\[error\]|^(?i:error)\b|level\"?[:=] ?\"?error|\d E \| "
+)
+_REFUSED_SETTING = re.compile(r"unrecognized|unknown (variable|option|field)|not defined|invalid value", re.I)
+_ABOUT_CONFIGURATION = re.compile(r"config", re.IGNORECASE)
+_FAILURE = re.compile(r"\b(cannot|can't|could not|unable to|failed|denied|refused)\b", re.IGNORECASE)
+_CONSEQUENCE = re.compile(
+    r"the database system is (starting up|shutting down|in recovery|not yet accepting)|terminating connection"
+    r"|^Crash dump is being written|^\s*\d+: |PatroniFatalException|^--- "
+)
+"""Lines that follow any exit, whatever its cause."""
+_MESSAGE_FOLLOWS = re.compile(r"panicked at .*:$|^terminate called after ")
+"""Rust and C++ give the message on the next line."""
+
+_TIMESTAMP = re.compile(r"\d{4}[-/]\d\d[-/]\d\d|\d\d?:\d\d:\d\d([.,]\d+)?|\b1\d{9}(\d{3})*(\.\d+)?\b")
+
+_SHELL_SIGNALS = {"Segmentation fault": "SIGSEGV", "Aborted": "SIGABRT", "Bus error": "SIGBUS"}
+_CHILD_CRASH = re.compile(
+    rb"\(PID \d+\) was terminated by signal (4|6|7|8|11)\b|\bterminated by (SIG(?:SEGV|ABRT|BUS|ILL|FPE))\b"
+    rb"|^(?:\S+: line \d+: +\d+ (?=\w+(?: \w+)?  )|(?=\w+(?: \w+)?(?: \(core dumped\))?$))"
+    rb"(Segmentation fault|Aborted|Bus error)",
+    re.MULTILINE,
+)
+"""The words with which PostgreSQL, supervisord and shells report that a fatal signal has ended their child."""
+
+
+def find_exit_reason(lines: Sequence[str]) -> str:
+    """Return the line that best explains why a server exited, or "" if there are no lines.
+
+    A panic or a failed assertion is preferred, and then the last error of the highest level. A routine line is
+    returned only if nothing else is left.
+    """
+    candidates = _candidates(lines)
+    reason = _find_last(candidates, _ASSERTION, _PANIC) or _find_error(candidates)
+    reason = reason or _find_last(candidates, _HANDLED_SIGNAL)
+    reason = reason or _find_last(candidates, _REFUSED_SETTING) or _find_last(candidates[-3:], _FAILURE)
+    reason = reason or "".join((candidates or lines)[-1:])
+    if _MESSAGE_FOLLOWS.search(reason):
+        return " ".join(line.strip() for line in lines[lines.index(reason) :][:2])
+    return reason
+
+
+def find_last_error(lines: Sequence[str]) -> str:
+    """Return the last error that a running server has logged, or else its last line."""
+    candidates = _candidates(lines)
+    return _find_last(candidates, _FATAL, _ERROR) or _find_last(candidates, _FAILURE) or "".join(lines[-1:])
+
+
+def find_crash(lines: Sequence[str], status: int) -> str:
+    """Return `UnexpectedExit.crashed_by` for a process that ended with this status after printing these lines."""
+    # A shell reports a child that a signal has ended with the signal's number plus 128.
+    number = -status if status < 0 else status - 128
+    fatal_signal = FATAL_SIGNALS.get(number, "")
+    if status == 0 or (0 < number < signal.SIGRTMIN and not fatal_signal):
+        return ""
+    candidates = _candidates(lines)
+    if reason := _find_last(candidates, _ASSERTION, _PANIC):
+        return ASSERTION if _ASSERTION.search(reason) else PANIC
+    if match := _HANDLED_SIGNAL.search(_find_last(candidates, _HANDLED_SIGNAL)):
+        return match[1] or FATAL_SIGNALS[int(match[2])]
+    return fatal_signal
+
+
+def find_child_crash(output: bytes) -> int | None:
+    """Return the number of the fatal signal that, according to these complete lines, has ended a child process."""
+    if not (match := _CHILD_CRASH.search(output)):
+        return None
+    if match[1]:
+        return int(match[1])
+    name = match[2].decode() if match[2] else _SHELL_SIGNALS[match[3].decode()]
+    return int(signal.Signals[name])
+
+
+def without_timestamps(line: str) -> str:
+    """Remove dates and times from a line, so that a server that only repeats itself shows no progress."""
+    return _TIMESTAMP.sub("", line)
+
+
+def _candidates(lines: Sequence[str]) -> list[str]:
+    """Omit stack frames, routine lines, and lines that follow any exit."""
+    unindented = (line for line in lines if not line.startswith(" "))
+    return [line for line in unindented if not (_is_routine(line) or _CONSEQUENCE.search(line))]
+
+
+def _is_routine(line: str) -> bool:
+    """Return whether the first level that a line names is a routine one."""
+    routine = ROUTINE_LINE.search(line)
+    severe = (pattern.search(line) for pattern in (_PANIC, _FATAL, _ERROR))
+    return routine is not None and all(match.start() > routine.start() for match in severe if match)
+
+
+def _find_error(candidates: Sequence[str]) -> str:
+    """Return the most informative of the consecutive errors with which the server ended."""
+    for level in (_FATAL, _ERROR):
+        errors: list[str] = []
+        for line in reversed(candidates):
+            if level.search(line):
+                errors.append(line)
+            elif errors:
+                break
+        if errors:
+            setting = _find_last(candidates, _REFUSED_SETTING)
+            if setting in errors or (setting and _ABOUT_CONFIGURATION.search(errors[0])):
+                return setting
+            return next(filter(OPERATOR_STEP.search, errors), errors[0])
+    return ""
+
+
+def _find_last(lines: Sequence[str], *patterns: re.Pattern[str]) -> str:
+    return next((line for line in reversed(lines) if any(pattern.search(line) for pattern in patterns)), "")

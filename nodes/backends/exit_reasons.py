@@ -51,9 +51,9 @@ _ABOUT_CONFIGURATION = re.compile(r"config", re.IGNORECASE)
 _FAILURE = re.compile(r"\b(cannot|can't|could not|unable to|failed|denied|refused)\b", re.IGNORECASE)
 _CONSEQUENCE = re.compile(
     r"the database system is (starting up|shutting down|in recovery|not yet accepting)|terminating connection"
-    r"|^Crash dump is being written|^\s*\d+: |PatroniFatalException|^--- "
+    r"|^Crash dump is being written|^\s*\d+: |PatroniFatalException|^--- |^\*\*\* FATAL CONFIG"
 )
-"""Lines that follow any exit, whatever its cause."""
+"""Lines that accompany an exit without giving its cause."""
 _MESSAGE_FOLLOWS = re.compile(r"panicked at .*:$|^terminate called after ")
 """Rust and C++ give the message on the next line."""
 
@@ -122,7 +122,7 @@ def without_timestamps(line: str) -> str:
 
 
 def _candidates(lines: Sequence[str]) -> list[str]:
-    """Omit stack frames, routine lines, and lines that follow any exit."""
+    """Omit stack frames, routine lines, and lines that give no cause."""
     unindented = (line for line in lines if not line.startswith(" "))
     return [line for line in unindented if not (_is_routine(line) or _CONSEQUENCE.search(line))]
 

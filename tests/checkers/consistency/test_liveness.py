@@ -6,12 +6,14 @@ import pytest
 from msgspec.structs import replace
 
 from checkers.consistency.liveness import Liveness
+from harness.api import Role
 from harness.api.contract import Failover, Mode
 from harness.api.events import Cause, Damaged, Elected, Started, SteppedDown, Waiting
 from harness.api.injection import Injection
 from harness.api.machine import UnexpectedExit
+from harness.api.observer import StatusSample
 from harness.verdict import Verdict
-from tests.support.checkers.recorded_runs import SHOWN, STOPPED, Script, effects
+from tests.support.checkers.recorded_runs import NODES, SHOWN, STOPPED, Script, effects, ms
 
 FIVE = ("n1", "n2", "n3", "n4", "n5")
 
@@ -101,57 +103,21 @@ def test_a_process_that_somebody_else_may_have_killed_is_inconclusive():
     )
     result = Liveness().check(run)
     assert result.verdict is Verdict.INCONCLUSIVE
-    assert result.summary == (
-        "not all nodes recovered: store on n2 was killed by SIGKILL; "
-        "the cause may be a signal from outside the run, as after a lack of memory"
-    )
+    assert result.summary == "not all nodes recovered: store on n2 was killed by SIGKILL"
 
 
-@pytest.mark.parametrize(
-    ("status", "faults", "verdict"),
-    [
-        (1, (), Verdict.FAILED),
-        (1, ("kill",), Verdict.FAILED),
-        (-9, (), Verdict.INCONCLUSIVE),
-        (74, ("flush-error",), Verdict.INCONCLUSIVE),
-        (74, ("disk-full",), Verdict.INCONCLUSIVE),
-    ],
-)
-def test_in_a_simulation_a_process_that_exits_is_a_violation_unless_a_fault_explains_it(
-    status, faults, verdict
-):
-    script = after(*(injection(number, fault, "n2") for number, fault in enumerate(faults)))
-    unexpected_exit = UnexpectedExit(
-        node="n2", process="store", at_ns=5, status=status, last_line="AssertionError"
-    )
-    result = run_checker(
-        script,
-        recovered=True,
-        final_primary="n1",
-        unexpected_exits=(unexpected_exit,),
-        external_kills_possible=False,
-    )
-    assert result.verdict is verdict
-    assert "not all nodes recovered: store on n2" in result.summary
-    assert (
-        run_checker(script, recovered=True, final_primary="n1", unexpected_exits=(unexpected_exit,)).verdict
-        is Verdict.INCONCLUSIVE
-    )
-
-
-def test_a_process_that_exits_is_a_violation_even_if_the_cluster_could_not_recover():
-    unexpected_exit = UnexpectedExit(
-        node="n2", process="store", at_ns=5, status=1, last_line="AssertionError"
-    )
-    script = after(injection(0, "kill", "n2"), failover=Failover.MANUAL)
-    assert (
-        run_checker(
-            script, recovered=False, unexpected_exits=(unexpected_exit,), external_kills_possible=False
-        ).verdict
-        is Verdict.FAILED
-    )
-    permitted = run_checker(script, recovered=False, unexpected_exits=(unexpected_exit,))
-    assert permitted.verdict is Verdict.INCONCLUSIVE
+@pytest.mark.parametrize(("answers_ms", "verdict"), [(5_000, Verdict.FAILED), (15_000, Verdict.INCONCLUSIVE)])
+def test_a_failure_to_recover_is_inconclusive_if_a_server_was_slow_to_start(answers_ms, verdict):
+    script = Script(Mode.QUORUM, reports=False)
+    script.injection("power-cut", *NODES, at=1000, until=2000)
+    samples = [
+        StatusSample(
+            at_ns=ms(STOPPED + time_ms), node="n1", role=Role.REPLICA if time_ms >= answers_ms else None
+        )
+        for time_ms in range(0, 20_000, 1000)
+    ]
+    run = script.run(None, recovered=False, settled=False, statuses=samples)
+    assert Liveness().check(run).verdict is verdict
 
 
 def test_liveness_is_inconclusive_if_recovery_was_not_tried():

@@ -2,18 +2,16 @@
 
 import json
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
 from harness.analysis import run_analysis
-from harness.analysis.preconditions import check_preconditions, describe_crash
-from harness.api import Effect, Injection
+from harness.analysis.preconditions import check_preconditions
 from harness.api.machine import MACHINE, Machine, UnexpectedExit, describe_unexpected_exits
 from harness.api.workload import RESERVED
-from harness.history.history import Outcome, Reply
+from harness.history.history import Reply
 from harness.history.record import summary
 from harness.history.record.recording import Recording
 from harness.history.record.run_state import RunState
@@ -82,7 +80,7 @@ def test_a_node_that_crashes_at_its_start_ends_the_run_at_once(tmp_path: Path) -
     assert [unexpected_exit.node for unexpected_exit in result.unexpected_exits] == ["n2"]
 
 
-def test_an_unexpected_exit_during_the_run_is_reported_and_does_not_change_the_verdict(
+def test_an_unexpected_exit_during_the_run_is_reported_and_makes_the_run_inconclusive(
     tmp_path: Path,
 ) -> None:
     fake = FakeRun(tmp_path)
@@ -94,12 +92,12 @@ def test_an_unexpected_exit_during_the_run_is_reported_and_does_not_change_the_v
 
     fake.system.before_append = die  # type: ignore[assignment]
     result = fake.execute()
-    assert result.verdict is Verdict.PASSED, result
+    assert result.verdict is Verdict.INCONCLUSIVE, result
     (unexpected_exit,) = result.unexpected_exits
     assert unexpected_exit.description == WORDS
     line = describe_unexpected_exits(result.unexpected_exits)[0]
     assert line.endswith(WORDS)
-    assert f"  crashed: {line}" in list(summary_text.lines(result))
+    assert f"  exited: {line}" in list(summary_text.lines(result))
     assert summary.summarize(result, directory=None).unexpected_exits == result.unexpected_exits
     assert WORDS in run_page.write_run(Recording(tmp_path)).read_text()
     again = run_analysis.analyze(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
@@ -126,33 +124,6 @@ def test_a_failed_recovery_lists_the_unexpected_exits(went: RunState) -> None:
     assert finding.lines[-1] == f"at 0.000 s {WORDS}"
 
 
-@pytest.mark.parametrize(
-    ("at_s", "recovered", "answered", "words"),
-    [
-        (2, False, [], "2 of 3 servers crashed at start-up, and 189 acknowledged writes cannot be read"),
-        (60, False, [], "2 of 3 servers crashed, and 189 acknowledged writes cannot be read"),
-        (2, True, ["n3"], "1 of 3 servers crashed at start-up and did not recover"),
-        (2, False, ["n2", "n3"], ""),
-    ],
-)
-def test_only_servers_that_stayed_down_are_counted(
-    at_s: int, recovered: bool, answered: list[str], words: str
-) -> None:
-    nodes = ("n1", "n2", "n3")
-    run = SimpleNamespace(
-        contract=SimpleNamespace(nodes=nodes),
-        unexpected_exits=[replace(UNEXPECTED_EXIT, node=node, at_ns=at_s * 10**9) for node in nodes[1:]],
-        injections=[
-            Injection(id=0, fault="kill", targets=nodes, effects=(Effect.KILLED,), from_ns=0, healing_ns=1)
-        ],
-        history=[SimpleNamespace(node=node, call_ns=10**11, outcome=Outcome.OK) for node in answered],
-        recovered=recovered,
-        settled=False,
-        final_primary=None,
-    )
-    assert describe_crash(run, 189) == (words and f"{words}: {WORDS}")
-
-
 CRASHES_AT_A_RESTART = """
 class MineSystem(MineSystem):
     async def start(self, machine):
@@ -171,7 +142,7 @@ def test_a_server_that_exits_at_every_start_fails_the_run(tmp_path: Path) -> Non
     done = run_new_adapter(tmp_path, CRASHES_AT_A_RESTART, *command, fault="kill: {}")
     result = json.loads(done.stdout)
     assert (done.returncode, result["lost"]) == (1, None)
-    assert [cause["key"] for cause in result["causes"]] == ["liveness/failed-recovery"]
+    assert [cause["key"] for cause in result["causes"]] == ["servers/failed-recovery/panic/fault"]
     assert f"left {result['acknowledged']:,} acknowledged write" in result["headline"]
     assert "unreadable: server on n1 exited with status 2: fatal error: fault" in result["headline"]
 

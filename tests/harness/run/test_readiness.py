@@ -163,8 +163,9 @@ def test_the_deadline_error_names_the_roles_and_the_last_failed_write(
     [(Failover.MANUAL, False, True), (Failover.MANUAL, True, False), (Failover.AUTOMATIC, False, False)],
 )
 def test_the_wait_for_a_crashed_primary_ends_early_only_if_nothing_can_replace_it(
-    tmp_path: Path, failover: Failover, runs_a_process: bool, gives_up: bool
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, failover: Failover, runs_a_process: bool, gives_up: bool
 ) -> None:
+    monkeypatch.setattr(readiness, "restarts_servers", lambda run: False)
     system = FakeSystem()
     system.primary_rules = False
     system.contract = lambda: contract_for(Mode.ASYNC, system.nodes, failover=failover)

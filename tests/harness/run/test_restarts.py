@@ -1,20 +1,26 @@
 """During recovery, Acked restarts servers that exit, and stops waiting once they are in a crash loop."""
 
+import copy
+import itertools
 import json
+import math
+import re
 import subprocess
 import sys
 import time
 from collections import Counter
+from types import SimpleNamespace
 
 import pytest
+from msgspec.structs import replace
 
 from harness.analysis import run_analysis
-from harness.api import Failover, Mode, UnexpectedExit, Verdict
-from harness.api.crash_loops import Crashes
+from harness.api import Failover, Mode, NodeError, Reply, UnexpectedExit, Verdict, server_failures
+from harness.api.capabilities import Activity
 from harness.history.record.recording import Recording
 from harness.history.record.summary import summarize
 from harness.report import summary_text
-from harness.run import final_reads, recovery
+from harness.run import absences, final_reads, recovery
 from harness.scenario.scenario import FaultStep
 from tests.support.fakes.run import FakeRun
 from tests.support.fakes.store import FakeSystem
@@ -23,11 +29,10 @@ from tests.support.fakes.store import FakeSystem
 class Exiting(FakeSystem):
     """A store with a quorum. After their first start, the nodes in `failing` exit at the next `times` starts."""
 
-    def __init__(
-        self, failing, *, nodes=3, times=10_000, line="snapshot is empty", failover=Failover.AUTOMATIC
-    ):
+    def __init__(self, failing, *, nodes=3, times=10_000, failover=Failover.AUTOMATIC, **ending):
         super().__init__(nodes=nodes, mode=Mode.QUORUM)
-        self.failing, self.times, self.line, self.failover = failing, times, line, failover
+        self.failing, self.times, self.failover = failing, times, failover
+        self.ending = {"status": 1, "last_line": "snapshot is empty", **ending}
 
     def contract(self):
         return super().contract().with_failover(kind=self.failover)
@@ -45,8 +50,7 @@ class Exiting(FakeSystem):
                     node=machine.name,
                     process="store",
                     at_ns=time.monotonic_ns(),
-                    status=1,
-                    last_line=self.line,
+                    **self.ending,
                 )
             )
 
@@ -74,16 +78,20 @@ def execute(directory, system, recovery_s=2.0):
 def test_a_crash_loop_is_the_only_cause_and_loses_no_write(tmp_path, system, lost):
     result = execute(tmp_path, system)
     assert (result.verdict, result.lost) == (Verdict.FAILED, lost)
-    assert [cause.key for cause in result.causes] == ["liveness/failed-recovery"]
+    assert [cause.key for cause in result.causes] == ["servers/failed-recovery/exit/snapshot-is-empty"]
     assert {crash.node for crash in result.unexpected_exits} == set(system.failing)
 
 
 @pytest.mark.parametrize("failing", [["n1", "n2"], ["n3"]])
 def test_the_run_does_not_wait_for_servers_in_a_crash_loop(tmp_path, monkeypatch, failing):
     """Each of these waits would exceed the time limit of the fake run."""
-    loops = Crashes.loops
-    monkeypatch.setattr(Crashes, "loops", lambda crashes: loops(crashes._replace(recovery_s=0)))
-    monkeypatch.setattr(recovery, "_RESTART_S", 0.01)
+    loops = server_failures.crash_loops
+    monkeypatch.setattr(
+        server_failures,
+        "crash_loops",
+        lambda exits, since_ns, **_: loops(exits, since_ns=since_ns, recovery_s=0),
+    )
+    monkeypatch.setattr(absences, "_RESTART_S", 0.01)
     monkeypatch.setattr(final_reads, "PATIENCE_S", 10_000)
     assert execute(tmp_path, Exiting(failing), recovery_s=100.0).verdict is Verdict.FAILED
 
@@ -95,16 +103,124 @@ def test_a_server_that_comes_up_after_a_few_exits_is_read_and_does_not_fail_the_
     assert Counter(system.starts) == {"n1": 5, "n2": 5, "n3": 5}
 
 
-def test_a_server_with_a_port_conflict_is_not_restarted_and_no_list_shows_liveness_as_passed(
+def test_a_server_with_a_port_conflict_is_inconclusive_and_no_list_shows_liveness_as_passed(
     tmp_path, monkeypatch
 ):
     monkeypatch.setattr(final_reads, "PATIENCE_S", 0)
-    system = Exiting(["n1"], nodes=1, line="bind: address already in use", failover=Failover.MANUAL)
+    system = Exiting(["n1"], nodes=1, shortage="a port conflict", failover=Failover.MANUAL)
     result = execute(tmp_path, system)
-    assert (result.verdict, system.starts) == (Verdict.INCONCLUSIVE, ["n1", "n1"])
+    assert [cause.clause for cause in result.causes] == ["host-shortage"]
     for checks in (result.checks, summarize(result, directory=None).checks):
         assert {check.verdict for check in checks} == {Verdict.INCONCLUSIVE}
     assert not any("(passed)" in line for line in summary_text.lines(result, short=True))
+
+
+def test_a_declared_exit_passes_if_the_server_returns(tmp_path):
+    system = Exiting(["n3"], times=1, status=-6, crashed_by="SIGABRT", last_line="fenced: lease lost")
+    system.intended_exits = ("^fenced",)
+    assert execute(tmp_path, system, recovery_s=10.0).verdict is Verdict.PASSED
+
+
+class Hanging(FakeSystem):
+    """One server, which never answers after its restart. `activity` takes the number of the sample."""
+
+    def __init__(self, activity):
+        super().__init__(nodes=1, mode=Mode.ASYNC)
+        self.activity = activity
+
+    async def setup(self, cluster):
+        samples = itertools.count()
+
+        async def sample():
+            return self.activity(next(samples))
+
+        cluster.machines["n1"].activity = sample
+
+    async def status(self, node):
+        if self.starts[1:]:
+            raise NodeError("connection refused")
+        return await super().status(node)
+
+    async def peek(self, client, node, keys):
+        await self.status(node)
+        return await super().peek(client, node, keys)
+
+
+@pytest.mark.parametrize(
+    ("activity", "starved_s", "key"),
+    [
+        (lambda _: Activity(["locking"], "", "locking"), 0, "servers/no-answer"),
+        (lambda _: Activity(["locking"], "", "locking"), 1e6, "servers/host-shortage/silent"),
+        (lambda count: Activity([f"replayed {count}"], "", ""), 0, "servers/unexplained-absence/silent"),
+        (lambda count: Activity([], str(count), ""), 0, "servers/unexplained-absence/silent"),
+    ],
+)
+def test_a_silent_server_fails_the_run_only_if_it_is_idle(tmp_path, monkeypatch, activity, starved_s, key):
+    monkeypatch.setattr(final_reads, "PATIENCE_S", 0)
+    monkeypatch.setattr(absences, "START_FACTOR", 0)
+    monkeypatch.setattr(absences, "starvation", SimpleNamespace(total_s=lambda *_: starved_s))
+    monkeypatch.setattr(recovery, "_STARVED_S", math.inf)
+    assert [cause.key for cause in execute(tmp_path, Hanging(activity), recovery_s=4.0).causes] == [key]
+
+
+class DeadReplica(FakeSystem):
+    """After its restart, n3 answers but receives no writes."""
+
+    def __init__(self, *, offsets):
+        super().__init__(mode=Mode.ASYNC)
+        self.offsets = offsets
+        self.frozen = None
+
+    async def start(self, machine):
+        await super().start(machine)
+        if self.starts.count("n3") == 2 and self.frozen is None:
+            self.frozen = self.offset, copy.deepcopy(self.data["n3"])
+
+    async def status(self, node):
+        status = await super().status(node)
+        if node == "n3" and self.frozen:
+            status = replace(status, applied=self.frozen[0], note="cannot open the relay log")
+        return status if self.offsets else replace(status, applied=None, flushed=None)
+
+    async def peek(self, client, node, keys):
+        if node == "n3" and self.frozen:
+            return Reply(value=[self.frozen[1][key] for key in keys], node=node)
+        return await super().peek(client, node, keys)
+
+
+@pytest.mark.parametrize("offsets", [True, False])
+def test_a_replica_that_does_not_replicate_again_fails_the_run(tmp_path, monkeypatch, offsets):
+    monkeypatch.setattr(absences, "starvation", SimpleNamespace(total_s=lambda *_: 0))
+    monkeypatch.setattr(recovery, "STILL_S", 0)
+    result = execute(tmp_path, DeadReplica(offsets=offsets))
+    assert [cause.key for cause in result.causes] == ["servers/replication-stopped"]
+    assert re.fullmatch(
+        r"n3 did not replicate again within \d+ s: cannot open the relay log", result.headline
+    )
+
+
+class Deposing(FakeSystem):
+    """The primary moves to the next node at each of the first `times` rounds of final reads."""
+
+    def __init__(self, times):
+        super().__init__(mode=Mode.SYNC)
+        self.times = times
+        self.moves = 0
+
+    def primary(self):
+        return super().primary() and self.nodes[self.moves % 3]
+
+    async def peek(self, client, node, keys):
+        if node == "n1" and self.starts[3:] and self.moves < self.times:
+            self.moves += 1
+        return await super().peek(client, node, keys)
+
+
+@pytest.mark.parametrize(("times", "verdict"), [(1, Verdict.PASSED), (1000, Verdict.INCONCLUSIVE)])
+def test_the_final_reads_are_repeated_if_the_primary_changes(tmp_path, times, verdict):
+    result = execute(tmp_path, Deposing(times), recovery_s=10.0)
+    assert result.verdict is verdict, result.causes
+    assert "the primary changed during the final reads, so Acked repeated them" in result.warnings
 
 
 SERVER = """
@@ -179,6 +295,6 @@ def test_a_program_that_aborts_at_every_start_after_a_power_cut_fails_the_run_an
         return json.loads(done.stdout)
 
     result = acked("run", "s.yaml")
-    assert [cause["key"] for cause in result["causes"]] == ["liveness/failed-recovery"]
+    assert [cause["key"] for cause in result["causes"]] == ["servers/failed-recovery/sigabrt"]
     assert "unreadable: server on n1 was killed by SIGABRT: FATAL: the file format" in result["headline"]
     assert acked("check", result["directory"], "--trust")["causes"] == result["causes"]

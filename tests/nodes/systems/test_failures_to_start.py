@@ -7,7 +7,8 @@ from types import SimpleNamespace
 import pytest
 
 from harness.api import OperationFailed
-from nodes.backends.process_output import find_exit_reason, open_log
+from nodes.backends.exit_reasons import find_child_crash, find_crash, find_exit_reason
+from nodes.backends.process_output import open_log
 from nodes.systems.etcd import EtcdClient
 from nodes.systems.mysql.client import MySQLClient
 from nodes.systems.nats import NatsClient
@@ -41,6 +42,10 @@ patroni.exceptions.PatroniFatalException: 'Failed to bootstrap cluster'""",
         "*db: log.c:9: replay: Assertion `length > 0' failed.\n/lib/libc.so.6(abort+0x12)",
         "*1:M # Redis 7.0.15 crashed by signal: 11\n=== REDIS BUG REPORT END ===",
         '*Exception in thread "main" java.io.EOFException\n at Log.read(Log.java:9)',
+        "*PANIC:  bad record\nFATAL:  the database system is starting up\nLOG:  database system is shut down",
+        "*FATAL:  no such file\nFATAL:  the database system is starting up\nLOG:  database system is shut down",
+        "BOOT FAILED\n*Runtime terminating during boot ({badmatch,eof})\nCrash dump is being written to: x...done",
+        "*could not read the index\nINFO shutting down",
         "*Fatal Python error: Aborted\nExtension modules: zlib",
     ],
 )
@@ -52,10 +57,55 @@ def test_the_log_line_that_explains_a_failed_start_is_found(log):
 
 @pytest.mark.parametrize(
     "first",
-    ["thread 'main' panicked at src/log.rs:9:5:", "terminate called after throwing an instance of 'E'"],
+    [
+        "thread 'main' panicked at src/log.rs:9:5:",
+        "panicked at src/rpc.rs:9:5:",
+        "terminate called after throwing an instance of 'E'",
+    ],
 )
 def test_a_message_on_the_next_line_is_quoted_too(first):
-    assert find_exit_reason([first, "  bad checksum", "stack backtrace:"]) == f"{first} bad checksum"
+    assert (
+        find_exit_reason([first, "  bad checksum", "stack backtrace:", "  16: <unknown>"])
+        == f"{first} bad checksum"
+    )
+
+
+@pytest.mark.parametrize(
+    ("line", "status", "crashed_by"),
+    [
+        ("ready", -11, "SIGSEGV"),
+        ("ready", 139, "SIGSEGV"),
+        ("ready", -9, ""),
+        ("ready", 1, ""),
+        ("FATAL: corrupt record", 1, ""),
+        ("panic: tocommit(9) is out of range", 2, "panic"),
+        ("thread 'worker' panicked at a.rs:1:1:", -15, ""),
+        ("thread 'worker' panicked at a.rs:1:1:", 0, ""),
+        ("db: log.c:9: replay: Assertion `length > 0' failed.", -6, "assertion"),
+        ("AssertionError", 1, "assertion"),
+        ("INFO assertion checks: 0 failed", 1, ""),
+        ("[ERROR] mysqld got signal 11 ;", 2, "SIGSEGV"),
+        ("Kernel pid terminated (application_controller)", 1, "panic"),
+    ],
+)
+def test_a_crash_is_told_from_other_exits(line, status, crashed_by):
+    assert find_crash(["starting", line], status) == crashed_by
+
+
+@pytest.mark.parametrize(
+    ("output", "number"),
+    [
+        (b"LOG:  server process (PID 77) was terminated by signal 11: Segmentation fault\n", 11),
+        (b"LOG:  server process (PID 77) was terminated by signal 9: Killed\n", None),
+        (b"LOG:  archive command was terminated by signal 6: Aborted\n", None),
+        (b"WARN exited: db (terminated by SIGABRT (core dumped); not expected)\n", 6),
+        (b"ready\nSegmentation fault (core dumped)\n", 11),
+        (b"./loop.sh: line 3:    41 Aborted                 ./server\n", 6),
+        (b"Aborted connection 12 to db\n", None),
+    ],
+)
+def test_a_supervisor_reports_the_crash_of_its_child(output, number):
+    assert find_child_crash(output) == number
 
 
 @pytest.mark.parametrize("size", [100, 1 << 20])

@@ -1,6 +1,7 @@
 """A replicated store, its machines and its faults, all in memory, with switches for what may go wrong."""
 
 import asyncio
+import copy
 import time
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
@@ -179,7 +180,7 @@ class FakeSystem(StubSystem):
         await machine.start("store", ("store",))
         others = [node for node in self.nodes if node != machine.name and self.data[node]]
         if others:
-            self.data[machine.name] = self.data[others[0]].copy()
+            self.data[machine.name] = copy.deepcopy(self.data[others[0]])
 
     def primary(self) -> str | None:
         running = [node for node in self.nodes if self.machines and self.machines[node].running]

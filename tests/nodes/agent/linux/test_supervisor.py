@@ -3,6 +3,7 @@
 import asyncio
 import os
 import signal
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
@@ -27,7 +28,7 @@ class LastWords:
 def test_a_freeze_stops_all_processes_and_then_sends_their_last_output() -> None:
     async def freeze() -> None:
         boot, events = LastWords(), list[dict[str, Any]]()
-        supervisor = Supervisor(SimpleNamespace(boot=boot, powered_boot=lambda: boot), events.append)
+        supervisor = Supervisor(SimpleNamespace(boot=boot, powered_boot=lambda: boot), events.append, Path())
         await supervisor.start(0, "server", ["server"], {})
         await supervisor.freeze()
         assert boot.signalled == (-1, signal.SIGSTOP)
@@ -38,5 +39,5 @@ def test_a_freeze_stops_all_processes_and_then_sends_their_last_output() -> None
 
 def test_a_freeze_of_a_machine_without_power_does_nothing() -> None:
     events: list[dict[str, Any]] = []
-    asyncio.run(Supervisor(SimpleNamespace(boot=None), events.append).freeze())
+    asyncio.run(Supervisor(SimpleNamespace(boot=None), events.append, Path()).freeze())
     assert not events

@@ -85,6 +85,66 @@ def test_a_process_that_is_stopped_on_purpose_or_awaited_is_no_unexpected_exit(t
     on_cluster(by_us, tmp_path, machines=1)
 
 
+async def hidden_crashes(cluster: LocalCluster, unexpected_exits: list[UnexpectedExit]) -> None:
+    n1 = cluster.machines["n1"]
+    lines = Lines()
+    script = "trap 'kill -SEGV $$' TERM; echo up; sleep 60 & wait"
+    stopping = await n1.start("shutdown", ["sh", "-c", script], on_line=lines)
+    await lines.wait_for(b"up")
+    await stopping.stop(grace_s=60)
+    await n1.start("supervisor", ["sh", "-c", "sh -c 'kill -SEGV $$'; sleep 60"])
+    await until(lambda: len(unexpected_exits) == 2, "the child's crash is reported")
+    daemon = "while kill -0 $0 2>/dev/null; do sleep 0.1; done; kill -ABRT $$"
+    await n1.start("daemon", ["sh", "-c", 'sh -c "$0" $$ &', daemon])
+    await until(lambda: len(unexpected_exits) == 3, "the daemon's crash is reported")
+    assert [(ending.process, ending.crashed_by, ending.child) for ending in unexpected_exits] == [
+        ("shutdown", "SIGSEGV", False),
+        ("supervisor", "SIGSEGV", True),
+        ("daemon", "SIGABRT", True),
+    ]
+
+
+def test_a_crash_is_reported_during_a_shutdown_under_a_supervisor_and_in_a_daemon(tmp_path: Path) -> None:
+    on_cluster(hidden_crashes, tmp_path, machines=1)
+
+
+async def full_disk(cluster: LocalCluster, unexpected_exits: list[UnexpectedExit]) -> None:
+    n1 = cluster.machines["n1"]
+    await n1.start("claims", ["sh", "-c", "echo 'FATAL: no space left on device'; exit 1"])
+    await until(lambda: len(unexpected_exits) == 1, "the first exit is reported")
+    await n1.start("fills", ["sh", "-c", 'exec cat /dev/zero >"$0/file"', n1.directory])
+    await until(lambda: len(unexpected_exits) == 2, "the second exit is reported")
+    assert unexpected_exits[0].shortage == ""
+    assert "disk_mb" in unexpected_exits[1].shortage
+
+
+@pytest.mark.needs("power cuts")
+def test_a_full_disk_is_measured_and_not_read_from_the_log(tmp_path: Path) -> None:
+    on_cluster(full_disk, tmp_path, machines=1)
+
+
+async def activity(cluster: LocalCluster) -> None:
+    n1 = cluster.machines["n1"]
+    lines = Lines()
+    script = (
+        'exec 3>"$0/file"; trap "echo x >&3; echo wrote" TERM; echo 10:00:01 up; while :; do read a <&4; done'
+    )
+    await n1.start(
+        "store", ["sh", "-c", f"mkfifo /run/f; exec 4<>/run/f; {script}", n1.directory], on_line=lines
+    )
+    await lines.wait_for(b"10:00:01 up")
+    idle = await n1.activity()
+    assert idle.lines == {" up"}
+    assert await n1.activity() == idle
+    await n1.terminate("store")
+    await lines.wait_for(b"wrote")
+    assert (await n1.activity()).disk != idle.disk
+
+
+def test_the_activity_changes_only_if_a_process_logs_or_uses_a_file(tmp_path: Path) -> None:
+    on_cluster(activity, tmp_path, machines=1)
+
+
 async def before_the_kill(cluster: LocalCluster, unexpected_exits: list[UnexpectedExit]) -> None:
     n1 = cluster.machines["n1"]
     await n1.start("early", ["sleep", "60"])

@@ -1,0 +1,239 @@
+"""A crash and a server that does not return are violations, unless something else may explain them."""
+
+import signal
+
+import pytest
+from msgspec.structs import replace
+
+from harness.analysis.grouping import group_findings
+from harness.analysis.servers import check_servers
+from harness.api import Evidence, Failover, Mode, UnexpectedExit, Verdict
+from harness.api.machine import MACHINE
+from harness.api.server_failures import CONTAINER, Absence, AbsenceKind, crash_loops
+from nodes.backends.exit_reasons import find_exit_reason
+from tests.support.checkers.recorded_runs import NODES, STOPPED, Script, ms
+
+EXIT = UnexpectedExit(node="n1", process="store", at_ns=ms(3000), status=1, last_line="snapshot is empty")
+SEGFAULT = replace(EXIT, status=-signal.SIGSEGV, crashed_by="SIGSEGV")
+FAILED_RECOVERY = "servers/failed-recovery/exit/snapshot-is-empty"
+OWN_FAULTS = ["bit-rot", "lying-flush", "disk-loss", "disk-full", "flush-error", "clock-jump"]
+
+
+def after(fault="power-cut", nodes=NODES, mode=Mode.QUORUM, **settings):
+    script = Script(mode, nodes, reports=False, **settings)
+    script.injection(fault, *nodes, at=1000, until=2000)
+    return script
+
+
+def causes(script, *exits, final_primary="n1", **fields):
+    run = replace(script.run(final_primary, unexpected_exits=exits, **fields), first_primary="n1")
+    return group_findings([check_servers(run, acknowledged=2)])[1]
+
+
+def outcome(script, *exits, **fields):
+    return {cause.key: cause.verdict for cause in causes(script, *exits, **fields)}
+
+
+def absent(*nodes, kind=AbsenceKind.EXITED, **fields):
+    return tuple(Absence(node=node, kind=kind, waited_s=20, **fields) for node in nodes)
+
+
+def loop(script, nodes=NODES, **changes):
+    exits = [replace(EXIT, node=node, **changes) for node in nodes]
+    return causes(script, *exits, final_primary=None, absences=absent(*nodes))
+
+
+@pytest.mark.parametrize("fault", ["power-cut", "kill", "partition"])
+def test_a_crash_is_a_violation_although_the_server_returned(fault):
+    assert outcome(after(fault), SEGFAULT) == {"servers/crash/sigsegv": Verdict.FAILED}
+
+
+@pytest.mark.parametrize("fault", OWN_FAULTS)
+@pytest.mark.parametrize(
+    ("node", "at_ms", "expected"),
+    [
+        ("n1", 2500, {"servers/tolerated-crash/sigsegv": Verdict.PASSED}),
+        ("n2", 2500, {"servers/crash/sigsegv": Verdict.FAILED}),
+        ("n1", 3500, {"servers/crash/sigsegv": Verdict.FAILED}),
+    ],
+)
+def test_a_crash_is_tolerated_only_after_a_fault_of_its_own_disk_or_clock(fault, node, at_ms, expected):
+    script = after()
+    script.injection(fault, node, at=at_ms, until=at_ms + 100)
+    assert outcome(script, SEGFAULT) == expected
+
+
+def test_an_orderly_exit_after_a_disk_error_is_no_finding():
+    assert outcome(after("flush-error"), EXIT, restarted=("n1",)) == {}
+
+
+def test_the_key_of_a_panic_ignores_times_and_numbers_but_not_the_message():
+    def key(line):
+        (cause,) = causes(after(), replace(EXIT, crashed_by="panic", last_line=line))
+        return cause.key
+
+    first = key("2026-01-02 10:00:01.5 UTC [41] PANIC:  could not locate record 0/1A in /tmp/a/n1/wal")
+    assert first == key("2026-03-04 11:22:33.4 UTC [97] PANIC:  could not locate record 0/F00 in /srv/n2/wal")
+    assert first == "servers/crash/panic/could-not-locate-record-in"
+    assert first != key("2026-01-02 10:00:01.5 UTC [41] PANIC:  invalid page")
+
+
+@pytest.mark.parametrize(
+    ("ending", "restarted", "expected"),
+    [
+        (replace(SEGFAULT, intended=True), ("n1",), []),
+        (replace(SEGFAULT, shortage="a lack of memory"), (), ["servers/host-shortage"]),
+        (replace(EXIT, status=-signal.SIGTERM), (), []),
+        (replace(EXIT, status=-signal.SIGTERM), ("n1",), ["servers/unexplained-exit/signal"]),
+        (replace(EXIT, process=MACHINE, status=-signal.SIGKILL), (), ["servers/unexplained-exit/signal"]),
+        (replace(EXIT, process=CONTAINER), (), []),
+        (replace(EXIT, at_ns=ms(1500)), (), []),
+        (EXIT, (), ["servers/unexplained-exit/exit/snapshot-is-empty"]),
+    ],
+)
+def test_other_exits_are_no_violation(ending, restarted, expected):
+    assert outcome(after("kill"), ending, restarted=restarted) == dict.fromkeys(
+        expected, Verdict.INCONCLUSIVE
+    )
+
+
+def test_in_a_simulation_any_exit_without_a_disk_fault_is_a_violation():
+    assert list(outcome(after(), EXIT, external_kills_possible=False).values()) == [Verdict.FAILED]
+    assert outcome(after("disk-full"), EXIT, external_kills_possible=False) == {}
+
+
+@pytest.mark.parametrize("fault", ["power-cut", "kill", "stop", "partition"])
+@pytest.mark.parametrize("failover", [Failover.AUTOMATIC, Failover.MANUAL])
+@pytest.mark.parametrize(("nodes", "looping"), [(("n1",), ("n1",)), (NODES, NODES), (NODES, NODES[1:])])
+def test_servers_that_keep_exiting_fail_the_run(fault, failover, nodes, looping):
+    (cause,) = loop(after(fault, nodes, failover=failover), looping)
+    assert (cause.key, cause.verdict) == (FAILED_RECOVERY, Verdict.FAILED)
+
+
+def test_the_finding_quotes_the_server_and_calls_the_writes_unreadable():
+    (cause,) = loop(after(), status=-signal.SIGABRT, crashed_by="SIGABRT")
+    assert cause.title == (
+        "the recovery failed, because n1, n2, n3 kept exiting, which left 2 acknowledged writes unreadable: "
+        "store on n1 was killed by SIGABRT: snapshot is empty"
+    )
+    (cause,) = causes(after(), EXIT, final_primary="n2", absences=absent("n1"))
+    assert "unreadable" not in cause.title
+
+
+def test_a_server_may_exit_before_the_heal_has_seen_its_process():
+    script = after()
+    script.injections[0] = replace(script.injections[0], healed=(Evidence(what="nothing runs", shown=False),))
+    assert [cause.key for cause in loop(script)] == [FAILED_RECOVERY]
+
+
+def test_a_promotion_during_recovery_does_not_hide_the_crash_loop():
+    script = after(failover=Failover.MANUAL)
+    script.rescue("n2", ("n2", "n3"), at=STOPPED + 13_000)
+    assert [cause.key for cause in loop(script, ["n1"])] == [FAILED_RECOVERY]
+
+
+@pytest.mark.parametrize(
+    ("times", "every_ms", "expected"), [(6, 2000, ("n1",)), (5, 3000, ()), (9, 1000, ())]
+)
+def test_a_crash_loop_needs_six_exits_and_half_of_the_recovery_time(times, every_ms, expected):
+    exits = [replace(EXIT, at_ns=ms(every_ms * number)) for number in range(1, times + 1)]
+    assert crash_loops(exits, since_ns=0, recovery_s=20) == expected
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"status": -signal.SIGKILL},
+        {"status": 137},
+        {"status": 127},
+        {"intended": True},
+        {"shortage": "a lack of memory"},
+    ],
+)
+def test_a_crash_loop_with_an_outside_cause_is_inconclusive_also_for_the_peers(change):
+    exits = (replace(EXIT, **change), replace(EXIT, node="n2"))
+    assert set(outcome(after(), *exits, absences=absent("n1", "n2")).values()) == {Verdict.INCONCLUSIVE}
+
+
+@pytest.mark.parametrize(
+    "log",
+    [
+        ["make a backup of your AOF file, then use ./redis-check-aof --fix <filename>"],
+        ["[ERROR] WSREP: It may not be safe to bootstrap the cluster from this node.", "[ERROR] Aborting"],
+        ["[ERROR] You have to start server with --tc-heuristic-recover", "[ERROR] Can't init tc log"],
+        ["wrong checksum; restart with --resync to rebuild this node"],
+        ["FATAL: the shutdown was unclean. Run `store repair` first.", "INFO exiting"],
+    ],
+)
+def test_an_error_that_asks_for_an_operator_is_inconclusive(log):
+    (cause,) = loop(after(), last_line=find_exit_reason(["starting", *log]))
+    assert cause.verdict is Verdict.INCONCLUSIVE
+    assert cause.sentence == "The cause may be a step that an operator must take."
+
+
+@pytest.mark.parametrize(
+    "log",
+    [
+        ["INFO compaction must be triggered manually", "FATAL: corrupt record"],
+        ["compaction must be triggered manually", "FATAL: corrupt record"],
+        ["ERROR: rotate this log manually", "FATAL: corrupt record"],
+        ["FATAL: corrupt record", "see the manual to repair it by hand"],
+        ["INFO compaction must be triggered manually"],
+        ["WARN unable to allocate huge pages", "corrupt record"],
+        ["FATAL: unable to allocate 4294967295 bytes"],
+        ["FATAL: address already in use"],
+        ["FATAL: timed out waiting for the log"],
+    ],
+)
+def test_other_words_in_the_log_do_not_permit_a_crash_loop(log):
+    (cause,) = loop(after(), last_line=find_exit_reason(log))
+    assert cause.verdict is Verdict.FAILED
+
+
+@pytest.mark.parametrize("fault", [*OWN_FAULTS, "promote"])
+def test_a_crash_loop_after_a_fault_beyond_the_guarantees_is_inconclusive(fault):
+    script = after()
+    script.injection(fault, "n3", at=500, until=900)
+    assert {cause.verdict for cause in loop(script)} == {Verdict.INCONCLUSIVE}
+
+
+@pytest.mark.parametrize(
+    ("fault", "mode", "verdict"),
+    [
+        ("flush-error", Mode.ASYNC, Verdict.FAILED),
+        ("disk-loss", Mode.QUORUM, Verdict.FAILED),
+        ("disk-loss", Mode.ASYNC, Verdict.INCONCLUSIVE),
+    ],
+)
+def test_a_fault_on_a_node_that_returned_permits_an_absence_only_if_data_may_be_gone(fault, mode, verdict):
+    script = after(mode=mode)
+    script.injection(fault, "n3", at=500, until=900)
+    assert [cause.verdict for cause in loop(script, ["n1"])] == [verdict]
+
+
+@pytest.mark.parametrize("change", [{"effects": None}, {"effects": ()}, {"until_ns": None, "healed": ()}])
+def test_a_crash_loop_after_an_unknown_or_unhealed_fault_is_inconclusive(change):
+    script = after()
+    script.injections[0] = replace(script.injections[0], **change)
+    assert [cause.verdict for cause in loop(script)] == [Verdict.INCONCLUSIVE]
+
+
+def test_a_cluster_that_needs_a_bootstrap_is_inconclusive_but_its_crash_stands():
+    galera = after()
+    galera.contract = galera.contract.with_copies(quorum_shrinks=True)
+    assert [cause.verdict for cause in loop(galera)] == [Verdict.INCONCLUSIVE]
+    assert loop(galera, crashed_by="SIGSEGV")[0].key == "servers/crash/sigsegv"
+
+
+@pytest.mark.parametrize(
+    ("kind", "key"),
+    [(AbsenceKind.SILENT, "servers/no-answer"), (AbsenceKind.NOT_REPLICATING, "servers/replication-stopped")],
+)
+def test_a_silent_server_and_a_dead_replica_are_violations_unless_an_observation_explains_them(kind, key):
+    (cause,) = causes(after(), absences=absent("n2", kind=kind, reason="Failed to open the relay log"))
+    assert (cause.key, cause.verdict) == (key, Verdict.FAILED)
+    assert cause.title.endswith(": Failed to open the relay log")
+    starved = outcome(after(), absences=absent("n2", kind=kind, shortage="a lack of CPU time"))
+    assert starved == {f"servers/host-shortage/{kind}": Verdict.INCONCLUSIVE}
+    slow = outcome(after(), absences=absent("n2", kind=kind, other_cause="a slow start"))
+    assert slow == {f"servers/unexplained-absence/{kind}": Verdict.INCONCLUSIVE}

@@ -150,6 +150,8 @@ from harness.api.system import (
     DeployedSystem,
     Inspection,
     NodeStatus,
+    OnRepair,
+    Repair,
     Role,
     ServerOrigin,
     System,

@@ -24,7 +24,7 @@ from harness.api.injection import Effect, Injection
 from harness.api.machine import UnexpectedExit
 from harness.api.observer import StatusSample
 from harness.api.server_failures import Absence
-from harness.api.system import Inspection
+from harness.api.system import Inspection, Repair
 from harness.api.workload import Workload
 from harness.errors import SettingError
 from harness.history.history import History, Int64
@@ -152,6 +152,8 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
     """The servers that had not returned, or did not replicate again, when the recovery phase ended."""
     restarted: tuple[str, ...] = ()
     """The nodes whose server Acked restarted during recovery, because it had exited."""
+    repairs: tuple[Repair, ...] = ()
+    """The operator's steps that the adapter performed so that nodes could start or rejoin, in time order."""
     external_kills_possible: bool = True
     """Something outside the run may have killed a process. False in a simulation."""
     sealed: bool = False

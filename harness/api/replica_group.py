@@ -23,6 +23,7 @@ from harness.api.contract import Contract, Failover
 from harness.api.events import Medium
 from harness.api.machine import Machine, Process
 from harness.api.servers import WAIT_S
+from harness.api.system import OnRepair
 from harness.errors import NodeError, OperationFailed, PluginError, UsageError
 from harness.plugins import require_methods
 from harness.tasks import cancel_and_wait, together
@@ -79,7 +80,8 @@ class _Member:
     has crashed.
     """
 
-    def __init__(self, server: ReplicatedServer) -> None:
+    def __init__(self, server: ReplicatedServer, on_clone: Callable[[str], None]) -> None:
+        self._on_clone = on_clone
         require_methods(server, ReplicatedServer)
         self.server = server
         self.machine = server.machine
@@ -172,6 +174,7 @@ class _Member:
             await self.kill()
             await primary.reach(0)
             await self.server.clone(primary.machine)
+            self._on_clone(self.machine.name)
             self.log_start = await primary.reach(0)
             self.needs_clone = False
             await self._outlast_pause()  # if started during a pause fault, the server would run unpaused
@@ -213,7 +216,8 @@ class ReplicaGroup:
     An adapter delegates its methods `start`, `form`, `promote`, `compare` and `disconnect` to the group. The first
     server is the initial primary. If `contract` specifies automatic failover, the group replaces a primary that
     has not answered for `silence_s`. Clients should connect to the node named by the attribute `primary`. The
-    attribute `epoch` increases with each promotion.
+    attribute `epoch` increases with each promotion. Pass `System.report_repair` as `on_repair`, so that reports
+    name each node that had to be cloned again.
     """
 
     OPERATOR: Final = "Acked's operator"
@@ -223,9 +227,15 @@ class ReplicaGroup:
     """The name of the idle process next to each server. `System.stop` must also end this process."""
 
     def __init__(
-        self, servers: Iterable[ReplicatedServer], contract: Contract, *, silence_s: float = 2.0
+        self,
+        servers: Iterable[ReplicatedServer],
+        contract: Contract,
+        *,
+        silence_s: float = 2.0,
+        on_repair: OnRepair | None = None,
     ) -> None:
-        self._members = {server.machine.name: _Member(server) for server in servers}
+        self._members = {server.machine.name: _Member(server, self._report_clone) for server in servers}
+        self._on_repair = on_repair
         self._contract = contract
         self._silence_s = silence_s
         self._lock = asyncio.Lock()
@@ -349,6 +359,12 @@ class ReplicaGroup:
             await _cancel(self._watcher)
         finally:
             await together(member.close() for member in self._members.values())
+
+    def _report_clone(self, node: str) -> None:
+        if self._formed and self._on_repair:
+            self._on_repair(
+                node, "rebuilt it from the primary, because its data was missing or may have diverged"
+            )
 
     def _join(self, *members: _Member) -> None:
         for member in members:

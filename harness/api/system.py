@@ -7,7 +7,7 @@ guarantees. Acked finds an adapter by its entry point (group `acked.systems`) or
 import asyncio
 import enum
 from abc import abstractmethod
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import cached_property
 from pathlib import Path
 from typing import Any, Protocol
@@ -128,6 +128,20 @@ class Inspection(Struct, frozen=True, kw_only=True):
 
     by: str
     damage: tuple[str, ...] = ()
+
+
+class Repair(Struct, frozen=True, kw_only=True):
+    """An operator's step that the adapter performed so that a node could start or rejoin."""
+
+    node: str
+    at_ns: int
+    """The time since the run began."""
+    what: str
+    """What the adapter did, such as "deleted the empty lock file"."""
+
+
+OnRepair = Callable[[str, str], None]
+"""Receives the name of a node, and what was done to repair it."""
 
 
 class Client(Protocol):
@@ -294,6 +308,17 @@ class System(Plugin):
     pinned: Collection[str] = ()
     """The nodes to which the fault `pin-clients` currently pins clients. The adapter must not fence or reconfigure
     them, so a pinned primary keeps acting as primary even after it has been replaced."""
+
+    _on_repair: OnRepair | None = None
+
+    def report_repair(self, node: str, what: str) -> None:
+        """Call this after an operator's step without which `node` could not start or rejoin. Do not override it.
+
+        `what` is a phrase such as "deleted the empty lock file". Reports show it as a note next to the verdict.
+        Perform only steps that the system's manual documents, and only when they are needed.
+        """
+        if self._on_repair:
+            self._on_repair(node, what)
 
     async def stop(self, node: str) -> None:
         """Ask a node's server to shut down, as its service unit would. Acked waits until its processes exit.
@@ -530,8 +555,9 @@ class DeployedSystem(System):
         """Return the scenario fields that give the deployment more time to settle when a run is retried."""
 
 
-async def set_up(system: System, cluster: Cluster) -> None:
-    """Give a system its machines, and let it prepare them."""
+async def set_up(system: System, cluster: Cluster, *, on_repair: OnRepair | None = None) -> None:
+    """Give a system its machines, and let it prepare them. `on_repair` receives each `System.report_repair`."""
+    system._on_repair = on_repair
     system.machines = cluster.machines
     await system.setup(cluster)
 

@@ -85,6 +85,7 @@ def conclude_batch(
         gaps=gaps,
         damaged=bool(batch.damaged or batch.failure),
         warnings=tuple(_warnings(batch.runs)),
+        repairs=tuple(_repairs(batch.runs)),
         confidence=confidence.by_mode(
             [run.summary for run in batch.runs if run.summary.applies and not run.expects_violation]
         ),
@@ -275,6 +276,16 @@ def _warnings(runs: Iterable[JournalEntry]) -> Iterator[str]:
     for text, names in sorted(test_cases.items(), key=lambda item: -len(item[1])):
         where = names[0] if len(set(names)) == 1 else plural(len(set(names)), "test case")
         yield f"{plural(len(names), 'run')} in {where}: {text}"
+
+
+def _repairs(runs: Iterable[JournalEntry]) -> Iterator[str]:
+    test_cases = defaultdict(list)
+    for run in runs:
+        for what in dict.fromkeys(repair.what for repair in run.summary.repairs):
+            test_cases[what].append(run.test_case)
+    for what, names in test_cases.items():
+        where = overview.first_names(list(dict.fromkeys(names)))
+        yield f"The adapter repaired a node in {plural(len(names), 'run')} ({where}): {what}"
 
 
 def save(result: BatchResult) -> str | None:

@@ -288,6 +288,7 @@ def _qualifications(result: BatchResult, *, verbose: bool) -> Iterator[Section]:
         *(() if marked else [overview.inapplicable(result)]),
         Section("Not run", tuple(_not_run(result))),
         batch_text.warnings(result),
+        Section("Repairs", result.repairs),
     ):
         if verbose or len(section.lines) <= MOST_LINES + 1:
             yield section

@@ -77,7 +77,7 @@ def of_run(run: RunSummary) -> bytes:
     bound = confidence.from_runs([run])
     estimate = "### Confidence", text(f"{bound.sentence or bound.tally}."), bullets(bound.weaknesses)
     outages = bullets((*summary_text.outages(run.outages), *summary_text.preconditions(run)))
-    remarks = bullets(filter(None, (*run.warnings, summary_text.saturation(run))))
+    remarks = bullets(filter(None, (*summary_text.repairs(run), *run.warnings, summary_text.saturation(run))))
     return document((*_causes(run, about), remarks, statistics, outages, *estimate, *_checks(run)))
 
 
@@ -90,6 +90,7 @@ def of_batch(result: BatchResult) -> bytes:
         (
             title(result.verdict, result.headline),
             bullets(f"Warning: {caveat}" for caveat in batch_text.caveats(result)),
+            bullets(f"Note: {line}" for line in result.repairs),
             text(result.about),
             text(result.protocol),
             *(block for section in sections for block in _section(section)),

@@ -73,6 +73,7 @@ def _engine() -> jinja2.Environment:
         outages=summary_text.outages,
         lost=summary_text.lost,
         loss=summary_text.loss,
+        repairs=summary_text.repairs,
         saturation=summary_text.saturation,
         upper_first=lambda text: text[:1].upper() + text[1:],
         left_out=summary_text.left_out,

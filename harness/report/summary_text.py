@@ -1,5 +1,6 @@
 """Formats the text summary of a run, and the statistics that the HTML pages also show."""
 
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
 from harness.api import events
@@ -37,6 +38,7 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
     operations = result.acknowledged + result.failed_operations + result.unknown
     checked = bool(result.checks) and bool(operations or not result.error)
     yield from finding(result)
+    yield from (f"  note: {line}" for line in repairs(result))
     if (server := result.server) and not short:
         yield f"  server: SHA-256 {server.sha256[:12]}, from {server.source}"
     if result.error:
@@ -105,6 +107,16 @@ def first_attempt(first: FirstAttempt) -> str:
     """Explain in one line why a run was retried."""
     host = f" The host was busy: {first.starved}." if first.starved else ""
     return f"The first attempt's verdict was {first.verdict}: {brief(first.why).rstrip('.')}.{host}"
+
+
+def repairs(run: RunResult | RunSummary) -> Iterator[str]:
+    """Yield a line for each repair by the adapter. Repetitions of a repair on one node share a line."""
+    times_ns = defaultdict(list)
+    for repair in run.repairs:
+        times_ns[repair.node, repair.what].append(repair.at_ns)
+    for (node, what), (first_ns, *later_ns) in times_ns.items():
+        again = f" and {plural(len(later_ns), 'more time')}" if later_ns else ""
+        yield f"the adapter repaired {node} at {first_ns / 1e9:.3f} s{again}: {what}"
 
 
 def saturation(run: RunResult | RunSummary) -> str:

@@ -28,7 +28,7 @@ from harness.api import (
     UnexpectedExit,
 )
 from harness.api.observer import Observer, StatusSample
-from harness.api.system import NodeStatus
+from harness.api.system import NodeStatus, Repair
 from harness.errors import AckedError, DirectoryError
 from harness.history.history import HOST_TIME, Clock, Origin
 from harness.history.record.node_events import EvidenceRecorder
@@ -215,6 +215,10 @@ class RunContext:
             self.observer.on_warning(text)
         if error is not None:
             self.save_traceback(error)
+
+    def record_repair(self, node: str, what: str) -> None:
+        """Record an operator's step that the adapter has just performed on a node."""
+        self.state.repairs += (Repair(node=node, at_ns=self.clock.now_ns(), what=self.mask.text(what)),)
 
     def mark_inconclusive(self, *reasons: str) -> None:
         """Record why the final reads may not show the final state of the system."""

@@ -86,7 +86,7 @@ async def start(run: RunContext) -> None:
 async def _start(run: RunContext) -> None:
     system = run.system
     async with harness_session(run) as session:
-        await set_up(system, run.cluster)
+        await set_up(system, run.cluster, on_repair=run.record_repair)
         try:
             primary = run.state.first_primary = await unless(run.died.wait(), _first_write(run, session))
         except (NodeError, Interrupted) as error:

@@ -121,6 +121,9 @@ class EtcdSystem(SystemWithBuild):
         data = f"{machine.directory}/etcd"
         if self._formed and not await machine.exists(f"{data}/member/wal"):
             await until(f"the cluster to admit {machine.name}", lambda: self._replace_member(machine))
+            self.report_repair(
+                machine.name, "removed the member and added it again, because its log was missing"
+            )
         members = (f"{node}={_url(peer, self.ports['peer'])}" for node, peer in self.machines.items())
         flags = {
             "name": machine.name,

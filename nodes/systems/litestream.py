@@ -86,7 +86,9 @@ class LitestreamSystem(SystemWithBuild):
         entry = {"path": database, "replica": {"path": self._replica}, **self._parameters}
         await write_file(machine, path, json.dumps({"dbs": [entry]}))
         self._program = self._build.current(machine, "litestream")
-        await output_of(machine, self._program, "restore", "-config", path, "-if-db-not-exists", database)
+        if not await machine.exists(database):
+            await output_of(machine, self._program, "restore", "-config", path, database)
+            self.report_repair(machine.name, "restored the missing database with `litestream restore`")
         self._process = await machine.start("litestream", [self._program, "replicate", "-config", path])
 
     async def form(self) -> None:

@@ -18,6 +18,7 @@ from harness import api
 from harness.api.servers import output_of, until
 
 _REJOIN_S = 20.0
+_LONGEST_REPAIR = 1000
 _PLACEHOLDER = re.compile(r"\{\{|(?<!\$)\{([\w.-]+)\}")
 _Seconds = Annotated[float, Meta(ge=0, le=1e9)]
 
@@ -36,6 +37,10 @@ class _Options(api.Options, frozen=True, kw_only=True):
     contract: Annotated[dict[str, Any], Meta(description="what the system guarantees beyond its mode")]
     requests: Annotated[
         Sequence[str], Meta(description="the optional requests that the client program answers")
+    ] = ()
+    repair: Annotated[
+        Sequence[str | int],
+        Meta(description="a command that runs on a node before each restart, and prints what it repaired"),
     ] = ()
     member: Annotated[str, Meta(description="the template for each node in `{members}`")] = "{host}"
     name: Annotated[str, Meta(min_length=1, description="the system's name in reports")] = "program"
@@ -95,9 +100,11 @@ class ProgramSystem(api.System):
         self.ports = api.PortOptions().chosen_ports(**options.ports)
         self.timeouts = tuple(api.Timeout(name, seconds) for name, seconds in options.timeouts.items())
         self._start_argv = list(map(str, options.start))
+        self._repair_argv = list(map(str, options.repair))
         known = tuple(self._values(config.nodes[0], "", ""))
         _refuse_unknown("member", _placeholders(options.member), *known)
         _refuse_unknown("start", _placeholders(" ".join(self._start_argv)), *known, "members", "primary")
+        _refuse_unknown("repair", _placeholders(" ".join(self._repair_argv)), *known, "members", "primary")
         self._program = api.ClientProgram([self._path(str(word)) for word in options.client])
         self._formed, self._last_error, self._primary = False, "", config.nodes[0]
         self._replaced: set[str] = set()
@@ -133,11 +140,11 @@ class ProgramSystem(api.System):
         )
 
     async def setup(self, cluster: api.Cluster) -> None:
-        """Start the client program, and copy the files named in the start command to each remote machine."""
+        """Start the client program, and copy the files named in the nodes' commands to each remote machine."""
         await self._program.start()
         for machine in cluster.machines.values():
             own = self._placeholders_of(machine)
-            for word in (_fill(argument, own) for argument in self._start_argv):
+            for word in (_fill(argument, own) for argument in self._start_argv + self._repair_argv):
                 if (copy := self._path(word, machine)) != self._path(word):
                     await machine.put(Path(self._path(word)), copy)
                     await output_of(machine, "chmod", "u+x", copy)
@@ -159,6 +166,8 @@ class ProgramSystem(api.System):
         if blank:
             await output_of(machine, "mkdir", "-m", "700", own["directory"])
             await machine.flush(machine.directory)
+        elif self._formed and self._repair_argv:
+            await self._repair(machine, own)
         await machine.start("server", argv)
 
     async def form(self) -> None:
@@ -176,6 +185,12 @@ class ProgramSystem(api.System):
 
     async def disconnect(self) -> None:
         await self._program.stop()
+
+    async def _repair(self, machine: api.Machine, placeholders: Mapping[str, str]) -> None:
+        argv = [self._path(_fill(word, placeholders), machine) for word in self._repair_argv]
+        output = await output_of(machine, *argv)
+        if what := " ".join(output.decode(errors="replace").split()):
+            self.report_repair(machine.name, what[:_LONGEST_REPAIR])
 
     async def _promote(self, node: str, *, force: bool = False) -> None:
         await self._ask("promote", node, Any, force=force)

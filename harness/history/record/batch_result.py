@@ -248,6 +248,8 @@ class BatchResult(Struct, frozen=True, kw_only=True):
     damaged: bool
     """True if a result file could not be read or written, so a violation may have been missed."""
     warnings: tuple[str, ...]
+    repairs: tuple[str, ...] = ()
+    """A sentence for each kind of repair that the adapter performed, with the test cases that needed it."""
     confidence: Mapping[str, Confidence] = {}
     probes: tuple[ProbeAnswer, ...] = ()
     answer: LossesByMode | None = None

@@ -15,7 +15,7 @@ from harness.api.configuration import Copy, Measurement, ServerSetting
 from harness.api.contract import Guarantee
 from harness.api.injection import Injection
 from harness.api.machine import UnexpectedExit
-from harness.api.system import ServerOrigin
+from harness.api.system import Repair, ServerOrigin
 from harness.history.history import Int64
 from harness.text import lost_of, plural
 from harness.verdict import Verdict
@@ -238,6 +238,8 @@ class RunResult(Struct, frozen=True, kw_only=True):
     """Problems that do not affect the verdict, such as a failed teardown."""
     caveats: tuple[str, ...] = ()
     """Those `warnings` that say what Acked ignored or changed in the user's configuration."""
+    repairs: tuple[Repair, ...] = ()
+    """The operator's steps that the adapter performed so that nodes could start or rejoin."""
     unexpected_exits: tuple[UnexpectedExit, ...] = ()
     crash_points: tuple[CrashPoint, ...] = ()
     """The file operations of the servers. Empty unless `trace_files` or a fault made Acked trace them."""

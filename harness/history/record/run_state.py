@@ -16,7 +16,7 @@ from harness.api.configuration import ServerSetting
 from harness.api.machine import UnexpectedExit
 from harness.api.observer import StatusSample
 from harness.api.server_failures import Absence
-from harness.api.system import Inspection, ServerOrigin
+from harness.api.system import Inspection, Repair, ServerOrigin
 from harness.history import json_lines
 from harness.history.record.result import Latency, Saturation
 
@@ -65,6 +65,7 @@ class RunState(Struct, kw_only=True):
     first_start_s: float = 0.0
     """How long the servers took from their first start until each of them had a role."""
     restarted: tuple[str, ...] = ()
+    repairs: tuple[Repair, ...] = ()
     saturation: Saturation | None = None
     crash_points: tuple[CrashPoint, ...] = ()
     sealed: bool = False

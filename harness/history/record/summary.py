@@ -13,7 +13,7 @@ from harness.api.configuration import Measurement, ServerSetting
 from harness.api.injection import Effect, only_maintenance
 from harness.api.machine import UnexpectedExit
 from harness.api.runbook import affected_nodes
-from harness.api.system import ServerOrigin
+from harness.api.system import Repair, ServerOrigin
 from harness.history.record.result import (
     FaultTally,
     Latency,
@@ -127,6 +127,7 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     error: str | None
     warnings: tuple[str, ...]
     caveats: tuple[str, ...] = ()
+    repairs: tuple[Repair, ...] = ()
     unexpected_exits: tuple[UnexpectedExit, ...] = ()
     crash_points: tuple[CrashPoint, ...] = ()
     seconds: float

@@ -178,6 +178,17 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
     _process: api.Process | None = None
     _has_answered = False
 
+    def __init__(
+        self,
+        machine: api.Machine,
+        settings: GaleraSettings,
+        password: str,
+        empty: DataDirectoryCache,
+        on_repair: api.OnRepair,
+    ) -> None:
+        super().__init__(machine, settings, password, empty)
+        self._on_repair = on_repair
+
     @property
     def endpoint(self) -> str:
         """This node's address as it appears in `wsrep_incoming_addresses`."""
@@ -218,8 +229,9 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
         if self._marker.returncode is None:
             if self._process:  # while it waits for a quorum, a server ignores SIGTERM
                 await self._process.stop(grace_s=WAIT_S if self._has_answered else 0)
-            is_ahead = (self.position or -1) > position
-            await self.account.run("rm", "-f", "data/gvwstate.dat", *[_STATE] * is_ahead)
+            await self._delete(["data/gvwstate.dat"], "so that it joins the newly bootstrapped cluster")
+            if (self.position or -1) > position:
+                await self._delete([_STATE], "because it was ahead of the newly bootstrapped cluster")
 
     async def ask(self) -> Mapping[str, str]:
         """Return the status variables, which are empty while the server waits to join. Raises NodeError."""
@@ -251,9 +263,10 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
 
     async def _serve(self) -> int:
         await self.account.write("bash-env", _OWN_SYNC)
-        await self.account.run("rm", "-f", *_LEFTOVERS)
-        if self.bootstraps and await self.account.has(_STATE):
+        await self._delete(_LEFTOVERS, "which an interrupted state transfer had left behind")
+        if self.bootstraps and await self._state_matches("^safe_to_bootstrap: 0"):
             await self.account.run("sed", "-i", "s/^safe_to_bootstrap: 0/safe_to_bootstrap: 1/", _STATE)
+            self._on_repair(self.machine.name, "set safe_to_bootstrap to 1 in grastate.dat")
         command = (*self._command("data"), *self._options)
         command += (*await self._recover(command), *["--wsrep-new-cluster"] * self.bootstraps)
         if self._marker.returncode is not None:
@@ -267,10 +280,19 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
             await asyncio.sleep(_POLL_S)
         return process.returncode
 
+    async def _delete(self, paths: Sequence[str], why: str) -> None:
+        """Delete those of the files that exist, and report that as a repair."""
+        output = await self.account.run("rm", "--force", "--verbose", *paths)
+        if deleted := [path.removeprefix("data/") for path in paths if path in output]:
+            self._on_repair(self.machine.name, f"deleted {', '.join(deleted)}, {why}")
+
+    async def _state_matches(self, pattern: str) -> bool:
+        done = await self.machine.run(self.account.command("grep", "-q", pattern, _STATE))
+        return done.returncode == 0
+
     async def _recover(self, command: Sequence[str]) -> list[str]:
         """Recover the position, and return the server option that sets it."""
-        find_uuid = self.account.command("grep", "-q", "^uuid:.*[1-9a-f]", _STATE)
-        if (await self.machine.run(find_uuid)).returncode:
+        if not await self._state_matches("^uuid:.*[1-9a-f]"):
             # The state file is missing, or has the all-zero UUID that marks an incomplete state transfer.
             self.position = -1
             return []
@@ -316,7 +338,8 @@ class GaleraSystem(SqlSystem[GaleraServer]):
     async def setup(self, cluster: api.Cluster) -> None:
         password, empty = shared_password(), DataDirectoryCache()
         for name, machine in cluster.machines.items():
-            server = self._servers[name] = GaleraServer(machine, self._settings, password, empty)
+            server = GaleraServer(machine, self._settings, password, empty, self.report_repair)
+            self._servers[name] = server
             server.account.rootless = api.UserDirectories.__name__ in cluster.missing
         await api.together(server.set_up() for server in self._servers.values())
         await api.together(
@@ -393,6 +416,7 @@ class GaleraSystem(SqlSystem[GaleraServer]):
         try:
             await api.together(server.leave(status.flushed or 0) for server in self._servers.values())
             self._write_to(bootstrap_node := node)
+            self.report_repair(node, "bootstrapped a new cluster from it, because the quorum was lost")
         finally:
             for name, server in self._servers.items():
                 server.start(bootstraps=name == bootstrap_node)

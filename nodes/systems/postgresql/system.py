@@ -45,12 +45,33 @@ from nodes.systems.sql.system import BACKUP_OPERATIONS, BackedUpServer, BackedUp
 _CHECKPOINT_BYTES = 114
 """The minimum size of a checkpoint record in the WAL."""
 
+DELETE_UNUSABLE_LOCK_FILE = """
+[ -e "$0" ] || exit 0
+read -r pid < "$0"
+case $pid in
+  '' | *[!0-9]*) problem="is empty or damaged" ;;
+  *) [ "$pid" != $$ ] && kill -0 "$pid" 2> /dev/null || exit 0
+     problem="names the PID of another process" ;;
+esac
+rm "$0" && echo "$problem"
+"""
+"""A script that deletes the lock file `$0` and prints why, if PostgreSQL would refuse to start with it.
+
+PostgreSQL itself replaces the file of a process that no longer exists (see CreateLockFile in miscinit.c).
+"""
+
 
 class PostgresServer(PostgresNode, BackedUpServer):
     """One server, with its files in `data`. Each start rewrites the configuration and undoes ALTER SYSTEM."""
 
     _created = False
     _process: api.Process
+
+    def __init__(
+        self, machine: Machine, settings: PostgresSettings, password: str, on_repair: api.OnRepair
+    ) -> None:
+        super().__init__(machine, settings, password)
+        self._on_repair = on_repair
 
     async def start(self, primary: Machine) -> api.Process:
         if not await self.has_data():
@@ -62,8 +83,12 @@ class PostgresServer(PostgresNode, BackedUpServer):
             "primary_conninfo": "" if primary is self.machine else self._primary_conninfo(primary),
         }
         await self.account.write("data/postgresql.conf", "".join(starmap(line, parameters.items())))
-        # After a power cut, the PID in postmaster.pid may belong to another process.
-        await self.account.run("rm", "-f", "data/postmaster.pid", "data/postgresql.auto.conf")
+        await self.account.run("rm", "-f", "data/postgresql.auto.conf")
+        if problem := await self.account.run("sh", "-c", DELETE_UNUSABLE_LOCK_FILE, "data/postmaster.pid"):
+            what = (
+                f"deleted the lock file postmaster.pid, because PostgreSQL refuses to start if it {problem}"
+            )
+            self._on_repair(self.machine.name, what)
         if primary is not self.machine and not await self.account.has("data/standby.signal"):
             await self.account.run("dd", "if=/dev/null", "of=data/standby.signal", "conv=fsync")
         await self.admin.close()
@@ -245,6 +270,6 @@ class PostgresSystem(BackedUpSystem[PostgresServer]):
             yield "After a failover, Acked gives these names to the standbys of the new primary."
 
     async def _make_server(self, machine: Machine, password: str) -> PostgresServer:
-        server = PostgresServer(machine, self._settings, password)
+        server = PostgresServer(machine, self._settings, password, self.report_repair)
         await server.find_programs()
         return server

@@ -107,7 +107,9 @@ class RedisSystem(SystemWithBuild, api.ConfigurableSystem):
         if self._failover == "sentinel":
             self._group = SentinelGroup(servers, port=self.ports["sentinel"], silence_s=self._silence_s)
         else:
-            self._group = OperatedGroup(servers.values(), self.contract(), silence_s=self._silence_s)
+            self._group = OperatedGroup(
+                servers.values(), self.contract(), silence_s=self._silence_s, on_repair=self.report_repair
+            )
         self._servers = servers
 
     async def start(self, machine: api.Machine) -> None:

@@ -126,7 +126,9 @@ class OperatedSystem(SqlSystem[ServerT]):
         require_users(self.name, cluster)
         password = shared_password()
         servers = await api.together(self._make_server(each, password) for each in cluster.machines.values())
-        self._group = api.ReplicaGroup(servers, self._contract, silence_s=self._silence_s)
+        self._group = api.ReplicaGroup(
+            servers, self._contract, silence_s=self._silence_s, on_repair=self.report_repair
+        )
         self._servers = {server.machine.name: server for server in servers}
 
     async def start(self, machine: api.Machine) -> None:

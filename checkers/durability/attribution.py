@@ -15,11 +15,15 @@ from checkers.evidence.copy_holders import count_copies
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import FOREVER, active_injections, possibly_down_nodes
 from checkers.evidence.ledger import LedgerRow
-from harness.api import Effect, Injection, Medium
+from checkers.evidence.primaries import SAMPLE_NS, Term, Terms
+from harness.api import Effect, Injection, LossSite, Medium
 from harness.api.configuration import Copy
 
 FAULTS = 3
 """An explanation mentions at most this many faults, besides those that destroyed copies."""
+
+FAILOVERS = 2
+"""An explanation mentions at most this many failovers that only status samples show."""
 
 
 class Alone(enum.Enum):
@@ -46,6 +50,12 @@ class Attribution(Struct, frozen=True, kw_only=True):
     it affected a `required` node if there is one."""
     successor: LedgerRow | None
     """The next write that survived, if another node acknowledged it. Set only without node events."""
+    failovers: Sequence[Term]
+    """The sampled terms of new primaries between the write and its loss. Set only without node events."""
+    deposed: bool
+    """Whether the first of `failovers` had replaced the primary before that primary acknowledged the write."""
+    destroying: Sequence[Injection]
+    """Those of `destroying_faults` that may have caused the loss."""
     onsets_ns: Mapping[int, int]
     """See `late_onsets_ns`."""
 
@@ -77,16 +87,69 @@ def attribute(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Attrib
     lost = replace(first, write=alone or first.write)
     remained = classification.cause in (ViolationKind.COPY_REMAINED, ViolationKind.NO_FAILOVER)
     required = classification.match.nodes if remained and not alone else frozenset()
+    successor = None if reported else _successor(facts, lost.write)
+    failovers = [] if reported else _sampled_failovers(facts, lost.write)
+    deposed = _was_deposed(facts, lost.write, failovers)
+    destroyer = _crash_of(facts, lost.write, required) if required else _last_destroyer(facts, lost, alone)
+    unrelated: Set[int] = frozenset()
+    # The rule that permits a loss, or leaves it unproved, may rely on any fault.
+    if not reported and classification.status is LossStatus.FORBIDDEN:
+        primaries = {
+            facts.primary_of(lost.write),
+            facts.run.final_primary,
+            *(term.node for term in failovers),
+        }
+        if successor:
+            primaries.add(successor.node)
+        unrelated = _unrelated_faults(facts, lost.write, primaries, deposed=deposed)
+    destroying = destroying_faults(facts, lost.write, classification)
     return Attribution(
         write=lost.write,
         classification=classification,
         alone=_why_alone(facts, alone) if alone else None,
-        faults=_faults(facts, lost),
+        faults=_faults(facts, lost, unrelated),
         required=required,
-        destroyer=_crash_of(facts, lost.write, required) if required else _last_destroyer(facts, lost, alone),
-        successor=None if reported else _successor(facts, lost.write),
+        destroyer=None if destroyer and destroyer.id in unrelated else destroyer,
+        successor=successor,
+        failovers=failovers,
+        deposed=deposed,
+        destroying=[fault for fault in destroying if fault.id not in unrelated],
         onsets_ns=late_onsets_ns(facts, lost.write),
     )
+
+
+def affects(fault: Injection, node: str | None) -> bool:
+    """Return whether a fault acted on a node or on its links. Any fault may have acted on an unknown node."""
+    if node is None or node in fault.targets or not fault.targets:
+        return True
+    return any(node in link for evidence in fault.injected for link in evidence.cut)
+
+
+def site_of(facts: RunFacts, loss: Attribution) -> LossSite:
+    """Return the nodes and the period whose logs may explain a loss."""
+    write = loss.write
+    election = loss.classification.election
+    primary = facts.primary_of(write)
+    nodes = [primary] if loss.deposed or loss.alone else []
+    if election:
+        nodes.append(election.node)
+    if loss.successor:
+        nodes.append(loss.successor.node)
+    nodes += [term.node for term in loss.failovers]
+    nodes.append(primary)
+    if loss.destroyer:
+        nodes += sorted(loss.required.intersection(loss.destroyer.targets))
+    known = tuple(dict.fromkeys(filter(None, nodes))) or facts.contract.nodes
+    until_ns = min(_gone_by_ns(facts, write), certain_ns(facts, write, loss.classification) or FOREVER)
+    if until_ns == FOREVER:
+        until_ns = facts.run.stopped_ns
+    cause_ns = write.end_ns
+    if loss.destroyer:
+        # A node notices what a crash has done to its data when it restarts.
+        cause_ns = loss.destroyer.healing_ns or loss.destroyer.from_ns
+    elif loss.failovers and not loss.deposed:
+        cause_ns = loss.failovers[0].first_ns
+    return LossSite(nodes=known, from_ns=write.call_ns, until_ns=max(until_ns, cause_ns), cause_ns=cause_ns)
 
 
 def late_onsets_ns(facts: RunFacts, write: LedgerRow) -> dict[int, int]:
@@ -195,7 +258,73 @@ def _last_destroyer(facts: RunFacts, lost: LostElement, alone: LedgerRow | None)
     )
 
 
-def _faults(facts: RunFacts, lost: LostElement) -> list[Injection]:
+def _gone_by_ns(facts: RunFacts, write: LedgerRow) -> int:
+    """Return when a later write that survived was acknowledged in the same log, or FOREVER if there is none."""
+    following = facts.next_surviving(write.key, write.end_ns)
+    return following.end_ns if following else FOREVER
+
+
+def _sampled_failovers(facts: RunFacts, write: LedgerRow) -> list[Term]:
+    """Return the first terms in which another node took over, between a write's invocation and its loss.
+
+    Replies do not show a failover if they name no node, or if the old primary forwards requests to the new one.
+    """
+    terms = facts.run.derived(Terms)
+    current = terms.at(None, write.call_ns)
+    since_ns = write.call_ns
+    own = terms.at(facts.primary_of(write), write.call_ns)
+    if own and own.last_ns >= write.call_ns - SAMPLE_NS:
+        # The node still acted as the primary, although another node may have replaced it already.
+        current = own
+        since_ns = own.first_ns
+    until_ns = _gone_by_ns(facts, write) + SAMPLE_NS
+    failovers = []
+    for term in terms.terms:
+        if current and since_ns < term.first_ns <= until_ns and _replaces(term, current):
+            failovers.append(term)
+            current = term
+    return failovers[:FAILOVERS]
+
+
+def _replaces(term: Term, earlier: Term) -> bool:
+    """Return False for the same node, and for a former primary that returns with its outdated epoch."""
+    return term.node != earlier.node and not 0 < term.epoch < earlier.epoch
+
+
+def _was_deposed(facts: RunFacts, write: LedgerRow, failovers: Sequence[Term]) -> bool:
+    primary = facts.primary_of(write)
+    if primary is None or not failovers:
+        return False
+    terms = facts.run.derived(Terms)
+    own = terms.at(primary, write.call_ns)
+    if own is None or own.last_ns < write.call_ns - SAMPLE_NS:
+        return False  # the node may only have forwarded the write
+    # A sample is answered some time after its timestamp.
+    replaced = failovers[0].first_ns + SAMPLE_NS <= write.end_ns
+    return replaced and terms.at(primary, write.end_ns + SAMPLE_NS) == own
+
+
+def _unrelated_faults(
+    facts: RunFacts, write: LedgerRow, primaries: Set[str | None], *, deposed: bool
+) -> set[int]:
+    """Return the ids of the faults that do not explain a forbidden loss without node events.
+
+    These are the faults that began after the write was gone, and damage to the disk of a node that was none of
+    the `primaries`. Later damage to a primary's disk is related, because it can remove an old entry.
+    """
+    gone_ns = write.end_ns if deposed else _gone_by_ns(facts, write)
+    damaging = {gone.injection for gone in facts.destructions if gone.damage}
+    unrelated = set()
+    for fault in facts.run.injections:
+        if fault.id in damaging and not deposed:
+            if not any(affects(fault, node) for node in primaries):
+                unrelated.add(fault.id)
+        elif fault.from_ns > gone_ns:
+            unrelated.add(fault.id)
+    return unrelated
+
+
+def _faults(facts: RunFacts, lost: LostElement, unrelated: Set[int]) -> list[Injection]:
     by_id, acked_ns = {injection.id: injection for injection in facts.run.injections}, lost.write.end_ns
     active = (
         injection.id
@@ -205,8 +334,12 @@ def _faults(facts: RunFacts, lost: LostElement) -> list[Injection]:
     faults = [by_id[id_] for id_ in dict.fromkeys((*lost.classification.injections, *active))]
     if lost.classification.copies:
         return faults[:FAULTS]
-    # Show the earliest faults, and the first promotion after the acknowledgement.
-    faults = sorted(faults, key=lambda fault: fault.from_ns)[:FAULTS]
+    primary = facts.primary_of(lost.write)
+    faults = [fault for fault in faults if fault.id not in unrelated]
+    faults = [fault for fault in faults if affects(fault, primary) or not fault.has_effect(Effect.PINNED)]
+    # Show the earliest faults, preferably those of the primary, and the first promotion after the acknowledgement.
+    faults = sorted(faults, key=lambda fault: (not affects(fault, primary), fault.from_ns))[:FAULTS]
+    faults.sort(key=lambda fault: fault.from_ns)
     promotions = [fault for fault in facts.promotions if fault.injection_proven and fault.from_ns > acked_ns]
     return faults + [promotion for promotion in promotions[:1] if promotion not in faults]
 

@@ -12,12 +12,14 @@ from msgspec.structs import replace
 from checkers.durability.attribution import (
     Alone,
     Attribution,
+    affects,
     attribute,
     certain_ns,
     copies_without_power,
     destroying_faults,
     late_onsets_ns,
     possible_causes,
+    site_of,
 )
 from checkers.durability.classification import LossStatus, LostElement, ViolationKind
 from checkers.durability.reasons import conclusion, reason
@@ -96,13 +98,14 @@ def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> D
         operations=sorted(ids, key=lambda id_: id_ != write.id),
         lost=True,
         lost_ns=certain_ns(facts, write, classification),
+        site=site_of(facts, loss),
         without_power=copies_without_power(facts, loss),
         possible_causes=possible_causes(facts, classification),
         # Writes that were logged but never applied have one cause, so a finding about any of them is enough.
         involved_ids=[ids] if classification.cause is ViolationKind.NOT_IN_STATE else list(zip(ids)),
         consequence=(len(ids), "acknowledged write was lost", "acknowledged writes were lost"),
     )
-    faults = filter(None, (destroyer, *loss.faults, *destroying_faults(facts, write, classification)))
+    faults = filter(None, (destroyer, *loss.faults, *loss.destroying))
     by_id = {fault.id: fault_step(fault) for fault in faults}
     late = [_moved(by_id[id_], at_ns) for id_, at_ns in loss.onsets_ns.items() if id_ in by_id]
     steps[steps.index(decisive)] = replace(decisive, kind=loss.kind, decisive=True)
@@ -196,17 +199,19 @@ def _describe_loss_without_election(facts: RunFacts, loss: Attribution, ids: Seq
     which = "one of these writes" if len(ids) > 1 else "the write"
     sentence = f"At {at(write.end_ns)} {facts.primary_of(write) or 'the system'} acknowledged {which}"
     handovers, cause = [fault for fault in loss.faults if fault in facts.switchovers], loss.destroyer
+    on_primary = [fault for fault in loss.faults if affects(fault, facts.primary_of(write))]
     if loss.alone:
         sentence += f" {_ALONE[loss.alone]}"
-    elif loss.faults and loss.faults[0] not in later and not (cause or handovers):
-        sentence += f", during {fault_name(loss.faults[0])}"
+    elif on_primary and on_primary[0] not in later and not (cause or handovers):
+        sentence += f", during {fault_name(on_primary[0])}"
     if not (cause or loss.successor or loss.required):
         # A kill is the most likely cause, because it discards the process's buffers.
-        cause = min(later, key=lambda fault: not fault.has_effect(Effect.KILLED), default=None)
+        suspects = [fault for fault in later if fault in on_primary]
+        cause = min(suspects, key=lambda fault: not fault.has_effect(Effect.KILLED), default=None)
     after = f"after {fault_name(cause)} at {at(cause.from_ns)}, " if cause else ""
     if cause and cause.id in loss.onsets_ns:
         after = f"after {fault_name(cause)}, which took effect by {at(loss.onsets_ns[cause.id])}, "
-    sentence += f"; {after}{_describe_aftermath(facts, (*later, *handovers), loss.successor)}."
+    sentence += f"; {after}{_describe_aftermath(facts, (*later, *handovers), loss)}."
     if classification.status is LossStatus.UNPROVED:
         sentence += f" The evidence is inconclusive: {reason(facts, write, classification)}."
     return sentence + _describe_required_copy(facts, loss) if loss.required else sentence
@@ -221,9 +226,9 @@ def _describe_required_copy(facts: RunFacts, loss: Attribution) -> str:
         copy = f"copies {contract.guarantee}"
     text = f" The guarantee required {copy}"
     if loss.destroyer is None:
-        text += ", and no fault caused a crash there"
+        text += ", and no crash explains the loss"
     elif loss.destroyer.has_effect(Effect.MEMORY_LOST):
-        text += ", which had to survive that power cut"
+        text += ". The write was either not on disk at that power cut, or was discarded afterwards"
     return (
         f"{text}. Losing the data of {listed(destroyed)} does not permit the loss."
         if destroyed
@@ -237,7 +242,16 @@ def _moved(step: ExplanationStep, onset_ns: int) -> ExplanationStep:
     return replace(step, at_ns=onset_ns, text=f"{text}; the injection began at {at(step.at_ns or 0)}")
 
 
-def _describe_aftermath(facts: RunFacts, faults: Sequence[Injection], successor: LedgerRow | None) -> str:
+def _describe_aftermath(facts: RunFacts, faults: Sequence[Injection], loss: Attribution) -> str:
+    successor = loss.successor
+    if loss.deposed and loss.classification.status is LossStatus.FORBIDDEN:
+        term = loss.failovers[0]
+        return (
+            f"{term.node} had already become the primary at about {at(term.first_ns)}, and the write was lost"
+        )
+    if successor is None and loss.failovers:
+        term = loss.failovers[0]
+        return f"{term.node} became the primary at about {at(term.first_ns)}, and the write was lost"
     if successor is None:
         return f"{facts.run.final_primary} lacked the write in the end"
     for fault in faults:
@@ -276,7 +290,12 @@ def _steps_without_election(
         text = f"{successor.node} acknowledges writes in place of {facts.primary_of(loss.write)}"
         steps.append(ExplanationStep(successor.end_ns, text))
     too_few_copies = loss.alone and loss.classification.cause is ViolationKind.COPY_REMAINED
-    return steps, steps[0 if too_few_copies else -1]
+    decisive = steps[0 if too_few_copies or loss.deposed else -1]
+    for term in loss.failovers:
+        if loss.deposed or not successor or term.node != successor.node:
+            epoch = f" of epoch {term.epoch}" if term.epoch else ""
+            steps.append(ExplanationStep(term.first_ns, f"{term.node} reports that it is the primary{epoch}"))
+    return steps, decisive
 
 
 def _acknowledgement_step(facts: RunFacts, loss: Attribution) -> ExplanationStep:

@@ -166,6 +166,7 @@ def _cause(symptoms: Sequence[_Symptom]) -> RootCause:
         lost=format_ids(id_ for symptom in losses for id_ in symptom.operations),
         lost_write=next(map(int, loss.operations), None) if loss else None,
         lost_ns=loss.lost_ns if loss else None,
+        site=loss.site if loss else None,
         without_power=diagnosis.without_power,
         rules=dict(sum((Counter(symptom.diagnosis.rules) for symptom in losses or roots), Counter[str]())),
     )

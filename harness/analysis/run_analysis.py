@@ -17,6 +17,7 @@ from harness.analysis import (
     checking,
     grouping,
     log_patterns,
+    log_quotes,
     preconditions,
     servers,
     statistics,
@@ -79,6 +80,7 @@ def analyze(recording: Recording, *, limits: Limits | None = None, live: bool = 
             if not assembly.is_simulator(scenario.backend):
                 alarms = log_patterns.find_warnings(run, recording.directory, recording.mask)
                 result = replace(result, warnings=(*result.warnings, *alarms))
+                result = replace(result, causes=log_quotes.add_quotes(result.causes, recording))
             return replace(
                 result,
                 system=name,

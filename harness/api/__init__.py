@@ -50,6 +50,7 @@ from harness.api.checker import (
     ExplanationStep,
     Finding,
     Limits,
+    LossSite,
     RecordedRun,
     broken,
     decisive,

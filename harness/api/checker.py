@@ -45,6 +45,17 @@ class ExplanationStep(Struct, frozen=True):
     """The guarantee was violated at this step."""
 
 
+class LossSite(Struct, frozen=True, kw_only=True):
+    """Where and when a write was lost, as far as the evidence shows. Reports quote the logs from there."""
+
+    nodes: tuple[str, ...]
+    """The nodes that should have kept the write, with the most likely culprit first."""
+    from_ns: Int64
+    until_ns: Int64
+    cause_ns: Int64
+    """The time of the most likely cause."""
+
+
 class Diagnosis(Struct, frozen=True, kw_only=True):
     """Says which rule was violated, and why. One diagnosis may cover several findings."""
 
@@ -62,6 +73,8 @@ class Diagnosis(Struct, frozen=True, kw_only=True):
     """Whether the `operations` are acknowledged writes that were lost."""
     lost_ns: int | None = None
     """When the loss of the first write became certain. This may be long after the guarantee was violated."""
+    site: LossSite | None = None
+    """Where and when the first write was lost."""
     rules: Mapping[str, int] = {}
     """The rules that decided whether the losses are permitted, each with the number of values that it decided."""
     without_power: tuple[Copy, ...] = ()

@@ -97,6 +97,17 @@ class ClockSample(Struct, frozen=True, kw_only=True):
 
 OnClock = Callable[[str, ClockSample], None]
 
+
+class LogTime(Struct, frozen=True, kw_only=True):
+    """Records when the output arrived that begins at `offset_bytes` of a log, and ends at the next `LogTime`."""
+
+    log: str
+    """The path of the log, relative to the run's directory."""
+    offset_bytes: int
+    at_ns: int
+    """A machine records the CLOCK_MONOTONIC time. The harness converts it to the time since the run began."""
+
+
 DISK_MB = 256
 LOG_LIMIT_MB = 64
 
@@ -127,6 +138,8 @@ class ClusterConfig(Struct, frozen=True, kw_only=True):
     on_unexpected_exit: OnUnexpectedExit | None = None
     on_action: Callable[[str, str], None] = lambda node, action: None
     """Receives a machine's name and each start, stop, kill or wipe on it, such as "kill etcd". Not simulated."""
+    on_log_time: Callable[[LogTime], None] = lambda log_time: None
+    """Receives the arrival times of the output that is written to logs. Not simulated."""
     on_clock: OnClock | None = None
     """Receives periodic samples from machines that have their own clocks."""
 

@@ -40,6 +40,7 @@ from harness.history.record.batch_result import (
     ProbeAnswer,
     TestCaseResult,
     TestCaseState,
+    Totals,
 )
 from harness.history.record.result import PreconditionResult, RootCause, first_cause_title, qualify
 from harness.history.record.run_directory import TEST_CASES
@@ -80,6 +81,7 @@ def conclude_batch(
         allow_skipped=record.allow_skipped,
         runs=len(batch.runs),
         seconds=round(seconds, 1),
+        totals=Totals.of([run.summary for run in batch.runs if not (run.protocol or run.expects_violation)]),
         test_cases=tuple(test_cases),
         findings=tuple(_findings(batch)),
         gaps=gaps,
@@ -121,6 +123,7 @@ def conclude_test_case(
         runs=len(runs),
         alike=len(alike),
         seconds=round(sum(run.seconds for run in runs), 1),
+        totals=Totals.of([run.summary for run in runs]),
         example=example,
     )
 

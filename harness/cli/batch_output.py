@@ -30,7 +30,7 @@ from harness.report.run_page import REPORT_FILE
 from harness.scenario.assembly import is_simulator
 from harness.scenario.builtin.fault_scenarios import WITHOUT_FAULTS
 from harness.scenario.builtin.probe import PROBE
-from harness.text import duration, lost_of, plural
+from harness.text import duration, plural
 from harness.verdict import Verdict
 
 MOST_LINES = 12
@@ -206,6 +206,7 @@ def _is_known(finding: BatchFinding, result: BatchResult) -> bool:
 def _finding(finding: BatchFinding) -> Iterator[_Field]:
     yield "result", finding.title
     yield "why", finding.sentence
+    yield from (("log", line) for line in overview.logged(finding.example, finding.key))
     names = overview.first_names(finding.test_cases)
     seen = f"{batch_text.describe_occurrences(finding)}. Test cases: {names}."
     yield "seen", " ".join((seen, *finding.notes))
@@ -224,6 +225,8 @@ def _test_case(test_case: TestCaseResult, result: BatchResult) -> Iterator[_Fiel
         yield "error" if test_case.state is TestCaseState.ERROR else "result", test_case.headline
     if not (explanation and explanation.causes):
         yield "why", test_case.why
+        if run:
+            yield from (("log", line) for line in overview.logged(run))
     yield from batch_text.reasons(explanation) if explanation else ()
     if run:
         failed = [cause for cause in run.causes if cause.verdict is Verdict.FAILED]
@@ -310,16 +313,10 @@ def _not_run(result: BatchResult) -> Iterator[str]:
 
 def _totals(result: BatchResult) -> Iterator[str]:
     runs, rows = overview.examples(result.test_cases), [case.row for case in result.test_cases]
-    counted = [(run.lost or 0, run.looked_for, run.failovers) for run in runs]
-    if any(case.runs > 1 for case in result.test_cases):
-        counted = [(bound.lost, bound.writes, bound.failovers) for bound in result.confidence.values()]
-    lost, writes, failovers = map(sum, zip((0, 0, 0), *counted, strict=True))
     if any(rows) and WITHOUT_FAULTS.issuperset(rows):
         yield "No fault scenario was run."
-    elif writes:
-        over = f" over {plural(failovers, 'failover')}" if failovers else ""
-        permitted = " (all permitted)" if lost and lost == sum(run.permitted or 0 for run in runs) else ""
-        yield f"{lost_of(lost, writes)}{over}{permitted * (result.verdict is Verdict.PASSED)}."
+    if totals := overview.describe_totals(result):
+        yield totals
     others = [case.name for case in result.test_cases if not case.row and not case.name.endswith(PROTOCOL)]
     if any(rows) and others:
         yield f"The tables do not show {plural(len(others), 'other test case')}, such as {others[0]}."

@@ -30,7 +30,9 @@ from harness.scenario import assembly
 from harness.text import duration
 from harness.verdict import Verdict, exit_code
 
-_VERBATIM = re.compile(r"$|ERROR: |INCONCLUSIVE: the run was skipped| *(error|warning|crashed): |  [\w-]+  ")
+_VERBATIM = re.compile(
+    r"$|ERROR: |INCONCLUSIVE: the run was skipped| *(error|warning|log|crashed): |  [\w-]+  "
+)
 """Matches the lines of a run's summary that are not wrapped: tables, and quotations that people search for."""
 
 

@@ -86,8 +86,7 @@ class Fuzzing:
         headline = f"{findings}{plural(len(batch.runs), 'seed')} starting at {self._first}"
         headline = "; ".join((headline + (counts and f": {counts}"), *result.gaps[:1]))
         result = replace(result, headline=qualify(headline, overview.caveats(test_cases)))
-        acknowledged = sum(run.summary.acknowledged for run in batch.runs)
-        return FuzzResult(**asdict(result), first=self._first, acknowledged=acknowledged)
+        return FuzzResult(**asdict(result), first=self._first, acknowledged=result.totals.acknowledged)
 
 
 def plan_runs(fuzz_target: FuzzTarget, *, first: int, limit: int | None = None) -> Iterator[PlannedRun]:

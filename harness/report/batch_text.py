@@ -125,7 +125,7 @@ def tables(result: BatchResult) -> Iterator[Section]:
 
 
 def all_test_cases(result: BatchResult) -> Section:
-    """Return the table of all test cases. Each row shows the statistics of one representative run."""
+    """Return the table of all test cases. Each row shows the totals of its runs."""
     columns = ("test case", "verdict", "runs", *summary_text.STATISTICS)
     groups = result.answer.groups if result.answer else {}
     by_heading: dict[str, list[tuple[str, ...]]] = {heading: [] for heading in groups}
@@ -178,6 +178,7 @@ def _is_explained(finding: BatchFinding, config: ConfigAnswer | None) -> bool:
 def _finding(finding: BatchFinding, directory: Path, home: Path) -> Iterator[str]:
     yield f"{finding.title}. {finding.sentence}".strip()
     yield f"{describe_occurrences(finding)}. Test cases: {overview.first_names(finding.test_cases)}."
+    yield from overview.logged(finding.example, finding.key)
     if finding.notes:
         yield " ".join(finding.notes)
     if finding.schedule:
@@ -212,7 +213,7 @@ def _in_short(run: RunSummary) -> str:
 
 
 def _statistics(test_case: TestCaseResult) -> Iterable[str]:
-    run = test_case.example
+    run = overview.statistics_of(test_case)
     return summary_text.statistics(run) if run and not run.skipped else ["-"] * len(summary_text.STATISTICS)
 
 

@@ -92,6 +92,7 @@ def of_batch(result: BatchResult) -> bytes:
             bullets(f"Warning: {caveat}" for caveat in batch_text.caveats(result)),
             bullets(f"Note: {line}" for line in result.repairs),
             text(result.about),
+            text(overview.describe_totals(result)),
             text(result.protocol),
             *(block for section in sections for block in _section(section)),
             *collapsed(test_cases.title, table(test_cases.columns, test_cases.rows)),

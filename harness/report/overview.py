@@ -5,9 +5,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from msgspec.structs import replace
 
 from harness.history.record.batch_result import BatchResult, Section, TestCaseResult, TestCaseState
-from harness.history.record.result import RootCause
+from harness.history.record.result import Latency, RootCause
 from harness.history.record.summary import Confidence, RunSummary
-from harness.text import brief, first_few, plural
+from harness.text import brief, first_few, lost_of, plural
 from harness.verdict import Verdict
 
 MOST_NAMED = 3
@@ -69,6 +69,61 @@ def _only_unexpected(test_case: TestCaseResult) -> bool:
 def examples(test_cases: Sequence[TestCaseResult]) -> list[RunSummary]:
     """Return each test case's representative run, if it has one, renamed after the test case."""
     return [replace(case.example, name=case.name) for case in test_cases if case.example]
+
+
+def describe_totals(result: BatchResult) -> str:
+    """Return sentences with the totals of all runs, or "" if no write was acknowledged."""
+    totals = result.totals
+    over = f" over {plural(totals.failovers, 'failover')}" if totals.failovers else ""
+    sentences = []
+    if totals.looked_for:
+        sentences.append(f"{lost_of(totals.lost, totals.looked_for)}{over}{_loss_statuses(result)}.")
+        if (unchecked := totals.acknowledged - totals.looked_for) > 0:
+            sentences.append(f"Acked did not check {unchecked:,} more, of {totals.acknowledged:,} in all.")
+    elif totals.acknowledged:
+        sentences.append(
+            f"Acked did not check the {plural(totals.acknowledged, 'acknowledged write')}{over}."
+        )
+    if totals.lost_before_retry:
+        sentences.append(f"Retried runs also lost {plural(totals.lost_before_retry, 'write')} at first.")
+    return " ".join(sentences)
+
+
+def _loss_statuses(result: BatchResult) -> str:
+    totals = result.totals
+    if totals.lost in (0, totals.forbidden):
+        return ""
+    if totals.lost == totals.permitted:
+        # A scenario may fail because it expects no loss, although the mode permits the loss.
+        return " (all permitted)" if result.verdict is Verdict.PASSED else ""
+    counts = {
+        "permitted": totals.permitted,
+        "forbidden": totals.forbidden,
+        "inconclusive": totals.lost - totals.permitted - totals.forbidden,
+    }
+    return f" ({', '.join(f'{count:,} {status}' for status, count in counts.items() if count)})"
+
+
+def statistics_of(test_case: TestCaseResult) -> RunSummary | None:
+    """Return the statistics for a test case's row in a table.
+
+    With several runs, the counts are totals, and the times, which cannot be added, are omitted.
+    """
+    totals = test_case.totals
+    if test_case.example is None or totals.runs <= 1:
+        return test_case.example
+    return replace(
+        test_case.example,
+        acknowledged=totals.acknowledged,
+        looked_for=totals.looked_for,
+        lost=totals.lost if totals.looked_for else None,
+        permitted=totals.permitted,
+        forbidden=totals.forbidden,
+        failovers=totals.failovers,
+        rpo=None,
+        rto=None,
+        latency=Latency(),
+    )
 
 
 def caveats(test_cases: Sequence[TestCaseResult]) -> tuple[str, ...]:
@@ -138,3 +193,12 @@ def explanation(cause: RootCause) -> Iterator[str]:
     for step in cause.steps:
         yield brief(step.text) if step.at_ns is None else f"{step.at_ns / 1e9:.3f} s: {brief(step.text)}"
     yield from (f"as a result, {brief(consequence)}" for consequence in cause.consequences)
+    yield from map(str, cause.logged)
+
+
+def logged(run: RunSummary, key: str | None = None) -> list[str]:
+    """Return what the nodes logged near the cause `key`. The default is the first loss that is not permitted."""
+    for cause in run.causes:
+        if cause.logged and cause.verdict is not Verdict.PASSED and key in (None, cause.key):
+            return list(map(str, cause.logged))
+    return []

@@ -84,6 +84,8 @@ def finding(result: RunResult) -> Iterator[str]:
         for step in () if permitted else cause.steps:
             time = "" if step.at_ns is None else f"{step.at_ns / 1e9:6.3f} s  "
             yield f"  {'>' if step.decisive else ' '} {time}{step.text}"
+        if not permitted:
+            yield from (f"  log: {quote}" for quote in cause.logged)
         if cause.consequences:
             yield f"  Other effects of this cause: {'; '.join(cause.consequences)}."
     for finding in (finding for check in result.checks for finding in check.findings):

@@ -27,13 +27,20 @@ from harness.api import (
     TracesFiles,
     UnexpectedExit,
 )
+from harness.api.machine import LogTime
 from harness.api.observer import Observer, StatusSample
 from harness.api.system import NodeStatus, Repair
 from harness.errors import AckedError, DirectoryError
 from harness.history.history import HOST_TIME, Clock, Origin
 from harness.history.record.node_events import EvidenceRecorder
 from harness.history.record.recording import InjectionLog, Recording
-from harness.history.record.run_directory import ACTIONS_FILE, ERROR_FILE, HISTORY_FILE, INJECTIONS_FILE
+from harness.history.record.run_directory import (
+    ACTIONS_FILE,
+    ERROR_FILE,
+    HISTORY_FILE,
+    INJECTIONS_FILE,
+    LOG_TIMES_FILE,
+)
 from harness.history.record.run_state import RunState
 from harness.history.recorder import Recorder, Spool
 from harness.run import capabilities
@@ -107,6 +114,7 @@ class RunContext:
                 on_line=self._on_line if plugins.implements(self.system, System.report) else None,
                 on_unexpected_exit=self._on_unexpected_exit,
                 on_action=self._on_action,
+                on_log_time=self._on_log_time,
                 on_clock=self.evidence.take_clock,
             )
         )
@@ -183,6 +191,7 @@ class RunContext:
         self.history_file = spool.open(self.directory / HISTORY_FILE)
         self.injections = InjectionLog(spool.open(self.directory / INJECTIONS_FILE), self.observer, self.mask)
         self._actions = None if self.simulated else spool.open(self.directory / ACTIONS_FILE)
+        self._log_times = None if self.simulated else spool.open(self.directory / LOG_TIMES_FILE)
         self.recorder = Recorder(self.history_file, origin)
 
     @contextlib.contextmanager
@@ -246,6 +255,12 @@ class RunContext:
         with contextlib.suppress(DirectoryError):  # a heal must go on, and closing the file reports the error
             if self._actions:
                 self._actions.append(msgspec.json.encode(line))
+
+    def _on_log_time(self, log_time: LogTime) -> None:
+        at_ns = log_time.at_ns - self.clock.origin.monotonic_ns
+        with contextlib.suppress(DirectoryError):  # closing the file reports the error
+            if self._log_times:
+                self._log_times.append(msgspec.json.encode(replace(log_time, at_ns=at_ns)))
 
     def _on_unexpected_exit(self, unexpected_exit: UnexpectedExit) -> None:
         at_ns = unexpected_exit.at_ns - self.clock.origin.monotonic_ns

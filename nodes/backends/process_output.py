@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from harness import files
-from harness.api.machine import LOG_CUT, MACHINE, ClusterConfig, OnLine, UnexpectedExit
+from harness.api.machine import LOG_CUT, MACHINE, ClusterConfig, LogTime, OnLine, UnexpectedExit
 from harness.errors import DirectoryError, NodeError
 from nodes.agent.linux.boot import KILLED
 from nodes.agent.linux.processes import Supervisor
@@ -36,6 +36,9 @@ _TAIL_BYTES = 1 << 15
 _SHOWN_CHARACTERS = 1 << 10
 _PAUSE_NS = 5_000_000_000
 """If a process prints again after a silence this long, its earlier output is not searched for an exit reason."""
+
+_LOG_TIME_NS = 20_000_000
+"""The arrival time of a stream's output is recorded at most this often."""
 
 _ADDRESS_IN_USE = re.compile(
     r"address (is )?(already )?in use|EADDRINUSE|AddrInUse|\bport .*(in use|taken)", re.I
@@ -94,6 +97,9 @@ class LogStream:
         self._buffer = LineBuffer()
         self._tail = b""
         self._tail_ns = 0
+        self._next_log_time_ns = 0
+        self.on_write: Callable[[int, int], None] | None = None
+        """Receives the arrival time of some output, and the offset in the log at which it begins."""
 
     @property
     def lines(self) -> list[str]:
@@ -116,6 +122,8 @@ class LogStream:
         block, lines = self._buffer.feed(chunk)
         if self._recorded and lines:
             block = block.replace(b"\n".join((*lines, b"")), b"", 1)
+        if block:
+            self._report_time(at_ns)
         self._write(block)
         for line in lines:
             for listener in self._listeners:
@@ -123,8 +131,14 @@ class LogStream:
 
     def end(self) -> None:
         if rest := self._buffer.rest():
+            self._report_time(time.monotonic_ns())
             self._write(rest + b"\n")  # end the line, because stdout and stderr share the log
         self._close()
+
+    def _report_time(self, at_ns: int) -> None:
+        if self.on_write and self._log is not None and at_ns >= self._next_log_time_ns:
+            self._next_log_time_ns = at_ns + _LOG_TIME_NS
+            self.on_write(at_ns, os.fstat(self._log).st_size)
 
     def _write(self, block: bytes) -> None:
         """Append to the log. If that fails, warn once and discard all further output."""
@@ -248,6 +262,8 @@ class ProcessTable:
             raise NodeError(f"{self.machine}: {name} is running already; see {log}")
         recorder = None if config.on_line is None else partial(config.on_line, self.machine)
         streams = open_log(log, recorder=recorder, on_line=on_line, limit_mb=config.log_limit_mb)
+        for stream in streams:
+            stream.on_write = partial(self._report_log_time, self._log(name))
         record = partial(config.on_action, self.machine)
         self._processes.append(ProcessHandle(name, len(self._processes), supervisor, streams, record))
         return self._processes[-1]
@@ -299,6 +315,9 @@ class ProcessTable:
 
     def _log(self, process: str) -> str:
         return f"logs/{self.machine}/{process}.log"
+
+    def _report_log_time(self, log: str, at_ns: int, offset_bytes: int) -> None:
+        self._config.on_log_time(LogTime(log=log, offset_bytes=offset_bytes, at_ns=at_ns))
 
     def _describe_exit(
         self, process: ProcessHandle, status: int, event: Mapping[str, Any], *, child: bool = False

@@ -5,8 +5,8 @@ that is reported as one result. A *finding* is a problem that a checker reported
 """
 
 import enum
-from collections.abc import Mapping
-from typing import Annotated
+from collections.abc import Mapping, Sequence
+from typing import Annotated, Self
 
 from msgspec import Meta, Struct
 
@@ -67,6 +67,34 @@ class TestCaseState(enum.StrEnum):
         return list(TestCaseState).index(self)
 
 
+class Totals(Struct, frozen=True, kw_only=True):
+    """The sums over some runs, whatever their verdicts. `RunResult` describes the fields of one run."""
+
+    runs: int = 0
+    acknowledged: int = 0
+    looked_for: int = 0
+    lost: int = 0
+    permitted: int = 0
+    forbidden: int = 0
+    failovers: int = 0
+    lost_before_retry: int = 0
+    """The writes that the first attempts of retried runs lost. The other fields count only the last attempts."""
+
+    @classmethod
+    def of(cls, runs: Sequence[RunSummary]) -> Self:
+        """Add up the runs."""
+        return cls(
+            runs=len(runs),
+            acknowledged=sum(run.acknowledged for run in runs),
+            looked_for=sum(run.looked_for for run in runs),
+            lost=sum(run.lost or 0 for run in runs),
+            permitted=sum(run.permitted or 0 for run in runs),
+            forbidden=sum(run.forbidden or 0 for run in runs),
+            failovers=sum(run.failovers for run in runs),
+            lost_before_retry=sum(run.first_attempt.lost or 0 for run in runs if run.first_attempt),
+        )
+
+
 class TestCaseResult(Struct, frozen=True, kw_only=True):
     """The combined result of all runs of one test case."""
 
@@ -85,6 +113,7 @@ class TestCaseResult(Struct, frozen=True, kw_only=True):
     alike: int = 0
     """The number of runs whose own state equals `state`."""
     seconds: float = 0.0
+    totals: Totals = Totals()
     example: RunSummary | None = None
     """A run whose state equals `state`. Its known findings are omitted if it also has other problems."""
 
@@ -239,6 +268,8 @@ class BatchResult(Struct, frozen=True, kw_only=True):
     allow_skipped: bool
     runs: int
     seconds: float
+    totals: Totals = Totals()
+    """The sums over all runs, except those of the protocol simulator and those that hunt a planted bug."""
     test_cases: tuple[TestCaseResult, ...]
     findings: tuple[BatchFinding, ...]
     verdicts: Mapping[Verdict, int] = {}

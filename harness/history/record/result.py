@@ -10,7 +10,7 @@ from msgspec import Meta, Struct
 
 from harness.api import server_failures
 from harness.api.capabilities import CrashPoint
-from harness.api.checker import CheckResult, ExplanationStep
+from harness.api.checker import CheckResult, ExplanationStep, LossSite
 from harness.api.configuration import Copy, Measurement, ServerSetting
 from harness.api.contract import Guarantee
 from harness.api.injection import Injection
@@ -22,6 +22,18 @@ from harness.verdict import Verdict
 
 Ids = Annotated[str, Meta(pattern=r"^([0-9]{1,19}([,-][0-9]{1,19})*)?$")]
 """Ids of operations as ascending ranges, such as "4-9,11"."""
+
+
+class LogQuote(Struct, frozen=True, kw_only=True):
+    """A line of a node's log, with its secrets masked. `place` is the file and the line number."""
+
+    node: str
+    at_ns: Int64
+    text: str
+    place: str
+
+    def __str__(self) -> str:
+        return f"{self.node} logged at {self.at_ns / 1e9:.3f} s: {self.text} ({self.place})"
 
 
 class RootCause(Struct, frozen=True, kw_only=True):
@@ -53,6 +65,9 @@ class RootCause(Struct, frozen=True, kw_only=True):
     """The id of one of the writes in `lost`. It may differ from `operation`."""
     lost_ns: Int64 | None = None
     """When the loss of `lost_write` became certain."""
+    site: LossSite | None = None
+    logged: tuple[LogQuote, ...] = ()
+    """Up to three warnings or errors from the logs at `site`. Neither the verdict nor the key depends on them."""
     rules: Mapping[str, int] = {}
     """The rules that decided whether the losses are permitted, each with the number of values that it decided."""
     without_power: tuple[Copy, ...] = ()

@@ -178,6 +178,8 @@ class FaultyImage:
         self._refused: set[int] = set()
         """The offsets of the blocks whose last write failed."""
         self._refusals = 0
+        self._unconfirmed_error = False
+        """Whether the disk has failed a request for the active flush error, and no EIO was seen since."""
         self._init_pid = 0
         self._extents: list[tuple[int, int, int]] = []
         self._written_ns = 0
@@ -235,6 +237,7 @@ class FaultyImage:
         fault, _ = self._active.pop(key, (None, 0))
         if not self.amounts(_ERROR):
             self._flush_error.disarm()
+            self._count_unconfirmed_error()
         if fault == _LYING and not self.amounts(_LYING):
             self._old_blocks.clear()
         self.lock.notify_all()
@@ -256,6 +259,7 @@ class FaultyImage:
     def lose_power(self) -> bool:
         """End all faults, and return whether flushes were slow, stalled or lying. Later writes are not durable."""
         self._count()
+        self._count_unconfirmed_error()
         stalled = bool(self.amounts(_SLOW) or self.amounts(STALLED) or self.amounts(_LYING))
         if not stalled and not self._powered_off and not self.amounts(_VOLATILE):
             self._old_blocks.clear()
@@ -316,12 +320,25 @@ class FaultyImage:
             self._effect_counts[fault] += (
                 now.no_space - before.no_space if fault == _FULL else now.begun - before.begun
             )
-        if now.io_errors > before.io_errors and self._flush_error.note_eio():
+        received_eio = now.io_errors > before.io_errors or now.failed_flushes > before.failed_flushes
+        if received_eio and self._flush_error.note_eio():
             self._effect_counts[_ERROR] += 1
+            self._unconfirmed_error = False
+
+    def _count_unconfirmed_error(self) -> None:
+        """Count a flush error that ends after the disk has failed a request, although no EIO was seen.
+
+        The error of an asynchronous direct write arrives in a completion event, which no counter sees. A process
+        may also be killed before its flush returns.
+        """
+        if self._unconfirmed_error:
+            self._effect_counts[_ERROR] += 1
+            self._unconfirmed_error = False
 
     def _refuse(self, blocks: Iterable[int]) -> NoReturn:
         self._refused.update(blocks)
         self._refusals += 1
+        self._unconfirmed_error = True
         raise OSError(errno.EIO, os.strerror(errno.EIO))
 
     def _lost_by_flush(self) -> list[int] | None:
@@ -383,12 +400,16 @@ _TYPE_TRACEPOINT, _INHERIT, _FD_CLOEXEC, _SET_FILTER = 2, 0x2, 0x8, 0x4008_2406
 
 
 class Calls(NamedTuple):
-    """How many ext4 flushes have ended and begun, and how many system calls failed with EIO and with ENOSPC."""
+    """How many ext4 flushes have ended and begun, and how many system calls failed with EIO and with ENOSPC.
+
+    `failed_flushes` counts the flushes that ended with EIO. With AIO or io_uring, no system call returns it.
+    """
 
     ended: int = 0
     begun: int = 0
     io_errors: int = 0
     no_space: int = 0
+    failed_flushes: int = 0
 
     @property
     def flushing(self) -> int:
@@ -401,6 +422,7 @@ _EVENTS = (
     ("ext4/ext4_sync_file_enter", ""),
     ("raw_syscalls/sys_exit", f"ret == -{errno.EIO}"),
     ("raw_syscalls/sys_exit", f"ret == -{errno.ENOSPC}"),
+    ("ext4/ext4_sync_file_exit", f"ret == -{errno.EIO}"),
 )
 
 

@@ -138,7 +138,7 @@ def site_of(facts: RunFacts, loss: Attribution) -> LossSite:
     nodes += [term.node for term in loss.failovers]
     nodes.append(primary)
     if loss.destroyer:
-        nodes += sorted(loss.required.intersection(loss.destroyer.targets))
+        nodes += [node for node in loss.destroyer.targets if node in loss.required]
     known = tuple(dict.fromkeys(filter(None, nodes))) or facts.contract.nodes
     until_ns = min(_gone_by_ns(facts, write), certain_ns(facts, write, loss.classification) or FOREVER)
     if until_ns == FOREVER:

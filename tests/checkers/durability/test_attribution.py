@@ -9,7 +9,7 @@ from checkers.durability.lost_writes import Durability
 from checkers.evidence.facts import RunFacts
 from harness.api import Evidence, Mode
 from harness.api.configuration import Copy
-from tests.support.checkers.recorded_runs import NODES, Script, ms
+from tests.support.checkers.recorded_runs import NODES, Script, ms, samples
 
 
 def lossy_run(*faults, mode=Mode.QUORUM, by="n1", successor="n2"):
@@ -84,8 +84,9 @@ def test_a_loss_after_a_disk_error_is_not_left_to_the_probe_to_explain(fault):
 def test_the_explanation_names_the_required_copy_and_not_the_tolerated_fault():
     assert diagnosis_of(lossy_run(*FLUSH_PENDING)).sentence == (
         "At 0.201 s n1 acknowledged the write; after the fault 'power-cut' on n3 at 0.300 s, n2 had taken over by "
-        "0.901 s, and the write was lost. The guarantee required a copy on the disk of n3, which had to survive "
-        "that power cut. Losing the data of n1 does not permit the loss."
+        "0.901 s, and the write was lost. The guarantee required a copy on the disk of n3. The write was either "
+        "not on disk at that power cut, or was discarded afterwards. "
+        "Losing the data of n1 does not permit the loss."
     )
 
 
@@ -119,3 +120,43 @@ def test_a_power_cut_is_listed_after_an_acknowledgement_that_arrived_during_its_
     assert f"which took effect by 0.{onset} s" in diagnosis.sentence
     lines = Durability().check(run).findings[0].lines
     assert ["acknowledged by" in lines[1], "power-cut" in lines[2]] == [True, True]
+
+
+def stale_acknowledgement(*, writes_go_on):
+    """n2 replaces the isolated n1, which then acknowledges a waiting write and forwards later writes to n2."""
+    script = Script(Mode.QUORUM, reports=False)
+    script.append(0, at=10, by="n1")
+    script.injection("pin-clients", "n3", at=50, until=5000)
+    script.injection("partition", "n1", at=300, until=1400)
+    script.append(1, at=400, returned=1500, by="n1")
+    if writes_go_on:
+        script.append(2, at=1600, by="n1")
+    script.injection("power-cut", *NODES, at=3000, until=3500)
+    script.final("n2", {"list-0": [0, 2] if writes_go_on else [0]})
+    return script.run("n2", statuses=samples((0, "n1", 1), (1000, "n2", 2)))
+
+
+@pytest.mark.parametrize("writes_go_on", [True, False])
+def test_a_write_of_a_deposed_primary_is_explained_by_the_failover_and_not_by_other_faults(writes_go_on):
+    diagnosis = diagnosis_of(stale_acknowledgement(writes_go_on=writes_go_on))
+    assert "'partition' on n1; n2 had already become the primary at about 1.000 s" in diagnosis.sentence
+    steps = [step.text for step in diagnosis.steps]
+    assert "n2 reports that it is the primary of epoch 2" in steps
+    assert not any("power" in text or "pinned" in text for text in (diagnosis.sentence, *steps))
+    assert [step.kind for step in diagnosis.steps if step.kind] == ["guaranteed-copy-not-destroyed"]
+    assert diagnosis.without_power == ()
+    assert diagnosis.site.nodes == ("n1", "n2")
+
+
+def test_a_failover_is_named_although_no_reply_shows_it():
+    run = lossy_run(("pause", ["n3"], 100, 600), successor="n1")
+    diagnosis = diagnosis_of(replace(run, statuses=samples((0, "n1", 1), (500, "n2", 2))))
+    assert "n2 became the primary at about 0.500 s" in diagnosis.sentence
+    assert "pause" not in diagnosis.sentence
+
+
+@pytest.mark.parametrize(("damaged", "is_listed"), [("n2", True), ("n3", False)])
+def test_disk_damage_is_listed_only_on_a_node_that_was_a_primary(damaged, is_listed):
+    diagnosis = diagnosis_of(lossy_run(("bit-rot", [damaged], 300, 310), ("kill", ["n1"], 400, 1000)))
+    assert diagnosis.clause == "forbidden-loss"
+    assert any("bit-rot" in step.text for step in diagnosis.steps) == is_listed

@@ -31,6 +31,7 @@ class Server:
         self.machine = SimpleNamespace(name=name, server=self, start=self._marker, alive=self._alive)
         self.process, self.source = Process(), None
         self.log = self.clones = 0
+        self.repairs = 0
         self.writable = self.lags = False
         self.disk = True
 
@@ -79,7 +80,11 @@ class Server:
 def on_group(test, failover=api.Failover.MANUAL):
     async def main():
         servers, contract = [*map(Server, NODES)], api.contract_for(api.Mode.ASYNC, NODES, failover=failover)
-        group = api.ReplicaGroup(servers, contract, silence_s=0.01)
+
+        def repaired(node, what):
+            servers[NODES.index(node)].repairs += 1
+
+        group = api.ReplicaGroup(servers, contract, silence_s=0.01, on_repair=repaired)
         for node in NODES:
             await group.start(node)
         await group.form()
@@ -106,6 +111,7 @@ async def test_a_promotion_fences_and_clones_the_old_primary(group, n1, n2, n3):
     assert not n1.writable
     await settle(group)
     assert (n1.clones, n3.clones, n1.source) == (1, 0, n2)
+    assert (n1.repairs, n2.repairs, n3.repairs) == (1, 0, 0)
 
 
 @on_group

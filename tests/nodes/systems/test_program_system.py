@@ -10,6 +10,8 @@ import pytest
 
 from harness import plugins
 from harness.api import ClientProgram, Mode, System
+from harness.api.machine import CommandResult
+from harness.api.system import set_up
 from harness.batch.fingerprint import fingerprint
 from harness.cli import command_line
 from harness.history.record.run_directory import SCENARIO_FILE
@@ -108,3 +110,26 @@ def test_a_replaced_primary_restarts_in_its_old_role_only_while_it_is_pinned(
     asyncio.run(system.promote("n2"))
     asyncio.run(system.start(old))
     old.start.assert_awaited_once_with("server", ["server", primary])
+
+
+@pytest.mark.parametrize(("output", "repairs"), [(b"", []), (b"deleted\nlock\n", [("n1", "deleted lock")])])
+def test_the_repair_command_runs_before_a_restart_and_its_output_is_reported(
+    file: Path, monkeypatch: pytest.MonkeyPatch, output: bytes, repairs: list[tuple[str, str]]
+) -> None:
+    settings = {"start": ["server"], "client": ["client"], "repair": ["fix", "{node}"], "requests": []}
+    _, system, _ = scenario_file.build({**SCENARIO, "settings": settings}, "", base=file.parent)
+    monkeypatch.setattr(ClientProgram, "request", AsyncMock())
+    machines = {node: AsyncMock(address=node) for node in system.config.nodes}
+    for node, machine in machines.items():
+        machine.name = node
+    machine = machines["n1"]
+    machine.run.return_value = CommandResult(returncode=0, stdout=output, stderr=b"")
+    reported = []
+    asyncio.run(
+        set_up(system, AsyncMock(machines=machines), on_repair=lambda *repair: reported.append(repair))
+    )
+    asyncio.run(system.start(machine))
+    asyncio.run(system.form())
+    asyncio.run(system.start(machine))
+    machine.run.assert_awaited_once_with(("fix", "n1"), stdin=b"")
+    assert reported == repairs

@@ -49,3 +49,13 @@ def test_a_scenario_that_once_got_a_wrong_verdict_gets_the_right_one(
             each for each in recording.history if each.process < 0 and each.call_ns >= promotion.injected_ns
         )
         assert (read.f, read.node, read.call_ns < promotion.healing_ns) == ("peek", "n3", True)
+
+
+def test_the_adapter_reports_that_it_deleted_an_empty_lock_file(tmp_path: Path) -> None:
+    scenario = Path(__file__).with_name("field") / "empty-lock-file.yaml"
+    command = [sys.executable, "-m", "harness", "run", str(scenario), "--json", "--results", str(tmp_path)]
+    result = json.loads(subprocess.run(command, capture_output=True, timeout=600, check=False).stdout)
+    assert result["verdict"] == "passed", result["causes"]
+    assert any(
+        "postmaster.pid" in repair["what"] and "empty" in repair["what"] for repair in result["repairs"]
+    )

@@ -16,6 +16,7 @@ from faults.process import Kill
 from harness.api import DiskFault, FaultyDisk, Killable, Machine, NodeError, NodeStatus, Role
 from harness.run.fault_coordinator import FaultCoordinator
 from nodes.backends.local.backend import LocalCluster
+from tests.support.backends import aio_appender
 from tests.support.backends.disk_conformance import (
     CHECKS,
     NO_OWN_FLUSH,
@@ -289,6 +290,39 @@ async def exits_late(cluster: LocalCluster) -> None:
 
 def test_the_heal_restarts_a_server_that_is_still_exiting_after_the_error(tmp_path: Path) -> None:
     on_cluster(exits_late, tmp_path, machines=1, faulty=True)
+
+
+async def aborts_after_aio_error(cluster: LocalCluster) -> None:
+    world = FaultCoordinator(cluster=cluster, system=Appender())
+    machine = cluster.machines["n1"]
+    for way in aio_appender.FLAGS:
+        lines = Lines()
+        argv = [sys.executable, aio_appender.__file__, machine.directory, way]
+        server = await machine.start("server", argv, on_line=lines)
+        await lines.wait_for(b"written")
+        if way == "direct":  # a direct write fails only while another flush is in progress
+            await machine.start("flusher", [sys.executable, "-c", FLUSHES_METADATA, machine.directory])
+        await SlowDisk({}).inject(world, ("n1",))
+        fault = FlushError({})
+        await fault.inject(world, ("n1",))
+        await lines.wait_for(b"Input/output error")
+        await server.wait()
+        (evidence,) = await fault.evidence(world, ("n1",))
+        assert evidence.shown, (way, evidence)
+        await machine.wipe()
+
+
+FLUSHES_METADATA = """
+import itertools, os, sys
+directory = os.open(sys.argv[1], os.O_RDONLY)
+for number in itertools.count():
+    os.close(os.open(f"segment-{number}", os.O_CREAT, dir_fd=directory))
+    os.fsync(directory)
+"""
+
+
+def test_a_flush_error_has_evidence_if_the_server_gets_it_by_aio_and_aborts(tmp_path: Path) -> None:
+    on_cluster(aborts_after_aio_error, tmp_path, machines=1, faulty=True)
 
 
 async def cut_short(cluster: LocalCluster) -> None:

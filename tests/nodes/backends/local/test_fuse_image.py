@@ -123,3 +123,39 @@ def test_a_released_flush_includes_its_commit_block_but_no_later_write(tmp_path:
         disk.release_earlier(2)
         disk.begin("other", fuse_image.STALLED, 0)
         assert not flush_finishes()
+
+
+def disk_with_failed_write(tmp_path: Path) -> tuple[fuse_image.FaultyImage, mock.Mock]:
+    """Return a disk that has failed a write during a flush, and the method that reads its counters."""
+    (tmp_path / "image").write_bytes(bytes(4 * BLOCK))
+    disk = fuse_image.FaultyImage()
+    disk.load(str(tmp_path / "image"), 0, 0)
+    with mock.patch.object(fuse_image, "CallCounter") as counter:
+        disk.watch(1)
+    calls = counter.return_value.read
+    calls.return_value = Calls(begun=1)
+    disk.begin("key", "flush error", 0)
+    with pytest.raises(OSError, match="Input/output error"):
+        disk.write(b"x" * BLOCK, BLOCK)
+    return disk, calls
+
+
+def test_a_flush_error_ends_when_a_flush_fails_without_a_failed_system_call(tmp_path: Path) -> None:
+    disk, calls = disk_with_failed_write(tmp_path)
+    calls.return_value = Calls(ended=1, begun=2, failed_flushes=1)
+    assert disk.write(b"y" * BLOCK, 2 * BLOCK) == BLOCK
+    with disk.lock:
+        disk.end("key")
+    assert disk.effect_counts()["flush error"] == 1
+
+
+@pytest.mark.parametrize("loses_power", [False, True])
+def test_a_failed_write_counts_although_no_process_was_seen_to_get_the_error(
+    tmp_path: Path, loses_power: bool
+) -> None:
+    disk, _ = disk_with_failed_write(tmp_path)
+    with disk.lock:
+        if loses_power:
+            disk.lose_power()
+        disk.end("key")
+    assert disk.effect_counts()["flush error"] == 1

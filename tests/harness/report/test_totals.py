@@ -1,0 +1,64 @@
+"""The totals in the reports of a batch cover all its runs, whatever their verdicts."""
+
+import pytest
+
+from harness.api import Mode, Verdict
+from harness.batch.suite import ListedRuns
+from harness.cli import batch_output
+from harness.cli.display import Display
+from harness.fuzz.search import ANY_MODE, Fuzzing
+from harness.nightly import outcome
+from harness.report import batch_report, batch_text, markdown, overview
+from harness.scenario.builtin.matrix import Plan
+from harness.scenario.generated.scenarios import FuzzTarget
+from harness.verify.verification import Verification
+from tests.support import nightly_records
+from tests.support.fakes.batch import batch, entry, planned
+
+RUNS = (
+    {"acknowledged": 1000, "looked_for": 1000, "lost": 0, "failovers": 1},
+    {"acknowledged": 200, "looked_for": 200, "lost": 0, "failovers": 2},
+    {"acknowledged": 30, "looked_for": 30, "lost": 0, "failovers": 4, "verdict": Verdict.INCONCLUSIVE},
+)
+
+
+def conclude(command, runs):
+    if command == "nightly":
+        entries = (nightly_records.run("a", **fields) for fields in runs)
+        return outcome.conclude(nightly_records.nightly_run("n1", *entries), nightly_records.past())
+    if command == "fuzz":
+        suite = Fuzzing(FuzzTarget(), first=1, limit=len(runs))
+        name = ANY_MODE
+    elif command == "run":
+        suite = ListedRuns([planned("a")])
+        name = "a"
+    else:
+        suite = Verification(Plan(nodes=1, modes=(Mode.ASYNC,), fault_scenarios=("primary-restarts",)))
+        name = suite.runs[0].name
+    return suite.conclude(batch(*(entry(name, **fields) for fields in runs)))
+
+
+@pytest.mark.parametrize("command", ["verify", "run", "fuzz", "nightly"])
+def test_every_report_adds_up_all_runs(command, capsys):
+    result = conclude(command, RUNS)
+    sentence = "0 of 1,230 acknowledged writes were lost over 7 failovers."
+    batch_output.show(result, Display(stderr=False), verbose=False)
+    assert sentence in capsys.readouterr().out
+    assert sentence in batch_report.render(result, None, ())
+    assert sentence in markdown.of_batch(result).decode()
+    assert ("3", "1,230", "0 lost", "7") in [row[2:6] for row in batch_text.all_test_cases(result).rows]
+
+
+def test_the_totals_name_unchecked_writes_and_inconclusive_losses():
+    unchecked = {"acknowledged": 50, "verdict": Verdict.ERROR}
+    losing = {
+        "acknowledged": 100,
+        "looked_for": 100,
+        "lost": 5,
+        "permitted": 2,
+        "verdict": Verdict.INCONCLUSIVE,
+    }
+    assert overview.describe_totals(conclude("fuzz", [unchecked, losing])) == (
+        "5 of 100 acknowledged writes were lost (2 permitted, 3 inconclusive). "
+        "Acked did not check 50 more, of 150 in all."
+    )

@@ -1,0 +1,45 @@
+"""A repair that an adapter reports reaches the checkers, and is shown next to the verdict."""
+
+from harness.analysis import run_analysis
+from harness.api import Limits, Verdict
+from harness.batch.suite import ListedRuns
+from harness.cli import batch_output
+from harness.cli.display import Display
+from harness.history.record.recording import Recording
+from harness.history.record.summary import summarize
+from harness.report import batch_report, markdown, summary_text
+from harness.scenario.scenario import FaultStep
+from tests.support.fakes.batch import batch, entry, planned
+from tests.support.fakes.run import FakeRun
+from tests.support.fakes.store import FakeSystem
+
+WHAT = "deleted the lock file"
+
+
+class Repairing(FakeSystem):
+    async def start(self, machine):
+        if machine.name in self.starts:
+            self.report_repair(machine.name, WHAT)
+        await super().start(machine)
+
+
+def test_a_run_with_a_repair_passes_with_a_note(tmp_path, capsys):
+    fake = FakeRun(tmp_path, FaultStep(fault="kill", target="n2", at_s=0.1, for_s=0.05))
+    fake.system = Repairing()
+    result = fake.execute()
+    (repair,) = result.repairs
+    assert (result.verdict, repair.node, repair.what) == (Verdict.PASSED, "n2", WHAT)
+    assert result.injections[0].healing_ns <= repair.at_ns <= result.injections[0].until_ns
+
+    recording = Recording(tmp_path, system=fake.system, workload=fake.workload)
+    assert run_analysis.build_recorded_run(recording, recording.state, Limits()).repairs == (repair,)
+    note = list(summary_text.lines(result, short=True))[1]
+    assert note.startswith("  note: the adapter repaired n2 at ")
+    assert WHAT in markdown.of_run(summarize(result, directory=None)).decode()
+
+    of_batch = ListedRuns([planned("a")]).conclude(batch(entry("a", repairs=result.repairs)))
+    batch_output.show(of_batch, Display(stderr=False), verbose=False)
+    sentence = f"The adapter repaired a node in 1 run (a): {WHAT}"
+    assert sentence in capsys.readouterr().out
+    assert sentence in batch_report.render(of_batch, None, ())
+    assert sentence in markdown.of_batch(of_batch).decode()

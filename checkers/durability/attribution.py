@@ -102,6 +102,8 @@ def attribute(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Attrib
         if successor:
             primaries.add(successor.node)
         unrelated = _unrelated_faults(facts, lost.write, primaries, deposed=deposed)
+    if destroyer and destroyer.id in unrelated:
+        destroyer = None
     destroying = destroying_faults(facts, lost.write, classification)
     return Attribution(
         write=lost.write,
@@ -109,7 +111,7 @@ def attribute(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Attrib
         alone=_why_alone(facts, alone) if alone else None,
         faults=_faults(facts, lost, unrelated),
         required=required,
-        destroyer=None if destroyer and destroyer.id in unrelated else destroyer,
+        destroyer=destroyer,
         successor=successor,
         failovers=failovers,
         deposed=deposed,

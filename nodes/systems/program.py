@@ -40,7 +40,9 @@ class _Options(api.Options, frozen=True, kw_only=True):
     ] = ()
     repair: Annotated[
         Sequence[str | int],
-        Meta(description="a command that runs on a node before each restart, and prints what it repaired"),
+        Meta(
+            description="a command that runs before each restart, prints what it repaired, and exits with 0"
+        ),
     ] = ()
     member: Annotated[str, Meta(description="the template for each node in `{members}`")] = "{host}"
     name: Annotated[str, Meta(min_length=1, description="the system's name in reports")] = "program"

@@ -16,6 +16,7 @@ Each unexpected exit is classified by the first of these rules that applies:
 An absence is a violation if the guarantees cover the faults, and nothing else may explain it.
 """
 
+import math
 import re
 from collections.abc import Iterator, Sequence
 
@@ -119,8 +120,19 @@ def _is_during_kill(run: RecordedRun, ending: UnexpectedExit) -> bool:
 def _is_normal_operation(run: RecordedRun, ending: UnexpectedExit) -> bool:
     if ending.process == MACHINE:
         return False
+    if _was_repaired(run, ending):
+        return True
     has_manager = ending.process == CONTAINER or server_failures.was_stopped_by_signal(ending)
     return _is_during_kill(run, ending) or (has_manager and ending.node not in run.restarted)
+
+
+def _was_repaired(run: RecordedRun, ending: UnexpectedExit) -> bool:
+    """Return whether the adapter answered an exit with a repair, before any other fault hit the node."""
+    later_ns = [fault.from_ns for fault in _faults(run) if ending.node in fault.targets]
+    next_fault_ns = min((at_ns for at_ns in later_ns if at_ns > ending.at_ns), default=math.inf)
+    return any(
+        repair.node == ending.node and ending.at_ns <= repair.at_ns < next_fault_ns for repair in run.repairs
+    )
 
 
 def _exit_findings(run: RecordedRun) -> Iterator[Finding]:

@@ -31,7 +31,7 @@ from harness.text import duration
 from harness.verdict import Verdict, exit_code
 
 _VERBATIM = re.compile(
-    r"$|ERROR: |INCONCLUSIVE: the run was skipped| *(error|warning|log|crashed): |  [\w-]+  "
+    r"$|ERROR: |INCONCLUSIVE: the run was skipped| *(error|warning|log|exited): |  [\w-]+  "
 )
 """Matches the lines of a run's summary that are not wrapped: tables, and quotations that people search for."""
 

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from harness.analysis.grouping import group_findings
 from harness.analysis.servers import check_servers
-from harness.api import Evidence, Failover, Mode, UnexpectedExit, Verdict
+from harness.api import Evidence, Failover, Mode, Repair, UnexpectedExit, Verdict
 from harness.api.machine import MACHINE
 from harness.api.server_failures import CONTAINER, Absence, AbsenceKind, crash_loops
 from nodes.backends.exit_reasons import find_exit_reason
@@ -95,6 +95,20 @@ def test_other_exits_are_no_violation(ending, restarted, expected):
     assert outcome(after("kill"), ending, restarted=restarted) == dict.fromkeys(
         expected, Verdict.INCONCLUSIVE
     )
+
+
+@pytest.mark.parametrize(
+    ("ending", "node", "at_ms", "passes"),
+    [
+        (EXIT, "n1", 4000, True),
+        (EXIT, "n2", 4000, False),
+        (EXIT, "n1", 2500, False),
+        (SEGFAULT, "n1", 4000, False),
+    ],
+)
+def test_a_repair_accounts_for_the_exit_that_it_follows_but_not_for_a_crash(ending, node, at_ms, passes):
+    repair = Repair(node=node, at_ns=ms(at_ms), what="deleted the lock file")
+    assert (outcome(after(), ending, restarted=("n1",), repairs=(repair,)) == {}) is passes
 
 
 def test_in_a_simulation_any_exit_without_a_disk_fault_is_a_violation():

@@ -31,6 +31,7 @@ from harness.api import (
     together,
 )
 from harness.api.capabilities import BASIC_POINTS, FILE_OPERATIONS
+from harness.api.options import HARMLESS
 from harness.api.planning import MANY, ONE, SOON_S, InjectionSpec
 from harness.text import first_few
 
@@ -155,6 +156,7 @@ class StepOptions(Options, frozen=True):
 
     at: Annotated[
         str | None,
+        HARMLESS,
         Meta(
             description="the step at which the fault begins: a trigger such as before-send-append (sim backend), "
             f"or for a crash also one of {', '.join(BASIC_POINTS)} (local and sim backends), "
@@ -169,7 +171,9 @@ class CrashOptions(StepOptions, frozen=True):
     """The options of a fault that can crash a node at a crash point."""
 
     file: Annotated[
-        str, Meta(description="count only operations on files that match this pattern, such as `*.snap`")
+        str,
+        HARMLESS,
+        Meta(description="count only operations on files that match this pattern, such as `*.snap`"),
     ] = "*"
     after: Annotated[
         Point | None, Meta(description="count only the first `at` after each occurrence of this crash point")

@@ -27,6 +27,7 @@ from harness.api import (
     idle,
     together,
 )
+from harness.api.options import HARMLESS
 from harness.api.planning import MANY, ONE, Column, FuzzSpec, InjectionSpec, variants_for
 from harness.api.servers import until
 
@@ -54,7 +55,7 @@ class _ProcessFault(Fault):
 
 
 class _KillOptions(base.CrashOptions, frozen=True):
-    process: Annotated[str, Meta(description="kill only the processes with this name")] = ""
+    process: Annotated[str, HARMLESS, Meta(description="kill only the processes with this name")] = ""
     keep_coordinator: Annotated[
         bool, Meta(description="do not kill a coordinator, such as Patroni's etcd")
     ] = False

@@ -29,8 +29,6 @@ def main() -> None:
         output = streams.install()
         code = command_line.interrupted(args)
     signals.block()
-    if files := sys.modules.get("harness.files"):  # otherwise, the command has created nothing
-        files.hand_over()
     gc.freeze()  # skip the slow garbage collection at exit
     status = command_line.exit_status(args, streams.finish(code, output))
     # Importing harness.tasks would slow down `--help`, so use it only if it is already loaded.

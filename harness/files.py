@@ -1,4 +1,13 @@
-"""Writes files atomically, tracks which files Acked created, and manages temporary directories.
+"""The only way to create, open and delete files in a results directory, and temporary directories.
+
+Acked often runs as root in a directory that another user can change. That user could replace `test_cases` with a
+link to `/etc` at any moment. So no function here follows a symbolic link in any part of a path. Each one opens the
+directories of the path one by one with O_NOFOLLOW, and then acts relative to the last descriptor. A path that the
+user has named may contain links. Pass it through `resolve` once, and build all other paths from the result.
+
+An existing file is never truncated, because it could be a hard link. It is deleted and created again. Under sudo,
+each new file and directory is given to the invoking user at once, through the descriptor that created it. A killed
+command therefore leaves no results that belong to root, and no other file can change its owner.
 
 Each results directory has a manifest, `acked-files.txt`, which lists the files that Acked created there. Cleanup
 deletes only those files, never the user's. A file is listed before it is created, so that a crash cannot leave it
@@ -12,20 +21,25 @@ killed. Creating a `Scratch` removes all unlocked ones from the same parent dire
 import contextlib
 import errno
 import fcntl
-import itertools
+import functools
 import os
 import re
+import secrets
 import shutil
 import stat
 import sys
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
+from typing import BinaryIO
 from urllib.parse import quote
 
 import msgspec
 
 from harness.errors import DirectoryError, MissingError, UsageError
+
+_STARTED_AS_ROOT = os.geteuid() == 0
+"""An unprivileged run later becomes root in a user namespace, where it cannot give files away."""
 
 _FULL = {errno.ENOSPC, errno.EDQUOT}
 
@@ -43,19 +57,62 @@ def explain_write_errors(path: Path, fix: str = "") -> Iterator[None]:
         raise (DirectoryError if error.errno in _FULL else UsageError)(text) from error
 
 
+def resolve(named: Path) -> Path:
+    """Return a path without links for a path that the user has named. Raises UsageError.
+
+    A path that has neither links nor `..` is returned unchanged, so that messages show it as the user wrote it.
+    """
+    with explain_write_errors(named):  # the current directory may have been deleted
+        real = Path(os.path.realpath(named))
+        return named if real == named.absolute() else real
+
+
+def open_to_read(path: Path) -> BinaryIO:
+    """Open a regular file. Raises OSError, also for a hard link to a file of another user than the directory's."""
+    with _parent(path) as parent:
+        return os.fdopen(_open_existing(parent, path.name, os.O_RDONLY), "rb")
+
+
+def read(path: Path) -> bytes:
+    """Return the content of a file. Raises OSError, as `open_to_read` does."""
+    with open_to_read(path) as file:
+        return file.read()
+
+
+def create(path: Path, *, mode: int = 0o666, buffering: int = -1) -> BinaryIO:
+    """Create an empty file and its missing parents, replacing any file or link of that name. Raises OSError."""
+    with _parent(claim(path), create=True) as parent:
+        return os.fdopen(_replace(parent, path.name, mode), "wb", buffering)
+
+
+def open_to_append(path: Path, *, mode: int = 0o666) -> BinaryIO:
+    """Open a file for appending and reading. Create it and its parents if they are missing.
+
+    Raises OSError, also if the file is not a regular one, or has another hard link.
+    """
+    return _open_to_append(claim(path), mode)
+
+
+def make_directory(path: Path, *, exist_ok: bool = True) -> None:
+    """Create a directory and its missing parents. Raises OSError."""
+    if exist_ok:
+        with _directory(claim(path), create=True):
+            return
+    with _parent(claim(path), create=True) as parent:
+        _make_directory(parent, path.name)
+
+
 def write(path: Path, data: bytes) -> None:
-    """Write a file atomically. If it is new, list it in the manifest. Raises DirectoryError or UsageError."""
-    with explain_write_errors(path):
-        part = path.with_name(f".{path.name}.part")
+    """Write a file atomically, and create its missing parents. Raises DirectoryError or UsageError."""
+    part = f".{path.name}.part"
+    with explain_write_errors(path), _parent(claim(path), create=True) as parent:
         try:
-            claim(note_created(path))
-            part.unlink(missing_ok=True)  # do not write through a symbolic link that someone else put here
-            part.write_bytes(data)
-            part.replace(path)
-        except OSError as error:
+            with os.fdopen(_replace(parent, part, 0o666), "wb") as file:
+                file.write(data)
+            os.replace(part, path.name, src_dir_fd=parent, dst_dir_fd=parent)
+        except OSError:
             with contextlib.suppress(OSError):
-                part.unlink()
-            error.filename = path  # report the final name rather than the temporary one
+                os.unlink(part, dir_fd=parent)
             raise
 
 
@@ -64,30 +121,188 @@ def write_json(path: Path, value: object) -> None:
     write(path, msgspec.json.format(msgspec.json.encode(value), indent=2) + b"\n")
 
 
+def link(path: Path, target: str) -> None:
+    """Point the symbolic link `path` at `target` atomically. Raises OSError."""
+    draft = f".{path.name}-{secrets.token_hex(8)}"
+    with _parent(path) as parent:
+        os.symlink(target, draft, dir_fd=parent)
+        try:
+            with _closing(os.open(draft, os.O_PATH | os.O_NOFOLLOW, dir_fd=parent)) as descriptor:
+                status = os.fstat(descriptor)
+                is_link = stat.S_ISLNK(status.st_mode) and status.st_nlink == 1
+                if is_link and os.readlink("", dir_fd=descriptor) == target:
+                    _give(descriptor)
+            os.replace(draft, path.name, src_dir_fd=parent, dst_dir_fd=parent)
+        except OSError:
+            os.unlink(draft, dir_fd=parent)
+            raise
+
+
+def remove(path: Path) -> None:
+    """Delete a file, a link or an empty directory, if it exists. Raises OSError."""
+    with contextlib.suppress(FileNotFoundError), _parent(path) as parent:
+        if stat.S_ISDIR(os.lstat(path.name, dir_fd=parent).st_mode):
+            os.rmdir(path.name, dir_fd=parent)
+        else:
+            os.unlink(path.name, dir_fd=parent)
+
+
+def remove_tree(path: Path) -> None:
+    """Delete as much as possible of a file, or of a directory and its contents."""
+    with contextlib.suppress(OSError), _parent(path) as parent:
+        if stat.S_ISDIR(os.lstat(path.name, dir_fd=parent).st_mode):
+            shutil.rmtree(path.name, ignore_errors=True, dir_fd=parent)
+        else:
+            os.unlink(path.name, dir_fd=parent)
+
+
+@contextlib.contextmanager
+def _closing(descriptor: int) -> Iterator[int]:
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)
+
+
+@contextlib.contextmanager
+def _parent(path: Path, *, create: bool = False) -> Iterator[int]:
+    """Yield a descriptor of the directory that contains `path`. An OSError of the block gets the name `path`."""
+    try:
+        with _directory(path.parent, create=create) as descriptor:
+            yield descriptor
+    except OSError as error:
+        error.filename = str(path)
+        raise
+
+
+@contextlib.contextmanager
+def _directory(path: Path, *, create: bool = False) -> Iterator[int]:
+    """Yield an O_PATH descriptor of a directory, which is reached without following a link. Raises OSError."""
+    names = path.parts[1:] if path.anchor else path.parts
+    descriptor = os.open(path.anchor or ".", os.O_PATH | os.O_DIRECTORY)
+    try:
+        for name in names:
+            try:
+                child = _enter(descriptor, name, create=create)
+            except OSError as error:
+                error.filename = str(path)
+                raise
+            os.close(descriptor)
+            descriptor = child
+        yield descriptor
+    finally:
+        os.close(descriptor)
+
+
+def _enter(parent: int, name: str, *, create: bool) -> int:
+    if name == "..":
+        raise OSError(errno.EINVAL, "a path in a results directory must not contain `..`")
+    try:
+        return os.open(name, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=parent)
+    except NotADirectoryError:
+        _refuse_link(name, os.lstat(name, dir_fd=parent))
+        raise
+    except FileNotFoundError:
+        if not create:
+            raise
+    with contextlib.suppress(FileExistsError):  # another run has just created it
+        _make_directory(parent, name)
+    return _enter(parent, name, create=False)
+
+
+def _make_directory(parent: int, name: str) -> None:
+    os.mkdir(name, dir_fd=parent)
+    with _closing(os.open(name, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=parent)) as descriptor:
+        # Someone may have swapped the directory after `mkdir`. They could just as well replace an empty one.
+        if not os.listdir(descriptor):  # noqa: PTH208 - a path could be swapped again
+            _give(descriptor)
+
+
+def _replace(parent: int, name: str, mode: int) -> int:
+    with contextlib.suppress(FileNotFoundError):
+        os.unlink(name, dir_fd=parent)
+    return _open_new(parent, name, os.O_WRONLY, mode)
+
+
+def _open_new(parent: int, name: str, flags: int, mode: int) -> int:
+    descriptor = os.open(name, flags | os.O_CREAT | os.O_EXCL, mode, dir_fd=parent)
+    _give(descriptor)
+    return descriptor
+
+
+def _open_to_append(path: Path, mode: int = 0o666) -> BinaryIO:
+    flags = os.O_RDWR | os.O_APPEND
+    with _parent(path, create=True) as parent:
+        try:
+            descriptor = _open_new(parent, path.name, flags, mode)
+        except FileExistsError:
+            descriptor = _open_existing(parent, path.name, flags)
+    return os.fdopen(descriptor, "a+b")
+
+
+def _open_existing(parent: int, name: str, flags: int) -> int:
+    """Open a regular file. O_PATH lets it be inspected first, because opening a pipe or a device has effects."""
+    with _closing(os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=parent)) as pinned:
+        status = os.fstat(pinned)
+        _refuse_link(name, status)
+        if stat.S_ISDIR(status.st_mode):
+            raise OSError(errno.EISDIR, os.strerror(errno.EISDIR))
+        if not stat.S_ISREG(status.st_mode):
+            raise OSError(errno.EINVAL, "not a regular file")
+        # Backups and caches may share files through hard links, but reading one must not reveal a foreign file.
+        is_readable_copy = flags == os.O_RDONLY and status.st_uid == os.fstat(parent).st_uid
+        if status.st_nlink > 1 and not is_readable_copy:
+            raise OSError(errno.EMLINK, "it has another hard link")
+        return os.open(f"/proc/self/fd/{pinned}", flags)
+
+
+def _refuse_link(name: str, status: os.stat_result) -> None:
+    if stat.S_ISLNK(status.st_mode):
+        raise OSError(errno.ELOOP, f"{name} is a symbolic link, which Acked does not follow there")
+
+
+def _give(descriptor: int) -> None:
+    """Under sudo, give a new file to the invoking user, unless it is temporary. Print a warning if that fails."""
+    uid = os.environ.get("SUDO_UID", "")
+    gid = os.environ.get("SUDO_GID", "")
+    if not (_STARTED_AS_ROOT and uid.isdecimal() and gid.isdecimal() and int(uid)):
+        return
+    pinned = Path(f"/proc/self/fd/{descriptor}")
+    try:
+        if os.fstat(descriptor).st_uid == 0 and f"/{_PREFIX}" not in str(pinned.readlink()):
+            os.chown(pinned, int(uid), int(gid))
+    except OSError as error:
+        _warn_once(f"some of the new files still belong to root: {error.strerror}")
+
+
+@functools.cache
+def _warn_once(text: str) -> None:
+    sys.stderr.write(f"acked: warning: {text}\n")
+
+
 FILE = "acked-files.txt"
 
 _CONTENTS = "/*"
 _PART = re.compile(r"(?<![^/])\.([^/]+)\.part$")  # the temporary name that `write` uses
 _recording: set[Path] = set()  # the directories whose manifests this process maintains
-_created: set[Path] = set()  # the paths that this process has created or replaced
 
 
 def begin(directory: Path) -> None:
     """Create a directory's manifest, in which this process will list the files it creates. Raises OSError."""
-    directory = directory.resolve()
+    directory = directory.absolute()
     _recording.add(directory)
     manifest = directory / FILE
     if not manifest.exists() or not manifest.stat().st_size:
         try:
-            _append(note_created(manifest), f"{_line(directory.name)}\n{_line(manifest.name)}")
+            _append(manifest, f"{_line(directory.name)}\n{_line(manifest.name)}")
         except OSError:  # Do not leave an empty manifest behind if the disk is full.
-            manifest.unlink(missing_ok=True)
+            remove(manifest)
             raise
 
 
 def resume(path: Path) -> None:
     """If a manifest lists the directory `path`, add the files that this process creates to that manifest."""
-    path = path.resolve()
+    path = path.absolute()
     for directory in (path, *path.parents):
         if _read(directory) and path in Manifest(directory):
             _recording.add(directory)
@@ -98,62 +313,14 @@ def claim(path: Path, *, contents: bool = False) -> Path:
     """Add a file or a directory to the manifest before it is created, and return its path. Raises OSError.
 
     With `contents`, everything that is later put in the directory also belongs to Acked. Nothing is recorded if
-    the path already exists. Outside the directories of `begin` and `resume`, it is only noted for `hand_over`.
+    the path already exists, or is outside the directories of `begin` and `resume`. The functions of this module
+    that create files call this themselves.
     """
     if not os.path.lexists(path):
-        real = Path(os.path.realpath(note_created(path)))
+        real = path.absolute()
         if directory := next((parent for parent in real.parents if parent in _recording), None):
             _append(directory / FILE, "\n" + _line(real.relative_to(directory)) + _CONTENTS * contents)
     return path
-
-
-def note_created(path: Path) -> Path:
-    """Note for `hand_over` that `path` and its missing parents are about to be created, and return `path`."""
-    real = Path(os.path.realpath(path.parent), path.name)
-    if _PREFIX not in str(real):  # a worker would otherwise accumulate the paths of its temporary files
-        _created.update((real, *itertools.filterfalse(os.path.lexists, real.parents)))
-    return path
-
-
-def hand_over() -> None:
-    """Under sudo, give the invoking user what this command has created. Print a warning if that fails.
-
-    That is each noted path, and what the manifest of a noted directory lists. Modes do not change. A path is left
-    alone if it has another hard link, or if a symbolic link or a mount has appeared on the way to it.
-    """
-    uid, gid = (os.environ.get(name, "") for name in ("SUDO_UID", "SUDO_GID"))
-    if os.geteuid() != 0 or not (uid.isdecimal() and gid.isdecimal() and int(uid)):
-        return
-    paths = set(_created)
-    try:
-        for manifest in (manifest for manifest in map(Manifest, _created) if manifest.original):
-            paths.update(manifest.own(manifest.directory))
-        for path in sorted(paths, reverse=True):  # a directory stays root's until its contents are done
-            base = next(parent for parent in path.parents if parent not in paths)
-            with contextlib.suppress(FileNotFoundError, NotADirectoryError):
-                _give(path, base, int(uid), int(gid))
-    except OSError as error:
-        sys.stderr.write(f"acked: warning: some of the new files still belong to root: {error}\n")
-
-
-def _give(path: Path, base: Path, uid: int, gid: int) -> None:
-    """Change the owner of `path`. `base` is its nearest parent that existed before the command."""
-    with _pin(path) as (pinned, mount), _pin(base) as (_, base_mount):
-        status = pinned.stat()
-        has_one_name = stat.S_ISDIR(status.st_mode) or status.st_nlink == 1
-        if status.st_uid == 0 and has_one_name and pinned.readlink() == path and mount == base_mount:
-            os.chown(pinned, uid, gid)
-
-
-@contextlib.contextmanager
-def _pin(path: Path) -> Iterator[tuple[Path, list[str]]]:
-    """Yield a name that refers to this file even if `path` is replaced meanwhile, and the ID of its mount."""
-    descriptor = os.open(path, os.O_PATH | os.O_NOFOLLOW)
-    try:
-        details = Path(f"/proc/self/fdinfo/{descriptor}").read_text()
-        yield Path(f"/proc/self/fd/{descriptor}"), re.findall(r"mnt_id:.*", details)
-    finally:
-        os.close(descriptor)
 
 
 class Manifest:
@@ -190,10 +357,8 @@ class Manifest:
         """Remove the files and then the empty directories that Acked created in `path`. Raises OSError."""
         for entry in self.own(path):
             with contextlib.suppress(FileNotFoundError):
-                if not entry.is_dir() or entry.is_symlink():
-                    entry.unlink()
-                elif not any(entry.iterdir()):
-                    entry.rmdir()
+                if not entry.is_dir() or entry.is_symlink() or not any(entry.iterdir()):
+                    remove(entry)
 
     def _walk(self, path: Path, *, created: bool = False) -> Iterator[tuple[Path, bool]]:
         """Yield each path and whether Acked created it. A manifest comes after the files that it lists."""
@@ -210,10 +375,8 @@ class Manifest:
 
 
 def _read(directory: Path) -> str:
-    path = directory / FILE
     with contextlib.suppress(OSError):
-        if path.is_file() and not path.is_symlink():
-            return path.read_text("ascii", "replace")
+        return read(directory / FILE).decode("ascii", "replace")
     return ""
 
 
@@ -222,9 +385,8 @@ def _line(path: Path | str) -> str:
 
 
 def _append(manifest: Path, text: str) -> None:
-    flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW
-    with os.fdopen(os.open(manifest, flags, 0o666), "w") as file:
-        file.write(text)
+    with _open_to_append(manifest) as file:
+        file.write(text.encode())
 
 
 _PREFIX = "acked-scratch-"
@@ -236,10 +398,12 @@ class Scratch:
     def __init__(self, within: Path | str | None = None) -> None:
         home = Path(within or temporary_directory())
         remove_abandoned(home)
-        self.path = Path(tempfile.mkdtemp(prefix=_PREFIX, dir=home))
+        self.path = home.absolute() / f"{_PREFIX}{secrets.token_hex(4)}"
+        with _parent(self.path) as parent:
+            os.mkdir(self.path.name, 0o700, dir_fd=parent)
         self._lock = hold(self.path)
         # Lock first: `remove_abandoned` deletes unlocked directories with this file.
-        _marker(self.path).touch()
+        _open_to_append(_marker(self.path)).close()
 
     def __enter__(self) -> Path:
         return self.path
@@ -261,7 +425,7 @@ def is_own(directory: Path) -> bool:
 def temporary_directory() -> str:
     """Return the system's temporary directory. Raises MissingError if it cannot be written."""
     try:
-        return tempfile.gettempdir()
+        return os.path.realpath(tempfile.gettempdir())
     except FileNotFoundError as error:
         raise MissingError("no temporary directory is writable; set TMPDIR to one that is") from error
 
@@ -270,7 +434,8 @@ def in_memory() -> str | None:
     """Return a directory that is backed by memory. Return None if there is none, or if TMPDIR is set."""
     if "TMPDIR" in os.environ:
         return None
-    return "/dev/shm" if os.access("/dev/shm", os.W_OK) else None  # noqa: S108 - a fresh directory is made in it
+    directory = os.path.realpath("/dev/shm")  # noqa: S108 - a fresh directory is made in it
+    return directory if os.access(directory, os.W_OK) else None
 
 
 def remove_abandoned(home: Path) -> None:
@@ -290,7 +455,7 @@ def remove_abandoned(home: Path) -> None:
 
 def hold(directory: Path) -> int:
     """Take a shared lock on a directory, until this process and its forks close the returned descriptor."""
-    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    descriptor = _open_to_lock(directory)
     with contextlib.suppress(OSError):
         fcntl.flock(descriptor, fcntl.LOCK_SH)
     return descriptor
@@ -299,7 +464,7 @@ def hold(directory: Path) -> int:
 @contextlib.contextmanager
 def lock_if_unused(directory: Path) -> Iterator[bool]:
     """Try to lock a directory exclusively for the duration of the block, and yield whether that succeeded."""
-    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
+    descriptor = _open_to_lock(directory)
     try:
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -311,13 +476,16 @@ def lock_if_unused(directory: Path) -> Iterator[bool]:
         os.close(descriptor)
 
 
+def _open_to_lock(directory: Path) -> int:
+    with _directory(directory) as pinned:
+        return os.open(".", os.O_RDONLY | os.O_DIRECTORY, dir_fd=pinned)
+
+
 def _remove_scratch(directory: Path) -> None:
     """Remove the marker last, so that a later run continues if this process is killed meanwhile."""
     for path in [path for path in directory.glob("*") if path != _marker(directory)]:
-        shutil.rmtree(path, ignore_errors=True)
-        with contextlib.suppress(OSError):  # it was a directory
-            path.unlink()
-    shutil.rmtree(directory, ignore_errors=True)
+        remove_tree(path)
+    remove_tree(directory)
 
 
 def _marker(directory: Path) -> Path:

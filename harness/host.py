@@ -117,8 +117,9 @@ class Load(NamedTuple):
     idle_s: float
     """The total idle time of the CPUs. It is 0 under a CPU quota, because idle CPUs may then be unusable."""
     available_mb: float
-    limit_mb: float
-    """The memory limit of the control group, which may be infinite."""
+    """The memory that is still free, both on the host and below the limits of the control groups."""
+    used_mb: float
+    """The memory in use in this process's control group, or on the whole host if the group does not report it."""
 
 
 def measure_load(root: Path = Path("/")) -> Load:
@@ -126,32 +127,68 @@ def measure_load(root: Path = Path("/")) -> Load:
     usable = {f"cpu{number}" for number in os.sched_getaffinity(0)}
     rows = map(str.split, (root / "proc/stat").read_text().splitlines())
     idle_ticks = sum(int(row[4]) + int(row[5]) for row in rows if row[0] in usable)  # idle and iowait
-    quota, limit_bytes = _limits_of_control_groups(root)
+    quota = _cpu_quota(root)
+    available_bytes, used_bytes = _memory_bytes(root)
     return Load(
         at_s=time.monotonic(),
         cpus=math.ceil(min(quota, len(usable))),
         idle_s=idle_ticks / os.sysconf("SC_CLK_TCK") if quota >= len(usable) else 0.0,
-        available_mb=_kilobytes(root / "proc/meminfo", "MemAvailable:") * 1024 / MB,
-        limit_mb=limit_bytes / MB,
+        available_mb=available_bytes / MB,
+        used_mb=used_bytes / MB,
     )
 
 
 @functools.cache
-def _limits_of_control_groups(root: Path) -> tuple[float, float]:
-    """Return the lowest CPU quota (in CPUs) and memory limit (in bytes) in both versions of cgroups."""
-    quota = limit_bytes = math.inf
+def _control_groups(root: Path) -> tuple[Path, ...]:
+    """Return the directories of this process's groups in both versions of cgroups, each before its ancestors."""
+    directories = []
     for line in _read_words(root / "proc/self/cgroup"):
         controllers, _, group = line.partition(":")[2].partition(":/")
         for ancestor in (Path(group), *Path(group).parents):
-            directory = root / "sys/fs/cgroup" / controllers / ancestor
-            match _read_words(
-                *(directory / f"cpu.{name}" for name in ("max", "cfs_quota_us", "cfs_period_us"))
-            ):
-                case [quota_us, period_us] if quota_us.isdecimal():
-                    quota = min(quota, int(quota_us) / int(period_us))
-            limits = _read_words(directory / "memory.max", directory / "memory.limit_in_bytes")
-            limit_bytes = min((limit_bytes, *map(int, filter(str.isdecimal, limits))))
-    return quota, limit_bytes
+            directories.append(root / "sys/fs/cgroup" / controllers / ancestor)
+    return tuple(directories)
+
+
+@functools.cache
+def _cpu_quota(root: Path) -> float:
+    """Return the lowest CPU quota of the control groups, in CPUs."""
+    quota = math.inf
+    for group in _control_groups(root):
+        match _read_words(*(group / f"cpu.{name}" for name in ("max", "cfs_quota_us", "cfs_period_us"))):
+            case [quota_us, period_us] if quota_us.isdecimal():
+                quota = min(quota, int(quota_us) / int(period_us))
+    return quota
+
+
+def _memory_bytes(root: Path) -> tuple[int, int]:
+    """Return the available and the used memory, as `Load` defines them."""
+    on_host = _kilobytes(root / "proc/meminfo", "MemAvailable:") * 1024
+    available = on_host
+    own_usage = None
+    for group in _control_groups(root):
+        usage = _usage_bytes(group)
+        if own_usage is None:
+            own_usage = usage
+        limits = _read_words(group / "memory.max", group / "memory.limit_in_bytes")
+        for limit_bytes in filter(str.isdecimal, limits):
+            available = min(available, int(limit_bytes) - (usage or 0))
+    if own_usage is None:
+        own_usage = _kilobytes(root / "proc/meminfo", "MemTotal:") * 1024 - on_host
+    return available, own_usage
+
+
+def _usage_bytes(group: Path) -> int | None:
+    """Return a group's memory usage without the page cache, which the kernel can reclaim. None if unknown."""
+    usage = _read_words(group / "memory.current", group / "memory.usage_in_bytes")
+    if not usage:
+        return None
+    words = _read_words(group / "memory.stat")
+    counters = dict(zip(words[::2], words[1::2], strict=False))
+    # In version 1, only the counters with the prefix `total_` include the groups below this one.
+    cached = (
+        counters.get(f"total_{name}", counters.get(name, 0)) for name in ("active_file", "inactive_file")
+    )
+    return max(0, int(usage[0]) - sum(map(int, cached)))
 
 
 def _read_words(*paths: Path) -> list[str]:

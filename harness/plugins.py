@@ -12,6 +12,7 @@ import hashlib
 import importlib
 import importlib.util
 import inspect
+import os
 import pkgutil
 import sys
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
@@ -173,6 +174,11 @@ def is_yaml(name: str) -> bool:
     return name.endswith((".yaml", ".yml"))
 
 
+def is_file(name: str) -> bool:
+    """Return whether a name refers to a file instead of an installed plugin."""
+    return ".py" in name or is_yaml(name)
+
+
 def resolve_path(name: str, base: Path) -> str:
     """Make the path in a name like `file.py:Name` or `file.yaml` absolute. Return any other name unchanged."""
     if is_yaml(name):
@@ -310,6 +316,9 @@ def _from_file(path: Path, attribute: str) -> Any:
             importlib.import_module(package)
         if str(resolved.parent) not in sys.path:
             sys.path.append(str(resolved.parent))  # at the end, so that it cannot shadow installed modules
+        if os.geteuid() == 0:
+            # The user could not delete root's `__pycache__`. This stays set, because a plugin may import later.
+            sys.dont_write_bytecode = True
         try:
             spec.loader.exec_module(module)
         except Exception as error:

@@ -55,6 +55,7 @@ from harness.api import (
     violation,
 )
 from harness.api.checker import in_order
+from harness.api.options import HARMLESS
 from harness.text import plural
 
 if TYPE_CHECKING:
@@ -130,6 +131,7 @@ class ModelOptions(Options, frozen=True):
 
     consistency: Annotated[
         str | None,
+        HARMLESS,
         Meta(description="the isolation level to check (default: the level that the system guarantees)"),
     ] = None
 

@@ -1,10 +1,12 @@
 """Searches the system's logs. A pattern that the user forbids is a violation. A sign of a crash is a warning."""
 
 import contextlib
+import io
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
+from harness import files
 from harness.api.checker import CheckResult, RecordedRun, inconclusive_finding, result_of, violation
 from harness.api.injection import UNRELIABLE_DISK, Effect
 from harness.api.machine import LOG_CUT
@@ -141,12 +143,13 @@ def _event_lines(path: Path) -> Iterator[str]:
 def logs_in(directory: Path) -> Mapping[str, Iterable[str]]:
     """Return a lazy reader for each file in a directory. Symlinks are skipped, since they may point anywhere."""
     paths = sorted(path for path in directory.rglob("*") if path.is_file() and not path.is_symlink())
-    return {str(path.relative_to(directory)): _lines(path) for path in paths}
+    return {str(path.relative_to(directory)): read_lines(path) for path in paths}
 
 
-def _lines(path: Path) -> Iterator[str]:
+def read_lines(path: Path) -> Iterator[str]:
+    """Yield the lines of a log. Raises DamagedError if it cannot be read."""
     try:
-        with path.open(encoding="utf-8", errors="backslashreplace") as file:
+        with io.TextIOWrapper(files.open_to_read(path), encoding="utf-8", errors="backslashreplace") as file:
             yield from file
     except OSError as error:
         raise DamagedError(f"{path}: cannot be read: {error.strerror or error}") from error

@@ -217,6 +217,8 @@ def _run_checks(run: RecordedRun, recording: Recording, *, killed: bool) -> RunR
     )
     checks = [precondition_check]
     installed = state.installed if state else checking.third_party()
+    # No installed checker is a file. Another user could have put such a name in the directory during the run.
+    installed = tuple(name for name in installed if not plugins.is_file(name))
     usual = recording.system.choose_checkers(run.guarantee)
     for check in checking.run_checkers(run, scenario.checkers, installed, usual):
         earlier = early.get(check.checker, check)

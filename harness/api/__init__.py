@@ -127,7 +127,7 @@ from harness.api.machine import (
     UserDirectories,
 )
 from harness.api.observer import StatusSample
-from harness.api.options import Options, PortOptions
+from harness.api.options import HARMLESS, Options, PortOptions
 from harness.api.planning import (
     Bug,
     Column,

@@ -109,6 +109,7 @@ class ClientProgram:
         pipe = asyncio.subprocess.PIPE
         self._home = self._home or Scratch()
         env = {"PATH": os.environ.get("PATH", os.defpath), "HOME": str(self._home.path), "LANG": "C.UTF-8"}
+        env["PYTHONDONTWRITEBYTECODE"] = "1"  # the client may be a script in the user's directory
         try:  # a separate session protects the program from Ctrl-C, so it can still serve the run's final reads
             return await asyncio.create_subprocess_exec(
                 *self._argv,

@@ -24,6 +24,19 @@ _NOUNS = {
 _BOUNDS = {"ge": "at least", "gt": "above", "le": "at most", "lt": "below"}
 
 
+HARMLESS = Meta(extra={"harmless": True})
+"""Annotates an option of which no accepted value can execute code or select a file on the host."""
+
+_HARMLESS_TYPES = (
+    inspect.BoolType,
+    inspect.IntType,
+    inspect.FloatType,
+    inspect.NoneType,
+    inspect.EnumType,
+    inspect.LiteralType,
+)
+
+
 class OptionField(Struct):
     """An option, as `acked list KIND NAME` shows it. A `default` of None means "not set"."""
 
@@ -35,10 +48,24 @@ class OptionField(Struct):
 
 
 class OptionSurvey(dict[str, Any]):
-    """An empty mapping that `acked list` passes to a plugin as its options, to record which ones it reads."""
+    """An empty mapping that Acked passes to a plugin as its options, to record which ones it reads.
+
+    `types` has the declared type of each option that the plugin has read with `Options.read`.
+    """
 
     def __init__(self) -> None:
         self.fields: dict[str, OptionField] = {}
+        self.types: dict[str, Any] = {}
+
+    def is_harmless(self, name: str, value: object) -> bool:
+        """Return whether the plugin has declared an option as harmless, and the value has the declared type."""
+        if name not in self.types or not _is_harmless(inspect.type_info(self.types[name])):
+            return False
+        try:
+            msgspec.convert(value, self.types[name])
+        except msgspec.ValidationError:
+            return False
+        return True
 
     def field(self, name: str) -> OptionField:
         """Return the record of an option, and create it if necessary."""
@@ -58,6 +85,9 @@ class Options(Struct, frozen=True):
 
     A field's type determines the allowed values. Annotate it with `msgspec.Meta` to add bounds, or a description
     for `acked list`. A field without a default is required.
+
+    Without `--trust`, a recorded run may set only harmless options. Those are numbers, booleans, fixed choices,
+    lists of these, and fields that are annotated with `HARMLESS`.
     """
 
     @classmethod
@@ -66,6 +96,7 @@ class Options(Struct, frozen=True):
         fields = _fields(cls)
         if isinstance(given, OptionSurvey):
             given.fields.update((name, _described(field)) for name, field in fields.items())
+            given.types.update((name, field.type) for name, field in fields.items())
         for name in given:
             if name not in fields:
                 raise SettingError(str(name), f"unknown option {name!r}", tuple(fields))
@@ -78,7 +109,9 @@ class Options(Struct, frozen=True):
 class PortOptions(Options, frozen=True):
     """The settings of a system whose users may choose its ports."""
 
-    ports: Annotated[dict[str, Any], Meta(description="other TCP ports for the nodes, by their names")] = {}
+    ports: Annotated[
+        dict[str, Any], HARMLESS, Meta(description="other TCP ports for the nodes, by their names")
+    ] = {}
 
     def chosen_ports(self, **defaults: int) -> dict[str, int]:
         """Return the TCP ports by name: `defaults`, overridden by the user's choices. Raises SettingError."""
@@ -153,6 +186,18 @@ def _unwrapped(declared: Any) -> tuple[inspect.Type, str]:
                 kind = inner
             case _:
                 return kind, meaning
+
+
+def _is_harmless(kind: inspect.Type) -> bool:
+    match kind:
+        case inspect.Metadata(type=inner, extra=extra):
+            return extra == HARMLESS.extra or _is_harmless(inner)
+        case inspect.UnionType(types=alternatives):
+            return all(map(_is_harmless, alternatives))
+        case inspect.CollectionType(item_type=item):
+            return _is_harmless(item)
+        case _:
+            return isinstance(kind, _HARMLESS_TYPES)
 
 
 def _choices(kind: inspect.Type) -> tuple[str, ...]:

@@ -401,10 +401,6 @@ class System(Plugin):
         """Return paths on the machine to save with the run. Acked always saves the output of the processes."""
         return ()
 
-    unsafe_settings: tuple[str, ...] | None = None
-    """The settings that can execute code, or None if any setting might. Set this on the class. Checking a recorded
-    run that uses such a setting requires `--trust`."""
-
     # Additional evidence
 
     async def open_copy(self, node: str) -> None:

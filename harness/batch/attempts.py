@@ -6,6 +6,7 @@ run uses a reusable worker process instead if remote workers are available or it
 
 import asyncio
 import contextlib
+import hashlib
 import math
 import signal
 import time
@@ -17,7 +18,7 @@ import msgspec
 from msgspec.structs import replace
 
 from harness import files
-from harness.batch import fork_server, known_bad, simulation, workers
+from harness.batch import fork_server, known_bad, simulation, time_limits, workers
 from harness.batch.records import JournalEntry
 from harness.batch.simulation import SimulationReply, SimulationRequest, unchecked_result
 from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy
@@ -31,16 +32,15 @@ from harness.history.record.run_directory import RESULTS_FILE, TEST_CASES
 from harness.history.record.summary import RunSummary, summarize
 from harness.report import run_page
 from harness.run.interrupts import Interrupted, Interrupts, unless
-from harness.run.readiness import CATCH_UP_S
 from harness.scenario import assembly, scenario_file
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict, exit_code, merge
 
-GRACE_S = 60.0
-"""Extra time beyond the scenario's own limits, for startup, healing and analysis on a busy host."""
-
 STOP_S = 20.0
 """The maximum time that a timed-out run gets to heal its faults and analyze its recording."""
+
+SCENARIO_HASH = "ACKED_SCENARIO_SHA256"
+"""The environment variable that gives a run the hash of its scenario file, which another user could replace."""
 
 Command = Callable[[Path, Path], Sequence[str]]
 """Takes a scenario file and a run directory, and returns the Python script of the run with its arguments."""
@@ -79,7 +79,7 @@ class Attempts:
         exceeds its own time limit first is recorded as an error.
         """
         scenario, began_s, reached, digest = planned.scenario, time.monotonic(), tuple[str, ...](), ""
-        limit_s = planned.limit_s or _limit_s(scenario)
+        limit_s = planned.limit_s or time_limits.limit_s(scenario)
         simulated, hung = assembly.is_simulator(scenario.backend), False
         try:
             if why := scenario.does_not_apply or planned.skipped:
@@ -96,13 +96,13 @@ class Attempts:
             summary = summarize(unchecked_result(scenario, error=str(error)), directory=None)
         entry = entry_of(planned, summary, directory, time.monotonic() - began_s)
         if entry.summary.directory and entry.summary.verdict is not summary.verdict:
-            await asyncio.to_thread(_revise_reports, directory, entry.summary)
+            await asyncio.to_thread(_revise_reports, Recording(directory, scenario), entry.summary)
         reached = reached or planned.read_coverage(directory, entry)
         return replace(entry, hung=hung, reached=reached, digest=digest)
 
     async def record(self, scenario: Scenario, directory: Path, left_s: float) -> None:
         """Simulate a run and save its recording, but write no reports. Raises AckedError or OSError."""
-        request = SimulationRequest(scenario=scenario, limit_s=_limit_s(scenario), with_files=True)
+        request = SimulationRequest(scenario=scenario, limit_s=time_limits.limit_s(scenario), with_files=True)
         _unpack((await self._simulate(request, left_s))[0], directory)
 
     async def close(self) -> None:
@@ -118,7 +118,7 @@ class Attempts:
         reply, hung = await self._simulate(replace(request, protocol=planned.protocol), left_s)
         if planned.protocol:
             if reply.schedule:
-                _save(reply.schedule, directory.with_name(directory.name + SCHEDULE_SUFFIX))
+                files.write(directory.with_name(directory.name + SCHEDULE_SUFFIX), reply.schedule)
             return reply, hung
         failed = reply.summary.verdict in (Verdict.FAILED, Verdict.ERROR)
         if keep or (failed and planned.purpose is not Purpose.AUXILIARY):
@@ -127,7 +127,7 @@ class Attempts:
             _unpack(reply, directory)
             _save_scenario(planned.scenario, directory / "scenario.yaml")
         if RESULTS_FILE in reply.files:
-            await asyncio.to_thread(run_page.write_run, Recording(directory))
+            await asyncio.to_thread(run_page.write_run, Recording(directory, planned.scenario))
         return reply, hung
 
     async def _simulate(self, request: SimulationRequest, left_s: float) -> tuple[SimulationReply, bool]:
@@ -150,11 +150,15 @@ class Attempts:
         self, scenario: Scenario, directory: Path, limit_s: float, left_s: float
     ) -> tuple[RunResult, bool]:
         """Return the result of an `acked run`, and whether the run hung."""
-        _save_scenario(scenario, scenario_file_of(directory))
+        text = scenario_file.dump(scenario).encode()
+        files.write(scenario_file_of(directory), text)
+        environment = {SCENARIO_HASH: hashlib.sha256(text).hexdigest()}
         hosts = self._hosts if assembly.runs_on_hosts(scenario.backend) else ()
         argv = (*self._command(scenario_file_of(directory), files.claim(directory)), *hosts)
         job = workers.Job(
-            script=fork_server.Request(argv, preload=(scenario.system, scenario.backend)),
+            script=fork_server.Request(
+                argv, preload=(scenario.system, scenario.backend), environment=environment
+            ),
             stdout=directory.with_name(f"{directory.name}.stdout"),
             stderr=directory.with_name(f"{directory.name}.stderr"),
             limit_s=min(limit_s, left_s),
@@ -200,21 +204,12 @@ def recover_entry(planned: PlannedRun, directory: Path) -> JournalEntry | None:
     return None
 
 
-def _revise_reports(directory: Path, summary: RunSummary) -> None:
+def _revise_reports(run: Recording, summary: RunSummary) -> None:
     """Rewrite the saved reports of a run with the verdict and the first cause from `summary`."""
-    result = json_lines.read_record(directory / RESULTS_FILE, RunResult)
+    result = json_lines.read_record(run.directory / RESULTS_FILE, RunResult)
     causes = (summary.causes[0], *result.causes)
-    files.write_json(directory / RESULTS_FILE, replace(result, verdict=summary.verdict, causes=causes))
-    run_page.write_run(Recording(directory))
-
-
-def _limit_s(scenario: Scenario) -> float:
-    # A run may wait for recovery twice: before and after a manual promotion.
-    bounds_s = scenario.ready_s + scenario.time_limit_s + 2 * scenario.recovery_s
-    bounds_s += scenario.final_power_cut * (2 * scenario.recovery_s + CATCH_UP_S + GRACE_S)
-    bounds_s += sum(step.longest_wait_s for step in scenario.faults) + scenario.crash_points_s
-    phases = 5 + 2 * len(scenario.faults) + 4 * scenario.final_power_cut
-    return bounds_s + phases * assembly.patience_s(scenario) + CATCH_UP_S + GRACE_S
+    files.write_json(run.directory / RESULTS_FILE, replace(result, verdict=summary.verdict, causes=causes))
+    run_page.write_run(run)
 
 
 def _describe_hang(limit_s: float) -> str:
@@ -222,20 +217,13 @@ def _describe_hang(limit_s: float) -> str:
 
 
 def _save_scenario(scenario: Scenario, path: Path) -> None:
-    _save(scenario_file.dump(scenario).encode(), path)
-
-
-def _save(data: bytes, path: Path) -> None:
-    with files.explain_write_errors(path):
-        files.claim(path.parent).mkdir(exist_ok=True)
-    files.write(path, data)
+    files.write(path, scenario_file.dump(scenario).encode())
 
 
 def _unpack(reply: SimulationReply, directory: Path) -> None:
     for name, data in reply.files.items():
         if Path(name).is_absolute() or ".." in Path(name).parts:
             raise HarnessError(f"a worker sent the file {name}, which is outside the run's directory")
-        (directory / name).parent.mkdir(parents=True, exist_ok=True)
         files.write(directory / name, data)
 
 
@@ -273,7 +261,7 @@ def _result(
 
 def _recorded(directory: Path) -> tuple[RunResult | None, str]:
     try:
-        return msgspec.json.decode((directory / RESULTS_FILE).read_bytes(), type=RunResult), ""
+        return msgspec.json.decode(files.read(directory / RESULTS_FILE), type=RunResult), ""
     except FileNotFoundError:
         return None, "no results"
     except OSError as error:

@@ -51,7 +51,8 @@ def trial_directory(results: Path) -> Scratch:
     """Return a temporary directory in `results` or its nearest existing parent. Raises AckedError."""
     with files.explain_write_errors(results, ELSEWHERE):
         try:
-            place = next(filter(os.path.lexists, (results, *results.parents)), results).absolute()
+            place = next(filter(os.path.lexists, (results, *results.parents)), results)
+            place = files.resolve(place).absolute()
             with tempfile.TemporaryFile(dir=place) as file:
                 os.posix_fallocate(file.fileno(), 0, LEAST_FREE_BYTES)
             return Scratch(place)

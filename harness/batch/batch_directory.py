@@ -45,10 +45,8 @@ FAILED_SCENARIOS = "failed"
 def lock(root: Path) -> Iterator[bool]:
     """Try to lock a results directory with `flock`, and yield whether that succeeded."""
     with files.explain_write_errors(root, run_directory.ELSEWHERE):
-        files.claim(root).mkdir(parents=True, exist_ok=True)
-        flags = os.O_CREAT | os.O_RDWR | os.O_NOFOLLOW
-        descriptor = os.open(files.claim(root / ".nightly.lock"), flags, 0o644)
-    with os.fdopen(descriptor, "rb") as file:
+        file = files.open_to_append(root / ".nightly.lock", mode=0o644)
+    with file:
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
@@ -130,13 +128,10 @@ def save_record(directory: Path, record: BatchRecord) -> None:
 def add_run(directory: Path, run: JournalEntry) -> None:
     """Append a run to the journal. An incomplete last line, which a crash can leave, is dropped."""
     path = directory / JOURNAL
-    flags = os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW
-    with (
-        files.explain_write_errors(path),
-        os.fdopen(os.open(files.claim(path), flags, 0o666), "a+b") as journal,
-    ):
+    with files.explain_write_errors(path), files.open_to_append(path) as journal:
         if journal.tell() and os.pread(journal.fileno(), 1, journal.tell() - 1) != b"\n":
-            journal.truncate(path.read_bytes().rfind(b"\n") + 1)
+            journal.seek(0)
+            journal.truncate(journal.read().rfind(b"\n") + 1)
         journal.write(msgspec.json.encode(run) + b"\n")
         journal.flush()
         if run.summary.directory:  # skip fsync for runs that keep no files, which are cheap to repeat
@@ -160,8 +155,6 @@ def save_shortest(directory: Path, shortest: ShrunkScenario, scenario: str) -> N
         if old.size < shortest.size:
             files.write_json(path.with_suffix(".json"), replace(old, complete=shortest.complete))
             return
-    with files.explain_write_errors(path):
-        files.claim(path.parent).mkdir(exist_ok=True)
     files.write(path, scenario.encode())
     files.write_json(path.with_suffix(".json"), shortest)
 

@@ -306,6 +306,5 @@ def save(result: BatchResult) -> str | None:
     with files.explain_write_errors(directory):
         Manifest(directory).remove(directory / FAILED_SCENARIOS)  # a resumed batch may have fewer failures
         for path in sources:
-            files.claim(directory / FAILED_SCENARIOS).mkdir(exist_ok=True)
-            files.write(directory / FAILED_SCENARIOS / path.name, path.read_bytes())
+            files.write(directory / FAILED_SCENARIOS / path.name, files.read(path))
     return FAILED_SCENARIOS if sources else None

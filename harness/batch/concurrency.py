@@ -55,8 +55,12 @@ class Concurrency:
         if self.fixed or not running:
             return len(running) < (self.fixed or 1)
         self._update(percent := sum(map(_percent, running)))
-        used_mb = max(self._first.available_mb - self._latest.available_mb, _LEAST_RUN_MB * len(running))
-        available_mb = min(self._first.available_mb, self._first.limit_mb) - used_mb
+        measured_mb = max(0.0, self._latest.used_mb - self._first.used_mb)
+        if any(assembly.is_deployment(scenario.system) for scenario in running):
+            # A deployment's containers have control groups of their own.
+            measured_mb = max(measured_mb, self._first.available_mb - self._latest.available_mb)
+        used_mb = max(measured_mb, _LEAST_RUN_MB * len(running))
+        available_mb = self._latest.available_mb - (used_mb - measured_mb)
         if available_mb < _LEAST_FREE_MB + 2 * used_mb / len(running):
             return False
         further = self._further_starts > 0 and any(map(_is_real, running))

@@ -21,7 +21,7 @@ import runpy
 import signal
 import socket
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 import msgspec
 from msgspec import Struct
@@ -38,6 +38,8 @@ class Request(Struct, frozen=True):
 
     argv: tuple[str, ...]
     preload: tuple[str, ...] = ()
+    environment: Mapping[str, str] = {}
+    """Additional environment variables of the script."""
 
 
 def serve() -> Sequence[str]:
@@ -62,6 +64,7 @@ def serve() -> Sequence[str]:
                 while os.waitpid(-1, os.WNOHANG)[0]:
                     pass
     _start_script(*descriptors)
+    os.environ.update(request.environment)
     return request.argv
 
 

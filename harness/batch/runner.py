@@ -25,9 +25,11 @@ from harness.batch.retries import Retries, was_starved
 from harness.batch.suite import Budget, PlannedRun, Purpose, RecordingPolicy, Suite
 from harness.errors import AckedError
 from harness.files import remove_abandoned
+from harness.history.record.recording import why_refused
 from harness.history.record.run_directory import TEST_CASES
 from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
+from harness.scenario.trust import Trust
 
 SAVE_EVERY_S = 5.0
 """The interval at which the progress of a batch is saved."""
@@ -139,6 +141,8 @@ class Runner:
         """Return the next run to execute. Skip runs that have finished, and pass their results to the suite."""
         left_s, record = self._budget.left_s, self._record
         while (planned := self._suite.next(left_s, busy)) is not None:
+            if record.starts > 1:
+                self._name_refused_records(planned)
             if entry := self._journal.replay(planned):
                 self._suite.take(planned, entry)
                 self._add_findings(planned, entry)
@@ -147,6 +151,15 @@ class Runner:
             else:
                 break
         return planned
+
+    def _name_refused_records(self, planned: PlannedRun) -> None:
+        """Name the recordings of a run that `Recording` will refuse to load, because they differ from the plan."""
+        for directory in retention.attempt_directories(self._directory, planned.name):
+            if not directory.is_dir():
+                continue
+            trust = Trust([planned.scenario, assembly.for_retry(planned.scenario)])
+            if reason := why_refused(directory, trust):
+                self._watcher.note(f"Skipping the record {reason}")
 
     async def _run(self, planned: PlannedRun) -> None:
         retention.discard_attempts(self._directory, planned.name)  # a killed batch may have left files

@@ -14,6 +14,7 @@ from typing import Any, Protocol, TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from harness import files
 from harness.api.injection import Injection
 from harness.api.planning import BUG
 from harness.history.record import run_state
@@ -255,7 +256,7 @@ def _without_waits(
 
 def _read_calls(path: Path, started_ns: int, clients: int) -> Iterator[dict[str, Any]]:
     decode = msgspec.json.Decoder(Line).decode
-    with path.open("rb") as file:
+    with files.open_to_read(path) as file:
         for call in (decode(line) for line in file if b'"call":' in line):
             if call.call_ns is not None and call.process is not None and call.process >= 0:
                 at = round((call.call_ns - started_ns) / 1e9, 6)

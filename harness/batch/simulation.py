@@ -8,7 +8,6 @@ import faulthandler
 import gc
 import hashlib
 import os
-import shutil
 import sys
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -17,6 +16,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from harness import files
 from harness.api.checker import ExplanationStep
 from harness.api.protocol import ProtocolSearch
 from harness.errors import HarnessError
@@ -64,7 +64,7 @@ def simulate(request: SimulationRequest) -> SimulationReply:
                 return _search_protocol(request.scenario, request.protocol)
             reply = _simulate(request.scenario, directory)
             if request.twice:
-                shutil.rmtree(directory)
+                files.remove_tree(directory)
                 if (again := _simulate(request.scenario, directory).digest) != reply.digest:
                     raise HarnessError(
                         f"the same seed gave two different simulations: {reply.digest} and {again}"
@@ -73,7 +73,7 @@ def simulate(request: SimulationRequest) -> SimulationReply:
             failed = unchecked_result(request.scenario, error=f"{type(error).__name__}: {error}")
             reply = SimulationReply(summary=summarize(failed, directory=None))
         paths = (path for path in directory.rglob("*") if request.with_files and path.is_file())
-        return replace(reply, files={str(path.relative_to(directory)): path.read_bytes() for path in paths})
+        return replace(reply, files={str(path.relative_to(directory)): files.read(path) for path in paths})
 
 
 def simulate_or_exit(request: SimulationRequest) -> SimulationReply:
@@ -110,8 +110,7 @@ def digest(directory: Path) -> str:
         paths += sorted((directory / name).rglob("*"))
     total = hashlib.sha256()
     for path in filter(Path.is_file, paths):
-        with path.open("rb") as file:
-            total.update(bytes(path.relative_to(directory)) + hashlib.file_digest(file, "sha256").digest())
+        total.update(bytes(path.relative_to(directory)) + hashlib.sha256(files.read(path)).digest())
     return total.hexdigest()[:16]
 
 
@@ -126,7 +125,7 @@ def serve() -> None:
 
 
 def _simulate(scenario: Scenario, directory: Path) -> SimulationReply:
-    directory.mkdir()
+    files.make_directory(directory, exist_ok=False)
     summary = summarize(lifecycle.perform(Recording(directory, scenario)), directory=None)
     return SimulationReply(summary=summary, digest=digest(directory))
 

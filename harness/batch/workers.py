@@ -76,7 +76,7 @@ class LocalWorkers:
 
     async def _start(self) -> asyncio.subprocess.Process:
         pipe = asyncio.subprocess.PIPE
-        with self._errors.open("ab") as errors:
+        with files.open_to_append(self._errors) as errors:
             argv = interpreter.command("-m", simulation.__name__)
             return await start(argv, stdin=pipe, stdout=pipe, stderr=errors)
 
@@ -193,9 +193,8 @@ class Jobs:
         """Return the pid of the job's process. Start a server first, if none is running."""
         async with self._starting:
             with theirs, contextlib.ExitStack() as stack, files.explain_write_errors(job.stdout):
-                out, err = (
-                    stack.enter_context(files.claim(path).open("wb")) for path in (job.stdout, job.stderr)
-                )
+                out = stack.enter_context(files.create(job.stdout))
+                err = stack.enter_context(files.create(job.stderr))
                 if not (self._server and self._requests and _is_running(self._server)):
                     await self.close()
                     self._requests, stdin = socket.socketpair(type=socket.SOCK_SEQPACKET)
@@ -252,7 +251,7 @@ def require_setpriv() -> str:
 def last_lines(path: Path) -> str:
     """Return the last lines of a child's output, joined into one line."""
     try:
-        text = path.read_text(errors="replace")
+        text = files.read(path).decode(errors="replace")
     except OSError:
         return ""
     return " | ".join(line.strip() for line in text.splitlines()[-5:] if line.strip())

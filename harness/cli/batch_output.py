@@ -30,6 +30,7 @@ from harness.report.run_page import REPORT_FILE
 from harness.scenario.assembly import is_simulator
 from harness.scenario.builtin.fault_scenarios import WITHOUT_FAULTS
 from harness.scenario.builtin.probe import PROBE
+from harness.scenario.scenario import Scenario
 from harness.text import duration, plural
 from harness.verdict import Verdict
 
@@ -52,8 +53,12 @@ def show(
     verbose: bool,
     hosts: Sequence[str] = (),
     links: Iterable[str] = (),
+    planned: Sequence[Scenario] = (),
 ) -> None:
-    """Print a result. `hosts` has the options that select the user's hosts. `links` precede the report's path."""
+    """Print a result. `hosts` has the options that select the user's hosts. `links` precede the report's path.
+
+    A recorded run is shown only if its values are harmless, or equal those of the scenarios `planned`.
+    """
     directory = short_path(result.directory)
     if verbose or not _is_long_pass(result):
         _show_table(tables.losses(result.test_cases), display)
@@ -65,7 +70,10 @@ def show(
         display.say(Colored(verdict.upper(), verdict), f": {title}")
         for label, text in (field for field in fields if field[1]):
             (display.say if label in _UNWRAPPED else display.paragraph)(f"  {label:<7} ", text)
-    for section in (*(_charts(result, display.width) if verbose else ()), *batch_text.fix(result, directory)):
+    for section in (
+        *(_charts(result, display.width, planned) if verbose else ()),
+        *batch_text.fix(result, directory),
+    ):
         for line in ("", section.title, *(f"  {line}" for line in section.lines)):
             display.say(line)
     for section in _qualifications(result, verbose=verbose):
@@ -263,13 +271,13 @@ def _details(result: BatchResult) -> Iterator[Section]:
     yield Section("Summary", (result.headline, result.about))
 
 
-def _charts(result: BatchResult, width: int) -> Iterator[Section]:
+def _charts(result: BatchResult, width: int, planned: Sequence[Scenario]) -> Iterator[Section]:
     """Yield a sequence chart for each counterexample that is short enough to list its operations."""
     for finding in result.findings:
         if (shortest := finding.shortest) and shortest.run and shortest.operations is not None:
             try:
-                run = steps.open_run(Path(result.directory, shortest.run), trust=False)
-                chart = sequence.format_chart(sequence.chart_of(run.directory), width - 2)
+                run = steps.open_run(Path(result.directory, shortest.run), trust=False, planned=planned)
+                chart = sequence.format_chart(sequence.chart_of(run), width - 2)
             except AckedError as error:
                 chart = f"The chart cannot be shown: {error}"
             yield Section(f"The shortest run with {finding.key}", tuple(chart.splitlines()))

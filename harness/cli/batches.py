@@ -93,7 +93,9 @@ def execute(suite: Suite, chosen: BatchOptions, defaults: SuiteDefaults) -> int:
     if resumed:
         directory, record = resumed
     else:
-        directory = steps.new_directory(chosen.results, defaults.name, defaults.seed, exactly=exactly)
+        directory = steps.new_directory(
+            chosen.results, defaults.name, defaults.seed, exactly=exactly and files.resolve(exactly)
+        )
     batch_directory.save_record(directory, replace(record, finished=False))
     pruner = None
     if chosen.max_size is not None:
@@ -105,7 +107,7 @@ def execute(suite: Suite, chosen: BatchOptions, defaults: SuiteDefaults) -> int:
         directory, record, total=defaults.runs, verbose=chosen.verbose, matrix=defaults.matrix
     )
     result = save(suite.conclude(work(suite, progress, settings, chosen, remote)))
-    show(result, chosen)
+    show(result, chosen, suite.scenarios)
     return exit_code_of(result, chosen)
 
 
@@ -252,14 +254,18 @@ def with_failure(result: BatchResult, failure: str) -> BatchResult:
     return replace(result, verdict=verdict, gaps=(*result.gaps, failure), damaged=True)
 
 
-def show(result: BatchResult, chosen: BatchOptions, links: Sequence[str] = ()) -> None:
-    """Print the result. `links` are lines that name further reports."""
+def show(
+    result: BatchResult, chosen: BatchOptions, planned: Sequence[Scenario], links: Sequence[str] = ()
+) -> None:
+    """Print the result of the scenarios `planned`. `links` are lines that name further reports."""
     if result.interrupted:
         same = result.command == NIGHTLY or chosen.resume
         resume = [*steps.command_words(), *(() if same else ("--resume", result.directory))]
         links = (f"The command was interrupted; to resume: {shlex.join(Mask().record(resume))}", *links)
     display = Display(stderr=chosen.as_json)
-    batch_output.show(result, display, verbose=chosen.verbose, hosts=chosen.host_arguments, links=links)
+    batch_output.show(
+        result, display, verbose=chosen.verbose, hosts=chosen.host_arguments, links=links, planned=planned
+    )
     if chosen.as_json:
         print_json(result)
 
@@ -295,4 +301,4 @@ def remove_reports(directory: Path) -> None:
     """Delete a resumed batch's old reports, which would look current if this process were killed."""
     with files.explain_write_errors(directory):
         for name in (BATCH_FILE, REPORT_FILE, junit.FILE, markdown.FILE):
-            (directory / name).unlink(missing_ok=True)
+            files.remove(directory / name)

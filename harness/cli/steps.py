@@ -27,6 +27,8 @@ from harness.report import summary_text, tables
 from harness.run import signals
 from harness.run.interrupts import Interrupts
 from harness.scenario import assembly
+from harness.scenario.scenario import Scenario
+from harness.scenario.trust import Trust
 from harness.text import duration
 from harness.verdict import Verdict, exit_code
 
@@ -37,13 +39,17 @@ _VERBATIM = re.compile(
 
 
 def new_directory(results: Path, name: str, seed: int, *, exactly: Path | None = None) -> Path:
-    """Create a directory below `results`, or at `exactly`, and record the command line in its `run.json`."""
+    """Create a directory below `results`, or at `exactly`, and record the command line in its `run.json`.
+
+    `results` may be a symbolic link. `exactly` must not contain one, so resolve it first if the user named it.
+    """
     now = datetime.now(UTC)
-    directory = (
-        run_directory.create_exactly(exactly) if exactly else run_directory.create(results, name, seed, now)
-    )
+    if exactly:
+        directory = run_directory.create_exactly(exactly)
+    else:
+        directory = run_directory.create(files.resolve(results), name, seed, now)
     record_start(directory, seed, now)
-    return directory.resolve()
+    return directory.absolute()
 
 
 def command_words() -> list[str]:
@@ -78,10 +84,13 @@ def provision(needs: Iterable[tuple[str, int]]) -> None:
             provisioned[name] = nodes, machines
 
 
-def open_run(path: Path, *, trust: bool) -> Recording:
-    """Open a recorded run. Unless `trust` is true, raise UsageError if checking it would execute custom code."""
-    run = Recording(run_directory.find(path))
-    if not trust and (run.directory / run_directory.SCENARIO_FILE).is_file():
+def open_run(path: Path, *, trust: bool, planned: Iterable[Scenario] = ()) -> Recording:
+    """Open a recorded run. Unless `trust` is true, raise UsageError if using it could execute custom code.
+
+    The values of the scenarios `planned` are always trusted.
+    """
+    run = Recording(run_directory.find(path), trust=None if trust else Trust(planned))
+    if (run.directory / run_directory.SCENARIO_FILE).is_file():
         run.refuse_code()
     return run
 

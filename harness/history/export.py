@@ -15,7 +15,7 @@ Keys follow the convention of `jepsen.independent`. Any other operation is expor
 import re
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, BinaryIO
 
 import msgspec
 
@@ -35,12 +35,14 @@ FORMATS: Mapping[str, Callable[[Mapping[str, Any]], bytes]] = {
 }
 
 
-def export(history: History, path: Path, target: str) -> None:
-    """Write a history in one of the `FORMATS`.
+def export(
+    history: History, path: Path, target: str, open_file: Callable[[Path], BinaryIO] = files.create
+) -> None:
+    """Write a history in one of the `FORMATS`. `open_file` opens `path` for writing.
 
     Raises DirectoryError if the disk is full, and UsageError if the file cannot be written for another reason.
     """
-    with files.explain_write_errors(path), path.open("wb") as file:
+    with files.explain_write_errors(path), open_file(path) as file:
         file.writelines(FORMATS[target](fields) + b"\n" for fields in _jepsen_maps(history))
 
 

@@ -9,6 +9,7 @@ from typing import TypeVar
 import msgspec
 from msgspec import Struct
 
+from harness import files
 from harness.errors import DamagedError
 
 T = TypeVar("T", bound=Struct)
@@ -20,9 +21,7 @@ DAMAGE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 def read_record(path: Path, kind: type[T]) -> T:
     """Return the record in a JSON file. Raises DamagedError if the file is missing or damaged."""
     try:
-        if path.is_fifo() or path.is_char_device():  # the read might never end
-            raise DamagedError(f"{path}: cannot be read: not a regular file")
-        return msgspec.json.decode(path.read_bytes(), type=kind)
+        return msgspec.json.decode(files.read(path), type=kind)
     except OSError as error:
         raise DamagedError(f"{path}: cannot be read: {error.strerror or error}") from error
     except DAMAGE as error:
@@ -39,7 +38,7 @@ def read(
     """
     decode = msgspec.json.Decoder(kind).decode
     try:
-        with path.open("rb") as file:
+        with files.open_to_read(path) as file:
             for number, line in enumerate(file, 1):
                 try:
                     if line.endswith(b"\n"):
@@ -55,7 +54,7 @@ def read(
 
 def is_torn(path: Path) -> bool:
     """Return whether a file ends with an incomplete line, which `read` skips. False if the file is unreadable."""
-    with contextlib.suppress(OSError), path.open("rb") as file:
+    with contextlib.suppress(OSError), files.open_to_read(path) as file:
         file.seek(-1, os.SEEK_END)
         return file.read() != b"\n"
     return False

@@ -99,8 +99,7 @@ class Spool:
     def open(self, path: Path) -> LineFile:
         """Create a file. Raises DirectoryError on failure."""
         try:
-            files.claim(path).parent.mkdir(parents=True, exist_ok=True)
-            return self.adopt(path, path.open("wb", buffering=0))
+            return self.adopt(path, files.create(path, buffering=0))
         except OSError as error:
             raise DirectoryError(f"{path}: {error.strerror or error}") from error
 

@@ -61,6 +61,7 @@ def open_nightly_run(
         allow_skipped=plan.allow_skipped,
     )
     with files.explain_write_errors(root):
+        run_directory.remove_leftovers(root)
         directory = root / (name or _unfinished(root, record) or _new_name(root, now))
         if old := _make_room(directory):
             record = batch_directory.resume_record(directory, old, record, "choose another --name")
@@ -99,7 +100,7 @@ def remove_if_old(directory: Path, plan: NightlyPlan, now: datetime) -> None:
             if path.name != TEST_CASES or not any(path.glob("*")):
                 manifest.remove(path)
         if not any(directory.iterdir()):
-            directory.rmdir()
+            files.remove(directory)
 
 
 def _make_room(directory: Path) -> BatchRecord | None:
@@ -111,7 +112,8 @@ def _make_room(directory: Path) -> BatchRecord | None:
         raise UsageError(
             f"{directory}: not the directory of a nightly run, or damaged; choose another --name"
         )
-    files.claim(directory).mkdir(exist_ok=True)
+    files.make_directory(directory)
+    run_directory.refuse_special_files(directory)
     return record
 
 

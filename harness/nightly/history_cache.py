@@ -22,6 +22,7 @@ from harness import files
 from harness.batch import batch_directory
 from harness.batch.retention import KeptRun, Pruner
 from harness.errors import AckedError
+from harness.history.record.run_directory import TEST_CASES
 from harness.nightly import directories, history_page
 from harness.nightly.history import NightlyHistory, history_of
 from harness.nightly.history_page import NightlyRunColumn
@@ -53,7 +54,7 @@ def recall_and_prune(
         entry = cached.get(stamp) or _read(directory, plan, earlier)
         earlier = earlier.then(entry.history)
         directories.remove_if_old(directory, plan, now)
-        remaining = tuple(run for run in entry.kept if (root / run.directory).is_dir())
+        remaining = tuple(run for run in entry.kept if _is_run_of(directory, root / run.directory))
         entries[stamp] = replace(entry, kept=remaining)
     pruner = Pruner(root, plan.keep, plan.known, (run for each in entries.values() for run in each.kept))
     if plan.made((nightly_run := batch_directory.read(current)).record):
@@ -77,11 +78,15 @@ def recall_all(root: Path, plan: NightlyPlan) -> Iterator[tuple[Path, NightlyHis
         earlier = earlier.then(history)
 
 
+def _is_run_of(nightly_run: Path, run: Path) -> bool:
+    """Return whether `run` is the directory of one of the nightly run's runs. A forged cache may name any path."""
+    return run.parent == nightly_run / TEST_CASES and run.name != ".." and run.is_dir()
+
+
 def _load(path: Path) -> dict[str, _Entry]:
     """Return the cached entries. The file is compressed because zlib's checksum detects corruption."""
     with contextlib.suppress(OSError, zlib.error, msgspec.DecodeError):
-        if path.is_file():
-            return msgspec.msgpack.decode(zlib.decompress(path.read_bytes()), type=dict[str, _Entry])
+        return msgspec.msgpack.decode(zlib.decompress(files.read(path)), type=dict[str, _Entry])
     return {}
 
 

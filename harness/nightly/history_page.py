@@ -94,7 +94,7 @@ def refuse_foreign_page(root: Path) -> None:
     if not os.path.lexists(path):
         return
     if path.is_file() and not path.is_symlink():
-        with files.explain_write_errors(path), path.open("rb") as file:
+        with files.explain_write_errors(path), files.open_to_read(path) as file:
             if _SIGNATURE in file.read(1024):
                 return
     raise UsageError(f"{path}: Acked did not write this file. Move it, or choose another --results.")

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from harness import plugins, text
 from harness.api.contract import Mode
 from harness.api.system import System
-from harness.batch import availability, known_findings
+from harness.batch import availability, known_findings, time_limits
 from harness.batch.known_findings import KnownFinding
 from harness.batch.records import BatchRecord, NightlyTestCase
 from harness.batch.retention import KeepPolicy
@@ -78,7 +78,7 @@ class PlannedTestCase(Struct, frozen=True, kw_only=True):
     @property
     def least_s(self) -> float:
         """The minimum real time that a run takes."""
-        return 1.0 if assembly.is_simulator(self.scenario.backend) else self.scenario.time_limit_s
+        return time_limits.least_s(self.scenario)
 
 
 class NightlyKeepPolicy(KeepPolicy, frozen=True, kw_only=True):
@@ -119,12 +119,9 @@ class NightlyPlan(Struct, frozen=True, kw_only=True):
             test_cases.append(replace(case, fuzz_target=fitted))
         return replace(self, test_cases=tuple(test_cases))
 
-    def limit_s(self, test_case: PlannedTestCase) -> float:
+    def limit_s(self, scenario: Scenario) -> float:
         """Return the time after which a run counts as hung."""
-        waits_s = sum(step.longest_wait_s for step in test_case.scenario.faults)
-        if test_case.fuzz_target or test_case.scenario.final_power_cut:
-            waits_s += test_case.scenario.recovery_s
-        return self.run_limit_s or test_case.least_s + waits_s + max(30.0, self.budget_s / 4)
+        return self.run_limit_s or time_limits.limit_s(scenario, budget_s=self.budget_s)
 
 
 def _with_unit(parse: Callable[[str], int], least: int = 0) -> Reader[int]:

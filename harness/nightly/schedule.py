@@ -147,15 +147,16 @@ class NightlySuite:
 
     def _planned(self, test_case: PlannedTestCase, seed: int, *, due: bool) -> PlannedRun:
         keep = test_case.fuzz_target is None or seed in self._accounts[test_case.name].due
+        scenario = test_case.scenario_of(seed)
         return PlannedRun(
             name=f"{test_case.name}-s{seed}",
             test_case=test_case.name,
-            scenario=test_case.scenario_of(seed),
+            scenario=scenario,
             purpose=Purpose.TEST if test_case.fuzz_target is None else Purpose.FUZZING,
             recording=RecordingPolicy.KEEP if keep else RecordingPolicy.DISCARD,
             subject=None if test_case.expects_violation else test_case.test_case.system,
             due=due,
-            limit_s=self._plan.limit_s(test_case),
+            limit_s=self._plan.limit_s(scenario),
             commit=test_case.commit,
             expects_violation=test_case.expects_violation,
             known_bad_for=test_case.known_bad_for,

@@ -13,7 +13,6 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import reduce
 from itertools import groupby
 from operator import and_, attrgetter
-from pathlib import Path
 from typing import Any, Final, TypeGuard, TypeVar
 
 from msgspec import Struct
@@ -364,9 +363,8 @@ _NARROWEST = 14
 _TIME = 11
 
 
-def chart_of(directory: Path) -> Chart:
+def chart_of(recording: Recording) -> Chart:
     """Check a recorded run again, and return its chart."""
-    recording = Recording(directory)
     return build_chart(recording, run_analysis.analyze(recording).causes)
 
 

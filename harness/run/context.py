@@ -237,8 +237,9 @@ class RunContext:
     def save_traceback(self, error: BaseException) -> None:
         """Append a traceback to the error file of the run."""
         try:
-            with files.claim(self.directory / ERROR_FILE).open("a") as file:
-                file.write(self.mask.text("".join(traceback.format_exception(error))))
+            with files.open_to_append(self.directory / ERROR_FILE) as file:
+                text = self.mask.text("".join(traceback.format_exception(error)))
+                file.write(text.encode(errors="backslashreplace"))
         except OSError as failure:
             self.warn(f"{ERROR_FILE}: {failure.strerror or failure}")
 

@@ -250,9 +250,7 @@ async def _fetch_logs(run: RunContext, machine: Machine) -> None:
         except NodeError as error:
             run.warn(f"{path} of {machine.name} was not fetched: {error}")
             missing = copy.with_name(f"{copy.name}.missing")
-            with files.explain_write_errors(missing):
-                files.claim(missing).parent.mkdir(parents=True, exist_ok=True)
-                missing.write_text(f"{LOG_CUT}: {error}\n", encoding="utf-8")
+            files.write(missing, f"{LOG_CUT}: {error}\n".encode())
 
 
 async def disconnect(system: System) -> None:

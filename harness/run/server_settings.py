@@ -18,7 +18,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from harness import interpreter, masking, plugins
+from harness import files, interpreter, masking, plugins
 from harness.api import (
     Backend,
     ClusterConfig,
@@ -68,7 +68,7 @@ def ask(scenario: Scenario, hosts: Hosts | None, directory: Path) -> Configurati
         return replace(scenario.config, answers=reply.answers)
     if reply.kind in _ERRORS:
         raise _ERRORS[reply.kind](mask.text(". ".join((reply.error, *reply.notes))))
-    logs = (path.read_text(errors="replace") for path in sorted(directory.glob(f"{LOGS}/*/*.log")))
+    logs = (files.read(path).decode(errors="replace") for path in sorted(directory.glob(f"{LOGS}/*/*.log")))
     pattern = plugins.load(ConfigurableSystem, scenario.system).refusal
     if refusal := describe_refusal(scenario.config, pattern, "\n".join((*logs, reply.error))):
         raise UsageError(mask.text(". ".join((refusal.rstrip("."), *reply.notes))))

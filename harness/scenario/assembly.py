@@ -117,12 +117,6 @@ def protocol_simulator(system: str) -> ProtocolSimulator | None:
     return plugins.load(System, system).protocol_simulator()
 
 
-def has_unsafe_settings(scenario: Scenario) -> bool:
-    """Return whether the scenario's settings could execute code, as PostgreSQL's `archive_command` does."""
-    unsafe = plugins.load_installed(System, scenario.system).unsafe_settings
-    return unsafe is None or any(name in scenario.settings for name in unsafe)
-
-
 def patience_s(scenario: Scenario) -> float:
     """Return the extra time that a slow backend gets for each phase of a run."""
     return plugins.make(Backend, scenario.backend).patience_s

@@ -13,7 +13,7 @@ from harness.api.contract import Guarantee, Mode
 from harness.api.machine import LOG_LIMIT_MB
 from harness.api.runbook import POWER_CUT
 from harness.api.system import SystemConfig
-from harness.plugins import is_yaml
+from harness.plugins import is_file
 
 DEFAULT_SYSTEM = "reference"
 DEFAULT_BACKEND = "local"
@@ -206,15 +206,12 @@ class CheckerSpec(Struct, frozen=True, kw_only=True):
     options: Mapping[str, Any] = {}
 
 
-def files_named(scenario: "Scenario") -> tuple[str, ...]:
-    """Return everything that the scenario may execute: plugin files, paths in settings, and commands of faults."""
+def plugin_files(scenario: "Scenario") -> tuple[str, ...]:
+    """Return the names of the scenario's plugins that are files."""
     faults = (name for step in scenario.faults for name in (step.fault, step.otherwise or ""))
     checkers = (asked.name for asked in scenario.checkers)
     names = (scenario.backend, scenario.system, scenario.workload, *faults, *checkers)
-    paths = (str(value) for value in scenario.settings.values() if "/" in str(value))
-    commands = (str(step.options["command"]) for step in scenario.faults if "command" in step.options)
-    files = (name for name in names if ".py" in name or is_yaml(name))
-    return tuple(dict.fromkeys((*files, *paths, *commands)))
+    return tuple(filter(is_file, names))
 
 
 def node_names(count: int) -> tuple[str, ...]:

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from harness.analysis import log_patterns
 from harness.api import ConfigurableSystem, Configuration, Failover, Fix, Risk
 from harness.batch.suite import Purpose
 from harness.history.record.batch_result import ConfigAnswer, Explanation, LossCause, LossesByMode, Snippet
@@ -247,8 +248,7 @@ def _trial(before: RunSummary, after: RunSummary) -> str:
 def _log_lines(run: Path) -> Iterator[str]:
     for path in sorted(run.glob(f"{LOGS}/*/*")):
         if path.is_file():
-            with path.open(errors="replace") as log:
-                yield from (f"{path.parent.name}: {line.strip()}" for line in log)
+            yield from (f"{path.parent.name}: {line.strip()}" for line in log_patterns.read_lines(path))
 
 
 _WIDTH = 76

@@ -13,13 +13,13 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iter
 from contextlib import ExitStack, asynccontextmanager, contextmanager, nullcontext
 from functools import partial
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import Any
 
 from harness.api.capabilities import Activity
 from harness.api.injection import Stall
 from harness.api.machine import ClusterConfig, CommandResult, OnLine
 from harness.errors import DirectoryError, NodeError
-from harness.files import claim
+from harness.files import create, make_directory, remove
 from harness.randomness import Draws, derive
 from harness.tasks import run_to_completion, together
 from nodes.agent.linux import files
@@ -267,8 +267,8 @@ async def download(files: MachineFiles, remote: str, local: Path, *, limit_mb: i
     async def copy(entry: Mapping[str, Any], target: Path) -> None:
         nonlocal remaining
         with ExitStack() as undo:
-            undo.callback(target.unlink, missing_ok=True)
-            with _create(target) as file:
+            undo.callback(remove, target)
+            with create(target, mode=0o600) as file:
                 previous = None
                 while chunk := await files.read(remote, entry["path"], file.tell()):
                     inode, data = chunk
@@ -294,16 +294,10 @@ async def download(files: MachineFiles, remote: str, local: Path, *, limit_mb: i
             target = local.joinpath(*entry["path"])
             try:
                 if stat.S_ISDIR(entry["mode"]):
-                    claim(target).mkdir(parents=True, exist_ok=True)
+                    make_directory(target)
                 elif stat.S_ISREG(entry["mode"]):
                     await copy(entry, target)
             except OSError as error:
                 raise DirectoryError(f"{target}: cannot be written: {error.strerror or error}") from error
 
     await together(work() for _ in range(_FILES_AT_ONCE))
-
-
-def _create(path: Path) -> BinaryIO:
-    claim(path).parent.mkdir(parents=True, exist_ok=True)
-    path.unlink(missing_ok=True)
-    return open(path, "xb", opener=partial(os.open, mode=0o600))

@@ -174,8 +174,8 @@ def open_log(
 ) -> tuple[LogStream, LogStream]:
     """Open a log for appending, and return the streams for standard output and error; raises DirectoryError."""
     try:
-        files.claim(path).parent.mkdir(parents=True, exist_ok=True)
-        fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o644)
+        with files.open_to_append(path, mode=0o644) as file:
+            fd = os.dup(file.fileno())
     except OSError as error:
         raise DirectoryError(f"cannot open a log: {error}") from error
     if os.fstat(fd).st_size > 0:
@@ -252,7 +252,7 @@ class ProcessTable:
     def __init__(self, machine: str, config: ClusterConfig) -> None:
         self.machine = machine
         self._config = config
-        self._directory = config.directory.resolve()
+        self._directory = config.directory.absolute()
         self._processes: list[ProcessHandle] = []
 
     def add(self, name: str, supervisor: Supervisor, on_line: OnLine | None) -> ProcessHandle:

@@ -15,7 +15,9 @@ import zipfile
 from collections.abc import Collection
 from pathlib import Path, PurePosixPath
 
-from harness import files, interpreter
+import msgspec
+
+from harness import interpreter
 from harness.errors import DirectoryError, MissingError, UsageError
 from harness.installation import pip_command
 from nodes.systems import releases
@@ -79,7 +81,7 @@ def _store(source: ServerSource, version: str, pins: Collection[str], directory:
             for path in staged.rglob("*"):
                 if not path.is_symlink():
                     path.chmod(releases.public_mode(path.stat().st_mode))
-            files.write_json(staged / releases.RECORD, release)
+            (staged / releases.RECORD).write_bytes(msgspec.json.format(msgspec.json.encode(release)) + b"\n")
             try:
                 staged.rename(directory)
             except OSError:

@@ -185,7 +185,7 @@ _RESERVED = (
 
 class _Options(ReleaseOptions, frozen=True):
     sync_interval: Annotated[
-        str, Meta(description="how often a server flushes: a time such as 10s, or always")
+        str, api.HARMLESS, Meta(description="how often a server flushes: a time such as 10s, or always")
     ] = ""
     batch_reads: Annotated[
         bool, Meta(description="read in batches during the run, which can deadlock NATS 2.12.1")

@@ -176,6 +176,7 @@ class _OtherOptions(api.PortOptions, frozen=True):
     isolation: api.IsolationLevel = "serializable"
     sync_set: Annotated[
         Sequence[str],
+        api.HARMLESS,
         Meta(
             description="the nodes that must have each write (default: all in sync, the first two in hybrid)"
         ),
@@ -189,7 +190,7 @@ class _OtherOptions(api.PortOptions, frozen=True):
         str | None,
         Meta(description="a directory that contains a modified copy of nodes/reference, to be run instead"),
     ] = None
-    bug: Annotated[str, Meta(description="the name of a planted bug")] | None = None
+    bug: Annotated[str, api.HARMLESS, Meta(description="the name of a planted bug")] | None = None
 
 
 _Options: Any = msgspec.defstruct(
@@ -216,7 +217,6 @@ class ReferenceSystem(api.System):
         api.KnownBadConfiguration("primary-destroyed", Mode.ASYNC),
         api.KnownBadConfiguration("primary-isolated", Mode.ASYNC),
     )
-    unsafe_settings = ("code",)
     crash_settings: Mapping[str, Any] = {"segment_kb": 16}
     snapshot_settings: Mapping[str, Any] = {"snapshot_kb": 4, "retain_kb": 0, "segment_kb": 16}
     probe_settings: Mapping[str, Any] = {"timeout_ms": 10_000}

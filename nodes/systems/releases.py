@@ -24,6 +24,7 @@ from msgspec import Meta, Struct, field
 from harness import host
 from harness.api import System, sharing
 from harness.api.machine import Check, Cluster, Machine, OwnFiles
+from harness.api.options import HARMLESS
 from harness.api.servers import ServerOptions, output_of
 from harness.api.system import ServerOrigin
 from harness.errors import AckedError, DirectoryError, MissingError, NodeError, SettingError
@@ -64,10 +65,11 @@ class Release(Struct, frozen=True, kw_only=True):
 class ReleaseOptions(ServerOptions, frozen=True):
     """The settings of a server whose build the user may choose. `Build` checks them."""
 
-    version: Annotated[Any, Meta(description="an installed release, in quotes")] = None
+    version: Annotated[Any, HARMLESS, Meta(description="an installed release, in quotes")] = None
     build: Annotated[Any, Meta(description="the directory of your own build")] = None
     upgrade_to: Annotated[
         Any,
+        HARMLESS,
         Meta(description="an installed release that nodes upgrade to when they are stopped and restarted"),
     ] = None
 
@@ -92,7 +94,7 @@ class Build:
                 raise SettingError(name, f'{name} must be a release in quotes, such as "16.4", not {value!r}')
         if version is not None and version == self.upgrade_to:
             raise SettingError("upgrade_to", f"the nodes already start with version {version}")
-        # Without a slash, Acked would not recognize the value as a path, and a replay would not require --trust.
+        # Without a slash, Acked would not recognize the value as a path, and would miss changes to the build.
         if directory is not None and not (isinstance(directory, str) and "/" in directory):
             raise SettingError(
                 "build", f"build must be a path with a slash, such as ./out, not {directory!r}"

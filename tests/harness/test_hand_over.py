@@ -20,7 +20,6 @@ def _under_sudo(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("SUDO_UID", str(USER))
     monkeypatch.setenv("SUDO_GID", str(USER))
-    monkeypatch.setattr(files, "_created", set())
     monkeypatch.setattr(files, "_recording", set())
 
 
@@ -29,7 +28,8 @@ def owned_by(uid: int) -> set[str]:
 
 
 def begin_results() -> Path:
-    files.claim(directory := Path("runs/new")).mkdir(parents=True)
+    directory = Path("runs/new")
+    files.make_directory(directory)
     files.begin(directory)
     return directory
 
@@ -47,9 +47,8 @@ def test_everything_that_the_commands_create_belongs_to_the_user() -> None:
 def test_modes_are_kept_and_other_files_are_left_alone() -> None:
     Path("runs").mkdir()
     directory = begin_results()
-    files.claim(directory / "private").touch(0o600)
+    files.create(directory / "private", mode=0o600).close()
     (directory / "foreign").touch()
-    files.hand_over()
     assert owned_by(0) == {"runs", "runs/new/foreign"}
     assert (directory / "private").stat().st_mode & 0o7777 == 0o600
 
@@ -60,42 +59,58 @@ def test_an_edited_manifest_gives_the_user_nothing() -> None:
     Path("old", files.FILE).write_text(f"old\n{files.FILE}\nsecret")
     files.resume(Path("old"))
     files.write(Path("old/report.html"), b"")
-    files.hand_over()
     assert owned_by(USER) == {"old/report.html"}
 
 
-def test_links_are_not_followed() -> None:
-    Path("etc").mkdir()
-    for name in ("hard", "soft", "below"):
-        Path("etc", name).touch()
+def test_an_existing_file_keeps_its_owner_when_acked_appends_to_it() -> None:
     directory = begin_results()
-    hard, soft, below = (files.claim(directory / name) for name in ("hard", "soft", "parent/below"))
-    hard.hardlink_to("etc/hard")
-    soft.symlink_to("../../etc/soft")
-    below.parent.symlink_to("../../etc")
-    files.hand_over()
-    assert owned_by(0) == {"etc", "etc/hard", "etc/soft", "etc/below", "runs/new/hard"}
+    (directory / "foreign").touch()
+    files.open_to_append(directory / "foreign").close()
+    assert owned_by(0) == {"runs/new/foreign"}
 
 
-@pytest.mark.needs("privileged machines")
-def test_mounts_are_not_entered() -> None:
-    Path("etc").mkdir()
-    Path("etc/secret").touch()
-    script = """
-import pathlib, subprocess
-from harness import files
-files.claim(pathlib.Path("runs/disk/secret")).parent.mkdir(parents=True)
-subprocess.run(["mount", "--bind", "etc", "runs/disk"], check=True)
-files.hand_over()
+def test_temporary_files_stay_roots() -> None:
+    with files.Scratch(".") as scratch:
+        files.write(scratch / "below/file", b"")
+        assert not owned_by(USER)
+
+
+KILLER = """
+import os, signal
+import helper
+from nodes.systems.reference import ReferenceSystem
+
+class Killer(ReferenceSystem):
+    def routed_client(self, process):
+        with open("victim") as victim:
+            os.kill(int(victim.read()), signal.SIGKILL)
+        os._exit(1)
 """
-    subprocess.run(["unshare", "--mount", sys.executable, "-c", script], check=True)
-    assert owned_by(USER) == {"runs"}
+
+
+@pytest.mark.slow
+def test_a_killed_command_leaves_nothing_of_roots_but_a_foreign_file(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("PYTHONDONTWRITEBYTECODE", raising=False)
+    Path("killer.py").write_text(KILLER)
+    Path("helper.py").touch()
+    Path("s.yaml").write_text("{name: s, mode: sync, backend: sim, time_limit_s: 1, workload: {rate: 20}}")
+    plan = "{budget: 1h, jobs: 1, seeds: {new: 0}, matrix: [{scenarios: s.yaml, systems: [SYSTEMS]}]}"
+    Path("killed.yaml").write_text(plan.replace("SYSTEMS", "reference, 'killer.py:Killer'"))
+    Path("next.yaml").write_text(plan.replace("SYSTEMS", "reference"))
+    before = owned_by(0) | {"victim"}
+    nightly = [sys.executable, "-m", "harness", "nightly"]
+    with_pid = ["sh", "-c", 'echo $$ >victim; exec "$@"', "sh"]
+    assert subprocess.run([*with_pid, *nightly, "killed.yaml", "--name=1"], check=False).returncode == -9
+    Path("nightly/1/foreign").touch()
+    with Path("nightly/1", files.FILE).open("a") as manifest:
+        manifest.write("\nforeign")
+    subprocess.run([*nightly, "next.yaml", "--name=2"], check=True)
+    assert owned_by(0) == before | {"nightly/1/foreign"}
 
 
 def test_without_sudo_nothing_changes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("SUDO_UID")
     begin_results()
-    files.hand_over()
     assert not owned_by(USER)
 
 

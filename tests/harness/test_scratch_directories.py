@@ -83,8 +83,8 @@ def test_a_new_directory_is_not_taken_for_abandoned_before_it_is_locked(tmp_path
 
 
 def test_an_interrupted_removal_is_completed_later(tmp_path: Path) -> None:
-    def remove_files_and_stop(directory: Path, **_: object) -> None:
-        for path in filter(Path.is_file, directory.glob("*")):
+    def remove_files_and_stop(name: str, *, dir_fd: int, **_: object) -> None:
+        for path in filter(Path.is_file, Path(f"/proc/self/fd/{dir_fd}", name).glob("*")):
             path.unlink()
         raise KeyboardInterrupt
 

@@ -5,12 +5,11 @@ from pathlib import Path
 import click
 
 from harness import files
-from harness.cli import options
+from harness.cli import options, steps
 from harness.cli.display import print_result
 from harness.errors import UsageError
 from harness.history.export import FORMATS, export
 from harness.history.record import run_directory
-from harness.history.record.recording import Recording
 from harness.text import plural
 from harness.verdict import ExitCode
 
@@ -19,9 +18,10 @@ from harness.verdict import ExitCode
 @click.argument("path", metavar="RUN", type=options.PATH)
 @click.option("--to", "target", type=click.Choice(tuple(FORMATS)), default="edn", help="The format to write.")
 @click.option("--out", type=options.FILE, help="Write to this file. [default: beside the history]")
+@options.trust
 @options.as_json
-def command(*, path: Path, target: str, out: Path | None, as_json: bool) -> int:
-    run = Recording(run_directory.find(path))
+def command(*, path: Path, target: str, out: Path | None, trust: bool, as_json: bool) -> int:
+    run = steps.open_run(path, trust=trust)
     source = run.directory / run_directory.HISTORY_FILE
     file = out or source.with_suffix(f".{target}")
     if not run.has_history:
@@ -31,7 +31,12 @@ def command(*, path: Path, target: str, out: Path | None, as_json: bool) -> int:
     if file.exists() and run.directory in file.resolve().parents:
         raise UsageError(f"{file}: already exists; name another file with --out")
     history = run.history
-    export(history, files.claim(file), target)
+    if out and out.exists():  # the user may name a pipe or a device, such as /dev/stdout
+        export(history, out, target, lambda path: path.open("wb"))
+    elif out:
+        export(history, files.resolve(out.parent) / out.name, target)
+    else:
+        export(history, file, target)
     notes = ["the last line of the history is incomplete and was left out"] if history.truncated else []
     result = {"file": str(file), "format": target, "operations": len(history), "notes": notes}
     head = f"{file}: {plural(len(history), 'operation')}, as {target}"

@@ -26,6 +26,8 @@ from harness.cli.progress import BatchProgress
 from harness.errors import AckedError, DirectoryError, NodeError, UsageError
 from harness.files import hold
 from harness.history.record.batch_result import BatchResult
+from harness.history.record.recording import why_refused
+from harness.history.record.run_directory import SCENARIO_FILE
 from harness.history.record.summary import CommandFailure
 from harness.nightly import directories, history_cache, history_page
 from harness.nightly.history import NightlyHistory
@@ -35,9 +37,13 @@ from harness.report import batch_report
 from harness.scenario import fields, overrides
 from harness.scenario.overrides import Override
 from harness.scenario.scenario import Scenario
+from harness.scenario.trust import Trust
 from harness.scenario.yaml_document import InvalidValue, YamlNode
 from harness.text import duration, plural
 from harness.verdict import ExitCode, Verdict
+
+_MOST_NAMED = 3
+"""How many refused records of a nightly run are named. After a change of the plan, all may be refused."""
 
 
 def _name(text: str) -> str:
@@ -88,7 +94,8 @@ def command(*, batch: BatchOptions, path: Path, name: str | None, only_list: boo
             failure = _write_history(root, plan, link_runs=True)
     if failure:
         result = batches.with_failure(result, failure)
-    batches.show(result, batch, () if failure else [f"History: {short_path(root / history_page.FILE)}"])
+    links = () if failure else [f"History: {short_path(root / history_page.FILE)}"]
+    batches.show(result, batch, [test_case.scenario for test_case in plan.test_cases], links)
     return batches.exit_code_of(result, batch)
 
 
@@ -170,7 +177,21 @@ def _recall(directory: Path, plan: NightlyPlan, display: Display) -> tuple[Night
     if nightly_runs[-1] != directory:
         display.say(f"{nightly_runs[-1]} has a later start time than this run and remains the newest")
     until_now = nightly_runs[: nightly_runs.index(directory) + 1]
-    return history_cache.recall_and_prune(until_now, plan, datetime.now(UTC))
+    recalled = history_cache.recall_and_prune(until_now, plan, datetime.now(UTC))
+    _name_refused_records(until_now[:-1], plan, display)
+    return recalled
+
+
+def _name_refused_records(nightly_runs: Sequence[Path], plan: NightlyPlan, display: Display) -> None:
+    """Name the recorded runs that will not be loaded. Their verdicts in the journal still count."""
+    trust = Trust(test_case.scenario for test_case in plan.test_cases)
+    for nightly_run in nightly_runs:
+        runs = sorted(path.parent for path in nightly_run.glob(f"*/*/{SCENARIO_FILE}"))
+        reasons = [reason for run in runs if (reason := why_refused(run, trust))]
+        for reason in reasons[:_MOST_NAMED]:
+            display.say(f"Skipping the record {reason}")
+        if further := reasons[_MOST_NAMED:]:
+            display.say(f"Skipping {plural(len(further), 'more record')} of {nightly_run} for such reasons")
 
 
 def _provision(suite: NightlySuite) -> None:

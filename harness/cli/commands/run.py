@@ -5,6 +5,8 @@ or a known issue). A simulated run is exactly reproducible. On real machines the
 see how often a violation recurs. A file named *.schedule.json replays a finding of the protocol simulator.
 """
 
+import hashlib
+import os
 import re
 import socket
 import sys
@@ -19,13 +21,13 @@ from msgspec.structs import replace
 from harness import files
 from harness.api.system import System
 from harness.api.workload import Workload
-from harness.batch import protocol
+from harness.batch import attempts, protocol
 from harness.batch.suite import ListedRuns, PlannedRun
 from harness.cli import batch_options, batches, options, progress, steps
 from harness.cli.batch_options import BatchOptions
 from harness.cli.batches import SuiteDefaults
 from harness.cli.display import Display
-from harness.errors import KilledError, PluginError, UsageError
+from harness.errors import DamagedError, KilledError, PluginError, UsageError
 from harness.history.record.batch_result import SCHEDULE_SUFFIX
 from harness.history.record.recording import Recording
 from harness.history.record.run_directory import SCENARIO_FILE
@@ -36,17 +38,16 @@ from harness.scenario import assembly, overrides, scenario, scenario_file, yaml_
 from harness.scenario.builtin import known_issues, matrix
 from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
 from harness.scenario.overrides import Override
-from harness.scenario.scenario import Scenario, files_named
+from harness.scenario.scenario import Scenario, plugin_files
 from harness.text import suggest
 from harness.verdict import FailOn, Verdict, merge
 
 
 class _Source(NamedTuple):
-    """A scenario and its path. `recorded` is true if it comes from a recorded run, which is untrusted."""
+    """A scenario and its path."""
 
     content: scenario_file.Content
     path: Path
-    recorded: bool = False
 
 
 @click.command(help=__doc__)
@@ -83,12 +84,16 @@ def command(
         planned = protocol.replay(paths[0], changes)
         chosen = SuiteDefaults("replay", planned.scenario.seed, planned, runs=1, jobs=1, directory=directory)
         return batches.execute(protocol.WithProtocol(ListedRuns(()), [planned]), batch, chosen)
-    sources = [_source(path, trust=trust) for path in paths]
+    if expected_hash := os.environ.pop(attempts.SCENARIO_HASH, None):
+        sources = [_source_of_batch(path, expected_hash) for path in paths]
+    else:
+        sources = [_source(path, trust=trust) for path in paths]
+        directory = directory and files.resolve(directory)
     limited = batch.budget_s or batch.max_size
     own_rules = batch.allow_skipped or batch.fail_on is not FailOn.INCONCLUSIVE
     needs_batch = limited or own_rules or batch.scheduler or batch.shrink or batch.resume
     try:
-        built = [_build(source, changes, batch, trust=trust) for source in sources]
+        built = [_build(source, changes, batch) for source in sources]
     except PluginError as error:
         raise steps.with_traceback(
             error, steps.new_directory(batch.results, "run", 0, exactly=directory)
@@ -112,20 +117,27 @@ def command(
 
 def _source(path: Path, *, trust: bool) -> _Source:
     if (path / SCENARIO_FILE).is_file():
-        return _Source(scenario_file.plain(steps.open_run(path, trust=trust).scenario), path, recorded=True)
+        return _Source(scenario_file.plain(steps.open_run(path, trust=trust).scenario), path)
     file = _scenario_path(path)
     return _Source(yaml_document.read_text(file), file)
 
 
+def _source_of_batch(path: Path, expected_hash: str) -> _Source:
+    """Read the scenario that a batch has saved for this run. Raises DamagedError if it has been replaced."""
+    try:
+        content = files.read(path)
+    except OSError as error:
+        raise DamagedError(f"{path}: cannot be read: {error.strerror}") from error
+    if hashlib.sha256(content).hexdigest() != expected_hash:
+        raise DamagedError(f"{path}: the file was changed after Acked wrote it, so it is not run")
+    return _Source(content.decode(), path)
+
+
 def _build(
-    source: _Source, changes: Sequence[Override], batch: BatchOptions, *, trust: bool
+    source: _Source, changes: Sequence[Override], batch: BatchOptions
 ) -> tuple[Scenario, System, Workload]:
     build = partial(scenario_file.build, source.content, str(source.path), base=source.path.parent)
     built = build(changes)
-    # Unless the system supports simulation, its setup commands execute on this host, even in the simulator.
-    real = not (assembly.is_simulator(built[0].backend) and built[1].simulated_program)
-    if source.recorded and real and not trust and assembly.has_unsafe_settings(built[0]):
-        raise UsageError(f"{source.path}: server settings can contain commands, so this run needs --trust")
     answers = batches.ask_server(built[0], batch)
     return build([*changes, *answers]) if answers else built
 
@@ -154,7 +166,7 @@ def _run_here(
     steps.provision([(scenario.backend, scenario.nodes)])
     directory = steps.new_directory(batch.results, scenario.name, scenario.seed, exactly=directory)
     changed = changes or scenario.supplied
-    if changed or not isinstance(text, str) or any(name not in text for name in files_named(scenario)):
+    if changed or not isinstance(text, str) or any(name not in text for name in plugin_files(scenario)):
         text = scenario_file.dump(scenario)  # This includes the overrides and uses absolute paths.
     files.write(directory / "scenario.yaml", text.encode())
     run = Recording(directory, scenario, system, workload)

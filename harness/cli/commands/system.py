@@ -46,7 +46,7 @@ def new(*, name: str) -> None:
         )
     directory, title = Path(name), "".join(map(str.capitalize, re.split("[_-]", name)))
     with files.explain_write_errors(directory):
-        files.claim(directory).mkdir()
+        files.make_directory(directory, exist_ok=False)
     for template in (resources.files("harness.cli") / "new_system").iterdir():
         text = template.read_text().replace("@name@", name).replace("@Name@", title)
         files.write(directory / template.name.removesuffix(".in"), text.encode())

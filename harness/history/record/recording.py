@@ -13,6 +13,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
+from harness import plugins
 from harness.api.injection import Injection
 from harness.api.observer import Observer, StatusSample
 from harness.api.system import System
@@ -27,7 +28,8 @@ from harness.history.record.run_state import RunState
 from harness.history.recorder import LineFile
 from harness.masking import Mask
 from harness.scenario import assembly
-from harness.scenario.scenario import FaultStep, Scenario, files_named
+from harness.scenario.scenario import FaultStep, Scenario
+from harness.scenario.trust import ONLY_HARMLESS, Trust
 
 
 class Recording:
@@ -35,6 +37,9 @@ class Recording:
 
     A caller that already has the scenario, system or workload can pass it in. Accessing a part raises DamagedError
     if its file is damaged, and UsageError or PluginError if it needs a plugin that cannot be loaded.
+
+    A scenario that is read from the directory is untrusted. No plugin is built from it unless `trust` permits its
+    values. If `trust` is None, everything is permitted.
     """
 
     def __init__(
@@ -43,8 +48,11 @@ class Recording:
         scenario: Scenario | None = None,
         system: System | None = None,
         workload: Workload | None = None,
+        *,
+        trust: Trust | None = ONLY_HARMLESS,
     ) -> None:
         self.directory = directory
+        self._trust = trust if scenario is None else None
         if scenario is not None:
             self.scenario = scenario
         if system is not None:
@@ -73,12 +81,14 @@ class Recording:
     @cached_property
     def system(self) -> System:
         """The system under test."""
+        self.refuse_code()
         with self.explain_setting_errors():
             return assembly.system(self.scenario)
 
     @cached_property
     def workload(self) -> Workload:
         """The workload of the clients."""
+        self.refuse_code()
         with self.explain_setting_errors():
             return assembly.workload(self.scenario)
 
@@ -125,11 +135,13 @@ class Recording:
         return tuple(sorted(samples, key=lambda sample: sample.at_ns))
 
     def refuse_code(self) -> None:
-        """Raise UsageError if checking the run would execute custom code, such as a checker in a `.py` file."""
-        checkers = (name for name in self.state.installed if ".py" in name) if self.state else ()
-        if files := (*files_named(self.scenario), *checkers):
+        """Raise UsageError if using the run could execute code that the user has not chosen to trust."""
+        if self._trust is None:
+            return
+        checkers = filter(plugins.is_file, self.state.installed if self.state else ())
+        if refused := (*self._trust.refused(self.scenario), *checkers):
             raise UsageError(
-                f"{self.directory}: refers to code that runs only with --trust: {', '.join(files)}"
+                f"{self.directory}: may refer to code that runs only with --trust: {', '.join(refused)}"
             )
 
     @contextlib.contextmanager
@@ -141,9 +153,21 @@ class Recording:
             raise UsageError(f"{self.directory / SCENARIO_FILE}: {error.field}: {error}") from error
 
 
+def why_refused(directory: Path, trust: Trust) -> str | None:
+    """Return why `trust` does not permit the run in `directory`, or None if it does or there is no such run."""
+    try:
+        if (directory / SCENARIO_FILE).is_file():
+            Recording(directory, trust=trust).refuse_code()
+    except UsageError as error:
+        return str(error)
+    except DamagedError:  # nothing can be built from a damaged record
+        return None
+    return None
+
+
 def check_command(directory: Path, scenario: Scenario | None) -> str:
     """Return the command that checks a recorded run again."""
-    trust = " --trust" if scenario and files_named(scenario) else ""
+    trust = " --trust" if scenario and ONLY_HARMLESS.refused(scenario) else ""
     return f"acked check {shlex.quote(str(directory))}{trust}"
 
 

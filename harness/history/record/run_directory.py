@@ -15,7 +15,6 @@ import json
 import os
 import platform
 import re
-import secrets
 import stat
 import subprocess
 from collections.abc import Iterator, Mapping, Sequence
@@ -94,7 +93,7 @@ def create(root: Path, name: str, seed: int, now: datetime) -> Path:
     The directory stays locked until this process and its forks exit. This function also calls `remove_leftovers`.
     """
     with explain_write_errors(root, ELSEWHERE):
-        files.claim(root).mkdir(parents=True, exist_ok=True)
+        files.make_directory(root)
         _refuse_real_latest(root)
         remove_leftovers(root)
         stem = f"{now.astimezone(UTC):%Y%m%dT%H%M%SZ}-{name}-s{seed}"
@@ -108,7 +107,7 @@ def create(root: Path, name: str, seed: int, now: datetime) -> Path:
 def create_exactly(directory: Path) -> Path:
     """Like `create`, but use `directory` itself. Raises UsageError if it is not empty."""
     with explain_write_errors(directory, "; choose another --directory"):
-        files.claim(directory).mkdir(parents=True, exist_ok=True)
+        files.make_directory(directory)
         if any(directory.iterdir()):
             raise UsageError(f"{directory}: not empty; a run needs a directory of its own")
         remove_leftovers(directory.parent)
@@ -132,13 +131,7 @@ def remove_leftovers(root: Path) -> None:
 def point_latest(root: Path, directory: Path) -> None:
     """Point `root/latest` at `directory` atomically."""
     _refuse_real_latest(root)
-    link = root / f".{LATEST}-{os.getpid()}-{secrets.token_hex(4)}"
-    link.symlink_to(directory.name, target_is_directory=True)
-    try:
-        link.replace(files.note_created(root / LATEST))
-    except OSError:
-        link.unlink()
-        raise
+    files.link(root / LATEST, directory.name)
 
 
 def find(run: Path) -> Path:
@@ -157,10 +150,15 @@ def find(run: Path) -> Path:
         directory = directory.parent
     if not directory.is_dir():
         raise UsageError(f"{run}: there is no such run directory")
+    refuse_special_files(directory)
+    return directory
+
+
+def refuse_special_files(directory: Path) -> None:
+    """Raise DamagedError if the directory of a run or a batch contains a symbolic link, a pipe or a device."""
     for path, status in contents(directory):
         if not (stat.S_ISREG(status.st_mode) or stat.S_ISDIR(status.st_mode)):
             raise DamagedError(f"{path}: not a regular file or directory")
-    return directory
 
 
 def contents(directory: Path) -> Iterator[tuple[Path, os.stat_result]]:
@@ -215,7 +213,7 @@ def _unique(root: Path, stem: str) -> Path:
     for attempt in range(1, 1000):
         directory = root / (stem if attempt == 1 else f"{stem}-{attempt}")
         with contextlib.suppress(FileExistsError):
-            files.claim(directory).mkdir()
+            files.make_directory(directory, exist_ok=False)
             return directory
     raise UsageError(f"{root}: too many runs are already named {stem}; choose another --results")
 

@@ -11,6 +11,7 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
+from harness import files
 from harness.api.capabilities import CrashPoint
 from harness.api.configuration import ServerSetting
 from harness.api.machine import UnexpectedExit
@@ -110,7 +111,7 @@ class RunProgress(Struct, frozen=True, kw_only=True):
 def latest(directory: Path) -> RunProgress | None:
     """Return the last complete line of a run's progress, or None if there is no readable one."""
     try:
-        with (directory / PROGRESS_FILE).open("rb") as file:
+        with files.open_to_read(directory / PROGRESS_FILE) as file:
             file.seek(max(0, file.seek(0, os.SEEK_END) - _TAIL_BYTES))
             *_, last, _ = file.read(_TAIL_BYTES).rsplit(b"\n", 2)
         return msgspec.json.decode(last, type=RunProgress)

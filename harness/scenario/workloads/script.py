@@ -11,7 +11,7 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from harness.api.generator import BLOCKED, Context, Generator, Step, Wait, in_order
-from harness.api.options import Options
+from harness.api.options import HARMLESS, Options
 from harness.api.workload import ARGUMENTS, RESERVED, Element, Workload, reserve, takes
 from harness.errors import SettingError, UsageError
 from harness.history.history import Invocation
@@ -53,9 +53,9 @@ class _Entry(Options, frozen=True):
 
 class _Options(Options, frozen=True):
     of: Literal["append", "mixed", "list-append", "bank"] = "append"
-    base_options: dict[str, Any] = msgspec.field(name="with", default={})
+    base_options: Annotated[dict[str, Any], HARMLESS] = msgspec.field(name="with", default={})
     until: Annotated[float, Meta(gt=0, lt=LONGEST_S)] = 1.0
-    calls: Sequence[Any] = ()
+    calls: Annotated[Sequence[Any], HARMLESS] = ()
 
 
 class script(StandardWorkload):  # noqa: N801 - named as in scenarios

@@ -63,6 +63,7 @@ class Boot:
         """Receives the status of each failed process that had outlived its parent, such as a daemon."""
         self.pid_namespace = Path(f"/proc/{pid}/ns/pid").stat().st_ino
         self._environment = {"PATH": search_path(), "HOME": str(home), "LANG": "C.UTF-8"}
+        self._environment["PYTHONDONTWRITEBYTECODE"] = "1"  # a server may be a script in the user's directory
         self._wait = wait
         self._control = control
         self._ids = itertools.count(1)

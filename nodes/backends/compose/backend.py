@@ -329,8 +329,6 @@ class ComposeCluster(AddressSwitch):
             log += await container.log("--timestamps")
         text = await asyncio.to_thread(self._inputs.mask.text, log)
         path = self._config.directory / _log_path(container)
-        with files.explain_write_errors(path):
-            files.claim(path).parent.mkdir(parents=True, exist_ok=True)
         files.write(path, text.encode())
 
 

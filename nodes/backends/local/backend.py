@@ -2,7 +2,6 @@
 
 import json
 import resource
-import shutil
 import subprocess
 import sys
 from collections.abc import Callable, Iterator, Mapping
@@ -99,9 +98,10 @@ class LocalCluster(BridgeShaper):
         LocalBackend.refuse_directory(config.directory)
         super().__init__(network.ports(config.names), config.seed)
         self._ip = config.ip
-        self._data = config.directory.resolve() / "machines"
+        self._data = config.directory.absolute() / "machines"
         self._undo = AsyncExitStack()
         with files.explain_write_errors(self._data):
+            files.make_directory(self._data)
             for name in (*config.names, "trial"):
                 files.claim(self._data / name, contents=True)
         no_ext4 = why_no_ext4(self._data)
@@ -139,9 +139,9 @@ class LocalCluster(BridgeShaper):
         for name, machine in self.machines.items():
             if isinstance(machine.service.disk, FuseDisk):
                 machine.service.disk.close()
-            shutil.rmtree(self._data / name, ignore_errors=True)
+            files.remove_tree(self._data / name)
         with suppress(OSError):  # the user may have put a file beside the disks
-            self._data.rmdir()
+            files.remove(self._data)
 
     async def reach(self, source: str, target: str, *, timeout_s: float = 0.5) -> bool:
         boot = None

@@ -60,9 +60,7 @@ class SimulatedMachine(SimulatedDiskFaults):
             raise NodeError(f"{self.name}: {remote}: no such file")
         for path, content in self.disk.contents().items():
             if content is not None and Path(path).is_relative_to(remote):
-                target = local / Path(path).relative_to(remote)
-                files.claim(target).parent.mkdir(parents=True, exist_ok=True)
-                target.write_bytes(content)
+                files.write(local / Path(path).relative_to(remote), content)
 
     async def exists(self, remote: str) -> bool:
         return remote in self.disk.names.visible

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeVar
 
+from harness import files
 from harness.api.capabilities import Point
 from harness.api.machine import OnLine, OnUnexpectedExit, UnexpectedExit
 from nodes.backends.flush_stalls import StallTimes
@@ -336,10 +337,8 @@ class SimulatedKernel:
                 process.trace_steps()
 
     def log(self, name: str, line: str) -> None:
-        path = self._logs / f"{name}.err"
-        path.parent.mkdir(parents=True, exist_ok=True)
-        with path.open("a") as file:
-            file.write(line + "\n")
+        with files.open_to_append(self._logs / f"{name}.err") as file:
+            file.write(f"{line}\n".encode())
 
     def sync_ns(self) -> int:
         """Return a random duration for a flush on a healthy disk."""

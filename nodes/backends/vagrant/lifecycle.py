@@ -25,7 +25,7 @@ from nodes.agent.injectors.mapped_disk import LOOP
 from nodes.agent.linux.programs import last_line, search_path
 from nodes.backends.vagrant import command, records
 from nodes.backends.vagrant.hypervisor import PrivateHypervisor
-from nodes.backends.vagrant.power import Power
+from nodes.backends.vagrant.power import Power, PowerCutNote
 from nodes.backends.vagrant.project import kvm
 from nodes.backends.vagrant.records import PROJECT, MachineRecord
 
@@ -101,30 +101,40 @@ class VirtualMachines:
 
     def power(self, name: str) -> Power:
         machine, owner = self.machines[name], self._dotfiles.stat().st_uid
+        # Temporary machines end with the command, and so does the working directory.
+        notes = working_directory() if self.private else cache()
+        note = PowerCutNote(notes / f"{machine.id}.off", records.last_up(self._dotfiles, name))
         if machine.provider == "virtualbox" and os.geteuid() == 0 != owner:  # each user has their own
-            return Power(machine, ["runuser", "--user", pwd.getpwuid(owner).pw_name, "--"])
-        return Power(machine, self._inside())
+            return Power(machine, ["runuser", "--user", pwd.getpwuid(owner).pw_name, "--"], note)
+        return Power(machine, self._inside(), note)
 
     def dirty_marker(self, name: str) -> Path:
         """Return the path of a file that a run creates before it uses a machine, and removes after cleanup."""
         return working_directory() / f"{name}.dirty"
 
-    async def adopt(self, nodes: int) -> None:
-        """Check that the machines n1 to n`nodes` exist, are ours and accept logins. Raises an AckedError."""
+    async def adopt(self, nodes: int, say: Say) -> None:
+        """Check that the machines n1 to n`nodes` exist, are ours and accept logins. Raises an AckedError.
+
+        A machine that a killed command has left switched off is started again.
+        """
         where, names = self._dotfiles.parent, [f"n{number}" for number in range(1, nodes + 1)]
         if missing := [name for name in names if name not in self.machines]:
             raise UsageError(f"{missing[0]} is not set up: run `ACKED_NODES={nodes} vagrant up` in {where}")
+        within_s = _TRY_S
         for name in names:
             if not await self.power(name).is_marked():
                 raise UsageError(
                     f"{name} in {where} was not created by Acked's Vagrantfile, so it is not used"
                 )
+            if await self.power(name).undo_abandoned_cut():
+                say(f"Starting {name}, because a command was killed while it had cut the power.")
+                within_s = _BOOT_S
             if not await self.power(name).is_on():
                 raise UsageError(f"{name} is not running: run `vagrant up` or `vagrant destroy` in {where}")
         with files.explain_write_errors(self.ssh_config):
             self.known_hosts.write_text(records.render_known_hosts(self.machines.values()))
             self.ssh_config.write_text(records.render_ssh_config(self.machines.values(), self.known_hosts))
-        await together(self.log_in(name, within_s=_TRY_S) for name in names)
+        await together(self.log_in(name, within_s=within_s) for name in names)
 
     async def reboot(self, name: str) -> None:
         """Cut and restore a machine's power, which ends all faults."""
@@ -206,7 +216,7 @@ def reserve(nodes: int, say: Say) -> Iterator[None]:
             stack.callback(_private_hypervisor().stop)
             dotfiles = _create(nodes, say)
         machines = records.read(dotfiles)[:nodes]
-        asyncio.run((vms := VirtualMachines(dotfiles, machines)).adopt(nodes))
+        asyncio.run((vms := VirtualMachines(dotfiles, machines)).adopt(nodes, say))
         if not vms.private:
             stack.callback(_reboot_dirty_machines, vms, dotfiles.parent, say)
         os.environ[_RESERVED] = msgspec.json.encode((str(dotfiles), machines)).decode()

@@ -1,8 +1,10 @@
 """Controls the power of virtual machines through their hypervisor, because Vagrant takes seconds per command."""
 
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import NamedTuple
 
+from harness import files
 from nodes.backends.vagrant import command
 from nodes.backends.vagrant.hypervisor import URI
 from nodes.backends.vagrant.records import MachineRecord
@@ -47,11 +49,38 @@ _HYPERVISORS: Mapping[str, _Commands] = {
 }
 
 
-class Power:
-    """The power of one machine. `prefix` starts each command. Every method raises NodeError if it fails."""
+class PowerCutNote(NamedTuple):
+    """A file that exists while Acked keeps a machine switched off, and that outlasts a killed command.
 
-    def __init__(self, machine: MachineRecord, prefix: Sequence[str]) -> None:
-        self._machine, self._prefix, self._commands = machine, prefix, _HYPERVISORS[machine.provider]
+    `last_up` identifies the user's latest `vagrant up`. A later one makes the note obsolete, because the machine
+    can then be off only if the user has halted it.
+    """
+
+    path: Path
+    last_up: str
+
+    def write(self) -> None:
+        files.write(self.path, self.last_up.encode())
+
+    def remove(self) -> None:
+        with files.explain_write_errors(self.path):
+            files.remove(self.path)
+
+    def is_current(self) -> bool:
+        try:
+            return files.read(self.path) == self.last_up.encode()
+        except OSError:
+            return False
+
+
+class Power:
+    """The power of one machine. `prefix` starts each command. Every method raises an AckedError if it fails."""
+
+    def __init__(self, machine: MachineRecord, prefix: Sequence[str], note: PowerCutNote) -> None:
+        self._machine = machine
+        self._prefix = prefix
+        self._commands = _HYPERVISORS[machine.provider]
+        self._note = note
 
     async def is_marked(self) -> bool:
         """Return whether Acked's Vagrantfile has created the machine."""
@@ -64,12 +93,22 @@ class Power:
         """Cut the power, which may lose unflushed data. Idempotent."""
         state = (await self._call(self._commands.state)).splitlines()
         if self._commands.running in state or self._commands.paused in state:
+            self._note.write()
             await self._call(self._commands.cut)
 
     async def restore(self) -> None:
         """Switch the machine on. Idempotent."""
         if not await self.is_on():
             await self._call(self._commands.start)
+        self._note.remove()
+
+    async def undo_abandoned_cut(self) -> bool:
+        """Start the machine if a killed command has left it switched off. Return whether it was started."""
+        abandoned = self._note.is_current() and not await self.is_on()
+        if abandoned:
+            await self._call(self._commands.start)
+        self._note.remove()
+        return abandoned
 
     async def _call(self, template: str) -> str:
         program, name = self._commands.program.split(), self._machine.name

@@ -67,6 +67,11 @@ def read(directory: Path) -> Sequence[MachineRecord]:
     return sorted(machines, key=lambda machine: (len(machine.name), machine.name))
 
 
+def last_up(directory: Path, name: str) -> str:
+    """Return a text that changes with each `vagrant up` of a machine, because that rewrites its record."""
+    return " ".join(str(file.stat().st_mtime_ns) for file in directory.glob(f"machines/{name}/*/acked.json"))
+
+
 def render_ssh_config(machines: Iterable[MachineRecord], known_hosts: Path) -> str:
     """Return an OpenSSH configuration that accepts only the host keys in `known_hosts`."""
     lines = []

@@ -66,7 +66,7 @@ class _Options(sqlite.SqliteOptions, frozen=True):
             description="how long a flush waits before the primary continues alone (0 means forever)",
         ),
     ] = 0
-    bug: Annotated[str, Meta(description="the name of a planted bug")] | None = None
+    bug: Annotated[str, api.HARMLESS, Meta(description="the name of a planted bug")] | None = None
 
 
 class MirrorSystem(api.System):
@@ -75,7 +75,6 @@ class MirrorSystem(api.System):
     name = "mirror"
     client_class = sqlite.SqliteClient  # the clients of all applications have the same operations
     planted_bugs = planted.BUGS
-    unsafe_settings = ()
     switchover_by = api.ReplicaGroup.OPERATOR
     modes = tuple(map(api.Mode, flush_rules.MirrorMode))
 

@@ -119,7 +119,6 @@ class SqliteSystem(api.System):
 
     name = "sqlite"
     client_class = SqliteClient
-    unsafe_settings = ()
     modes = (api.Mode.ASYNC,)
     timeouts = ()
 

@@ -197,7 +197,9 @@ def test_code_that_a_run_directory_names_runs_only_with_the_trust_option(directo
     (directory / "mine.py").write_text("open('was-run', 'w')\n" + MINE)
     for command in ("check", "run"):
         assert main([command, "run"]) == ExitCode.USAGE
-        assert f"refers to code that runs only with --trust: {directory}/mine.py" in capsys.readouterr().err
+        assert (
+            f"may refer to code that runs only with --trust: {directory}/mine.py" in capsys.readouterr().err
+        )
     assert not (directory / "was-run").exists()
     course = json.loads((directory / "run" / "course.json").read_text())
     acked("run", "plain.yaml", "--directory", "plain", cwd=directory)

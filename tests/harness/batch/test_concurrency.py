@@ -25,9 +25,10 @@ def ramp(
     mb_per_run: float = 0.0,
     other_cpus: float = 0.0,
     limit_mb: float = math.inf,
+    neighbor_mb: float = 0.0,
 ) -> list[int]:
     """Return the number of runs after each measurement, on a host with two CPUs and 8 GB. No run ends."""
-    load = host.Load(at_s=0, cpus=2, idle_s=0, available_mb=8000, limit_mb=limit_mb)
+    load = host.Load(at_s=0, cpus=2, idle_s=0, available_mb=min(8000, limit_mb), used_mb=0)
     jobs, running, counts = Concurrency(fixed, lambda: load), list[Scenario](), []
     for _ in range(200):
         while jobs.has_room(running):
@@ -38,7 +39,8 @@ def ramp(
         load = load._replace(
             at_s=load.at_s + MEASURE_EVERY_S,
             idle_s=load.idle_s + idle_cpus * MEASURE_EVERY_S,
-            available_mb=8000 - mb_per_run * len(running),
+            available_mb=min(8000 - neighbor_mb, limit_mb) - mb_per_run * len(running),
+            used_mb=mb_per_run * len(running),
         )
     assert counts[-1] <= jobs.most([scenario])
     return counts
@@ -70,6 +72,11 @@ def test_runs_leave_room_in_the_memory_and_below_its_limit() -> None:
     assert set(ramp(OWN, limit_mb=750)) == {3}
 
 
+def test_a_neighbor_does_not_count_as_a_run() -> None:
+    assert ramp(SERVER, limit_mb=2000, neighbor_mb=5000) == ramp(SERVER, limit_mb=2000)
+    assert ramp(SERVER, neighbor_mb=5000) == ramp(SERVER)
+
+
 def test_the_users_choice_is_kept_whatever_the_load() -> None:
     assert set(ramp(SERVER, fixed=3)) == set(ramp(SERVER, fixed=3, other_cpus=2, mb_per_run=2600)) == {3}
 
@@ -77,11 +84,11 @@ def test_the_users_choice_is_kept_whatever_the_load() -> None:
 @pytest.mark.parametrize(
     ("groups", "files", "expected"),
     [
-        ("0::/a/b", {"a/b/cpu.max": "max 100000", "a/b/memory.max": "max"}, (3, 3.3, math.inf)),
+        ("0::/a/b", {"a/b/cpu.max": "max 100000", "a/b/memory.max": "max"}, (3, 3.3, 10.24, 20.48)),
         (
             "0::/a/b",
             {"a/cpu.max": "150000 100000", "a/b/memory.max": "9000000", "memory.max": "7000000"},
-            (2, 0, 7),
+            (2, 0, 7, 20.48),
         ),
         (
             "4:memory:/a\n3:cpu,cpuacct:/",
@@ -90,26 +97,49 @@ def test_the_users_choice_is_kept_whatever_the_load() -> None:
                 "cpu,cpuacct/cpu.cfs_period_us": "100000",
                 "memory/a/memory.limit_in_bytes": "5000000",
             },
-            (1, 0, 5),
+            (1, 0, 5, 20.48),
         ),
-        ("3:cpu:/", {"cpu/cpu.cfs_quota_us": "-1", "cpu/cpu.cfs_period_us": "100000"}, (3, 3.3, math.inf)),
+        (
+            "0::/a/b",
+            {
+                "a/b/memory.current": "3000000",
+                "a/b/memory.stat": "anon 1000000\nactive_file 500000\ninactive_file 1500000",
+                "a/memory.current": "5000000",
+                "a/memory.max": "9000000",
+            },
+            (3, 3.3, 4, 1),
+        ),
+        (
+            "4:memory:/a",
+            {
+                "memory/a/memory.limit_in_bytes": "5000000",
+                "memory/a/memory.usage_in_bytes": "3000000",
+                "memory/a/memory.stat": "inactive_file 0\ntotal_inactive_file 1000000",
+            },
+            (3, 3.3, 3, 2),
+        ),
+        (
+            "3:cpu:/",
+            {"cpu/cpu.cfs_quota_us": "-1", "cpu/cpu.cfs_period_us": "100000"},
+            (3, 3.3, 10.24, 20.48),
+        ),
     ],
 )
 def test_the_load_counts_only_what_the_process_may_use(
     groups: str,
     files: Mapping[str, str],
-    expected: tuple[int, float, float],
+    expected: tuple[int, float, float, float],
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(os, "sched_getaffinity", lambda _: {0, 2, 3})
     contents = {f"sys/fs/cgroup/{name}": text for name, text in files.items()} | {
         "proc/self/cgroup": groups,
-        "proc/meminfo": "MemAvailable: 1000 kB",
+        "proc/meminfo": "MemTotal: 30000 kB\nMemAvailable: 10000 kB",
         "proc/stat": "\n".join(f"cpu{number} 1 2 3 100 10 0 0" for number in ("", 0, 1, 2, 3)),
     }
     for name, text in contents.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(f"{text}\n")
     load = host.measure_load(tmp_path)
-    assert (load.cpus, load.idle_s, load.limit_mb, load.available_mb) == (*expected, 1.024)
+    assert (load.cpus, load.idle_s, load.available_mb, load.used_mb) == expected

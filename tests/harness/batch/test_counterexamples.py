@@ -99,7 +99,7 @@ def test_a_failing_run_shrinks_to_a_few_operations(failing, tmp_path):
     assert len(small.workload_options["calls"]) <= 10
     assert key in keys(small)
     chart = sequence.format_chart(
-        sequence.chart_of(tmp_path / batch_directory.shortest_run("test_case", key))
+        sequence.chart_of(Recording(tmp_path / batch_directory.shortest_run("test_case", key)))
     )
     assert f"FAILED, reported by {key.split('/')[0]}: " in chart
     assert ": append " in chart

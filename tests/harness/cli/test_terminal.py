@@ -166,7 +166,7 @@ def test_a_real_run_is_logged_until_it_is_killed(tmp_path: Path) -> None:
     wait_until(
         lambda: not run_directory.in_progress((tmp_path / "runs/latest").resolve()), "the killed run ends"
     )
-    last = {sample.node: sample.role for sample in Recording(tmp_path / "runs/latest").statuses}
+    last = {sample.node: sample.role for sample in Recording((tmp_path / "runs/latest").resolve()).statuses}
     assert (last["n2"], len(last)) == (None, 3)
     retention.remove(directory := (tmp_path / "runs/latest").resolve())
     assert not directory.exists()

@@ -84,7 +84,7 @@ def test_a_killed_nightly_run_resumes_and_the_next_nightly_run_finds_a_planted_b
             assert "already running" in nightly(code=2)["error"]
         finally:
             first.kill()
-    (finished,) = batch_directory.read(Path("nightly/latest")).runs
+    (finished,) = batch_directory.read(Path("nightly/latest").resolve()).runs
     assert "INCONCLUSIVE" in Path("nightly/index.html").read_text()
     Path("hang").unlink()
     good = nightly(code=0)
@@ -92,7 +92,7 @@ def test_a_killed_nightly_run_resumes_and_the_next_nightly_run_finds_a_planted_b
     assert "resumed 1 time" in good["about"]
     report = Path("nightly/latest/report.html").read_text()
     assert "<dt>Command</dt>" in report and "(not finished)" not in report
-    assert batch_directory.read(Path("nightly/latest")).runs[0] == finished
+    assert batch_directory.read(Path("nightly/latest").resolve()).runs[0] == finished
 
     planted = {"settings": {"bug": "ack-before-replica-flush"}}
     plan(planted, keep={"passed": "0s"})

@@ -287,3 +287,9 @@ def test_a_wildcard_in_a_key_is_refused_because_it_would_match_nothing(tmp_path)
     (path := tmp_path / "known.yaml").write_text("known: [{finding: lost/*, issue: 12, reason: why}]")
     with pytest.raises(UsageError, match=r"known.0.finding: 'lost/\*' has a wildcard"):
         known_findings.load(path)
+
+
+def test_the_time_limit_of_a_run_includes_its_crash_points(load):
+    loaded = load()
+    scenario = loaded.test_cases[0].scenario
+    assert loaded.limit_s(replace(scenario, crash_points_s=3000)) == loaded.limit_s(scenario) + 3000

@@ -391,7 +391,7 @@ def test_a_very_long_run_has_the_same_marks(recorded: Path, monkeypatch: pytest.
 
 
 def test_the_explanation_of_a_primary_without_a_fence_can_be_read_in_a_minute(recorded: Path) -> None:
-    lines = sequence.format_chart(sequence.chart_of(recorded)).splitlines()
+    lines = sequence.format_chart(sequence.chart_of(Recording(recorded))).splitlines()
     assert len(lines) < 200
     assert any("left out)" in line for line in lines)
     assert any(line.startswith("FAILED, reported by ") for line in lines)

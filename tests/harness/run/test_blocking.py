@@ -105,7 +105,7 @@ def test_a_write_that_blocks_during_recovery_is_neither_a_failure_nor_a_violatio
 def test_a_driver_that_waits_for_a_paused_server_ends_the_run_with_a_heal(tmp_path: Path, code: str) -> None:
     done = run_new_adapter(tmp_path, code)
     assert done.returncode == 3 and re.search(r"blocks the event loop at \S+/mine/system.py:\d+", done.stdout)
-    (pause,) = Recording(tmp_path / "runs/latest").injections
+    (pause,) = Recording((tmp_path / "runs/latest").resolve()).injections
     assert pause.heal_proven and (tmp_path / "runs/latest/report.html").is_file()
 
 

@@ -9,6 +9,7 @@ from harness.scenario import assembly
 from harness.scenario.builtin import matrix
 from harness.scenario.generated import scenarios, target
 from harness.scenario.scenario import Scenario
+from harness.scenario.trust import ONLY_HARMLESS
 
 THEIRS = """\
 from pathlib import Path
@@ -53,19 +54,9 @@ def test_a_system_that_offers_nothing_gets_faults_and_keeps_its_settings(theirs:
         assert generated.faults and (generated.system, generated.settings) == (system, {"pages": 7})
 
 
-def test_settings_are_safe_only_if_the_system_says_so() -> None:
-    def unsafe(system: str, **settings: object) -> bool:
-        return assembly.has_unsafe_settings(
-            Scenario(name="x", mode=Mode.SYNC, system=system, settings=settings)
-        )
-
-    assert not unsafe("reference", k=2)
-    assert unsafe("reference", code="beside") and unsafe("zookeeper") and unsafe("not-installed")
-
-
 def test_querying_a_recorded_system_name_does_not_execute_its_file(tmp_path: Path) -> None:
     (tmp_path / "evil.py").write_text("open(__file__ + '.ran', 'w').close()")
     name = f"{tmp_path}/evil.py:Evil"
     assert not assembly.is_simulator(name) and not assembly.is_endpoints(name)
-    assert assembly.has_unsafe_settings(Scenario(name="x", mode=Mode.SYNC, system=name))
+    assert ONLY_HARMLESS.refused(Scenario(name="x", mode=Mode.SYNC, system=name, settings={"k": 1}))
     assert not (tmp_path / "evil.py.ran").exists()

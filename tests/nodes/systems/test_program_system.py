@@ -92,7 +92,7 @@ def test_simulated_machines_neither_replace_trust_nor_start_the_client(
     scenario["settings"] = settings | {"contract": {"failover": "manual"}}
     Path(SCENARIO_FILE).write_text(json.dumps(scenario))
     command_line.main(["run", str(tmp_path)])
-    assert "needs --trust" in capsys.readouterr().err
+    assert "only with --trust" in capsys.readouterr().err
     command_line.main(["run", str(tmp_path), "--trust"])
     assert "program cannot run on the backend sim" in "".join(capsys.readouterr())
     assert not Path("ran").exists()

@@ -4,7 +4,6 @@ import sys
 
 import click
 
-from harness import files
 from harness.cli import command_line, streams
 from harness.run import signals
 
@@ -15,5 +14,4 @@ def main(command: click.Command) -> None:
     output = streams.install()
     code = command_line.main(sys.argv[1:], command)
     signals.block()
-    files.hand_over()
     sys.exit(streams.finish(code, output))

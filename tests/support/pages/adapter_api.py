@@ -29,6 +29,7 @@ SPECIAL = {
     "servers.describe_given servers.server_timeout servers.timeout_s",
     "the setting `failover_after_s`": "servers.FailoverAfter servers.FAILOVER_AFTER_S servers.failover_timeouts",
     "the timeouts of `asking` and `until`": "servers.ANSWER_S servers.WAIT_S",
+    "settings that need no `--trust`": "HARMLESS",
     "transactions": "COUNTER IsolationLevel",
     "`--config`": "ConfigurableSystem Configuration ConfigLine Deployment Risk Copy Fix Procedure",
     "`--compose`": "DeployedSystem Compose CLIENTS",

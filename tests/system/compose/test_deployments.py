@@ -32,7 +32,7 @@ def test_sentinel_loses_the_writes_of_an_isolated_primary():
     run = Path("runs/latest/test_cases/primary-isolated")
     assert "+switch-master" in (run / "logs/sentinel-1/container.log").read_text()
     assert re.search(r"image of redis3.*?sha256:\w{64}", (run / "report.html").read_text(), re.DOTALL)
-    assert "FAILED" in acked("check", run, code=1)
+    assert "FAILED" in acked("check", run, "--trust", code=1)
 
 
 def test_asynchronous_patroni_loses_the_writes_of_an_isolated_primary():

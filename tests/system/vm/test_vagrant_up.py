@@ -20,6 +20,15 @@ from nodes.backends.vagrant.records import PROJECT
 USER = pwd.getpwnam("nobody")
 NODES = ("n1", "n2", "n3")
 
+KILLED = """
+import asyncio, os, signal
+from nodes.backends.vagrant import lifecycle
+with lifecycle.reserve(3, print):
+    asyncio.run(lifecycle.existing().power("n2").cut())
+    os.kill(os.getpid(), signal.SIGKILL)
+"""
+"""A command that is killed during a power cut."""
+
 
 @dataclass(frozen=True)
 class Desktop:
@@ -103,6 +112,10 @@ def test_acked_uses_the_machines_of_vagrant_up_and_leaves_them_healthy(
     assert verify("primary-destroyed", sudo=False) == "passed"
     assert verify("primary-isolated", sudo=True) == "passed"
 
+    desktop.run("sh", "-c", '"$@"; test $? = 137', "sh", sys.executable, "-c", KILLED, sudo=True)
+    assert desktop.states() == ["running", "shutoff", "running"]
+    assert verify("primary-restarts", sudo=True) == "passed"
+
     assert desktop.states() == ["running"] * len(NODES)
     assert {path.lstat().st_uid for path in (desktop.home / "vagrant").rglob("*")} == {USER.pw_uid}
     leftovers = "sudo nft list ruleset && sudo dmsetup ls && ! pgrep python && systemctl --failed --quiet"
@@ -111,6 +124,9 @@ def test_acked_uses_the_machines_of_vagrant_up_and_leaves_them_healthy(
         assert output.splitlines() == ["mine", "No devices found"]
 
     desktop.run("vagrant", "halt")
+    reserve = "from nodes.backends.vagrant import lifecycle; lifecycle.reserve(3, print).__enter__()"
+    refused = desktop.run("sh", "-c", '! "$@" 2>&1', "sh", sys.executable, "-c", reserve, sudo=True)
+    assert "n1 is not running" in refused
     assert desktop.states() == ["shutoff"] * len(NODES)
     desktop.run("vagrant", "up", "n1")
     assert desktop.states() == ["running", "shutoff", "shutoff"]

@@ -7,6 +7,7 @@ import subprocess
 import sys
 from datetime import UTC, datetime, timedelta, timezone
 from pathlib import Path
+from typing import IO, Any
 
 import pytest
 
@@ -36,6 +37,7 @@ RACE = """
 import sys
 from datetime import UTC, datetime
 from pathlib import Path
+from typing import IO, Any
 from harness.history.record import run_directory as results
 root = Path(sys.argv[1])
 for _ in range(20):
@@ -129,11 +131,11 @@ def test_a_full_disk_is_named(tmp_path: Path) -> None:
 def test_a_file_that_cannot_be_written_leaves_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def full(self: Path, data: bytes) -> int:
-        self.touch()
-        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), str(self))
+    def open_full_file(descriptor: int, mode: str) -> IO[Any]:
+        os.close(descriptor)
+        return Path("/dev/full").open(mode)
 
-    monkeypatch.setattr(Path, "write_bytes", full)
+    monkeypatch.setattr(os, "fdopen", open_full_file)
     with pytest.raises(DirectoryError, match=r"/file: cannot be written: No space left on device$"):
         files.write(tmp_path / "file", b"x")
     assert list(tmp_path.iterdir()) == []

@@ -2,6 +2,7 @@
 
 import os
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -65,6 +66,43 @@ def test_a_record_that_changes_during_the_command_is_not_used(host):
         lifecycle.existing().dirty_marker("n1").touch()
         assert lifecycle.existing().machines["n1"].id == "id-n1"
     assert host.changes()[1:3] == ["destroy id-n1", "start id-n1"]
+
+
+KILLED_DURING_A_POWER_CUT = """
+import asyncio, os, signal
+from nodes.backends.vagrant import lifecycle
+with lifecycle.reserve(2, print):
+    asyncio.run(lifecycle.existing().power("n2").cut())
+    os.kill(os.getpid(), signal.SIGKILL)
+"""
+
+
+def kill_a_command_during_a_power_cut(host) -> Path:
+    """Return the file with the state of the machine that stays off."""
+    assert subprocess.run([sys.executable, "-c", KILLED_DURING_A_POWER_CUT], check=False).returncode == -9
+    state = host.guests / "id-n2" / "state"
+    assert state.read_text() != "running\n"
+    return state
+
+
+@pytest.mark.parametrize("provider", ["libvirt", "virtualbox"])
+def test_a_machine_that_a_killed_command_left_off_is_started_only_once(host, provider):
+    host.vagrant_up(2, provider=provider)
+    state = kill_a_command_during_a_power_cut(host)
+    with VagrantBackend().provision(2, print):
+        assert state.read_text() == "running\n"
+    state.write_text("shut off\n")
+    with pytest.raises(UsageError, match="n2 is not running"), VagrantBackend().provision(2, print):
+        pass
+
+
+def test_a_machine_that_the_user_started_and_halted_after_a_killed_command_stays_off(host):
+    host.vagrant_up(2)
+    state = kill_a_command_during_a_power_cut(host)
+    os.utime(host.dotfiles / "machines/n2/libvirt/acked.json", ns=(1, 1))  # `vagrant up` rewrites the record
+    with pytest.raises(UsageError, match="n2 is not running"), VagrantBackend().provision(2, print):
+        pass
+    assert state.read_text() == "shut off\n"
 
 
 def test_a_paused_machine_is_rebooted(host):

@@ -1,0 +1,40 @@
+"""Computes how long a run takes at least, and after which time it counts as hung."""
+
+from harness.run.readiness import CATCH_UP_S
+from harness.scenario import assembly
+from harness.scenario.scenario import Scenario
+
+GRACE_S = 60.0
+"""Extra time beyond the scenario's own limits, for startup, healing and analysis on a busy host."""
+
+_LEAST_MARGIN_S = 30.0
+
+
+def least_s(scenario: Scenario) -> float:
+    """Return the minimum real time that a run takes."""
+    return 1.0 if assembly.is_simulator(scenario.backend) else scenario.time_limit_s
+
+
+def limit_s(scenario: Scenario, *, budget_s: float | None = None) -> float:
+    """Return the time after which a run counts as hung.
+
+    Without `budget_s`, every phase may use its whole timeout. With the budget of a nightly run, the phases around
+    the workload share a quarter of that budget instead, so that a hung run leaves time for the other test cases.
+    """
+    extension_s = sum(step.longest_wait_s for step in scenario.faults) + scenario.crash_points_s
+    if budget_s is None:
+        return scenario.time_limit_s + extension_s + _timeouts_s(scenario)
+    if scenario.generated or scenario.final_power_cut:
+        extension_s += scenario.recovery_s
+    return least_s(scenario) + extension_s + max(_LEAST_MARGIN_S, budget_s / 4)
+
+
+def _timeouts_s(scenario: Scenario) -> float:
+    # A run may wait for recovery twice: before and after a manual promotion.
+    ending_s = 2 * scenario.recovery_s + CATCH_UP_S + GRACE_S
+    total_s = scenario.ready_s + ending_s
+    phases = 5 + 2 * len(scenario.faults)
+    if scenario.final_power_cut:
+        total_s += ending_s
+        phases += 4
+    return total_s + phases * assembly.patience_s(scenario)

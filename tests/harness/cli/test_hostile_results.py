@@ -1,0 +1,114 @@
+"""Another user's changes to a results directory make Acked neither execute code nor write elsewhere."""
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from harness.batch import attempts
+from harness.errors import UsageError
+from harness.history.record.recording import Recording
+from nodes import reference
+
+pytestmark = pytest.mark.slow
+
+NIGHT = "nightly plan.yaml --name 1"
+
+
+@pytest.fixture(autouse=True)
+def _workplace(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("s.yaml").write_text("{name: s, mode: sync, backend: sim, time_limit_s: 1, workload: {rate: 20}}")
+    Path("plan.yaml").write_text("{budget: 1h, seeds: {fixed: [1], new: 0}, matrix: [{scenarios: s.yaml}]}")
+    Path("etc").mkdir()
+    Path("etc/secret").write_text("secret")
+    yield
+    assert {path.name: path.read_text() for path in (tmp_path / "etc").iterdir()} == {"secret": "secret"}
+
+
+def acked(command: str, *, code: int, **environment: str) -> str:
+    argv = [sys.executable, "-m", "harness", *command.split()]
+    done = subprocess.run(argv, capture_output=True, text=True, env=os.environ | environment, check=False)
+    assert done.returncode == code, done.stdout + done.stderr
+    return " ".join((done.stdout + done.stderr).split())
+
+
+def edit(path: Path, **fields: object) -> None:
+    path.write_text(json.dumps(json.loads(path.read_text()) | fields))
+
+
+def plant_code(run: Path) -> None:
+    """Make a recorded run use a copy of the store that creates the file `ran`."""
+    copy = shutil.copytree(Path(reference.__file__).parent, "shared/nodes/reference")
+    Path("shared/nodes/__init__.py").touch()
+    with Path(copy, "server.py").open("a") as server:
+        server.write(f"open({str(Path('ran').absolute())!r}, 'w').close()")
+    edit(run / "scenario.json", settings={"code": "shared"})
+
+
+def unfinished_night() -> Path:
+    """Leave a nightly run that must repeat its only run, and return the directory of that run."""
+    acked(NIGHT, code=0)
+    edit(Path("nightly/1/progress.json"), finished=False, runs=0)
+    Path("nightly/1/journal.jsonl").write_text("")
+    (run,) = (path.parent for path in Path("nightly/1").glob("test_cases/*/scenario.json"))
+    return run
+
+
+def test_a_recorded_run_executes_foreign_code_only_with_trust():
+    acked("run s.yaml --directory shared", code=0)
+    plant_code(Path("shared"))
+    for command in ("run", "check", "export"):
+        assert "only with --trust: the setting code" in acked(f"{command} shared", code=64)
+    with pytest.raises(UsageError, match="--trust"):
+        _ = Recording(Path("shared")).system
+    assert not Path("ran").exists()
+    acked("export shared --trust", code=0)
+    acked("run shared --trust", code=0)
+    assert Path("ran").exists()
+
+
+def test_a_resumed_batch_names_a_record_that_differs_from_its_plan():
+    acked("run s.yaml --times 2 --directory batch", code=0)
+    plant_code(Path("batch/test_cases/s-1"))
+    output = acked("run s.yaml --times 2 --resume batch", code=0)
+    assert output.count("Skipping the record") == 1
+    assert "s-1: may refer to code that runs only with --trust: the setting code" in output
+    assert not Path("ran").exists()
+
+
+def test_a_nightly_run_names_an_earlier_record_unless_the_plan_has_the_same_values():
+    acked(NIGHT, code=0)
+    (scenario,) = Path("nightly/1").glob("test_cases/*/scenario.json")
+    plant_code(scenario.parent)
+    assert f"{scenario.parent}: may refer to code" in acked("nightly plan.yaml --name 2", code=0)
+    assert not Path("ran").exists()
+    assert "Skipping" not in acked("nightly plan.yaml --name 3 --set settings.code=shared", code=0)
+
+
+def test_a_run_of_a_batch_refuses_a_scenario_file_that_was_replaced():
+    assert "was changed after Acked wrote it" in acked("run s.yaml", code=3, **{attempts.SCENARIO_HASH: "0"})
+
+
+@pytest.mark.parametrize(("name", "target"), [("test_cases/{}.stdout", "etc/secret"), ("test_cases", "etc")])
+def test_a_resumed_nightly_run_refuses_a_link(name, target):
+    run = unfinished_night()
+    link = Path("nightly/1", name.format(run.name))
+    link.rename("moved")
+    link.symlink_to(Path(target).absolute())
+    assert f"{link}: not a regular file or directory" in acked(NIGHT, code=3)
+
+
+def test_a_results_directory_may_be_a_link():
+    Path("disk").mkdir()
+    Path("link").symlink_to("disk")
+    acked("run s.yaml --results link/runs", code=0)
+    acked("check link/runs/latest", code=0)
+    acked("export link/runs/latest --out link/history.edn", code=0)
+    acked("run s.yaml --times 2 --directory link/batch", code=0)
+    acked("nightly plan.yaml --results link", code=0)
+    acked("nightly plan.yaml --resume link/latest", code=0)

@@ -36,6 +36,7 @@ from urllib.parse import quote
 
 import msgspec
 
+from harness import masking
 from harness.errors import DirectoryError, MissingError, UsageError
 
 _STARTED_AS_ROOT = os.geteuid() == 0
@@ -263,8 +264,9 @@ def _refuse_link(name: str, status: os.stat_result) -> None:
 
 def _give(descriptor: int) -> None:
     """Under sudo, give a new file to the invoking user, unless it is temporary. Print a warning if that fails."""
-    uid = os.environ.get("SUDO_UID", "")
-    gid = os.environ.get("SUDO_GID", "")
+    environment = masking.read_original()
+    uid = environment.get("SUDO_UID", "")
+    gid = environment.get("SUDO_GID", "")
     if not (_STARTED_AS_ROOT and uid.isdecimal() and gid.isdecimal() and int(uid)):
         return
     pinned = Path(f"/proc/self/fd/{descriptor}")

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from harness import files
+from harness import files, masking
 
 pytestmark = pytest.mark.needs("other users")
 
@@ -67,6 +67,12 @@ def test_an_existing_file_keeps_its_owner_when_acked_appends_to_it() -> None:
     (directory / "foreign").touch()
     files.open_to_append(directory / "foreign").close()
     assert owned_by(0) == {"runs/new/foreign"}
+
+
+def test_the_user_gets_the_files_that_a_run_creates_while_it_withholds_the_environment() -> None:
+    with masking.withhold():
+        files.write(Path("logs/n1/server.log"), b"")
+    assert not owned_by(0)
 
 
 def test_temporary_files_stay_roots() -> None:

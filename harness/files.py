@@ -86,6 +86,16 @@ def create(path: Path, *, mode: int = 0o666, buffering: int = -1) -> BinaryIO:
         return os.fdopen(_replace(parent, path.name, mode), "wb", buffering)
 
 
+def open_named_output(named: Path) -> BinaryIO:
+    """Open a file that the user has named for writing, as a shell does. Raises OSError or UsageError.
+
+    It may be a link, a pipe or a device, such as /dev/stdout. Its directory must exist.
+    """
+    if named.exists() or not named.parent.is_dir():
+        return named.open("wb")
+    return create(resolve(named.parent) / named.name)
+
+
 def open_to_append(path: Path, *, mode: int = 0o666) -> BinaryIO:
     """Open a file for appending and reading. Create it and its parents if they are missing.
 

@@ -125,7 +125,6 @@ OTHER_DIRECTORIES = {
     "harness/batch/fingerprint.py": "the code under test",
     "harness/batch/fork_server.py": "/dev/null",
     "harness/cli/command_line.py": "Acked's source",
-    "harness/cli/commands/export.py": "the existing file that --out names",
     "harness/cli/commands/system.py": "Acked's templates",
     "harness/cli/streams.py": "/dev/null",
     "harness/history/record/run_directory.py": "Acked's package metadata",

@@ -31,12 +31,7 @@ def command(*, path: Path, target: str, out: Path | None, trust: bool, as_json: 
     if file.exists() and run.directory in file.resolve().parents:
         raise UsageError(f"{file}: already exists; name another file with --out")
     history = run.history
-    if out and out.exists():  # the user may name a pipe or a device, such as /dev/stdout
-        export(history, out, target, lambda path: path.open("wb"))
-    elif out:
-        export(history, files.resolve(out.parent) / out.name, target)
-    else:
-        export(history, file, target)
+    export(history, file, target, files.open_named_output if out else files.create)
     notes = ["the last line of the history is incomplete and was left out"] if history.truncated else []
     result = {"file": str(file), "format": target, "operations": len(history), "notes": notes}
     head = f"{file}: {plural(len(history), 'operation')}, as {target}"

@@ -5,6 +5,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness.errors import DirectoryError, UsageError
+from harness.files import open_named_output
 from harness.history.export import export
 from harness.history.history import History, Operation, Outcome
 
@@ -87,6 +88,6 @@ def test_the_json_export_has_the_fields_that_elle_cli_reads(tmp_path):
 def test_an_export_that_cannot_be_written_raises_an_error(tmp_path, monkeypatch):
     table = History.of(OURS)
     with pytest.raises(UsageError, match="cannot be written"):
-        export(table, tmp_path / "no" / "h.edn", "edn")
+        export(table, tmp_path / "no" / "h.edn", "edn", open_named_output)
     with pytest.raises(DirectoryError, match="No space left"):
-        export(table, Path("/dev/full"), "edn")
+        export(table, Path("/dev/full"), "edn", open_named_output)

@@ -364,12 +364,12 @@ def test_a_page_says_why_it_has_no_sequence_chart(recorded: Path, tmp_path: Path
     ):
         changed = {**saved, "workload": workload, "workload_options": options}
         (directory / "scenario.json").write_bytes(msgspec.json.encode(changed))
-        page = run_page.load(Recording(directory))
+        page = run_page.load(Recording(directory, trust=None))
         assert page.sequence is None
         assert page.sequence_error is not None
         assert message in page.sequence_error
         with pytest.raises(UsageError, match=message):
-            chart_of(directory)
+            sequence.chart_of(Recording(directory, trust=None))
 
 
 def test_a_very_long_run_has_the_same_marks(recorded: Path, monkeypatch: pytest.MonkeyPatch) -> None:

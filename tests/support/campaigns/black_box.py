@@ -100,7 +100,7 @@ def simulate(generated: Scenario) -> RecordedRun:
         mock.patch.object(lifecycle, "analyze", unchecked_result),
     ):
         lifecycle.perform(Recording(directory, generated))
-        recording = Recording(directory)
+        recording = Recording(directory, generated)
         assert recording.state is not None, "the run has saved its state"
         return replace(
             run_analysis.build_recorded_run(recording, recording.state, Limits()), statuses=recording.statuses

@@ -10,7 +10,6 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
 
 import msgspec
-from msgspec.structs import replace
 
 from harness import plugins
 from harness.api.checker import Checker
@@ -71,7 +70,7 @@ def _values_needing_trust(scenario: Scenario) -> Iterator[_Value]:
         yield _Value(f"the backend {scenario.backend}")
 
     def system_config(survey: OptionSurvey) -> object:
-        return replace(scenario, config=None, compose=None).system_config(survey)
+        return Scenario(name="survey", mode=scenario.mode, nodes=scenario.nodes).system_config(survey)
 
     yield from _of_plugin(System, scenario.system, scenario.settings, system_config)
     yield from _of_plugin(Workload, scenario.workload, scenario.workload_options)

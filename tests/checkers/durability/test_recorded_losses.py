@@ -53,4 +53,5 @@ def count_losses(run):
 
 @pytest.mark.parametrize("name", EXPECTED)
 def test_the_losses_of_a_recorded_run_keep_their_classification(runs, name):
-    assert {view: count_losses(run) for view, run in views(Recording(runs / name))} == EXPECTED[name]
+    recording = Recording(runs / name, trust=None)
+    assert {view: count_losses(run) for view, run in views(recording)} == EXPECTED[name]

@@ -17,6 +17,7 @@ from operator import attrgetter
 
 from msgspec.structs import replace
 
+from harness import files
 from harness.analysis import log_patterns
 from harness.api.checker import LossSite
 from harness.api.machine import LogTime
@@ -132,7 +133,7 @@ def _dated_lines(
         arrivals = times.get(log, ())
         offset_bytes = 0
         at_ns = None
-        with contextlib.suppress(OSError), (recording.directory / log).open("rb") as file:
+        with contextlib.suppress(OSError), files.open_to_read(recording.directory / log) as file:
             for number, line in enumerate(file, start=1):
                 text = line.decode(errors="backslashreplace").strip()
                 if earlier := bisect_right(arrivals, offset_bytes, key=attrgetter("offset_bytes")):

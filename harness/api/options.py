@@ -25,7 +25,10 @@ _BOUNDS = {"ge": "at least", "gt": "above", "le": "at most", "lt": "below"}
 
 
 HARMLESS = Meta(extra={"harmless": True})
-"""Annotates an option of which no accepted value can execute code or select a file on the host."""
+"""Annotates an option of which no accepted value can execute code or select a file on the host.
+
+Without `--trust`, a recorded run may set only such options, numbers, booleans, fixed choices and lists of these.
+"""
 
 _HARMLESS_TYPES = (
     inspect.BoolType,
@@ -85,9 +88,6 @@ class Options(Struct, frozen=True):
 
     A field's type determines the allowed values. Annotate it with `msgspec.Meta` to add bounds, or a description
     for `acked list`. A field without a default is required.
-
-    Without `--trust`, a recorded run may set only harmless options. Those are numbers, booleans, fixed choices,
-    lists of these, and fields that are annotated with `HARMLESS`.
     """
 
     @classmethod

@@ -1,7 +1,7 @@
 """Decides whether the scenario of a recorded run can be used without `--trust`.
 
 A recorded run may come from another host, so its scenario is untrusted. It may name only installed plugins, and
-give them only the options that they declare as harmless (see `harness.api.options.Options`). Everything else is
+give them only the options that they declare as harmless (see `harness.api.options.HARMLESS`). Everything else is
 refused, so an option that is added later is refused until its type or its author says otherwise.
 """
 

@@ -15,7 +15,6 @@ ROOT = Path(__file__).parents[1]
 
 
 OF_THE_ENGINE = {
-    "Crashes",
     "OfInjection",
     "Observer",
     "OptionField",

@@ -10,6 +10,7 @@ controls the number and rate of a workload's operations, and `servers` has helpe
 from harness.api import generator, servers, sharing
 from harness.api.backend import Backend, Host, Hosts
 from harness.api.capabilities import (
+    Activity,
     ClockReading,
     Clocks,
     Cloggable,
@@ -32,6 +33,7 @@ from harness.api.capabilities import (
     ResetsConnections,
     RottingDisk,
     SealedDisk,
+    ShowsActivity,
     StallsFlushes,
     StopsAtTriggers,
     Switch,

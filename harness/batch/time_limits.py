@@ -1,5 +1,6 @@
 """Computes how long a run takes at least, and after which time it counts as hung."""
 
+from harness.api.server_failures import START_FACTOR
 from harness.run.readiness import CATCH_UP_S
 from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
@@ -29,9 +30,17 @@ def limit_s(scenario: Scenario, *, budget_s: float | None = None) -> float:
     return least_s(scenario) + extension_s + max(_LEAST_MARGIN_S, budget_s / 4)
 
 
+def _silence_s(scenario: Scenario) -> float:
+    """Return the longest time for which a run watches a server that does not answer."""
+    if assembly.is_simulator(scenario.backend):
+        return 0.0
+    return 2 * max(scenario.recovery_s, START_FACTOR * scenario.ready_s)
+
+
 def _timeouts_s(scenario: Scenario) -> float:
     # A run may wait for recovery twice: before and after a manual promotion.
     ending_s = 2 * scenario.recovery_s + CATCH_UP_S + GRACE_S
+    ending_s += _silence_s(scenario)
     total_s = scenario.ready_s + ending_s
     phases = 5 + 2 * len(scenario.faults)
     if scenario.final_power_cut:

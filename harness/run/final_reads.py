@@ -7,7 +7,7 @@ data.
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 
 from msgspec.structs import replace
 
@@ -19,7 +19,6 @@ from harness.errors import NodeError
 from harness.history.history import History, Invocation, Outcome, Reply
 from harness.history.reader import read_recorded
 from harness.history.record.run_directory import HISTORY_FILE
-from harness.run import recovery
 from harness.run.context import RunContext
 from harness.run.readiness import looping_nodes
 from harness.run.session import ABSENT_CONFIRMATIONS, CallResult, Session, harness_session
@@ -41,7 +40,7 @@ DAMAGE_LINES = 10
 """The number of output lines to keep when the database's integrity check finds damage in a node's files."""
 
 
-async def read(run: RunContext) -> None:
+async def read(run: RunContext, recover_again: Callable[[], Awaitable[None]]) -> None:
     """Read all keys on all nodes concurrently. If the primary changes meanwhile, recover and read again."""
     state = run.state
     for attempts_left in reversed(range(ROUNDS)):
@@ -49,7 +48,7 @@ async def read(run: RunContext) -> None:
         if state.final_primary in (None, primary):
             break
         if attempts_left and state.recovered and not state.absences and not run.interrupts.stop.is_set():
-            await recovery.recover_again(run)
+            await recover_again()
             continue
         run.mark_inconclusive(
             f"the primary changed from {state.final_primary} to {primary or 'no node'} during the final reads"

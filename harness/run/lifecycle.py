@@ -185,7 +185,7 @@ async def _recover_and_read(run: RunContext) -> None:
     with _recording_errors(run):
         await recovery.recover(run)
     with _recording_errors(run):
-        await final_reads.read(run)
+        await final_reads.read(run, partial(recovery.recover_again, run))
 
 
 async def _passes_so_far(run: RunContext) -> bool:

@@ -28,12 +28,13 @@ from harness.api import (
     Finding,
     Outcome,
     RecordedRun,
-    Verdict,
+    Uncertainty,
     decisive,
     inconclusive_finding,
     inconclusive_result,
     is_final_read,
     result_of,
+    violation,
 )
 from harness.history.history import OK
 from harness.text import first_few, plural
@@ -56,7 +57,9 @@ class Convergence(Checker):
             return result_of(self.name, f"not compared: {NO_RECOVERY}", statistics=_NOTHING, applies=False)
         views = _final_views(run)
         if not views:
-            result = inconclusive_result(self.name, "no node answered a final read")
+            result = inconclusive_result(
+                self.name, "no node answered a final read", uncertainty=Uncertainty.NO_FINAL_STATE
+            )
             return replace(result, statistics=_NOTHING)
         unread = Counter(node for node in run.contract.nodes for shown in views.values() if node not in shown)
         lists = {key for operation in run.history for key in appended_keys(operation)}
@@ -66,7 +69,10 @@ class Convergence(Checker):
             if len({_canonical(view, ordered=key in lists) for view in shown.values()}) > 1
         }
         findings = [
-            inconclusive_finding(f"{node} was not read in full: {plural(unread[node], 'key')} missing")
+            inconclusive_finding(
+                f"{node} was not read in full: {plural(unread[node], 'key')} missing",
+                uncertainty=Uncertainty.NO_FINAL_STATE,
+            )
             for node in unread
         ]
         findings += _differences(run, differing)
@@ -124,15 +130,23 @@ def _differences(run: RecordedRun, views: Mapping[str, Mapping[str, Any]]) -> It
         wrong = {key: by_node for key, by_node in shown.items() if _differ(facts, key, by_node, unknown[key])}
         groups = [*diagnoses(facts, wrong), ([key for key in certain if key not in wrong], UNSET)]
     for group, diagnosis in (*groups, ([key for key in views if key not in certain_set], UNSET)):
-        verdict = Verdict.INCONCLUSIVE if diagnosis is UNSET else Verdict.FAILED
+        difference = _untitled_difference(run, diagnosis)
         for key in group[:EXPLANATIONS]:
             title = f"{key} differs between nodes"
             if key not in certain_set:
                 title += ", but only in writes with an unknown outcome"
-            yield Finding(verdict=verdict, title=title, lines=tuple(_views(views[key])), diagnosis=diagnosis)
+            yield replace(difference, title=title, lines=tuple(_views(views[key])))
         if group[EXPLANATIONS:]:
             title = f"the nodes differ in {plural(len(group) - EXPLANATIONS, 'more key')}"
-            yield Finding(verdict=verdict, title=title, diagnosis=diagnosis)
+            yield replace(difference, title=title)
+
+
+def _untitled_difference(run: RecordedRun, diagnosis: Diagnosis | UnsetType) -> Finding:
+    if diagnosis is not UNSET:
+        return violation("", diagnosis=diagnosis)
+    if run.settled is False or run.catching_up:  # the nodes were read before they had caught up
+        return inconclusive_finding("", uncertainty=Uncertainty.NO_FINAL_STATE)
+    return inconclusive_finding("", label="nodes-differ")
 
 
 def _not_merely_behind(facts: RunFacts, key: str, views: Mapping[str, Any]) -> dict[str, list[Any]]:

@@ -43,6 +43,7 @@ from harness.api import (
     RecordedRun,
     Role,
     StatusSample,
+    Uncertainty,
     Visibility,
     decisive,
     inconclusive_result,
@@ -66,7 +67,7 @@ class DirtyReads(Checker):
         if run.left_down:
             return result_of(self.name, f"reads not compared: {NO_RECOVERY}", applies=False)
         if not facts.ledger.final:
-            return inconclusive_result(self.name, NO_FINAL_STATE)
+            return inconclusive_result(self.name, NO_FINAL_STATE, uncertainty=Uncertainty.NO_FINAL_STATE)
         if not run.derived(AnomalousReads).any_shown:
             return replace(
                 not_applicable(self.name, "no client read returned a value"), statistics=_statistics(())

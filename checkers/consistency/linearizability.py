@@ -38,6 +38,7 @@ from harness.api import (
     Finding,
     Outcome,
     RecordedRun,
+    Uncertainty,
     decisive,
     inconclusive_finding,
     not_applicable,
@@ -409,7 +410,12 @@ class Linearizable(Checker):
             return not_applicable(self.name, "no list, set or register was read")
         findings = [_finding(violations, place, checked) for place in range(len(violations))[:MAX_FINDINGS]]
         findings += (
-            inconclusive_finding(why, f"keys: {first_few(names, MAX_LISTED)}")
+            inconclusive_finding(
+                why,
+                f"keys: {first_few(names, MAX_LISTED)}",
+                label="search-limit",
+                uncertainty=Uncertainty.TIMEOUT,
+            )
             for why, names in gave_up.items()
         )
         result = result_of(

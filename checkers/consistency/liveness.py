@@ -43,6 +43,7 @@ from harness.api import (
     RecordedRun,
     Started,
     SteppedDown,
+    Uncertainty,
     Waiting,
     decisive,
     inconclusive_result,
@@ -88,35 +89,62 @@ class Liveness(Checker):
                 rescue.compared, affected_nodes(run.injections, DESTROYS_DATA)
             ):
                 silent = f"{names(unheard)} did not answer, and may have had newer data"
-                return inconclusive_result(self.name, f"{promoted}, but {silent}")
+                return inconclusive_result(
+                    self.name,
+                    f"{promoted}, but {silent}",
+                    label="silent-at-promotion",
+                    uncertainty=Uncertainty.TIMEOUT,
+                )
             if came_back:
                 return result_of(self.name, f"{promoted}, and all nodes agreed again")
-            return inconclusive_result(self.name, f"{promoted}, but nothing shows that all nodes recovered")
+            return inconclusive_result(
+                self.name,
+                f"{promoted}, but nothing shows that all nodes recovered",
+                label="no-recovery-after-promotion",
+                uncertainty=Uncertainty.TIMEOUT,
+            )
         within = f"within {run.recovery_s:g} s after the faults were healed"
         if slow := _slow_starters(run):
             return inconclusive_result(
-                self.name, f"{names(slow)} may have been slow to start; try a longer recovery_s"
+                self.name,
+                f"{names(slow)} may have been slow to start; try a longer recovery_s",
+                label="slow-start",
+                uncertainty=Uncertainty.TIMEOUT,
             )
         if rescue is not None and not run.restarted:
             return self._violation(
                 run, "writes-resume", f"no write was acknowledged {within}, so an operator had to intervene"
             )
         if run.recovered is None:
-            return inconclusive_result(self.name, "the run ended before recovery was tested")
+            return inconclusive_result(
+                self.name, "the run ended before recovery was tested", uncertainty=Uncertainty.NO_FINAL_STATE
+            )
         if run.recovered and (refusing := affected_nodes(run.injections, UNRELIABLE_DISK)):
             return self._not_required(
                 run,
                 f"writes were acknowledged after the last heal; {names(refusing)} may be down after a disk fault",
             )
         if _lacks_a_server(run):
-            return inconclusive_result(self.name, _describe_exits(run))
+            return inconclusive_result(
+                self.name, _describe_exits(run), label="server-exited", uncertainty=Uncertainty.TIMEOUT
+            )
         if run.recovered is False and run.final_primary is not None:
             gone = f"{run.final_primary} answers, but the table or key that clients write to is gone"
-            return inconclusive_result(self.name, gone)
+            return inconclusive_result(self.name, gone, label="data-missing")
         if run.recovered and run.final_primary is None:
-            return inconclusive_result(self.name, "another primary took over during the final reads")
+            return inconclusive_result(
+                self.name,
+                "another primary took over during the final reads",
+                label="primary-changed",
+                uncertainty=Uncertainty.TIMEOUT,
+            )
         if waiting := _may_still_recover(run):
-            return inconclusive_result(self.name, f"{waiting}; try a longer recovery_s")
+            return inconclusive_result(
+                self.name,
+                f"{waiting}; try a longer recovery_s",
+                label="slow-recovery",
+                uncertainty=Uncertainty.TIMEOUT,
+            )
         if not run.recovered:
             return self._violation(run, "writes-resume", f"no write was acknowledged {within}")
         if run.protected is False:
@@ -129,7 +157,10 @@ class Liveness(Checker):
         """Return the result if the cluster was allowed not to recover in full. Such a result is never a pass."""
         if not run.recovery_expected or (run.recovered and run.settled is not False and not run.catching_up):
             return not_applicable(self.name, why)
-        return inconclusive_result(self.name, _describe_exits(run) if _lacks_a_server(run) else why)
+        reason = _describe_exits(run) if _lacks_a_server(run) else why
+        return inconclusive_result(
+            self.name, reason, label="recovery-not-guaranteed", uncertainty=Uncertainty.TIMEOUT
+        )
 
     def _violation(self, run: RecordedRun, clause: str, title: str) -> CheckResult:
         faults = [fault for fault in run.injections if not (fault.compared or fault.never_injected)]

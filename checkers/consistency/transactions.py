@@ -47,6 +47,7 @@ from harness.api import (
     Outcome,
     RecordedRun,
     SettingError,
+    Uncertainty,
     Verdict,
     inconclusive_finding,
     inconclusive_result,
@@ -173,7 +174,7 @@ class RunTransactions(Checker):
             return not_applicable(self.name, why)
         if why_not_ordered(run):
             if run.final_primary is None:
-                return inconclusive_result(self.name, NO_FINAL_STATE)
+                return inconclusive_result(self.name, NO_FINAL_STATE, uncertainty=Uncertainty.NO_FINAL_STATE)
             lost = lost_branches(run)
         transactions = _list_transactions(run, lost.ids)
         unanswered = list(unanswered_transactions(run))

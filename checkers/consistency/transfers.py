@@ -23,6 +23,7 @@ from harness.api import (
     Operation,
     Outcome,
     RecordedRun,
+    Uncertainty,
     decisive,
     inconclusive_finding,
     result_of,
@@ -49,7 +50,7 @@ class Transfers(Checker):
         audits = [txn for txn in transactions if _is_audit(run, txn)]
         unbalanced = [audit for audit in audits if _total(audit) != 0]
         summary = f"{plural(len(audits), 'audit')}, {len(unbalanced)} with a wrong total"
-        no_audit = inconclusive_finding("no audit was acknowledged")
+        no_audit = inconclusive_finding("no audit was acknowledged", uncertainty=Uncertainty.UNTESTED)
         findings = [*_wrong_totals(unbalanced, len(audits))] if audits else [no_audit]
         allows_read_skew = not run.contract.reads.snapshot_reads and "G-single" not in FORBIDDEN[model]
         if unbalanced and allows_read_skew and None not in map(_total, unbalanced):
@@ -60,7 +61,7 @@ class Transfers(Checker):
         if balances:
             summary += f"; {len(wrong)} of {plural(len(balances), 'final balance')} wrong"
         elif not run.left_down:
-            findings.append(inconclusive_finding(NO_FINAL_STATE))
+            findings.append(inconclusive_finding(NO_FINAL_STATE, uncertainty=Uncertainty.NO_FINAL_STATE))
         statistics = {"audits": len(audits), "wrong_totals": len(unbalanced), "wrong_balances": len(wrong)}
         findings = [*_wrong_balances(run, wrong), *findings]
         return unless_unread(run, result_of(self.name, summary, findings, statistics=statistics))

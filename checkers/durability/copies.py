@@ -37,6 +37,7 @@ from harness.api import (
     Finding,
     Medium,
     RecordedRun,
+    Uncertainty,
     Verdict,
     inconclusive_finding,
     inconclusive_result,
@@ -68,7 +69,10 @@ class CopiesAtAck(Checker):
         if known := [len(holders.disk) for holders in copies.patterns if not holders.unknown]:
             statistics["fewest_disks"] = min(known)
         if not acknowledged:
-            return replace(inconclusive_result(self.name, "no write was acknowledged"), statistics=statistics)
+            return replace(
+                inconclusive_result(self.name, "no write was acknowledged", uncertainty=Uncertainty.UNTESTED),
+                statistics=statistics,
+            )
         unknown = "acknowledged with copies that cannot be proved"
         findings = [
             *_findings(facts, copies),
@@ -76,7 +80,7 @@ class CopiesAtAck(Checker):
         ]
         if untraced:
             title = f"{plural(untraced, 'acknowledged write')} without an epoch and offset in the reply"
-            findings.append(inconclusive_finding(title))
+            findings.append(inconclusive_finding(title, label="reply-without-position"))
         if findings:
             summary = f"of {plural(acknowledged, 'acknowledged write')}, {short} had too few copies"
             summary += f"; {unproved + untraced} inconclusive" if unproved + untraced else ""
@@ -108,11 +112,12 @@ def _explanations(
     facts: RunFacts, copies: Copies, mask: Mask, verdict: Verdict, what: str
 ) -> Iterator[Finding]:
     writes = facts.ledger.writes(mask)
+    label = "unproved-copies" if verdict is Verdict.INCONCLUSIVE else ""
     for write in islice(writes, EXPLANATIONS):
         lines = tuple(_explanation(facts, write, copies.holders(write.row)))
-        yield Finding(verdict=verdict, title=f"{write.element} was {what}", lines=lines)
+        yield Finding(verdict=verdict, title=f"{write.element} was {what}", lines=lines, label=label)
     if others := [(write.epoch, write.offset) for write in writes]:
-        yield summarize_remaining(verdict, what, others)
+        yield replace(summarize_remaining(verdict, what, others), label=label)
 
 
 def _explanation(facts: RunFacts, write: LedgerRow, holders: Holders) -> Iterator[str]:

@@ -263,7 +263,9 @@ class Integrity(Checker):
         tools = names(dict.fromkeys(inspection.by for inspection in run.inspections.values()))
         damaged = {node: inspection for node, inspection in run.inspections.items() if inspection.damage}
         if not damaged and run.settled is False and (unchecked := {*run.contract.nodes} - {*run.inspections}):
-            return inconclusive_result(self.name, f"{tools} could not check the files of {names(unchecked)}")
+            return inconclusive_result(
+                self.name, f"{tools} could not check the files of {names(unchecked)}", label="unchecked-files"
+            )
         if not damaged:
             return result_of(self.name, f"{tools} found no damage on {names(run.inspections)}")
         damaged_disks = set(runbook.affected_nodes(run.injections, UNRELIABLE_DISK)) & set(run.contract.nodes)
@@ -276,7 +278,7 @@ class Integrity(Checker):
         for node, inspection in damaged.items():
             title = f"{inspection.by} found damage on {node}"
             findings.append(
-                inconclusive_finding(title, permitted_cause, *inspection.damage)
+                inconclusive_finding(title, permitted_cause, *inspection.damage, label="damaged-files")
                 if permitted_cause
                 else violation(title, *inspection.damage)
             )

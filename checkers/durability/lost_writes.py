@@ -43,6 +43,7 @@ from harness.api import (
     Finding,
     Injection,
     RecordedRun,
+    Uncertainty,
     Verdict,
     decisive,
     inconclusive_finding,
@@ -108,7 +109,7 @@ def _find_reused_epochs(facts: RunFacts) -> Iterator[Finding]:
         title = f"epoch {first.epoch} had two primaries, {first.node} and {second.node}"
         if forgetful:
             reason = f"the disks of {names(forgetful)} may have lost a vote, because they lied about flushes"
-            yield inconclusive_finding(title, reason)
+            yield inconclusive_finding(title, reason, label="two-primaries")
         else:
             diagnosis = _diagnose_reused_epoch(facts, title, first, second, "two-primaries")
             yield violation(title, diagnosis=diagnosis)
@@ -136,16 +137,23 @@ def _find_missing_evidence(facts: RunFacts) -> Iterator[Finding]:
     ledger, final_primary = facts.ledger, facts.run.final_primary
     acknowledged = ledger.acknowledged()
     if not acknowledged.any():
-        yield inconclusive_finding("no write was acknowledged: the run proves nothing")
+        yield inconclusive_finding(
+            "no write was acknowledged: the run proves nothing", uncertainty=Uncertainty.UNTESTED
+        )
     elif final_primary is None:
         if facts.run.guarantee or not facts.run.left_down:
-            yield inconclusive_finding("there was no primary at the end whose state could be read")
+            yield inconclusive_finding(
+                "there was no primary at the end whose state could be read",
+                uncertainty=Uncertainty.NO_FINAL_STATE,
+            )
     elif unread := ledger.unread():
         title = (
             f"the final reads of {final_primary} left out the keys of {plural(unread, 'acknowledged write')}"
         )
         keys = sorted({write.key for write in ledger.writes(acknowledged & ~ledger.covered)})
-        yield inconclusive_finding(title, f"keys {first_few(keys, 10)}")
+        yield inconclusive_finding(
+            title, f"keys {first_few(keys, 10)}", uncertainty=Uncertainty.NO_FINAL_STATE
+        )
 
 
 def _summary(run: RecordedRun, statistics: dict[str, Any]) -> str:

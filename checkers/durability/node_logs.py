@@ -43,6 +43,7 @@ from harness.api import (
     Started,
     Stored,
     Truncated,
+    Uncertainty,
     Verdict,
     decisive,
     inconclusive_finding,
@@ -80,7 +81,12 @@ class Retention(Checker):
         }
         silent -= {event.node for event in run.events if isinstance(event, Damaged)}
         if silent and run.settled is False and not (findings or run.left_down):
-            return inconclusive_result(self.name, f"{names(silent)} exited, and did not report a log again")
+            return inconclusive_result(
+                self.name,
+                f"{names(silent)} exited, and did not report a log again",
+                label="no-restart",
+                uncertainty=Uncertainty.TIMEOUT,
+            )
         if not findings and not any(log.restarts for log in logs.values()):
             return not_applicable(self.name, "no node restarted")
         if not findings:
@@ -257,6 +263,7 @@ def _check_truncation(facts: RunFacts, truncation: Truncated) -> Finding | None:
         f"{truncation.node} may have truncated acknowledged writes that its primary had",
         f"{at(truncation.at_ns)}: {_describe_truncation(truncation)}",
         f"not known: {unknown}",
+        label="unproved-truncation",
     )
 
 

@@ -37,6 +37,7 @@ from harness.api import (
     Medium,
     Mode,
     RecordedRun,
+    Uncertainty,
     inconclusive_finding,
     result_of,
 )
@@ -69,7 +70,9 @@ class Waits(Checker):
         measurement = measure(run)
         missed = (copy for copy in measurement.copies if copy.state == "missed")
         findings = [
-            inconclusive_finding(f"the probe could not measure {copy.copy}: {copy.evidence}")
+            inconclusive_finding(
+                f"the probe could not measure {copy.copy}: {copy.evidence}", uncertainty=Uncertainty.UNTESTED
+            )
             for copy in missed
         ]
         statistics = {"measurement": msgspec.json.decode(msgspec.json.encode(measurement))}

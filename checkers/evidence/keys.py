@@ -110,7 +110,8 @@ def unanswered_transactions(run: RecordedRun) -> Iterator[Finding]:
         if txn.outcome is Outcome.OK and answers_of(txn) is None:
             yield inconclusive_finding(
                 f"operation {txn.id}, a transaction, was acknowledged with {txn.value!r:.200}; "
-                f"the reply must list its {len(txn.args[0])} steps as [operation, key, result]"
+                f"the reply must list its {len(txn.args[0])} steps as [operation, key, result]",
+                label="malformed-reply",
             )
             return
 

@@ -31,6 +31,7 @@ from harness.api import (
     Operation,
     Permit,
     RecordedRun,
+    Uncertainty,
     Verdict,
     decisive,
     inconclusive_result,
@@ -130,7 +131,11 @@ def without_final_state(checker: str, run: RecordedRun) -> CheckResult | None:
     """Return None if the run has a final state. Otherwise return the result that `checker` should report."""
     if run.left_down:
         return not_applicable(checker, NO_RECOVERY)
-    return inconclusive_result(checker, NO_FINAL_STATE) if run.final_primary is None else None
+    return (
+        inconclusive_result(checker, NO_FINAL_STATE, uncertainty=Uncertainty.NO_FINAL_STATE)
+        if run.final_primary is None
+        else None
+    )
 
 
 def unless_unread(run: RecordedRun, result: CheckResult) -> CheckResult:
@@ -138,7 +143,9 @@ def unless_unread(run: RecordedRun, result: CheckResult) -> CheckResult:
     if result.outcome != Verdict.PASSED or run.left_down or not (unread := RunFacts(run).ledger.unread()):
         return result
     return inconclusive_result(
-        result.checker, f"{plural(unread, 'acknowledged write')} could not be read in the end"
+        result.checker,
+        f"{plural(unread, 'acknowledged write')} could not be read in the end",
+        uncertainty=Uncertainty.NO_FINAL_STATE,
     )
 
 

@@ -12,13 +12,14 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cache, partial
 
 from harness import plugins
-from harness.analysis import grouping, log_patterns, preconditions
+from harness.analysis import grouping, log_patterns, observers, preconditions
 from harness.api import server_failures
 from harness.api.checker import (
     Checker,
     CheckResult,
     Finding,
     RecordedRun,
+    Uncertainty,
     apply_undeclared_faults,
     inconclusive_result,
     not_applicable,
@@ -78,10 +79,14 @@ def run_checkers(
         entry, chosen = wanted.get(name, CheckerSpec(name=name)), name in wanted or name in usual
         result = run_catching_errors(name, partial(_check_run, entry, run, chosen=chosen))
         if name in wanted and not result.applies:
-            result = inconclusive_result(result.checker, f"requested, but {result.summary}")
+            result = inconclusive_result(
+                result.checker, f"requested, but {result.summary}", uncertainty=Uncertainty.UNTESTED
+            )
         results.append(result)
     if not any(result.applies for result in results):
-        results.append(inconclusive_result(CHOICE, "no checker applies to this run"))
+        results.append(
+            inconclusive_result(CHOICE, "no checker applies to this run", uncertainty=Uncertainty.UNTESTED)
+        )
     return tuple(results)
 
 
@@ -180,7 +185,9 @@ def is_out_of_memory(error: BaseException) -> bool:
 
 def out_of_memory(name: str, error: BaseException) -> CheckResult:
     """Return the inconclusive result of a check that ran out of memory."""
-    return inconclusive_result(name, f"not enough memory{f': {error}' if str(error) else ''}")
+    return inconclusive_result(
+        name, f"not enough memory{f': {error}' if str(error) else ''}", label="out-of-memory"
+    )
 
 
 HARNESS_CHECK_DESCRIPTIONS: Mapping[str, str] = {
@@ -188,6 +195,7 @@ HARNESS_CHECK_DESCRIPTIONS: Mapping[str, str] = {
         "Checks that the run tested something: writes were acknowledged, and all faults took effect."
     ),
     server_failures.CHECK: "Checks that no server crashed, and that every server returned and replicated again.",
+    observers.NAME: "Reports the parts of Acked that failed to collect evidence or to act in the background.",
     log_patterns.NAME: "Searches the nodes' logs for messages that must not appear.",
     "expectations": "Checks the additional expectations that the scenario declares.",
 }

@@ -15,7 +15,7 @@ import msgspec
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from harness.api.checker import CheckResult, Diagnosis, ExplanationStep, Finding
+from harness.api.checker import CheckResult, Diagnosis, ExplanationStep, Finding, Uncertainty
 from harness.history.record.result import RootCause, format_ids, ranges
 from harness.text import brief, plural
 from harness.verdict import Verdict
@@ -38,9 +38,9 @@ def group_findings(
     symptoms = [each for index, check in enumerate(new, len(checks)) for each in _symptoms(index, check)]
     for symptom in symptoms:
         symptom.parent = _find_parent(symptom, symptoms)
-    groups: dict[tuple[Verdict, str], list[_Symptom]] = {}
+    groups: dict[tuple[Verdict, str, Uncertainty], list[_Symptom]] = {}
     for symptom in symptoms:
-        groups.setdefault((symptom.verdict, symptom.root.key), []).append(symptom)
+        groups.setdefault((symptom.verdict, symptom.root.key, symptom.root.uncertainty), []).append(symptom)
     stripped = (
         replace(check, findings=tuple(replace(finding, diagnosis=UNSET) for finding in check.findings))
         for check in new
@@ -66,13 +66,24 @@ class _Symptom:
     checker: str
     verdict: Verdict
     diagnosis: Diagnosis
+    label: str = ""
+    uncertainty: Uncertainty = Uncertainty.UNEXPLAINED
     findings: list[tuple[int, int]] = field(default_factory=list)
     parent: "_Symptom | None" = None
 
     @cached_property
     def key(self) -> str:
         shape = "+".join(sorted({step.kind for step in self.diagnosis.steps if step.kind}))
-        return "/".join(filter(None, (self.checker, self.diagnosis.clause, shape)))
+        return "/".join(filter(None, (self.checker, self.diagnosis.clause or self.label, shape)))
+
+    @property
+    def published_key(self) -> str:
+        """The key in reports. Known findings match by prefix, so no other key may be a prefix of a violation's."""
+        if self.verdict in (Verdict.PASSED, Verdict.FAILED):
+            return self.key
+        if self.key == self.checker:
+            return f"{self.verdict}/{self.checker}/{self.uncertainty}"
+        return f"{self.verdict}/{self.key}"
 
     @cached_property
     def operations(self) -> frozenset[int]:
@@ -84,22 +95,28 @@ class _Symptom:
 
 
 def _symptoms(index: int, check: CheckResult) -> Iterator[_Symptom]:
-    symptoms: dict[tuple[Verdict, int], _Symptom] = {}
+    symptoms: dict[tuple[Verdict, str, Uncertainty, int], _Symptom] = {}
     for place, finding in enumerate(check.findings):
         if finding.verdict is Verdict.PASSED and finding.diagnosis is UNSET:
             continue
-        shared = finding.verdict, id(finding.diagnosis)
+        shared = *_kind(finding), id(finding.diagnosis)
         if shared not in symptoms:
             diagnosis = (
                 _default_diagnosis(check, finding) if finding.diagnosis is UNSET else finding.diagnosis
             )
-            symptoms[shared] = _Symptom(check.checker, finding.verdict, diagnosis)
+            symptoms[shared] = _Symptom(
+                check.checker, finding.verdict, diagnosis, finding.label, finding.uncertainty
+            )
         symptoms[shared].findings.append((index, place))
     # Ignore findings that are more severe than the verdict of their check.
     allowed = _MOST_SEVERE_FIRST[_MOST_SEVERE_FIRST.index(check.verdict) :]
     yield from (symptom for symptom in symptoms.values() if symptom.verdict in allowed)
-    if check.verdict not in (Verdict.PASSED, *(verdict for verdict, _ in symptoms)):
+    if check.verdict not in (Verdict.PASSED, *(verdict for verdict, *_ in symptoms)):
         yield _Symptom(check.checker, check.verdict, Diagnosis(clause="", title=str(check.summary)))
+
+
+def _kind(finding: Finding) -> tuple[Verdict, str, Uncertainty]:
+    return finding.verdict, finding.label, finding.uncertainty
 
 
 def steps_of(lines: Sequence[str]) -> tuple[ExplanationStep, ...]:
@@ -109,7 +126,7 @@ def steps_of(lines: Sequence[str]) -> tuple[ExplanationStep, ...]:
 
 def _default_diagnosis(check: CheckResult, first: Finding) -> Diagnosis:
     undiagnosed = (finding for finding in check.findings if finding.diagnosis is UNSET)
-    _, *more = (finding.title for finding in undiagnosed if finding.verdict is first.verdict)
+    _, *more = (finding.title for finding in undiagnosed if _kind(finding) == _kind(first))
     sentence = f"The check '{check.checker}' reports this"
     if more:
         sentence += f", and {plural(len(more), 'more finding')}{', such as' * (len(more) > 1)}: {more[0]}"
@@ -122,7 +139,8 @@ def _find_parent(symptom: _Symptom, symptoms: Sequence[_Symptom]) -> _Symptom | 
     if symptom.verdict is not Verdict.FAILED:  # several checks may be inconclusive for the same reason
         for other in symptoms[: symptoms.index(symptom)]:
             alike = other.verdict is symptom.verdict and other.diagnosis.title == symptom.diagnosis.title
-            if alike and not other.diagnosis.clause:
+            covered = symptom.uncertainty in (other.uncertainty, Uncertainty.UNTESTED)
+            if alike and covered and not other.diagnosis.clause:
                 return other
     candidates = [
         other
@@ -152,7 +170,8 @@ def _cause(symptoms: Sequence[_Symptom]) -> RootCause:
         verdict=root.verdict,
         checker=root.checker,
         clause=diagnosis.clause,
-        key=root.key,
+        key=root.published_key,
+        uncertainty=root.uncertainty,
         title=abbreviate(diagnosis.title),
         sentence=abbreviate(diagnosis.sentence),
         steps=tuple(replace(step, text=abbreviate(step.text)) for step in diagnosis.steps),

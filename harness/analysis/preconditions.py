@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 
 from harness.api.capabilities import SETUP, STARTING, CrashPoint, Point
-from harness.api.checker import CheckResult, Finding, inconclusive_finding, result_of
+from harness.api.checker import CheckResult, Finding, Uncertainty, inconclusive_finding, result_of
 from harness.api.injection import Effect, Evidence, Injection
 from harness.api.machine import describe_unexpected_exits
 from harness.api.runbook import SWITCHOVER
@@ -46,7 +46,9 @@ def check_preconditions(
         *_state_findings(state, acknowledged, killed=killed),
         *_plan_findings(state, injections, planned, optional, generated=generated),
         *(
-            inconclusive_finding(f"a precondition was not met: {precondition.text}")
+            inconclusive_finding(
+                f"a precondition was not met: {precondition.text}", uncertainty=Uncertainty.UNTESTED
+            )
             for precondition in preconditions
             if precondition.applies and not precondition.met
         ),
@@ -110,13 +112,15 @@ def _is_proved(injection: Injection) -> bool:
 
 def _state_findings(state: RunState | None, acknowledged: int, *, killed: bool) -> Iterator[Finding]:
     if state is None:
-        yield inconclusive_finding("the harness was killed before the run was over")
+        yield inconclusive_finding("the harness was killed before the run was over", label="harness-killed")
     elif killed:
-        yield inconclusive_finding("the harness was killed before it had checked the run")
+        yield inconclusive_finding(
+            "the harness was killed before it had checked the run", label="harness-killed"
+        )
     elif state.interrupted:
-        yield inconclusive_finding("the run was interrupted")
+        yield inconclusive_finding("the run was interrupted", uncertainty=Uncertainty.UNTESTED)
     if not acknowledged:
-        yield inconclusive_finding("no client write was acknowledged")
+        yield inconclusive_finding("no client write was acknowledged", uncertainty=Uncertainty.UNTESTED)
 
 
 def _plan_findings(
@@ -136,13 +140,22 @@ def _plan_findings(
             yield from _injection_findings(injection, late=late, generated=generated)
         if injection.injected_ns is not None and not injection.heal_proven:
             title = f"nothing shows that {_label(injection)} was healed"
-            yield inconclusive_finding(title, *_missed(injection.healed))
+            yield inconclusive_finding(
+                title,
+                *_missed(injection.healed),
+                label=f"not-healed/{injection.fault}",
+                uncertainty=Uncertainty.TIMEOUT,
+            )
     faults = [injection for injection in injections if not injection.compared]
     if (generated or optional) and faults and all(each.idle or _is_late(each, stopped_ns) for each in faults):
         missed = (what for injection in faults for what in _missed(injection.injected))
-        yield inconclusive_finding("no fault had any effect while the clients ran", *missed)
+        yield inconclusive_finding(
+            "no fault had any effect while the clients ran", *missed, uncertainty=Uncertainty.UNTESTED
+        )
     if (missing := planned - sum(fault.repeats is None for fault in faults)) > 0:
-        yield inconclusive_finding(f"{missing} of {planned} faults were never injected")
+        yield inconclusive_finding(
+            f"{missing} of {planned} faults were never injected", uncertainty=Uncertainty.UNTESTED
+        )
 
 
 def _is_disrupted_switchover(switch: Injection, faults: Sequence[Injection], stopped_ns: int | None) -> bool:
@@ -164,36 +177,61 @@ def _recovery_findings(state: RunState | None, *, expected: bool) -> Iterator[Fi
         return
     if state.primaries[1:]:
         names = " and ".join(state.primaries)
-        yield inconclusive_finding(f"split brain: {names} remained primaries after the faults were healed")
+        yield inconclusive_finding(
+            f"split brain: {names} remained primaries after the faults were healed", label="split-brain"
+        )
     if state.recovered is False:
         if not expected:
             return
         yield inconclusive_finding(
             "the system did not recover: no write was acknowledged after the faults were healed",
             *describe_unexpected_exits(state.unexpected_exits),
+            label="no-recovery",
+            uncertainty=Uncertainty.TIMEOUT,
         )
     elif state.recovered is None:
-        yield inconclusive_finding("the run ended before it was known whether the system recovers")
+        yield inconclusive_finding(
+            "the run ended before it was known whether the system recovers",
+            uncertainty=Uncertainty.NO_FINAL_STATE,
+        )
     if state.unsettled:
         exits = describe_unexpected_exits(state.unexpected_exits)
-        yield inconclusive_finding("the nodes did not settle", state.unsettled, *exits)
+        yield inconclusive_finding(
+            "the nodes did not settle",
+            state.unsettled,
+            *exits,
+            label="not-settled",
+            uncertainty=Uncertainty.TIMEOUT,
+        )
 
 
 def _injection_findings(injection: Injection, *, late: bool, generated: bool) -> Iterator[Finding]:
     what = _label(injection)
     if injection.never_injected:
-        yield inconclusive_finding(f"{what} was never injected: {injection.error}")
+        yield inconclusive_finding(
+            f"{what} was never injected: {injection.error}", uncertainty=Uncertainty.UNTESTED
+        )
     elif injection.error is not None:
-        yield inconclusive_finding(f"{what} went wrong", injection.error)
+        uncertainty = Uncertainty.TIMEOUT if injection.injection_proven else Uncertainty.UNTESTED
+        label = f"fault-error/{injection.fault}" if injection.injection_proven else ""
+        yield inconclusive_finding(
+            f"{what} went wrong", injection.error, label=label, uncertainty=uncertainty
+        )
     if injection.injected_ns is None:
         if injection.error is None:
-            yield inconclusive_finding(f"{what} was never injected")
+            yield inconclusive_finding(f"{what} was never injected", uncertainty=Uncertainty.UNTESTED)
     elif not injection.injection_proven or (
         injection.spared and not (generated or injection.has_effect(Effect.SWITCHED_OVER))
     ):
-        yield inconclusive_finding(f"nothing shows that {what} took effect", *_missed(injection.injected))
+        yield inconclusive_finding(
+            f"nothing shows that {what} took effect",
+            *_missed(injection.injected),
+            uncertainty=Uncertainty.UNTESTED,
+        )
     elif late and not generated and not injection.compared:
-        yield inconclusive_finding(f"{what} was injected only after the clients had stopped")
+        yield inconclusive_finding(
+            f"{what} was injected only after the clients had stopped", uncertainty=Uncertainty.UNTESTED
+        )
 
 
 def _label(injection: Injection) -> str:

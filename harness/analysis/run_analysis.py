@@ -18,6 +18,7 @@ from harness.analysis import (
     grouping,
     log_patterns,
     log_quotes,
+    observers,
     preconditions,
     servers,
     statistics,
@@ -34,6 +35,7 @@ from harness.api.checker import (
     Limits,
     RecordedRun,
     Results,
+    Uncertainty,
     inconclusive_result,
     not_applicable,
     result_of,
@@ -106,6 +108,8 @@ def unchecked_result(scenario: Scenario, state: RunState, verdict: Verdict) -> R
         applies=not (scenario.does_not_apply or (state.skipped and scenario.crash_points_s)),
         interrupted=state.interrupted,
         error=state.error,
+        error_type=state.error_type,
+        setup_failed=state.error is not None and (state.started_ns is None or state.port_conflict),
         warnings=state.warnings,
         caveats=state.caveats,
         unexpected_exits=state.unexpected_exits,
@@ -216,6 +220,8 @@ def _run_checks(run: RecordedRun, recording: Recording, *, killed: bool) -> RunR
         killed=killed,
     )
     checks = [precondition_check]
+    if state and state.failed_observers:
+        checks.append(observers.report_failures(state.failed_observers))
     installed = state.installed if state else checking.third_party()
     # No installed checker is a file. Another user could have put such a name in the directory during the run.
     installed = tuple(name for name in installed if not plugins.is_file(name))
@@ -234,7 +240,9 @@ def _run_checks(run: RecordedRun, recording: Recording, *, killed: bool) -> RunR
         )
     uncut = scenario.final_power_cut and not run.final_cut_ns
     if uncut and all(check.verdict is Verdict.PASSED for check in checks):
-        checks[0] = inconclusive_result(preconditions.NAME, "the final power cut did not take place")
+        checks[0] = inconclusive_result(
+            preconditions.NAME, "the final power cut did not take place", uncertainty=Uncertainty.UNTESTED
+        )
     result = _conclude(scenario, state or RunState(), measured, checks, run)
     why = next((fact.text for fact in facts if not fact.applies), "")
     if why and result.verdict is Verdict.PASSED:
@@ -273,9 +281,11 @@ def _conclude(
         warnings=(*state.warnings, *cut),
     )
     if run.absences:  # the other checks only repeat that they lack a server
-        result = replace(result, causes=tuple(cause for cause in result.causes if not _is_unexplained(cause)))
+        result = replace(result, causes=tuple(cause for cause in result.causes if not _is_redundant(cause)))
     elif state.final_primary is None and (state.error or state.recovered is None):
         result = replace(result, causes=tuple(_without_redundant_causes(result)))
+    if state.interrupted and not state.unsettled:
+        result = replace(result, causes=tuple(map(_attribute_to_interrupt, result.causes)))
     # Take the loss statistics from the first checker that counts lost writes.
     losses = next((check.statistics for check in checks if "lost" in check.statistics), None)
     return result if losses is None else _with_losses(result, losses)
@@ -285,13 +295,24 @@ def _without_redundant_causes(result: RunResult) -> Iterator[RootCause]:
     """Yield the result's causes, except for inconclusive ones that only repeat that the run ended early."""
     explained = result.error is not None
     for cause in result.causes:
-        if not (explained and _is_unexplained(cause)):
+        if not (explained and _is_redundant(cause)):
             yield cause
-        explained = explained or cause.checker == preconditions.NAME
+        # A finding that nothing was tested does not explain an early end, unless that finding is the interrupt.
+        explains = result.interrupted or cause.uncertainty is not Uncertainty.UNTESTED
+        explained = explained or (cause.checker == preconditions.NAME and explains)
 
 
-def _is_unexplained(cause: RootCause) -> bool:
-    return cause.verdict is Verdict.INCONCLUSIVE and not cause.clause
+def _is_redundant(cause: RootCause) -> bool:
+    """Return whether a cause may be omitted beside the reason why the run has no final state."""
+    undiagnosed = cause.verdict is Verdict.INCONCLUSIVE and not cause.clause
+    return undiagnosed and cause.uncertainty is not Uncertainty.UNEXPLAINED
+
+
+def _attribute_to_interrupt(cause: RootCause) -> RootCause:
+    """Mark a timeout as untested, because an interrupt has shortened the wait."""
+    if cause.uncertainty in (Uncertainty.TIMEOUT, Uncertainty.NO_FINAL_STATE):
+        return replace(cause, uncertainty=Uncertainty.UNTESTED)
+    return cause
 
 
 def _with_losses(result: RunResult, losses: Mapping[str, Any]) -> RunResult:
@@ -328,4 +349,6 @@ def _finding(name: str, answer: Answer) -> Finding:
     outcome = "contradicts" if answer.verdict is Verdict.FAILED else "does not confirm"
     sentence = f"The run {outcome} what the scenario expects under '{name}'."
     plain = Diagnosis(clause=name, title=answer.seen, sentence=sentence, steps=steps_of(answer.lines))
+    if answer.verdict is Verdict.INCONCLUSIVE:
+        finding = replace(finding, uncertainty=Uncertainty.UNTESTED)
     return replace(finding, diagnosis=answer.diagnosis or plain)

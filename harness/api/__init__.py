@@ -54,6 +54,7 @@ from harness.api.checker import (
     Limits,
     LossSite,
     RecordedRun,
+    Uncertainty,
     broken,
     decisive,
     inconclusive_finding,

@@ -9,6 +9,7 @@ checks the run twice: once assuming that the fault had no effect, and once assum
 effect. A violation is reported only if both checks find it. Otherwise, the finding is inconclusive.
 """
 
+import enum
 from abc import abstractmethod
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import cached_property
@@ -206,6 +207,19 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
         return self.recovered is False and not self.recovery_expected
 
 
+class Uncertainty(enum.StrEnum):
+    """Why a finding is inconclusive. This decides whether Acked may retry the run or try another seed instead."""
+
+    UNEXPLAINED = "unexplained"
+    """Something may have gone wrong. The run is never retried or ignored."""
+    TIMEOUT = "timeout"
+    """Something did not finish in time. The run is retried or ignored only after a shortage on the host."""
+    NO_FINAL_STATE = "no-final-state"
+    """Like `TIMEOUT`, for a check that lacks the final reads. The key of the timeout also covers it."""
+    UNTESTED = "untested"
+    """A fault, a precondition or an expected situation did not occur. The run may be retried or ignored."""
+
+
 class Finding(Struct, frozen=True, kw_only=True):
     """One thing that a checker found: a title, and the lines of its explanation, oldest first."""
 
@@ -214,6 +228,10 @@ class Finding(Struct, frozen=True, kw_only=True):
     lines: tuple[str, ...] = ()
     diagnosis: Diagnosis | UnsetType = UNSET
     """What the checker knows about the cause. The analysis converts it to a `RootCause` and does not save it."""
+    label: str = ""
+    """For an inconclusive finding without a diagnosis: a few words joined by hyphens, which end its key."""
+    uncertainty: Uncertainty = Uncertainty.UNEXPLAINED
+    """Why the finding is inconclusive. It has no meaning for other verdicts."""
 
 
 class CheckResult(Struct, frozen=True, kw_only=True):
@@ -241,14 +259,20 @@ def violation(title: str, *lines: str, diagnosis: Diagnosis | UnsetType = UNSET)
     return Finding(verdict=Verdict.FAILED, title=title, lines=lines, diagnosis=diagnosis)
 
 
-def inconclusive_finding(title: str, *lines: str) -> Finding:
-    """Return a finding that makes the check inconclusive."""
-    return Finding(verdict=Verdict.INCONCLUSIVE, title=title, lines=lines)
+def inconclusive_finding(
+    title: str, *lines: str, label: str = "", uncertainty: Uncertainty = Uncertainty.UNEXPLAINED
+) -> Finding:
+    """Return a finding that makes the check inconclusive. `Finding` describes `label` and `uncertainty`."""
+    return Finding(
+        verdict=Verdict.INCONCLUSIVE, title=title, lines=lines, label=label, uncertainty=uncertainty
+    )
 
 
-def inconclusive_result(checker: str, why: str) -> CheckResult:
+def inconclusive_result(
+    checker: str, why: str, *, label: str = "", uncertainty: Uncertainty = Uncertainty.UNEXPLAINED
+) -> CheckResult:
     """Return an inconclusive result with one reason."""
-    return result_of(checker, why, [inconclusive_finding(why)])
+    return result_of(checker, why, [inconclusive_finding(why, label=label, uncertainty=uncertainty)])
 
 
 def not_applicable(checker: str, why: str) -> CheckResult:
@@ -374,7 +398,8 @@ def apply_undeclared_faults(check: Callable[[RecordedRun], CheckResult], run: Re
 def _downgrade_unconfirmed(finding: Finding, confirmed: Collection[str], reason: str) -> Finding:
     if finding.verdict is not Verdict.FAILED or finding.title in confirmed:
         return finding
-    return inconclusive_finding(finding.title, *finding.lines, reason)
+    clause = "other" if finding.diagnosis is UNSET else finding.diagnosis.clause
+    return inconclusive_finding(finding.title, *finding.lines, reason, label=f"undeclared-fault/{clause}")
 
 
 def _undeclared(run: RecordedRun) -> tuple[Injection, ...]:

@@ -12,6 +12,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any, Protocol
 
+import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -26,7 +27,8 @@ from harness.api.machine import DISK_MB, Cluster, Machine
 from harness.api.options import Options
 from harness.api.planning import Bug, CustomFaultScenario, KnownBadConfiguration, Setup, SetupConstraints
 from harness.api.protocol import ProtocolSimulator
-from harness.errors import NodeError, OperationFailed, SettingError, UsageError
+from harness.errors import NodeError, OperationFailed, PluginError, SettingError, UsageError
+from harness.history.recorder import to_builtin
 from harness.plugins import Plugin
 from harness.randomness import Draws
 from harness.tasks import together
@@ -559,7 +561,10 @@ async def set_up(system: System, cluster: Cluster, *, on_repair: OnRepair | None
 
 
 async def status_of(system: System, node: str) -> NodeStatus:
-    """Return a node's status, and cache it for `System.route`. Raises NodeError on failure or after 3 seconds."""
+    """Return a node's status, and cache it for `System.route`. Raises NodeError on failure or after 3 seconds.
+
+    Raises PluginError if the adapter returns anything but a valid `NodeStatus`.
+    """
     try:
         async with asyncio.timeout(STATUS_S):
             status = await system.status(node)
@@ -569,9 +574,20 @@ async def status_of(system: System, node: str) -> NodeStatus:
         if isinstance(error, NodeError):
             raise
         raise NodeError(f"{node}: {str(error) or 'timed out'}") from error
+    status = _validated(status)
     # Put the newest answer first, so that a running primary is preferred to a crashed primary of the same epoch.
     system._last_statuses = {node: status} | system._last_statuses | {node: status}
     return status
+
+
+def _validated(status: object) -> NodeStatus:
+    """Return a copy of a status that contains only built-in types, so that it can be recorded."""
+    if not isinstance(status, NodeStatus):
+        raise PluginError(f"`status` must return a NodeStatus, but it returned {status!r:.100}")
+    try:
+        return msgspec.convert(msgspec.to_builtins(status, enc_hook=to_builtin), NodeStatus)
+    except (TypeError, msgspec.ValidationError) as error:
+        raise PluginError(f"`status` returned an invalid NodeStatus: {error}") from error
 
 
 async def database_pids(system: System, machine: Machine, *, kill: bool = False) -> Collection[int]:

@@ -18,6 +18,7 @@ import msgspec
 from msgspec.structs import replace
 
 from harness import files
+from harness.analysis import problems
 from harness.batch import fork_server, known_bad, simulation, time_limits, workers
 from harness.batch.records import JournalEntry
 from harness.batch.simulation import SimulationReply, SimulationRequest, unchecked_result
@@ -28,7 +29,7 @@ from harness.history import json_lines
 from harness.history.record.batch_result import SCHEDULE_SUFFIX
 from harness.history.record.recording import Recording
 from harness.history.record.result import RunResult
-from harness.history.record.run_directory import RESULTS_FILE, TEST_CASES
+from harness.history.record.run_directory import HISTORY_FILE, RESULTS_FILE, TEST_CASES
 from harness.history.record.summary import RunSummary, summarize
 from harness.report import run_page
 from harness.run.interrupts import Interrupted, Interrupts, unless
@@ -41,6 +42,9 @@ STOP_S = 20.0
 
 SCENARIO_HASH = "ACKED_SCENARIO_SHA256"
 """The environment variable that gives a run the hash of its scenario file, which another user could replace."""
+
+_HANG = "hang"
+"""The error type of a run that exceeded its time limit."""
 
 Command = Callable[[Path, Path], Sequence[str]]
 """Takes a scenario file and a run directory, and returns the Python script of the run with its arguments."""
@@ -120,8 +124,8 @@ class Attempts:
             if reply.schedule:
                 files.write(directory.with_name(directory.name + SCHEDULE_SUFFIX), reply.schedule)
             return reply, hung
-        failed = reply.summary.verdict in (Verdict.FAILED, Verdict.ERROR)
-        if keep or (failed and planned.purpose is not Purpose.AUXILIARY):
+        eventful = reply.summary.verdict is Verdict.ERROR or problems.is_eventful(reply.summary)
+        if keep or (eventful and planned.purpose is not Purpose.AUXILIARY):
             _save_scenario(planned.scenario, scenario_file_of(directory))
         if reply.files:
             _unpack(reply, directory)
@@ -144,6 +148,8 @@ class Attempts:
             if hung := isinstance(error, TimeoutError) and limit_s <= left_s:
                 failure = _describe_hang(request.limit_s)
         result = unchecked_result(request.scenario, error=failure, interrupted=failure is None)
+        if hung:
+            result = replace(result, error_type=_HANG)
         return SimulationReply(summary=summarize(result, directory=None)), hung
 
     async def _in_subprocess(
@@ -186,7 +192,7 @@ def entry_of(planned: PlannedRun, summary: RunSummary, directory: Path, seconds:
         expects_violation=planned.expects_violation,
         known_bad_for=planned.known_bad_for,
         summary=replace(
-            summary,
+            problems.with_starvation(summary, directory),
             name=planned.name,
             title=planned.test_case,
             backend=planned.scenario.backend,
@@ -243,7 +249,8 @@ def _result(
         if result.interrupted and not cut_short:
             verdict = merge((result.verdict, Verdict.ERROR))
             error = hang_error or "a signal stopped the run"
-            return replace(result, verdict=verdict, error=error, interrupted=False)
+            error_type = _HANG if hang_error else "signal"
+            return replace(result, verdict=verdict, error=error, error_type=error_type, interrupted=False)
         agreed = ended.returncode == exit_code(result.verdict, interrupted=result.interrupted)
         killed = cut_short and ended.returncode == -signal.SIGKILL
         if agreed or killed or result.verdict is Verdict.FAILED:
@@ -256,7 +263,17 @@ def _result(
         why = f"exit status {ended.returncode} does not match the recorded verdict, {result.verdict}"
     else:
         why = f"exit status {ended.returncode}, {why}"
-    return unchecked_result(scenario, error=": ".join(filter(None, (why, workers.last_lines(job.stderr)))))
+    error = ": ".join(filter(None, (why, workers.last_lines(job.stderr))))
+    failure = unchecked_result(scenario, error=error)
+    return replace(
+        result or failure,  # the recorded result may show a loss or a crash
+        verdict=Verdict.ERROR,
+        error=failure.error,
+        error_type=_HANG if hang_error else "process-failed",
+        setup_failed=not (result or hang_error or (directory / HISTORY_FILE).exists()),
+        skipped=None,
+        interrupted=False,
+    )
 
 
 def _recorded(directory: Path) -> tuple[RunResult | None, str]:

@@ -7,13 +7,13 @@ write is acknowledged.
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from msgspec.structs import replace
 
 from harness import files
-from harness.analysis import log_patterns
+from harness.analysis import log_patterns, problems
 from harness.api.configuration import Measurement
 from harness.api.machine import describe_unexpected_exits
 from harness.batch import batch_directory
@@ -25,8 +25,11 @@ from harness.batch.records import (
     JournalEntry,
     ShrunkScenario,
     causes_except_known,
+    findings_in,
+    has_unknown_problem,
     known_finding_for,
     loses,
+    problems_in,
     state_of,
     violations,
 )
@@ -34,6 +37,7 @@ from harness.files import Manifest
 from harness.history.record.batch_result import (
     SCHEDULE_SUFFIX,
     BatchFinding,
+    BatchProblem,
     BatchResult,
     Counterexample,
     LossesByMode,
@@ -84,6 +88,9 @@ def conclude_batch(
         totals=Totals.of([run.summary for run in batch.runs if not (run.protocol or run.expects_violation)]),
         test_cases=tuple(test_cases),
         findings=tuple(_findings(batch)),
+        problems=_group_by_key(batch.runs, problems_in, record.known),
+        tolerated_crashes=_group_by_key(batch.runs, _tolerated_crashes),
+        crashed_runs=sum(1 for run in batch.runs if _tolerated_crashes(run)),
         gaps=gaps,
         damaged=bool(batch.damaged or batch.failure),
         warnings=tuple(_warnings(batch.runs)),
@@ -105,11 +112,15 @@ def conclude_test_case(
             name=name, group=group, state=state, headline="no run of this test case finished"
         )
     alike = [run for run in runs if state_of([run], known) is state]
-    first = min(alike, key=lambda run: (-(run.summary.permitted or 0), run.summary.directory is None))
+    with_problem = [run for run in alike if problems_in(run) and has_unknown_problem(run, known)]
+    if with_problem and state is not TestCaseState.FAILING:
+        first = min(with_problem, key=lambda run: run.summary.directory is None)
+    else:
+        first = min(alike, key=lambda run: (-(run.summary.permitted or 0), run.summary.directory is None))
     example = hide_known(first, known)
     headline, why = overview.headline(example), overview.why(example)
     if state is TestCaseState.KNOWN:
-        entries = (known_finding_for(first, cause.key, known) for cause in violations(first))
+        entries = (known_finding_for(first, cause.key, known) for cause in findings_in(first))
         why = "; ".join(dict.fromkeys(f"known as {each.issue}: {each.reason}" for each in entries if each))
     elif first.expects_violation and example.verdict is not Verdict.ERROR and not example.skipped:
         missed, why = f"not found in {plural(len(runs), 'run')}", ""
@@ -131,12 +142,10 @@ def conclude_test_case(
 def hide_known(run: JournalEntry, known: Sequence[KnownFinding]) -> RunSummary:
     """Return the summary of a run. If the run has both known findings and other problems, omit the known ones."""
     summary, rest, verdict = run.summary, causes_except_known(run, known), state_of([run], known).verdict
-    if verdict is Verdict.PASSED or len(rest) == len(summary.causes):
+    if verdict is Verdict.PASSED or len(rest) == len(problems.all_causes(summary)):
         return summary
-    headline = (
-        summary.error if summary.error and verdict is Verdict.ERROR else first_cause_title(verdict, rest)
-    )
-    return replace(summary, verdict=verdict, headline=headline, causes=tuple(rest))
+    causes = tuple(cause for cause in rest if cause in summary.causes)
+    return replace(summary, verdict=verdict, headline=first_cause_title(verdict, rest), causes=causes)
 
 
 def describe_finding(
@@ -243,6 +252,43 @@ def _findings(batch: Batch) -> Iterator[BatchFinding]:
         yield describe_finding(
             system, occurrences, describe_shortest(shortest, batch.directory) if shortest else None
         )
+
+
+def _tolerated_crashes(run: JournalEntry) -> list[RootCause]:
+    return problems.tolerated_crashes(run.summary)
+
+
+def _group_by_key(
+    runs: Iterable[JournalEntry],
+    causes_in: Callable[[JournalEntry], Sequence[RootCause]],
+    known: Sequence[KnownFinding] = (),
+) -> tuple[BatchProblem, ...]:
+    """Group the causes that `causes_in` returns for each run. Unknown and frequent ones come first."""
+    groups = defaultdict(list)
+    for run in runs:
+        for cause in causes_in(run):
+            entry = known_finding_for(run, cause.key, known)
+            groups[cause.key, entry.issue if entry else None].append((run, cause))
+    grouped = []
+    for (key, issue), occurrences in groups.items():
+        example, cause = min(occurrences, key=lambda pair: pair[0].summary.directory is None)
+        losing = [run.summary for run, _ in occurrences if loses(run, key)]
+        grouped.append(
+            BatchProblem(
+                key=key,
+                verdict=cause.verdict,
+                title=brief(cause.title),
+                runs=len(occurrences),
+                lost=sum(summary.lost or 0 for summary in losing),
+                test_cases=tuple(dict.fromkeys(run.test_case for run, _ in occurrences)),
+                seeds=tuple(sorted({run.summary.seed for run, _ in occurrences})[:MOST_SEEDS]),
+                directory=example.summary.directory,
+                known_as=issue,
+            )
+        )
+    return tuple(
+        sorted(grouped, key=lambda problem: (problem.known_as is not None, -problem.runs, problem.key))
+    )
 
 
 def _gaps(batch: Batch) -> Iterator[str]:

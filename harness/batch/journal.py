@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from harness.batch import attempts, batch_directory, retention
 from harness.batch.known_findings import KnownFinding
-from harness.batch.records import Batch, BatchRecord, JournalEntry, state_of
+from harness.batch.records import Batch, BatchRecord, JournalEntry, has_unknown_problem, state_of
 from harness.batch.suite import Budget, PlannedRun
 from harness.errors import AckedError
 from harness.history.record.batch_result import TestCaseState
@@ -66,16 +66,16 @@ class Journal:
         return replace(batch, runs=runs, interrupted=interrupted, failure=self.failure)
 
 
-def recover_violation(
+def recover_problem(
     directory: Path, planned: PlannedRun, known: Sequence[KnownFinding]
 ) -> JournalEntry | None:
-    """Return the entry of a run if it found a violation but the batch crashed before recording it, or else None.
+    """Return the entry of a run if it shows a problem but the batch crashed before recording it, or else None.
 
-    Such a run is not repeated, because a second run might not reproduce the violation.
+    Such a run is not repeated, because a second run might not reproduce the problem.
     """
     paths = retention.attempt_directories(directory, planned.name)
     entries = (attempts.recover_entry(planned, path) for path in paths)
-    return next((entry for entry in entries if entry and is_violation(entry, known)), None)
+    return next((entry for entry in entries if entry and has_unknown_problem(entry, known)), None)
 
 
 def is_violation(entry: JournalEntry, known: Sequence[KnownFinding]) -> bool:

@@ -8,6 +8,7 @@ from collections.abc import Hashable, Mapping
 
 from msgspec.structs import replace
 
+from harness.api.checker import Uncertainty
 from harness.batch.records import Batch, JournalEntry
 from harness.history.record.result import RootCause
 from harness.verdict import Verdict
@@ -38,7 +39,8 @@ def _make_inconclusive(run: JournalEntry, known_bad: JournalEntry | None) -> Jou
     cause = RootCause(
         verdict=Verdict.INCONCLUSIVE,
         checker="controls",
-        key="controls",
+        key=f"{Verdict.INCONCLUSIVE}/controls/{Uncertainty.UNTESTED}",
+        uncertainty=Uncertainty.UNTESTED,
         title=f"the known-bad configuration for {known_bad.known_bad_for} lost no writes on the "
         f"{known_bad.summary.backend} backend",
         sentence=f"{known_bad.summary.mode} must lose writes in {known_bad.known_bad_for}, "

@@ -1,6 +1,6 @@
-"""Reads the file of known findings, in which a user lists violations that should not fail a nightly run.
+"""Reads the file of known findings, in which a user lists the violations and problems that a nightly run accepts.
 
-Each entry identifies a violation by its *key*, the name that Acked's reports give to the root cause:
+Each entry identifies one of them by its *key*, the name that Acked's reports give to the root cause:
 
 known:
   - {finding: KEY, test_cases: "*.redis.*", loses: true, issue: DB-123, reason: Redis replicates asynchronously.}

@@ -164,6 +164,7 @@ class WithProtocol:
             verdicts=result.verdicts and dict(verdicts),
             test_cases=(*result.test_cases, *test_cases),
             findings=(*result.findings, *own.findings),
+            problems=(*result.problems, *own.problems),
             sections=(*result.sections, *([self._unreached(runs[0].summary.system)] if passed else ())),
         )
 

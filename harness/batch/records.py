@@ -1,8 +1,9 @@
 """Defines the records of a batch of runs, and derives the state of a test case from the records of its runs.
 
-A *finding* is a violation, identified by a *key* that names its root cause. A *known* finding is one that the user
-has chosen to accept. A *nightly plan* is a YAML file that lists the test cases of a nightly run. A *planted bug*
-is a defect that was added to the system under test to check that Acked detects it.
+A *finding* is a violation, identified by a *key* that names its root cause. A *problem* is anything else that went
+wrong (see `harness.analysis.problems`), and also has a key. A *known* finding is a violation or a problem that the
+user has chosen to accept. A *nightly plan* is a YAML file that lists the test cases of a nightly run.
+A *planted bug* is a defect that was added to the system under test to check that Acked detects it.
 """
 
 import math
@@ -14,6 +15,8 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
+from harness.analysis import problems
+from harness.api.checker import Uncertainty
 from harness.batch.known_findings import KnownFinding, entry_for
 from harness.history.record.batch_result import TestCaseState
 from harness.history.record.result import RootCause
@@ -157,6 +160,26 @@ def violations(run: JournalEntry) -> list[RootCause]:
     return [] if run.expects_violation else failed_causes(run.summary)
 
 
+def problems_in(run: JournalEntry) -> list[RootCause]:
+    """Return the problems of a run other than violations, or an empty list if the system has a planted bug."""
+    return [] if run.expects_violation else problems.problems_of(run.summary)
+
+
+def findings_in(run: JournalEntry) -> list[RootCause]:
+    """Return everything in a run that a user can accept as a known finding: its violations and its problems."""
+    return [*violations(run), *problems_in(run)]
+
+
+def has_unknown_problem(run: JournalEntry, known: Sequence[KnownFinding]) -> bool:
+    """Return whether a run has a violation or a problem that no known finding covers.
+
+    If the system has a planted bug, `known` is ignored.
+    """
+    if run.expects_violation or not (findings := findings_in(run)):
+        return problems.shows_problem(run.summary)
+    return not all(known_finding_for(run, cause.key, known) for cause in findings)
+
+
 def failed_causes(summary: RunSummary) -> list[RootCause]:
     """Return the causes that make a run fail, one for each key."""
     first: dict[str, RootCause] = {}
@@ -167,24 +190,25 @@ def failed_causes(summary: RunSummary) -> list[RootCause]:
 
 
 def loses(run: JournalEntry, key: str) -> bool:
-    """Return whether the violation `key` lost writes. A loss without a known cause is attributed to every key."""
+    """Return whether the finding `key` lost writes. A loss without a known cause is attributed to every key."""
     summary = run.summary
     losing = {c.key for c in summary.causes if c.lost_write is not None and c.verdict is not Verdict.PASSED}
     return key in losing if losing else (summary.lost or 0) > (summary.permitted or 0)
 
 
 def known_finding_for(run: JournalEntry, key: str, known: Sequence[KnownFinding]) -> KnownFinding | None:
-    """Return the known finding that matches a violation of a run, or None."""
+    """Return the known finding that matches a violation or a problem of a run, or None."""
     return entry_for(known, key, run.test_case, loses=loses(run, key))
 
 
 def causes_except_known(run: JournalEntry, known: Sequence[KnownFinding]) -> list[RootCause]:
-    """Return the causes of a run except the known violations, the most severe first."""
-    return [
-        cause
-        for cause in run.summary.causes
-        if cause.verdict is not Verdict.FAILED or not known_finding_for(run, cause.key, known)
-    ]
+    """Return the causes of a run, except for known findings and for what a known timeout explains."""
+    accepted = [cause for cause in findings_in(run) if known_finding_for(run, cause.key, known)]
+    keys = {cause.key for cause in accepted}
+    rest = [cause for cause in problems.all_causes(run.summary) if cause.key not in keys]
+    if any(cause.uncertainty is Uncertainty.TIMEOUT for cause in accepted):
+        return [cause for cause in rest if cause.uncertainty is not Uncertainty.NO_FINAL_STATE]
+    return rest
 
 
 def is_conclusive(run: JournalEntry) -> bool:
@@ -197,8 +221,8 @@ def is_conclusive(run: JournalEntry) -> bool:
 def state_of(runs: Iterable[JournalEntry], known: Sequence[KnownFinding]) -> TestCaseState:
     """Return the most severe state among the runs of one test case.
 
-    A test case with a planted bug passes if any run finds a violation. An inconclusive or skipped fuzzing run is
-    ignored unless the test case has no other runs, because random faults often have no effect.
+    A test case with a planted bug passes if any run finds a violation. Random faults often have no effect, so an
+    inconclusive or skipped fuzzing run is ignored, unless it shows a problem or the test case has no other runs.
     """
     states = [(run, _state(run, known)) for run in runs]
     if any(run.expects_violation and state is TestCaseState.PASSING for run, state in states):
@@ -206,7 +230,7 @@ def state_of(runs: Iterable[JournalEntry], known: Sequence[KnownFinding]) -> Tes
     relevant = [
         state
         for run, state in states
-        if not run.generated or state.verdict is not Verdict.INCONCLUSIVE or violations(run)
+        if not run.generated or state.verdict is not Verdict.INCONCLUSIVE or has_unknown_problem(run, known)
     ]
     return min(
         relevant or (state for _, state in states), key=TestCaseState.rank, default=TestCaseState.NOT_RUN
@@ -215,10 +239,12 @@ def state_of(runs: Iterable[JournalEntry], known: Sequence[KnownFinding]) -> Tes
 
 def _state(run: JournalEntry, known: Sequence[KnownFinding]) -> TestCaseState:
     summary = run.summary
-    if violations(run):
+    if findings_in(run):
         rest = [Verdict.PASSED, *(cause.verdict for cause in causes_except_known(run, known))]
-        if summary.error or summary.interrupted:
-            rest.append(Verdict.ERROR if summary.error else Verdict.INCONCLUSIVE)
+        if summary.interrupted:
+            rest.append(Verdict.INCONCLUSIVE)
+        if summary.verdict is Verdict.FAILED and not violations(run):
+            rest.append(Verdict.FAILED)
         return TestCaseState.KNOWN if merge(rest) is Verdict.PASSED else TestCaseState.of(merge(rest))
     if summary.skipped:
         return TestCaseState.SKIPPED if summary.applies else TestCaseState.INAPPLICABLE

@@ -1,8 +1,8 @@
 """Deletes the directories of old runs, to keep a results directory within limits of age and size.
 
-When space is short, runs that passed are deleted first. The next to go are runs that show the same problem as a
-newer run, then runs with only known (accepted) findings, and finally all others. Within each group, the oldest run
-is deleted first.
+When space is short, runs that passed or tested nothing are deleted first. The next to go are runs that show the
+same problem as a newer run, then runs with only tolerated crashes or known (accepted) findings, and finally all
+others. Within each group, the oldest run is deleted first.
 
 Acked never deletes a directory that is in use, that is a copy made by the user, or that contains files that Acked
 did not create. A *manifest* lists the files that Acked created.
@@ -18,13 +18,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness import files
+from harness.analysis import problems
 from harness.batch.known_findings import KnownFinding
-from harness.batch.records import Batch, JournalEntry, state_of, violations
+from harness.batch.records import Batch, JournalEntry, findings_in, has_unknown_problem
 from harness.errors import DamagedError
 from harness.files import Manifest, lock_if_unused, remove_abandoned
 from harness.history import json_lines
 from harness.history.record import run_directory
-from harness.history.record.batch_result import TestCaseState
 from harness.history.record.run_directory import RESULTS_FILE, TEST_CASES
 from harness.history.record.summary import AGAIN
 from harness.verdict import Verdict
@@ -39,9 +39,16 @@ class KeptRun(Struct, frozen=True, kw_only=True):
     """The run's verdict, or `inconclusive` if the run recorded none."""
     size_bytes: int
     failure: str = ""
-    """The test case's name and the violations' keys. Runs with the same value show the same problem."""
+    """The test case's name and the keys of the findings. Runs with the same value show the same problem."""
     only_known: bool = False
-    """Whether all of the run's violations are known findings."""
+    """Whether the run shows nothing but known findings and tolerated crashes."""
+    eventful: bool
+    """Whether the run shows a problem or a tolerated crash, or may show one."""
+
+    @property
+    def is_clean_pass(self) -> bool:
+        """Whether the run passed without a crash."""
+        return self.verdict is Verdict.PASSED and not self.eventful
 
 
 class _Outcome(Struct, frozen=True, kw_only=True):
@@ -55,7 +62,10 @@ def describe(directory: Path, started: datetime) -> KeptRun:
     except DamagedError:
         verdict = Verdict.INCONCLUSIVE
     size_bytes = sum(status.st_blocks * 512 for _, status in run_directory.contents(directory))
-    return KeptRun(directory=directory.name, started=started, verdict=verdict, size_bytes=size_bytes)
+    eventful = verdict is not Verdict.PASSED
+    return KeptRun(
+        directory=directory.name, started=started, verdict=verdict, size_bytes=size_bytes, eventful=eventful
+    )
 
 
 def choose_runs_to_delete(
@@ -63,11 +73,18 @@ def choose_runs_to_delete(
 ) -> Iterator[KeptRun]:
     """Yield the runs to delete: all that have `expired`, and then others until the rest fit in `most_bytes`."""
     runs = sorted(runs, key=lambda run: run.started)
-    examples = {run.failure: run for run in runs if run.verdict is not Verdict.PASSED}
+    examples = {run.failure: run for run in runs if run.eventful}
 
     def worth(run: KeptRun) -> tuple[bool, ...]:
-        failed, example = run.verdict is not Verdict.PASSED, examples.get(run.failure) is run
-        return not expired(run), failed, example, not run.only_known, run.verdict is Verdict.FAILED
+        return (
+            not expired(run),
+            run.eventful,
+            run.size_bytes <= most_bytes,  # deleting other runs cannot save a run that is too large by itself
+            examples.get(run.failure) is run,
+            not run.only_known,
+            run.verdict is Verdict.FAILED,
+            run.verdict is not Verdict.PASSED,
+        )
 
     excess = sum(run.size_bytes for run in runs) - most_bytes
     for run in sorted(runs, key=worth):
@@ -136,41 +153,39 @@ class Pruner:
         policy, manifest_of = self._policy, functools.cache(Manifest)
 
         def too_old(run: KeptRun) -> bool:
-            limit_s = policy.passed_s if run.verdict is Verdict.PASSED else policy.failed_s
+            limit_s = policy.passed_s if run.is_clean_pass else policy.failed_s
             return (now - run.started).total_seconds() >= limit_s
 
-        def expired(run: KeptRun) -> bool:
-            return too_old(run) or run.size_bytes > policy.size_bytes
-
-        to_delete = choose_runs_to_delete(self.kept.values(), expired=expired, most_bytes=policy.size_bytes)
+        to_delete = choose_runs_to_delete(self.kept.values(), expired=too_old, most_bytes=policy.size_bytes)
         for run in list(to_delete):
             path = self._root / self.kept.pop(run.directory).directory
             if (manifest := manifest_of(path.parents[1])).original:
-                discard(manifest, path, scenario=run.verdict is Verdict.PASSED or too_old(run))
+                discard(manifest, path, scenario=run.is_clean_pass or too_old(run))
                 self.pruned_batches.add(path.parents[1])
 
     def _add_run(self, directory: Path, run: JournalEntry) -> None:
-        failure = " ".join((run.test_case, *sorted(cause.key for cause in violations(run))))
+        causes = (*findings_in(run), *problems.tolerated_crashes(run.summary))
+        failure = " ".join((run.test_case, *sorted(cause.key for cause in causes)))
+        eventful = problems.is_eventful(run.summary)
+        only_known = eventful and not has_unknown_problem(run, self._known)
         name = Path(run.summary.directory or "").name.removesuffix(AGAIN)
         for path in attempt_directories(directory, name):
             if run.summary.directory and path.is_dir() and not path.is_symlink():
-                known = state_of([run], self._known) is TestCaseState.KNOWN
-                self._add(path, run.started, failure, only_known=known)
+                self._add(path, run.started, failure=failure, only_known=only_known, eventful=eventful)
 
-    def _add(self, path: Path, started: datetime, failure: str = "", *, only_known: bool = False) -> None:
-        name, run = self._name(path), describe(path, started)
-        self.kept[name] = replace(run, directory=name, failure=failure, only_known=only_known)
+    def _add(self, path: Path, started: datetime, **facts: str | bool) -> None:
+        """Track a directory. `facts` sets the fields of its `KeptRun` that only the journal knows."""
+        name = self._name(path)
+        self.kept[name] = replace(describe(path, started), directory=name, **facts)
 
     def _name(self, path: Path) -> str:
         return str(path.relative_to(self._root))
 
 
 def is_uneventful(run: JournalEntry) -> bool:
-    """Return whether a run had no violation, error or retry, and lost only writes that its mode may lose."""
+    """Return whether a run had no problem, tolerated crash, error or retry."""
     summary = run.summary
-    unexplained = (summary.lost or 0) > (summary.permitted or 0)
-    harmless = summary.verdict in (Verdict.PASSED, Verdict.INCONCLUSIVE)
-    return harmless and not unexplained and not summary.first_attempt
+    return not (problems.is_eventful(summary) or summary.verdict is Verdict.ERROR or summary.first_attempt)
 
 
 def attempt_directories(batch: Path, name: str) -> Iterator[Path]:

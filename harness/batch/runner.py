@@ -14,14 +14,15 @@ from typing import Protocol
 from msgspec import Struct
 from msgspec.structs import replace
 
+from harness.analysis import problems
 from harness.batch import batch_directory, retention
 from harness.batch.attempts import Attempts
 from harness.batch.concurrency import MEASURE_EVERY_S, Concurrency
 from harness.batch.counterexamples import ShrinkQueue, ShrinkRequest
-from harness.batch.journal import Journal, is_violation, recover_violation
-from harness.batch.records import Batch, BatchRecord, JournalEntry
+from harness.batch.journal import Journal, is_violation, recover_problem
+from harness.batch.records import Batch, BatchRecord, JournalEntry, has_unknown_problem
 from harness.batch.retention import Pruner
-from harness.batch.retries import Retries, was_starved
+from harness.batch.retries import Retries
 from harness.batch.suite import Budget, PlannedRun, Purpose, RecordingPolicy, Suite
 from harness.errors import AckedError
 from harness.files import remove_abandoned
@@ -30,6 +31,7 @@ from harness.history.record.run_directory import TEST_CASES
 from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
 from harness.scenario.trust import Trust
+from harness.verdict import Verdict
 
 SAVE_EVERY_S = 5.0
 """The interval at which the progress of a batch is saved."""
@@ -82,6 +84,8 @@ class Runner:
         self._journal = Journal(before, record, self._budget)
         self._tries = Retries(maker, self._budget, watcher.note)
         self._findings = ShrinkQueue(before, settings.shrunk)
+        self._recorded_keys: set[tuple[str, str]] = set()
+        """The test case and the key of each problem and tolerated crash for which a run's files were saved."""
         self._next: PlannedRun | None = None
         self._stopped_early = False
         self._tasks: dict[asyncio.Task[None], Scenario] = {}
@@ -146,7 +150,7 @@ class Runner:
             if entry := self._journal.replay(planned):
                 self._suite.take(planned, entry)
                 self._add_findings(planned, entry)
-            elif record.starts > 1 and (entry := recover_violation(self._directory, planned, record.known)):
+            elif record.starts > 1 and (entry := recover_problem(self._directory, planned, record.known)):
                 self._take_result(planned, entry)
             else:
                 break
@@ -165,7 +169,7 @@ class Runner:
         retention.discard_attempts(self._directory, planned.name)  # a killed batch may have left files
         self._watcher.started(planned)
         entry = await self._make(planned, self._directory / TEST_CASES / planned.name)
-        if not entry.summary.interrupted or is_violation(entry, self._record.known):
+        if not entry.summary.interrupted or has_unknown_problem(entry, self._record.known):
             self._take_result(planned, entry)
         elif self._executor.interrupts.stop.is_set() and entry.summary.checks:
             self._journal.unsaved.append(entry)
@@ -174,21 +178,36 @@ class Runner:
             retention.discard_attempts(self._directory, planned.name)
 
     async def _make(self, planned: PlannedRun, directory: Path) -> JournalEntry:
-        """Execute a run. If a simulation has a new finding but saved no files, run it again to save them."""
+        """Execute a run. If a simulation shows something new but saved no files, run it again to save them."""
         earlier = [task for task in self._tasks if task in self._simulated_seeds]
         if planned.purpose is Purpose.FUZZING and assembly.is_simulator(planned.scenario.backend):
             self._simulated_seeds = {*earlier, asyncio.current_task()}
         entry = await self._tries.make(planned, directory)
-        if entry.summary.flaky or was_starved(entry, directory):
+        if entry.summary.flaky or (entry.summary.starved and entry.summary.verdict is Verdict.INCONCLUSIVE):
             self._settings.jobs.reduce()
-        if earlier and entry.summary.directory is None and self._findings.new_keys(planned, entry):
+        if earlier and self._needs_recording(planned, entry):
             # Wait for runs with lower seeds, so that a finding is attributed to the lowest seed that shows it.
             await asyncio.wait(earlier)
-        if entry.summary.directory is None and self._findings.new_keys(planned, entry):
+        if self._needs_recording(planned, entry):
             recorded = replace(planned, recording=RecordingPolicy.KEEP)
             shown = await self._executor.make(recorded, directory, self._budget.left_s)
             entry = replace(entry, summary=replace(entry.summary, directory=shown.summary.directory))
         return entry
+
+    def _needs_recording(self, planned: PlannedRun, entry: JournalEntry) -> bool:
+        if entry.summary.directory is not None:
+            return False
+        # A simulation that ended with an error may hang again, and its scenario file reproduces it.
+        repeatable = assembly.is_simulator(planned.scenario.backend) and not (
+            entry.summary.error or entry.protocol
+        )
+        if (
+            repeatable
+            and planned.purpose is not Purpose.AUXILIARY
+            and _event_keys(entry) - self._recorded_keys
+        ):
+            return True
+        return bool(self._findings.new_keys(planned, entry))
 
     def _take_result(self, planned: PlannedRun, entry: JournalEntry) -> None:
         entry = self._suite.take(planned, entry)
@@ -197,7 +216,8 @@ class Runner:
         self._watcher.ended(planned, entry, self._budget.spent_s)
         if planned.recording is not RecordingPolicy.KEEP and retention.is_uneventful(entry):
             retention.discard_attempts(self._directory, planned.name)
-            entry = replace(entry, summary=replace(entry.summary, directory=None, checks=()))
+            checks = entry.summary.checks if entry.summary.unexpected_exits else ()  # they classify the exits
+            entry = replace(entry, summary=replace(entry.summary, directory=None, checks=checks))
         self._journal.add(entry)
         self._add_findings(planned, entry)
         if self._settings.pruner:
@@ -205,6 +225,8 @@ class Runner:
 
     def _add_findings(self, planned: PlannedRun, entry: JournalEntry) -> None:
         self._findings.add(planned, entry)
+        if entry.summary.directory:
+            self._recorded_keys |= _event_keys(entry)
         unexpected = is_violation(entry, self._record.known) and not entry.expects_violation
         if unexpected and self._settings.fail_fast and not self._stopped_early:
             self._stopped_early = True
@@ -215,3 +237,8 @@ class Runner:
         self._watcher.note(f"shrinking {order.key} in {order.test_case}{limit}")
         with self._budget.reserve(slice_s):
             await order.shrink(self._executor, slice_s)
+
+
+def _event_keys(entry: JournalEntry) -> set[tuple[str, str]]:
+    causes = (*problems.problems_of(entry.summary), *problems.tolerated_crashes(entry.summary))
+    return {(entry.test_case, cause.key) for cause in causes}

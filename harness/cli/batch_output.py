@@ -96,7 +96,10 @@ def summary_line(result: BatchResult) -> str:
     order = sorted(
         counts, key=lambda state: (state is not TestCaseState.of(result.verdict), state not in agreeing)
     )
-    line = f"{', '.join(counts[state] for state in order) or 'nothing ran'} in {duration(result.seconds)}"
+    phrases = [counts[state] for state in order] or ["nothing ran"]
+    if crashes := batch_text.crash_count(result):
+        phrases.append(crashes)
+    line = f"{', '.join(phrases)} in {duration(result.seconds)}"
     return line if agreeing else f"{result.verdict.upper()}: {line}"
 
 
@@ -296,6 +299,7 @@ def _qualifications(result: BatchResult, *, verbose: bool) -> Iterator[Section]:
         Section(
             "Known findings", tuple(" ".join((f"{each.title} ({each.key}).", *each.notes)) for each in known)
         ),
+        *batch_text.problems(result, short_path(result.directory)),
         *(() if marked else [overview.inapplicable(result)]),
         Section("Not run", tuple(_not_run(result))),
         batch_text.warnings(result),

@@ -271,8 +271,9 @@ def show(
 
 
 def exit_code_of(result: BatchResult, chosen: BatchOptions) -> int:
-    """Return the exit code. Ignore `--fail-on` if the results are damaged, since a violation may be missing."""
-    if result.damaged:
+    """Return the exit code. Ignore `--fail-on` if a problem or a damaged result may hide a violation."""
+    unknown = [problem for problem in result.problems if problem.known_as is None]
+    if result.damaged or any(problem.verdict is Verdict.INCONCLUSIVE for problem in unknown):
         return exit_code(result.verdict, interrupted=result.interrupted)
     return chosen.fail_on.exit_code(
         result.verdict,

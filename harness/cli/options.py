@@ -73,7 +73,8 @@ fail_on = click.option(
     type=click.Choice([level.value for level in FailOn]),
     default=FailOn.INCONCLUSIVE.value,
     callback=lambda _context, _option, value: FailOn(value),
-    help="Exit with a nonzero code for this outcome and for all more severe ones.",
+    help="Exit with a nonzero code for this outcome and for all more severe ones. An inconclusive run that "
+    "shows a problem, such as an unproved loss, always counts.",
 )
 exit_codes = click.option(
     "--exit-codes",

@@ -72,7 +72,7 @@ class Fuzzing:
         return replace(entry, reached=new)
 
     def conclude(self, batch: Batch) -> FuzzResult:
-        """Return the result. A test case is inconclusive only if none of its seeds was conclusive."""
+        """Return the result. A test case is inconclusive if a seed shows a problem, or if none was conclusive."""
         runs = by_test_case(batch.runs)
         test_cases = [
             conclusion.conclude_test_case(name, runs[name], group="search")
@@ -124,8 +124,8 @@ def _reasons(runs: Sequence[JournalEntry], verdict: Verdict) -> Iterator[str]:
     groups: dict[tuple[bool, str], list[JournalEntry]] = {}
     for run in (run for run in runs if run.summary.verdict is verdict):
         summary = run.summary
-        key = next((cause.key for cause in summary.causes if cause.verdict is verdict), "")
-        if "/" not in key:  # the key names a checker but no specific cause, so group by the headline instead
+        key = next((cause.key for cause in summary.causes if cause.verdict is verdict and cause.clause), "")
+        if not key:  # no checker has diagnosed the cause, so group by the headline instead
             key = re.sub(r"\d+", "", summary.headline)
         groups.setdefault(((summary.lost or 0) <= (summary.permitted or 0), key), []).append(run)
     for (harmless, _), group in sorted(groups.items(), key=lambda item: (item[0][0], -len(item[1]))):

@@ -11,6 +11,7 @@ be incomplete.
 
 import threading
 from collections import deque
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, BinaryIO, Self
 
@@ -186,6 +187,20 @@ class Line(
     error: str | None = None
 
 
+def to_builtin(value: object) -> object:
+    """Convert a driver's subclass of `int`, `str` or `Mapping`, such as pymongo's `Int64`, for msgspec's encoders.
+
+    Raises TypeError for any other value.
+    """
+    if isinstance(value, int):
+        return int(value)
+    if isinstance(value, str):
+        return str.__str__(value)  # a subclass may override `__str__`
+    if isinstance(value, Mapping):
+        return dict(value)
+    raise TypeError(f"Encoding objects of type {type(value).__name__} is unsupported")
+
+
 class Recorder:
     """Writes a history while the clients run.
 
@@ -195,7 +210,7 @@ class Recorder:
 
     def __init__(self, file: LineFile, origin: Origin) -> None:
         self._file = file
-        self._encode = msgspec.json.Encoder().encode
+        self._encode = msgspec.json.Encoder(enc_hook=to_builtin).encode
         self._next_id = 0
         file.append(self._encode(Header(format=FORMAT, version=VERSION, origin=origin)))
 

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from msgspec import Struct
 from msgspec.structs import replace
 
+from harness.analysis import problems
 from harness.batch.conclusion import UNSUCCESSFUL
 from harness.batch.known_findings import KnownFinding, entry_for
 from harness.batch.records import (
@@ -17,6 +18,7 @@ from harness.batch.records import (
     JournalEntry,
     ShrunkScenario,
     by_test_case,
+    findings_in,
     is_conclusive,
     loses,
     state_of,
@@ -59,7 +61,9 @@ class NightlyHistory(Struct, frozen=True, kw_only=True):
     measured: dict[tuple[str, str], int] = {}
     """How many copies of a write had to exist before it was acknowledged, by test case and kind of copy."""
     open: dict[tuple[str, str], OpenFinding] = {}
-    """The open findings, by test case and key."""
+    """The open findings and problems, by test case and key."""
+    crashes: set[tuple[str, str]] = set()
+    """The test case and the key of each tolerated crash that has ever occurred."""
     shortest: tuple[tuple[str, ShrunkScenario], ...] = ()
     """The minimized scenarios that reproduce the open findings, each with the nightly run that saved it."""
 
@@ -88,6 +92,7 @@ class NightlyHistory(Struct, frozen=True, kw_only=True):
             lost=self.lost | lost,
             measured=self.measured | nightly_run.measured,
             open=merged,
+            crashes=self.crashes | nightly_run.crashes,
             shortest=tuple(shortest.values()),
         )
 
@@ -129,11 +134,12 @@ def history_of(nightly_run: Batch) -> NightlyHistory:
         new = set(itertools.islice(new_seeds(nightly_run.name, test_case), len(runs)))
         facts.repeated[test_case] = {run.summary.seed for run in runs if is_conclusive(run)} - new
     for run in nightly_run.runs:
+        facts.crashes.update((run.test_case, cause.key) for cause in problems.tolerated_crashes(run.summary))
         for copy in run.summary.measurement.copies if run.summary.measurement else ():
             if (count := copy.measured) is not None:
                 measured = (run.test_case, copy.copy)
                 facts.measured[measured] = min(count, facts.measured.get(measured, count))
-        for at in ((run.test_case, cause.key) for cause in violations(run)):
+        for at in ((run.test_case, cause.key) for cause in findings_in(run)):
             finding = OpenFinding(seed=run.summary.seed, loses=loses(run, at[1]), since=nightly_run.name)
             if at not in facts.open or finding.loses > facts.open[at].loses:
                 facts.open[at] = finding

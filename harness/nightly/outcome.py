@@ -21,6 +21,7 @@ from harness.batch.records import (
     JournalEntry,
     NightlyTestCase,
     by_test_case,
+    findings_in,
     is_conclusive,
     known_finding_for,
     violations,
@@ -74,6 +75,8 @@ class NightlyChange(Struct, frozen=True):
 
     kind: Literal[
         "new finding",
+        "new problem",
+        "new crash",
         "first loss",
         "finding gone",
         "measurement",
@@ -127,7 +130,11 @@ def conclude(nightly_run: Batch, before: NightlyHistory) -> NightlyResult:
     }
     ranked = sorted(test_cases, key=lambda test_case: test_case.state.rank())
     common = conclusion.conclude_batch(nightly_run, ranked, gaps=gaps)
-    changes = (*_first_losses(nightly_run, before, after), *_changes(test_cases, findings, before, after))
+    changes = (
+        *_first_losses(nightly_run, before, after),
+        *_new_problems(common, before),
+        *_changes(test_cases, findings, before, after),
+    )
     damaged = common.damaged or bool(before.damaged)
     result = NightlyResult(
         **asdict(replace(common, findings=tuple(findings), confidence=sure, damaged=damaged)),
@@ -231,7 +238,7 @@ def _findings(nightly_run: Batch, after: NightlyHistory) -> Iterator[NightlyFind
 def _known(entry: KnownFinding, nightly_run: Batch, after: NightlyHistory) -> KnownOutcome:
     """Return whether a known finding still occurs. It counts as gone only if its failing seeds were retested."""
     if any(
-        entry_for([entry], cause.key, run.test_case) for run in nightly_run.runs for cause in violations(run)
+        entry_for([entry], cause.key, run.test_case) for run in nightly_run.runs for cause in findings_in(run)
     ):
         return KnownOutcome(**asdict(entry), state="still occurs")
     test_cases = set(filter(entry.covers, after.planned))
@@ -253,6 +260,18 @@ def _first_losses(
             first = "that its guarantees should have protected " if test_case in before.lost else ""
             sentence = f"{test_case} lost writes {first}for the first time: {lost}."
             yield NightlyChange("first loss", test_case, sentence)
+
+
+def _new_problems(result: BatchResult, before: NightlyHistory) -> Iterator[NightlyChange]:
+    """Yield a change for each problem and each tolerated crash that is new in a test case."""
+    for problem in result.problems:
+        if new := [name for name in problem.test_cases if (name, problem.key) not in before.open]:
+            sentence = f"New problem in {overview.first_names(new)}: {problem.title} ({problem.key})."
+            yield NightlyChange("new problem", problem.key, sentence)
+    for crash in result.tolerated_crashes:
+        if new := [name for name in crash.test_cases if (name, crash.key) not in before.crashes]:
+            sentence = f"New tolerated crash in {overview.first_names(new)}: {crash.title} ({crash.key})."
+            yield NightlyChange("new crash", crash.key, sentence)
 
 
 def _changes(

@@ -15,7 +15,7 @@ import itertools
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 
-from harness.batch.journal import recover_violation
+from harness.batch.journal import recover_problem
 from harness.batch.known_findings import entry_for
 from harness.batch.records import Batch, JournalEntry
 from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy
@@ -165,7 +165,7 @@ class NightlySuite:
     def _begun_in(self, nightly_run: Batch) -> Iterator[tuple[str, int]]:
         """Yield the test case and seed of each run in the journal.
 
-        Also yield runs that found a violation but are not in the journal because Acked crashed.
+        Also yield runs that show a problem but are not in the journal because Acked crashed.
         """
         yield from (
             (run.test_case, run.summary.seed) for run in nightly_run.runs if run.test_case in self._accounts
@@ -176,5 +176,5 @@ class NightlySuite:
             name, _, seed = run.rpartition("-s")
             if name in self._accounts and seed.isdecimal() and run not in recorded:
                 planned = self._planned(self._accounts[name].test_case, int(seed), due=True)
-                if recover_violation(nightly_run.directory, planned, self._plan.known):
+                if recover_problem(nightly_run.directory, planned, self._plan.known):
                     yield name, int(seed)

@@ -43,6 +43,7 @@ def render(result: BatchResult, info: RunInfo | None, with_pages: Collection[str
         overview=overview,
         words=batch_text,
         headline=re.split(r"([\w.-]+)", result.headline),
+        problems=list(batch_text.problems(result, Path())),
         counts=tables.counts(result),
         modes=[] if result.configuration else list(tables.modes(result.test_cases)),
         losses=tables.losses(result.test_cases),

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from harness.history.record.batch_result import (
     BatchFinding,
+    BatchProblem,
     BatchResult,
     ConfigAnswer,
     Counterexample,
@@ -100,12 +101,44 @@ def sections(result: BatchResult, directory: Path) -> Iterator[Section]:
             yield Section(
                 f"Finding {finding.key}", tuple(_finding(finding, directory, Path(result.directory)))
             )
+    yield from problems(result, directory)
     yield Section(GAPS, result.gaps)
     unchecked = (_test_cases_alike(group, directory) for group in overview.needing_attention(result))
     yield Section("Test cases that did not pass cleanly", tuple(unchecked))
     yield from result.sections
     yield warnings(result)
     yield from tables(result)
+
+
+def problems(result: BatchResult, directory: Path) -> Iterator[Section]:
+    """Yield the sections that list the problems and the tolerated crashes, with their keys."""
+    unknown = [problem for problem in result.problems if problem.known_as is None]
+    known = [problem for problem in result.problems if problem.known_as is not None]
+    for title, listed in (
+        ("Problems that prevent a pass", unknown),
+        ("Known problems", known),
+        ("Tolerated crashes", result.tolerated_crashes),
+    ):
+        yield Section(
+            title, tuple(_problem(problem, directory, Path(result.directory)) for problem in listed)
+        )
+
+
+def crash_count(result: BatchResult) -> str:
+    """Return a phrase such as "2 runs with a tolerated crash", or "" if there was no such crash."""
+    return f"{plural(result.crashed_runs, 'run')} with a tolerated crash" if result.crashed_runs else ""
+
+
+def _problem(problem: BatchProblem, directory: Path, home: Path) -> str:
+    text = f"{problem.key}: {problem.title.rstrip('.')}. In {plural(problem.runs, 'run')} of "
+    text += f"{overview.first_names(problem.test_cases)}, such as seed {problem.seeds[0]}"
+    if problem.lost:
+        text += f", with {plural(problem.lost, 'lost write')} in total"
+    if problem.known_as:
+        text += f"; known as {problem.known_as}"
+    if problem.directory and (home / problem.directory).is_dir():
+        text += f" ({os.path.normpath(directory / problem.directory)})"
+    return f"{text}."
 
 
 def tables(result: BatchResult) -> Iterator[Section]:

@@ -3,6 +3,7 @@
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
+from harness.analysis import problems
 from harness.api import events
 from harness.api.checker import CheckResult
 from harness.api.machine import describe_unexpected_exits
@@ -66,6 +67,7 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
         if result.verdict is not Verdict.FAILED and not short:
             estimate = confidence.from_runs([summarize(result, directory=None)])
             yield " ".join((f"  confidence     {estimate.sentence or estimate.tally}.", *estimate.weaknesses))
+    yield from (f"  key: {cause.key}" for cause in problems.problems_of(summarize(result, directory=None)))
     yield from (f"  warning: {warning}" for warning in result.warnings)
     yield from (f"  exited: {line}" for line in describe_unexpected_exits(result.unexpected_exits))
 

@@ -7,7 +7,7 @@ import re
 import socket
 import traceback
 from collections import deque
-from collections.abc import Callable, Coroutine, Iterator, Sequence
+from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Any, TypeVar
 
@@ -52,6 +52,7 @@ from harness.run.nemesis import FaultSchedule
 from harness.run.traffic import Traffic
 from harness.scenario import assembly
 from harness.scenario.scenario import FINAL_CUT, FaultStep
+from harness.tasks import cancel_and_wait
 
 _STEERED_IDS = 10_000
 """If another process injects the faults, Acked's own injections are numbered from here, to avoid collisions."""
@@ -214,7 +215,30 @@ class RunContext:
         if self.state.error is None:
             message = str(error) if isinstance(error, AckedError) else f"{type(error).__name__}: {error}"
             self.state.error = self.mask.text(message)
+            timed_out = isinstance(error, TimeoutError) or isinstance(error.__cause__, TimeoutError)
+            self.state.error_type = TimeoutError.__name__ if timed_out else type(error).__name__
         self.save_traceback(error)
+
+    def fail_observer(self, name: str, message: str, error: BaseException) -> None:
+        """Record that an observer did not work, which makes the run inconclusive. `name` ends the finding's key.
+
+        Only the first failure of each observer is recorded.
+        """
+        if name in self.state.failed_observers:
+            return
+        reason = str(error) if isinstance(error, AckedError) else f"{type(error).__name__}: {error}"
+        text = self.mask.text(f"{message}: {reason}")
+        self.state.failed_observers = {**self.state.failed_observers, name: text}
+        self.observer.on_warning(text)
+        self.save_traceback(error)
+
+    async def stop_observers(self, tasks: Mapping[str, asyncio.Task[None]]) -> None:
+        """Cancel the tasks of observers, which are given by name, and record those that had failed."""
+        for task in tasks.values():
+            task.cancel()
+        for name, task in tasks.items():
+            if error := await cancel_and_wait(task):
+                self.fail_observer(name, f"the task '{name}' failed", error)
 
     def warn(self, message: str, error: BaseException | None = None) -> None:
         """Record a problem that does not affect the verdict. Repeated warnings are dropped."""

@@ -33,7 +33,7 @@ from harness.run import capabilities, crash_points, final_reads, phases, progres
 from harness.run.context import RunContext
 from harness.run.interrupts import Interrupted, Interrupts, unless
 from harness.scenario import assembly
-from harness.tasks import cancel_and_wait, refuse_stray_cancellation, run_and_close, run_to_completion
+from harness.tasks import refuse_stray_cancellation, run_and_close, run_to_completion
 from harness.verdict import Verdict, merge
 
 T = TypeVar("T")
@@ -249,19 +249,15 @@ async def _watching(run: RunContext, spool: Spool) -> AsyncIterator[None]:
         yield
         return
     samples = progress.sample(run, spool.open(run.directory / STATUS_FILE))
-    tasks = {"status sampling": asyncio.create_task(samples)}
+    tasks = {"status-sampling": asyncio.create_task(samples)}
     if not run.simulated:
         starved = starvation.watch(run.clock, spool.open(run.directory / starvation.FILE))
-        tasks["CPU starvation detection"] = asyncio.create_task(starved)
-        tasks["the operator"] = asyncio.create_task(recovery.run_on_call_operator(run))
+        tasks["starvation-watch"] = asyncio.create_task(starved)
+        tasks["on-call-operator"] = asyncio.create_task(recovery.run_on_call_operator(run))
     try:
         yield
     finally:
-        for task in tasks.values():
-            task.cancel()
-        for what, task in tasks.items():
-            if error := await cancel_and_wait(task):
-                run.warn(what, error)
+        await run.stop_observers(tasks)
 
 
 def _analyze(run: RunContext) -> RunResult:

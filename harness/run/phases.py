@@ -155,8 +155,9 @@ async def run_clients(run: RunContext, generator: Generator) -> None:
         source = time_limit(paced, int((scenario.time_limit_s + overtime_s) * 1e9))
         runner = ClientRunner(paced if run.steering else source, run=run, workers=scenario.clients)
         watchers = [asyncio.create_task(_when(run.interrupts.stop, runner.stop))]
+        observers = {}
         if not run.simulated:
-            watchers.append(asyncio.create_task(clients.watch(run, runner)))
+            observers["saturation-watch"] = asyncio.create_task(clients.watch(run, runner))
         state.started_ns, state.cut_short = run.clock.now_ns(), True
         run.started.set()
         schedule.start(state.started_ns)
@@ -171,6 +172,7 @@ async def run_clients(run: RunContext, generator: Generator) -> None:
             for watcher in watchers:
                 watcher.cancel()
             state.stopped_ns, state.interrupted = run.clock.now_ns(), run.interrupts.stop.is_set()
+            await run.stop_observers(observers)
         if not plugins.implements(run.system, System.report) or run.evidence.cut:
             await run.with_grace(_find_last_primary(run))
 
@@ -248,7 +250,7 @@ async def _fetch_logs(run: RunContext, machine: Machine) -> None:
             if await machine.exists(path):
                 await machine.get(path, files.claim(copy))
         except NodeError as error:
-            run.warn(f"{path} of {machine.name} was not fetched: {error}")
+            run.fail_observer("logs", f"{path} of {machine.name} was not fetched", error)
             missing = copy.with_name(f"{copy.name}.missing")
             files.write(missing, f"{LOG_CUT}: {error}\n".encode())
 

@@ -229,7 +229,6 @@ class ReportedStatus:
 async def sample(run: RunContext, file: LineFile) -> None:
     """Poll each node's status and record it, from the time the clients start until this task is cancelled."""
     meter, asked = LagMeter(), dict[str, asyncio.Task[NodeStatus | None]]()
-    reported: set[type] = set()
     await run.started.wait()
     elections = _ElectionWatch(run, file)
     try:
@@ -237,7 +236,7 @@ async def sample(run: RunContext, file: LineFile) -> None:
             began_ns = run.clock.now_ns()
             for node in run.cluster.machines:
                 if node not in asked:
-                    asked[node] = asyncio.create_task(_answer(run, node, reported, elections))
+                    asked[node] = asyncio.create_task(_answer(run, node, elections))
             await asyncio.wait(asked.values(), timeout=EVERY_S)
             answers = {node: asked.pop(node).result() for node in run.cluster.machines if asked[node].done()}
             run.sampled |= answers
@@ -250,10 +249,6 @@ async def sample(run: RunContext, file: LineFile) -> None:
     finally:
         listeners.pop(id(run.system), None)
         await together(cancel_and_wait(task) for task in (*asked.values(), *elections.polling.values()))
-
-
-def _validated(status: NodeStatus) -> NodeStatus:
-    return msgspec.convert(msgspec.to_builtins(status), NodeStatus)
 
 
 def _record(run: RunContext, file: LineFile, sample: StatusSample) -> None:
@@ -311,26 +306,27 @@ class _ElectionWatch:
     async def _poll(self, node: str) -> None:
         while node in self._unsettled:
             await asyncio.sleep(_ELECTION_EVERY_S)
-            with contextlib.suppress(Exception):  # the regular samples warn of an error in the adapter
+            try:
                 await ask(self._run.system, (node,))
+            except Exception as error:  # the system's code may raise anything
+                _fail_sampling(self._run, node, error)
 
     def _record_change(self, node: str, status: NodeStatus) -> None:
-        with contextlib.suppress(Exception):  # the regular samples warn of a malformed status
-            if self._shown.get(node) != (status.role, status.epoch):
-                (sample,) = LagMeter().samples(self._run.clock.now_ns(), {node: _validated(status)})
-                self._shown[node], self._changed_ns[node] = (status.role, status.epoch), sample.at_ns
-                _record(self._run, self._file, sample)
+        if self._shown.get(node) != (status.role, status.epoch):
+            (sample,) = LagMeter().samples(self._run.clock.now_ns(), {node: status})
+            self._shown[node] = (status.role, status.epoch)
+            self._changed_ns[node] = sample.at_ns
+            _record(self._run, self._file, sample)
 
 
-async def _answer(
-    run: RunContext, node: str, reported: set[type], elections: _ElectionWatch
-) -> NodeStatus | None:
-    """Return a node's status. An adapter error gives only a warning, because sampling must not end a run."""
+async def _answer(run: RunContext, node: str, elections: _ElectionWatch) -> NodeStatus | None:
+    """Return a node's status. The run continues after an adapter error, because it may find a violation."""
     try:
-        status = await ask_when_free(run.system, node)
-        return elections.note(node, None if status is None else _validated(status))
+        return elections.note(node, await ask_when_free(run.system, node))
     except Exception as error:  # the system's code may raise anything
-        if type(error) not in reported:
-            reported.add(type(error))
-            run.warn(f"the adapter's `status` failed for {node} with {type(error).__name__}", error)
+        _fail_sampling(run, node, error)
         return None
+
+
+def _fail_sampling(run: RunContext, node: str, error: Exception) -> None:
+    run.fail_observer("status-sampling", f"the adapter's `status` failed for {node}", error)

@@ -20,7 +20,7 @@ import msgspec
 import pytest
 
 from harness import interpreter
-from harness.analysis import preconditions
+from harness.analysis import problems
 from harness.api import Injection, NodeStatus
 from harness.api.system import primary_of
 from harness.errors import AckedError
@@ -28,6 +28,7 @@ from harness.files import Scratch
 from harness.history import json_lines
 from harness.history.record import run_directory
 from harness.history.record.result import RunResult
+from harness.history.record.summary import summarize
 from harness.report import summary_text
 from harness.report.run_page import REPORT_FILE
 from harness.run import steering
@@ -60,6 +61,12 @@ class FinishedRun(RunResult, frozen=True, kw_only=True):
             raise AssertionError(
                 "\n".join(map(escape_invisible, (*summary_text.lines(self), summary_text.subject(self))))
             )
+
+    def shows_problem(self) -> bool:
+        """Return whether the run has a violation or another problem, which no other run can make up for."""
+        return problems.shows_problem(
+            problems.with_starvation(summarize(self, directory=None), self.directory)
+        )
 
     def __repr__(self) -> str:
         return f"<{self.verdict}: {escape_invisible(self.headline)}>"
@@ -174,7 +181,8 @@ class LiveCluster:
     def _injection(self, request: SteeringRequest) -> Injection:
         reply = self._ask(request)
         if reply.injection is None:
-            if (run := self.finish()).verdict is Verdict.FAILED:  # a skip must not hide a violation
+            run = self.finish()
+            if run.shows_problem():  # a skip must not hide it
                 run.assert_passed()
             pytest.skip(str(reply.lacking))
         if reply.injection.error:
@@ -216,8 +224,8 @@ class Acked:
     def run(self, scenario: str | Path | None = None, **fields: Any) -> FinishedRun:
         """Run a scenario and return its result, whatever the verdict. An invalid scenario fails the test.
 
-        If `faults` comes from `fault_plans`, the verdict is `passed` or `failed`. Hypothesis discards a run whose
-        preconditions were not met. Any other inconclusive run, or an error, fails the test.
+        If `faults` comes from `fault_plans`, the verdict is `passed` or `failed`. Hypothesis discards a run that
+        tested nothing. A run that shows a problem or ends with an error fails the test.
         """
         if isinstance(plan := fields.get("faults"), FaultPlan):
             fields = {**plan.fields, **self.marked, **fields, "faults": list(plan)}
@@ -263,8 +271,7 @@ class Acked:
         hypothesis.note(f"To repeat this example: acked run {path}")
         if run.verdict is Verdict.FAILED or (run.verdict is Verdict.PASSED and run.faults.proved):
             return run
-        unpassed = {check.checker for check in run.checks if check.verdict is not Verdict.PASSED}
-        if run.verdict is not Verdict.ERROR and unpassed <= {preconditions.NAME}:
+        if run.verdict is not Verdict.ERROR and not run.shows_problem():
             self.discarded.append(run)
             hypothesis.reject()
         # Hypothesis tells failures apart by their type, so a violation cannot shrink to one of these runs.

@@ -8,6 +8,7 @@ from typing import Any, TypeVar
 
 from harness import api, plugins
 from harness.api import Cluster, NodeError, NodeStatus, Reply, Role, System, status_of, together
+from harness.errors import PluginError
 from harness.run.blocking import BLOCK_S, LoopWatchdog
 from harness.run.hangs import Watchdog
 from harness.run.interrupts import unless
@@ -123,6 +124,8 @@ class SystemUnderTest:
             return await status_of(self.system, node)
         except NodeError:
             return None
+        except PluginError as error:
+            raise AdapterError(str(error)) from error
         except Exception as error:
             raise AdapterError(
                 f"`status` must raise NodeError if a node does not answer, but it raised {describe(error)}"

@@ -156,6 +156,25 @@ class BatchFinding(Struct, frozen=True, kw_only=True):
     """For a finding of the protocol simulator: the file that `acked run` replays."""
 
 
+class BatchProblem(Struct, frozen=True, kw_only=True):
+    """All runs of a batch that show the same problem, or the same tolerated crash. It is not a violation.
+
+    `runs`, `lost`, `test_cases` and `seeds` have the same meaning as in `BatchFinding`.
+    """
+
+    key: str
+    verdict: Verdict
+    title: str
+    runs: int
+    lost: int
+    test_cases: tuple[str, ...]
+    seeds: tuple[int, ...]
+    directory: str | None
+    """The directory of one of the runs."""
+    known_as: str | None = None
+    """The issue of the known finding that accepts the problem."""
+
+
 class Section(Struct, frozen=True):
     """An additional section of a batch's report, which contains lines of text or a table."""
 
@@ -272,6 +291,12 @@ class BatchResult(Struct, frozen=True, kw_only=True):
     """The sums over all runs, except those of the protocol simulator and those that hunt a planted bug."""
     test_cases: tuple[TestCaseResult, ...]
     findings: tuple[BatchFinding, ...]
+    problems: tuple[BatchProblem, ...] = ()
+    """What went wrong without being a violation, such as an unproved loss. Only a known problem can pass."""
+    tolerated_crashes: tuple[BatchProblem, ...] = ()
+    """The crashes that an injected fault permits."""
+    crashed_runs: int = 0
+    """The number of runs with a tolerated crash."""
     verdicts: Mapping[Verdict, int] = {}
     """For `acked fuzz`: the number of seeds with each verdict."""
     gaps: tuple[str, ...]

@@ -10,7 +10,7 @@ from msgspec import Meta, Struct
 
 from harness.api import server_failures
 from harness.api.capabilities import CrashPoint
-from harness.api.checker import CheckResult, ExplanationStep, LossSite
+from harness.api.checker import CheckResult, ExplanationStep, LossSite, Uncertainty
 from harness.api.configuration import Copy, Measurement, ServerSetting
 from harness.api.contract import Guarantee
 from harness.api.injection import Injection
@@ -44,7 +44,10 @@ class RootCause(Struct, frozen=True, kw_only=True):
     clause: str = ""
     key: str
     """Identifies the cause, so that findings of different runs can be grouped. It has up to three parts, joined by
-    slashes: the checker, the violated rule, and the kinds of the explanation steps in `steps`."""
+    slashes: the checker, the violated rule, and the kinds of the explanation steps in `steps`. If the verdict is
+    `inconclusive` or `error`, the verdict precedes these parts."""
+    uncertainty: Uncertainty = Uncertainty.UNEXPLAINED
+    """Why the cause is inconclusive. It has no meaning if the verdict is `passed` or `failed`."""
     title: str
     """What went wrong."""
     sentence: str = ""
@@ -249,6 +252,10 @@ class RunResult(Struct, frozen=True, kw_only=True):
     interrupted: bool = False
     error: str | None = None
     """The message of an error in the harness or on a node."""
+    error_type: str = ""
+    """The class of that error, for its key. It is "TimeoutError" for every error that a timeout caused."""
+    setup_failed: bool = False
+    """True if the error occurred before the clients started, or if an unrelated server took a node's port."""
     warnings: tuple[str, ...] = ()
     """Problems that do not affect the verdict, such as a failed teardown."""
     caveats: tuple[str, ...] = ()

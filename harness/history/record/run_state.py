@@ -55,6 +55,9 @@ class RunState(Struct, kw_only=True):
     interrupted: bool = False
     cut_short: bool = False
     error: str | None = None
+    error_type: str = ""
+    failed_observers: Mapping[str, str] = {}
+    """The first error of each observer that did not work, by the observer's name."""
     port_conflict: bool = False
     """True if an unrelated server took a node's port, so the history may contain answers from that server."""
     blocked: bool = False

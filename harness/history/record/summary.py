@@ -125,6 +125,10 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     applies: bool = True
     interrupted: bool
     error: str | None
+    error_type: str = ""
+    setup_failed: bool = False
+    starved: str | None = None
+    """For a run in a batch: describes the lack of CPU time on the host, if it explains the run's timeouts."""
     warnings: tuple[str, ...]
     caveats: tuple[str, ...] = ()
     repairs: tuple[Repair, ...] = ()

@@ -109,7 +109,10 @@ def _read_and_lost(facts: RunFacts) -> Iterator[LostElement]:
             trace = WriteTrace(
                 write=unnamed, existed_ns=seen.return_ns, degraded=degraded, acknowledged=False
             )
-            yield LostElement(write, classifier.classify_trace(trace), acknowledged=False)
+            classification = classifier.classify_trace(trace)
+            if classification.status is LossStatus.UNPROVED and facts.run.reports and seen.node:
+                classification = classifier.find_permitted_cause(trace, seen.node) or classification
+            yield LostElement(write, classification, acknowledged=False)
     yield from classifier.classify(acknowledged)
 
 

@@ -75,8 +75,8 @@ class Classification(Struct, frozen=True, kw_only=True):
 
     @property
     def kind(self) -> str:
-        """The cause as it appears in the key of a finding."""
-        return self.cause.replace("_", "-") if self.cause else "copies-unknown"
+        """The cause as it appears in the key of a finding. If the cause is unproved, the rule takes its place."""
+        return self.cause.replace("_", "-") if self.cause else self.rule
 
 
 class LostElement(Struct, frozen=True):

@@ -32,7 +32,7 @@ from checkers.evidence.copy_holders import count_copies
 from checkers.evidence.copy_lifetimes import copy_lifetimes
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import suspect_injections
-from harness.api import Elected, Permit, checker
+from harness.api import Elected, Permit, Stored, checker
 
 LOG_RULES: Rules[ReportedLoss] = {
     by_node_events.epoch_reused: LossStatus.UNPROVED,
@@ -144,6 +144,26 @@ class LossClassifier:
         worst = self._at_worst.classify_trace(trace) if self._at_worst else None
         return _revise(replace(self._review_black_box(trace), at_worst=worst))
 
+    def find_permitted_cause(self, trace: WriteTrace, shown_on: str) -> Classification | None:
+        """Use node events to classify an unacknowledged write that a read from the node `shown_on` showed.
+
+        The write is one of the entries that the node stored between the invocation and the read, and that the
+        final log lacks. Return the classification of the first such entry if the loss of every one is permitted,
+        and otherwise None.
+        """
+        first = None
+        for epoch, offsets in _possible_entries(self._facts, trace, shown_on).items():
+            lifetimes = copy_lifetimes(self._facts, epoch, np.array(offsets))
+            for offset, copies in zip(offsets, lifetimes, strict=True):
+                write = replace(
+                    trace.write, epoch=epoch, offset=offset, return_ns=trace.existed_ns, degraded=trace.degraded
+                )
+                classification = _revise(self._review_reported(ReportedLoss(self._facts, write, copies)))
+                if classification.status is not LossStatus.PERMITTED:
+                    return None
+                first = first or classification
+        return first
+
     def _reviews(self, rows: Iterable[int]) -> Iterator[Review]:
         """Yield the classification of each row before its revision."""
         facts, ledger = self._facts, self._facts.ledger
@@ -201,6 +221,23 @@ class LossClassifier:
         )
         classification = replace(classification, injections=tuple(injection.id for injection in causes))
         return replace(Review.of(facts, trace, classification, loss.horizon_ns), black_box=loss, rules=rules)
+
+
+def _possible_entries(facts: RunFacts, trace: WriteTrace, node: str) -> dict[int, list[int]]:
+    """Return the sorted offsets of the lost entries that may contain a write that `node` showed, by epoch."""
+    final_epoch = facts.final_primary_epoch
+    if final_epoch is None:
+        return {}
+    since_ns = trace.write.call_ns - facts.tolerance_ns
+    until_ns = trace.existed_ns + facts.tolerance_ns
+    events = [event for event in facts.run.events if event.node == node and since_ns <= event.at_ns <= until_ns]
+    entries: dict[int, set[int]] = defaultdict(set)
+    for event in events:
+        if isinstance(event, Stored):
+            for offset in range(event.first, event.last + 1):
+                if not facts.lineage.contains(final_epoch, event.epoch, offset):
+                    entries[event.epoch].add(offset)
+    return {epoch: sorted(offsets) for epoch, offsets in sorted(entries.items())}
 
 
 def _revise(review: Review) -> Classification:

@@ -148,9 +148,12 @@ class Server:
     def _carry_out(self, effects: list[fx.Effect]) -> None:
         reports: list[bytes] = []
         replies: list[fx.SendReply] = []
+        elected = False
         for effect in effects:
             if type(effect) is fx.Report:
                 reports.append(to_json_fast(effect.event))
+                if effect.event["event"] == "elected":
+                    elected = True
             elif type(effect) is fx.Send:
                 self.links.send(effect.to, effect.message, effect.blob)
             elif type(effect) is fx.SendReply:
@@ -159,8 +162,10 @@ class Server:
                 self._stopped = True
                 self._ended.set_result(None)
             else:
-                if reports and type(effect) in (fx.TruncateLog, fx.InstallSnapshot):
+                # After a crash, the log must not show a truncation or an epoch that was never reported.
+                if reports and (elected or type(effect) in (fx.TruncateLog, fx.InstallSnapshot)):
                     self._report(reports)
+                    elected = False
                 self._disk.carry_out(effect)
         if reports:
             self._report(reports)

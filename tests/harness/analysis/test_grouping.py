@@ -188,8 +188,8 @@ def test_causes_fall_back_to_title_or_summary_and_never_mix_verdicts():
     assert summaries == [
         ("mine", "one", 2),
         ("terse", "wrong", 0),
-        ("a", "no final state", 2),
-        ("mine", "unsure", 1),
+        ("inconclusive/a/unexplained", "no final state", 2),
+        ("inconclusive/mine/unexplained", "unsure", 1),
     ]
     assert causes[0].sentence == "The check 'mine' reports this, and 1 more finding: two."
     assert [step.text for step in causes[0].steps] == ["a line"]

@@ -6,8 +6,8 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from harness.analysis import run_analysis
-from harness.api.checker import CheckResult
+from harness.analysis import problems, run_analysis
+from harness.api.checker import Uncertainty, inconclusive_result
 from harness.api.injection import Evidence, Injection
 from harness.api.machine import UnexpectedExit
 from harness.batch import retries
@@ -60,10 +60,10 @@ def test_only_a_run_without_a_verdict_is_retried_and_both_attempts_are_reported(
     assert "passed, flaky" in page and "0.40 s late" in page and "&lt;module&gt;" in page
 
 
-def test_neither_a_simulation_nor_a_generated_seed_on_an_idle_host_is_retried(tmp_path: Path) -> None:
-    assert retries.first_attempt(inconclusive_entry(), tmp_path)
-    assert not retries.first_attempt(inconclusive_entry("sim"), tmp_path)
-    assert not retries.first_attempt(replace(inconclusive_entry(), generated=True), tmp_path)
+def test_neither_a_simulation_nor_a_generated_seed_on_an_idle_host_is_retried() -> None:
+    assert retries.first_attempt(inconclusive_entry())
+    assert not retries.first_attempt(inconclusive_entry("sim"))
+    assert not retries.first_attempt(replace(inconclusive_entry(), generated=True))
 
 
 @pytest.mark.parametrize(
@@ -117,6 +117,8 @@ UNSETTLED = RunState(started_ns=1, stopped_ns=50 * S, unsettled="n3 did not answ
         ((SOUND, UNSEEN), RunState(), 40, False),
         ((SOUND,), UNSETTLED, 52, True),
         ((SOUND,), UNSETTLED, 20, False),
+        ((SOUND, REFUSED), UNSETTLED, 30, False),
+        ((SOUND,), replace(UNSETTLED, seconds={"recover": 60.0}), 52, False),  # too brief to explain the wait
         ((SOUND,), RunState(), 3, True),
         ((SOUND,), RunState(blocked=True), 3, False),
         ((SOUND,), replace(UNSETTLED, unexpected_exits=(CRASH,)), 52, False),
@@ -130,18 +132,19 @@ def test_cpu_starvation_explains_only_errors_at_the_same_time(
     )
     (tmp_path / starvation.FILE).write_bytes(msgspec.json.encode(starved) + b'\n{"from')
     (tmp_path / STATE_FILE).write_bytes(msgspec.json.encode(course))
-    check = CheckResult(checker="preconditions", verdict=Verdict.INCONCLUSIVE, summary="promote went wrong")
+    check = inconclusive_result("preconditions", "promote went wrong", uncertainty=Uncertainty.UNTESTED)
     result = RunResult(name="x", verdict=Verdict.INCONCLUSIVE, mode="async", seed=1, injections=injections)
     result = run_analysis.with_checks(result, [check])
     (tmp_path / "results.json").write_bytes(msgspec.json.encode(result))
     summary = replace(summarize(result, directory=None), backend="local")
-    first = retries.first_attempt(replace(inconclusive_entry(), summary=summary), tmp_path)
+    summary = problems.with_starvation(summary, tmp_path)
+    first = retries.first_attempt(replace(inconclusive_entry(), summary=summary))
     assert first.why == "promote went wrong"
     assert ("0.50 s late" in (first.starved or "")) is reported
     assert ("busy" in summary_text.first_attempt(first)) is reported
 
 
 @pytest.mark.parametrize("permitted,again", [(3, True), (2, False)])
-def test_a_run_with_an_unexplained_loss_is_not_retried(tmp_path: Path, permitted: int, again: bool) -> None:
-    first = retries.first_attempt(inconclusive_entry(lost=3, permitted=permitted), tmp_path)
+def test_a_run_with_an_unexplained_loss_is_not_retried(permitted: int, again: bool) -> None:
+    first = retries.first_attempt(inconclusive_entry(lost=3, permitted=permitted))
     assert (first and first.lost) == (3 if again else None)

@@ -196,7 +196,7 @@ def test_a_nightly_run_retries_a_missed_known_bad_configuration_and_applies_the_
         lost = losses[run.scenario.seed] * weak
         summary = replace(entry(run.test_case, lost=lost).summary, seed=run.scenario.seed)
         made = attempts.entry_of(run, summary, tmp_path, 1)
-        assert bool(retries.first_attempt(made, tmp_path)) is (weak and not lost)
+        assert bool(retries.first_attempt(made)) is (weak and not lost)
         batch_directory.add_run(tmp_path, suite.take(run, made))
     states = {
         test_case.name: test_case.state
@@ -208,5 +208,5 @@ def test_a_nightly_run_retries_a_missed_known_bad_configuration_and_applies_the_
 def test_a_retry_may_show_that_a_scenario_does_not_apply(tmp_path: Path) -> None:
     missed = entry("full", INCONCLUSIVE, backend="local")
     roomy = entry("full", INCONCLUSIVE, skipped="it needed no new space", applies=False)
-    first = retries.first_attempt(missed, tmp_path)
+    first = retries.first_attempt(missed)
     assert first and not retries.combine(missed, first, roomy).summary.applies

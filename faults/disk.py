@@ -123,7 +123,9 @@ class BitRot(NodeFault):
         return Evidence(what=f"{name}: {plural(flipped, 'bit')} of its files flipped", shown=True)
 
     async def _heal_on(self, world: World, name: str) -> Evidence:
-        return await (restart_or_replace_disk if name in self._touched else ensure_running)(world, name)
+        if name not in self._touched:
+            return await ensure_running(world, name)
+        return await restart_or_replace_disk(world, name, wait_s=_EXIT_WAIT_S)
 
 
 _MS = 1_000_000
@@ -442,14 +444,20 @@ class LyingFlush(BrokenDisk):
         return (await (ensure_running if name in self.spared else restart_or_replace_disk)(world, name),)
 
 
-async def restart_or_replace_disk(world: World, name: str) -> Evidence:
-    """Start the server on a disk that may be damaged. If the server exits, start it on a blank disk."""
+async def restart_or_replace_disk(world: World, name: str, *, wait_s: float = 0.0) -> Evidence:
+    """Start the server on a disk that may be damaged. If the server exits, start it on a blank disk.
+
+    If another fault keeps the node down, wait up to `wait_s` for that fault to end, because nothing would replace
+    a disk that the server refuses later.
+    """
     if await _keeps_running(world, name):
         return Evidence(what=f"{name} runs", shown=True)
     await world.hold(name)
     if (released := await world.release(name)) and await _keeps_running(world, name):
         return Evidence(what=f"{name} runs again", shown=True)
     if not released or name in await world.down():
+        if wait_s and await _is_released(world, name, wait_s):
+            return await restart_or_replace_disk(world, name)
         return Evidence(what=f"{name} is kept down by another fault", shown=True)
     target = world.machine(name)
     if not isinstance(target, WipeableDisk):
@@ -457,6 +465,17 @@ async def restart_or_replace_disk(world: World, name: str) -> Evidence:
     await target.wipe()
     started = await ensure_running(world, name)
     return Evidence(what=f"{started.what}, {BLANK_DISK}", shown=started.shown, node=name, remark=BLANK_DISK)
+
+
+async def _is_released(world: World, name: str, wait_s: float) -> bool:
+    """Return whether the faults that keep a node down end within `wait_s`."""
+    loop = asyncio.get_running_loop()
+    end_s = loop.time() + wait_s
+    while name in await world.down():
+        if loop.time() > end_s:
+            return False
+        await asyncio.sleep(_POLL_S)
+    return True
 
 
 async def _runs(world: World, name: str) -> bool:

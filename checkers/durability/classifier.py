@@ -156,7 +156,11 @@ class LossClassifier:
             lifetimes = copy_lifetimes(self._facts, epoch, np.array(offsets))
             for offset, copies in zip(offsets, lifetimes, strict=True):
                 write = replace(
-                    trace.write, epoch=epoch, offset=offset, return_ns=trace.existed_ns, degraded=trace.degraded
+                    trace.write,
+                    epoch=epoch,
+                    offset=offset,
+                    return_ns=trace.existed_ns,
+                    degraded=trace.degraded,
                 )
                 classification = _revise(self._review_reported(ReportedLoss(self._facts, write, copies)))
                 if classification.status is not LossStatus.PERMITTED:
@@ -230,7 +234,9 @@ def _possible_entries(facts: RunFacts, trace: WriteTrace, node: str) -> dict[int
         return {}
     since_ns = trace.write.call_ns - facts.tolerance_ns
     until_ns = trace.existed_ns + facts.tolerance_ns
-    events = [event for event in facts.run.events if event.node == node and since_ns <= event.at_ns <= until_ns]
+    events = [
+        event for event in facts.run.events if event.node == node and since_ns <= event.at_ns <= until_ns
+    ]
     entries: dict[int, set[int]] = defaultdict(set)
     for event in events:
         if isinstance(event, Stored):

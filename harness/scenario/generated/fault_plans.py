@@ -60,9 +60,6 @@ TRIGGERED = 0.5
 MOST_TRIGGERS = 6
 """A plan gets up to this many such faults, because most triggers do not occur in a given run."""
 
-DAMAGE_LASTS_S = 2.5
-"""How long a damaged disk outlasts the other faults. The crash of a node that is already down can be 1 s late."""
-
 
 class Planner:
     """Generates fault plans."""
@@ -119,7 +116,7 @@ class Planner:
             if set(DAMAGE).isdisjoint(assembly.fault(step).effects or ()):
                 yield step
             else:
-                yield replace(step, for_s=last_s + DAMAGE_LASTS_S - step.at_s, bind="damaged")
+                yield replace(step, for_s=last_s + FAILOVER_S - step.at_s, bind="damaged")
                 crash_s = min(last_s, self._steps.end_s)
                 yield FaultStep(fault=crash, target="$damaged", at_s=crash_s, for_s=NEAR_S)
 

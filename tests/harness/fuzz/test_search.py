@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from harness.api import Mode
-from harness.batch import batch_directory
+from harness.batch import batch_directory, simulation
 from harness.batch.attempts import Attempts
 from harness.batch.records import JournalEntry
 from harness.batch.suite import PlannedRun, Purpose
@@ -153,3 +153,17 @@ def test_inconclusive_seeds_of_one_check_are_listed_by_their_reasons(tmp_path: P
         "2 seeds, such as seed-1: n1 stayed down",
         "1 seed, such as seed-2: no fault acted",
     )
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(46, id="a new primary loses power before it reports its election"),
+        pytest.param(97, id="a promotion drops a write that was read but never acknowledged"),
+        pytest.param(300, id="a damaged disk is healed during a kill"),
+    ],
+)
+def test_the_evidence_suffices_for_rare_plans(seed):
+    request = simulation.SimulationRequest(scenario=scenarios.scenario(seed, FuzzTarget()), limit_s=600)
+    assert simulation.simulate(request).summary.verdict is Verdict.PASSED

@@ -8,6 +8,7 @@ from harness.api.configuration import Copy, MeasuredCopy, Measurement
 from harness.batch.known_findings import KnownFinding
 from harness.nightly.outcome import conclude
 from harness.verdict import Verdict
+from tests.support.fakes import outcomes
 from tests.support.nightly_records import nightly_run, past, run, write_reports
 
 KNOWN = (KnownFinding(finding="lost/async", issue="DB-1", reason="by design", test_cases=("a",)),)
@@ -238,3 +239,13 @@ def test_a_nightly_run_passes_only_if_one_of_its_fault_scenarios_applies(other, 
     result = conclude(nightly_run("1", run(other), void), past())
     assert result.verdict == verdict
     assert ("db: no fault scenario is applicable" in result.headline) is (verdict == "inconclusive")
+
+
+def test_a_tolerated_crash_is_a_change_only_when_it_is_new():
+    crashed = run("a")
+    causes = outcomes.result_for(outcomes.ENDINGS["tolerated crash"]).causes
+    crashed = replace(crashed, summary=replace(crashed.summary, causes=causes))
+    calm = nightly_run("1", run("a"))
+    first = conclude(nightly_run("2", crashed), past(calm))
+    assert (first.verdict, [change.kind for change in first.changes]) == ("passed", ["new crash"])
+    assert not conclude(nightly_run("3", crashed), past(nightly_run("0", crashed), calm)).changes

@@ -74,7 +74,10 @@ def test_waiting_test_cases_affect_neither_verdict_nor_changes_and_show_when_the
 
 def test_a_test_case_that_does_not_pass_its_first_run_is_a_change():
     result = conclude(rotating("2", run("b", inconclusive_finding=True)), past(rotating("1", run("a"))))
-    assert [each.sentence for each in result.changes] == ["New problem in b: title of unclear (unclear).", "b went from waiting to inconclusive."]
+    assert [each.sentence for each in result.changes] == [
+        "New problem in b: title of unclear (unclear).",
+        "b went from waiting to inconclusive.",
+    ]
 
 
 @pytest.mark.parametrize("wrong", WRONG)

@@ -9,6 +9,7 @@ from typing import Any
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from harness import files
 from harness.analysis import run_analysis
@@ -24,6 +25,7 @@ from harness.history.record import run_state
 from harness.history.record.recording import Recording
 from harness.history.record.result import RunResult
 from harness.history.recorder import LineFile, Spool
+from harness.report import summary_text
 from harness.run import final_reads, lifecycle, phases, progress, recovery, signals
 from harness.run.nemesis import FaultSchedule
 from harness.scenario.scenario import FaultStep
@@ -182,7 +184,16 @@ def test_evidence_and_logs_are_kept(tmp_path: Path) -> None:
         assert b"hello from" in (tmp_path / "evidence" / f"{node}.jsonl").read_bytes()
         assert (tmp_path / "logs" / node / "store.log").read_text() == f"log of {node}"
         assert not (tmp_path / "logs" / node / "missing").exists()
-    assert any("/broken of n2 was not fetched" in warning for warning in result.warnings)
+
+
+def test_a_log_that_cannot_be_fetched_makes_the_run_inconclusive(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    fake = FakeRun(tmp_path)
+    monkeypatch.setattr(fake.system, "log_files", lambda _: ("/broken",))
+    result = fake.execute()
+    assert [cause.key for cause in result.causes] == ["inconclusive/observers/logs"]
+    assert "/broken of n1 was not fetched" in result.headline
 
 
 class VerboseSystem(ReportingSystem):
@@ -865,16 +876,60 @@ def test_no_node_is_promoted_if_the_scenario_expects_no_recovery(tmp_path: Path)
 
 
 @pytest.mark.parametrize("error", [KeyError("lag"), AssertionError()])
-def test_an_exception_in_a_sample_of_the_status_is_a_warning(
+def test_an_exception_in_a_sample_of_the_status_makes_the_run_inconclusive(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error: Exception
 ) -> None:
     async def broken(*_: object) -> None:
         raise error
 
     monkeypatch.setattr(progress, "ask_when_free", broken)
-    (warning,) = (each for each in FakeRun(tmp_path).execute().warnings if "`status`" in each)
-    assert type(error).__name__ in warning
+    result = FakeRun(tmp_path).execute()
+    assert result.verdict is Verdict.INCONCLUSIVE
+    assert type(error).__name__ in result.headline
+    assert "  key: inconclusive/observers/status-sampling" in summary_text.lines(result, short=True)
     assert (tmp_path / "error.txt").read_text().count("in broken") == 1
+
+
+@pytest.mark.parametrize(
+    ("function", "observer"),
+    [
+        ("harness.history.record.starvation.watch", "starvation-watch"),
+        ("harness.run.recovery.run_on_call_operator", "on-call-operator"),
+        ("harness.run.clients.watch", "saturation-watch"),
+    ],
+)
+def test_a_background_task_that_fails_makes_the_run_inconclusive(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, function: str, observer: str
+) -> None:
+    async def broken(*_: object) -> None:
+        raise KeyError("lag")
+
+    monkeypatch.setattr(function, broken)
+    result = FakeRun(tmp_path).execute()
+    assert result.verdict is Verdict.INCONCLUSIVE
+    assert [cause.key for cause in result.causes] == [f"inconclusive/observers/{observer}"]
+
+
+class Int64(int):
+    """Like the integers that pymongo returns."""
+
+
+class Name(str):
+    __slots__ = ()
+
+
+def test_a_status_may_contain_subclasses_of_int_and_str(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    fake = FakeRun(tmp_path)
+    answer = fake.system.status
+
+    async def status(node: str) -> NodeStatus:
+        return replace(await answer(node), epoch=Int64(7), note=Name("ok"), replicas={Name("n2"): Int64(1)})
+
+    monkeypatch.setattr(fake.system, "status", status)
+    assert fake.execute().verdict is Verdict.PASSED
+    assert '"epoch":7' in (tmp_path / "status.jsonl").read_text()
 
 
 def test_a_node_without_a_status_in_the_end_is_named_with_the_reason(

@@ -15,6 +15,7 @@ ADAPTERS = Path(__file__).parents[2] / "support/fakes/wrong_adapters.py"
     [
         ("ShortTimeout", "timeouts", "but the longest of the `timeouts` is 0.5 s"),
         ("NoTimeout", "timeouts", "but `timeouts` is empty"),
+        ("TextAsEpoch", "start", "invalid NodeStatus: Expected `int`, got `str` - at `$.epoch`"),
         ("Slow", None, ""),
         ("RoutedByStatus", None, ""),
         ("EagerPeek", "waiting", "set `peek_shows_pending_writes`"),

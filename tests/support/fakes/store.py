@@ -240,7 +240,7 @@ class ReportingSystem(FakeSystem):
         )
 
     def log_files(self, machine: Machine) -> tuple[str, ...]:
-        return ("/log/store.log", "/missing", "/broken")
+        return ("/log/store.log", "/missing")
 
 
 class Appends(Workload):

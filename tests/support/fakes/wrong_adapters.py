@@ -124,3 +124,8 @@ class NeverHandsOver(ReferenceSystem):
 
 class WithoutCompare(ReferenceSystem):
     compare = System.compare
+
+
+class TextAsEpoch(ReferenceSystem):
+    async def status(self, node: str) -> NodeStatus:
+        return replace(await super().status(node), epoch="1")

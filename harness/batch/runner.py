@@ -197,17 +197,13 @@ class Runner:
     def _needs_recording(self, planned: PlannedRun, entry: JournalEntry) -> bool:
         if entry.summary.directory is not None:
             return False
-        # A simulation that ended with an error may hang again, and its scenario file reproduces it.
-        repeatable = assembly.is_simulator(planned.scenario.backend) and not (
-            entry.summary.error or entry.protocol
-        )
-        if (
-            repeatable
-            and planned.purpose is not Purpose.AUXILIARY
-            and _event_keys(entry) - self._recorded_keys
-        ):
+        if self._findings.new_keys(planned, entry):
             return True
-        return bool(self._findings.new_keys(planned, entry))
+        if planned.purpose is Purpose.AUXILIARY or not assembly.is_simulator(planned.scenario.backend):
+            return False
+        if entry.summary.error or entry.protocol:  # it may hang again, and its saved scenario reproduces it
+            return False
+        return not _event_keys(entry) <= self._recorded_keys
 
     def _take_result(self, planned: PlannedRun, entry: JournalEntry) -> None:
         entry = self._suite.take(planned, entry)

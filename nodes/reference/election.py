@@ -12,6 +12,9 @@ from nodes.reference.log import LogEnd
 from nodes.reference.rules import Ballot, newest_record, obstacle
 from nodes.reference.settings import Failover
 
+GIVE_WAY_TIMEOUTS = 10
+"""After this many election timeouts without a primary, a third site may vote for an older log."""
+
 
 class Candidate(NodeRole):
     """The role of a node that requests votes for one epoch, until it wins or a random timeout expires."""
@@ -130,7 +133,7 @@ def vote_refusal(core: NodeCore, peer: str, request: ms.AskVote, now: int, *, le
         return "is still the primary"
     if _grants_lease(core, now) and core.heard_of != peer:
         return f"may have granted {core.heard_of or 'a node, before restarting,'} a lease that is still valid"
-    if LogEnd(request.log_epoch, request.log_index) < core.log.end:
+    if LogEnd(request.log_epoch, request.log_index) < core.log.end and not _gives_way(core, request, now):
         return "has a more recent log"
     return None
 
@@ -149,6 +152,19 @@ def vote_reply(core: NodeCore, request: ms.AskVote, refusal: str | None) -> ms.V
         vouches=core.vouches,
         record=ms.record_to_json(core.record),
     )
+
+
+def _gives_way(core: NodeCore, request: ms.AskVote, now: int) -> bool:
+    """Return whether the third site of `hybrid` votes for a node of the pair whose log is older than its own.
+
+    The third site is never elected, so its refusal would block all elections once the other node of the pair has
+    lost its disk. Without a degraded mode, each node of the pair has every acknowledged write. The third site
+    still waits first, so that the node with the better log wins if it can.
+    """
+    settings = core.settings
+    if not settings.third_site(core.name) or settings.degrade_after_ns:
+        return False
+    return request.log_index >= core.commit and now - core.led_ns >= GIVE_WAY_TIMEOUTS * settings.election_ns
 
 
 def _grants_lease(core: NodeCore, now: int) -> bool:

@@ -162,8 +162,9 @@ def test_inconclusive_seeds_of_one_check_are_listed_by_their_reasons(tmp_path: P
         pytest.param(46, id="a new primary loses power before it reports its election"),
         pytest.param(97, id="a promotion drops a write that was read but never acknowledged"),
         pytest.param(300, id="a damaged disk is healed during a kill"),
+        pytest.param(535, id="the third site of hybrid is ahead of the only intact node of the pair"),
     ],
 )
-def test_the_evidence_suffices_for_rare_plans(seed):
+def test_the_reference_store_passes_rare_plans(seed):
     request = simulation.SimulationRequest(scenario=scenarios.scenario(seed, FuzzTarget()), limit_s=600)
     assert simulation.simulate(request).summary.verdict is Verdict.PASSED

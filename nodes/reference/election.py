@@ -133,7 +133,7 @@ def vote_refusal(core: NodeCore, peer: str, request: ms.AskVote, now: int, *, le
         return "is still the primary"
     if _grants_lease(core, now) and core.heard_of != peer:
         return f"may have granted {core.heard_of or 'a node, before restarting,'} a lease that is still valid"
-    if LogEnd(request.log_epoch, request.log_index) < core.log.end and not _gives_way(core, request, now):
+    if not _gives_way(core, now) and LogEnd(request.log_epoch, request.log_index) < core.log.end:
         return "has a more recent log"
     return None
 
@@ -154,7 +154,7 @@ def vote_reply(core: NodeCore, request: ms.AskVote, refusal: str | None) -> ms.V
     )
 
 
-def _gives_way(core: NodeCore, request: ms.AskVote, now: int) -> bool:
+def _gives_way(core: NodeCore, now: int) -> bool:
     """Return whether the third site of `hybrid` votes for a node of the pair whose log is older than its own.
 
     The third site is never elected, so its refusal would block all elections once the other node of the pair has
@@ -164,7 +164,7 @@ def _gives_way(core: NodeCore, request: ms.AskVote, now: int) -> bool:
     settings = core.settings
     if not settings.third_site(core.name) or settings.degrade_after_ns:
         return False
-    return request.log_index >= core.commit and now - core.led_ns >= GIVE_WAY_TIMEOUTS * settings.election_ns
+    return now - core.led_ns >= GIVE_WAY_TIMEOUTS * settings.election_ns
 
 
 def _grants_lease(core: NodeCore, now: int) -> bool:

@@ -130,7 +130,7 @@ def verify(fault_scenario: str, verdict: Verdict, **fields: Any) -> VerifyResult
     )
     special = (
         entry(f"async-{fault_scenario}-local", verdict, **fields),
-        entry(f"async-{fault_scenario}-sim", lost=5),
+        entry(f"async-{fault_scenario}-sim", lost=5, permitted=5),
         entry(f"quorum-{fault_scenario}-local", FAILED),
     )
     runs = {run.test_case: run for run in (*(entry(run.name) for run in suite.runs), *special)}
@@ -172,7 +172,7 @@ def test_the_reports_of_a_missed_known_bad_configuration_agree_with_its_test_cas
 
 
 def test_the_other_modes_pass_once_async_has_lost_a_write() -> None:
-    assert {test_case.state for test_case in verify("primary-destroyed", PASSED, lost=1).test_cases} == {
+    assert {test_case.state for test_case in verify("primary-destroyed", PASSED, lost=1, permitted=1).test_cases} == {
         "passing",
         "failing",
     }
@@ -194,7 +194,7 @@ def test_a_nightly_run_retries_a_missed_known_bad_configuration_and_applies_the_
         assert (run.limit_s or 0) > sum(step.longest_wait_s for step in run.scenario.faults)
         weak = run.scenario.mode is Mode.ASYNC
         lost = losses[run.scenario.seed] * weak
-        summary = replace(entry(run.test_case, lost=lost).summary, seed=run.scenario.seed)
+        summary = replace(entry(run.test_case, lost=lost, permitted=lost).summary, seed=run.scenario.seed)
         made = attempts.entry_of(run, summary, tmp_path, 1)
         assert bool(retries.first_attempt(made)) is (weak and not lost)
         batch_directory.add_run(tmp_path, suite.take(run, made))

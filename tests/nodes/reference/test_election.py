@@ -252,3 +252,14 @@ def test_an_operator_promotes_no_node_that_lacks_acknowledged_writes_but_by_forc
     lone.node.request(2, {"op": "promote", "force": True}, LATER)
     lone.drain(LATER)
     assert isinstance(lone.node.role, Primary)
+
+
+@pytest.mark.parametrize(
+    ("voter", "degrade_after_ns", "now", "granted"),
+    [("n3", 0, 2 * S, False), ("n3", 0, 60 * S, True), ("n3", S, 60 * S, False), ("n1", 0, 60 * S, False)],
+)
+def test_only_a_third_site_that_has_long_had_no_primary_votes_for_an_older_log(
+    voter: str, degrade_after_ns: int, now: int, granted: bool
+) -> None:
+    lone = Lone(voter, 101, 101, mode=Mode.HYBRID, sync_set=("n1", "n2"), degrade_after_ns=degrade_after_ns)
+    assert vote(lone, "n2", ask(502, (101, 1)), now).granted is granted

@@ -97,7 +97,12 @@ class Attempts:
                 if result.checks and simulated:
                     digest = simulation.digest(directory)
         except (AckedError, OSError) as error:
-            summary = summarize(unchecked_result(scenario, error=str(error)), directory=None)
+            result = replace(
+                unchecked_result(scenario, error=str(error)),
+                error_type=type(error).__name__,
+                setup_failed=not (directory / HISTORY_FILE).exists(),
+            )
+            summary = summarize(result, directory=None)
         entry = entry_of(planned, summary, directory, time.monotonic() - began_s)
         if entry.summary.directory and entry.summary.verdict is not summary.verdict:
             await asyncio.to_thread(_revise_reports, Recording(directory, scenario), entry.summary)

@@ -82,13 +82,17 @@ def test_the_key_of_a_panic_ignores_times_and_numbers_but_not_the_message():
     ("ending", "restarted", "expected"),
     [
         (replace(SEGFAULT, intended=True), ("n1",), []),
-        (replace(SEGFAULT, shortage="a lack of memory"), (), ["servers/host-shortage"]),
+        (replace(SEGFAULT, shortage="a lack of memory"), (), ["inconclusive/servers/host-shortage"]),
         (replace(EXIT, status=-signal.SIGTERM), (), []),
-        (replace(EXIT, status=-signal.SIGTERM), ("n1",), ["servers/unexplained-exit/signal"]),
-        (replace(EXIT, process=MACHINE, status=-signal.SIGKILL), (), ["servers/unexplained-exit/signal"]),
+        (replace(EXIT, status=-signal.SIGTERM), ("n1",), ["inconclusive/servers/unexplained-exit/signal"]),
+        (
+            replace(EXIT, process=MACHINE, status=-signal.SIGKILL),
+            (),
+            ["inconclusive/servers/unexplained-exit/signal"],
+        ),
         (replace(EXIT, process=CONTAINER), (), []),
         (replace(EXIT, at_ns=ms(1500)), (), []),
-        (EXIT, (), ["servers/unexplained-exit/exit/snapshot-is-empty"]),
+        (EXIT, (), ["inconclusive/servers/unexplained-exit/exit/snapshot-is-empty"]),
     ],
 )
 def test_other_exits_are_no_violation(ending, restarted, expected):
@@ -248,6 +252,6 @@ def test_a_silent_server_and_a_dead_replica_are_violations_unless_an_observation
     assert (cause.key, cause.verdict) == (key, Verdict.FAILED)
     assert cause.title.endswith(": Failed to open the relay log")
     starved = outcome(after(), absences=absent("n2", kind=kind, shortage="a lack of CPU time"))
-    assert starved == {f"servers/host-shortage/{kind}": Verdict.INCONCLUSIVE}
+    assert starved == {f"inconclusive/servers/host-shortage/{kind}": Verdict.INCONCLUSIVE}
     slow = outcome(after(), absences=absent("n2", kind=kind, other_cause="a slow start"))
-    assert slow == {f"servers/unexplained-absence/{kind}": Verdict.INCONCLUSIVE}
+    assert slow == {f"inconclusive/servers/unexplained-absence/{kind}": Verdict.INCONCLUSIVE}

@@ -150,9 +150,13 @@ class Hanging(FakeSystem):
     ("activity", "starved_s", "key"),
     [
         (lambda _: Activity(["locking"], "", "locking"), 0, "servers/no-answer"),
-        (lambda _: Activity(["locking"], "", "locking"), 1e6, "servers/host-shortage/silent"),
-        (lambda count: Activity([f"replayed {count}"], "", ""), 0, "servers/unexplained-absence/silent"),
-        (lambda count: Activity([], str(count), ""), 0, "servers/unexplained-absence/silent"),
+        (lambda _: Activity(["locking"], "", "locking"), 1e6, "inconclusive/servers/host-shortage/silent"),
+        (
+            lambda count: Activity([f"replayed {count}"], "", ""),
+            0,
+            "inconclusive/servers/unexplained-absence/silent",
+        ),
+        (lambda count: Activity([], str(count), ""), 0, "inconclusive/servers/unexplained-absence/silent"),
     ],
 )
 def test_a_silent_server_fails_the_run_only_if_it_is_idle(tmp_path, monkeypatch, activity, starved_s, key):

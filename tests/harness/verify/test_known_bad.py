@@ -172,7 +172,9 @@ def test_the_reports_of_a_missed_known_bad_configuration_agree_with_its_test_cas
 
 
 def test_the_other_modes_pass_once_async_has_lost_a_write() -> None:
-    assert {test_case.state for test_case in verify("primary-destroyed", PASSED, lost=1, permitted=1).test_cases} == {
+    assert {
+        test_case.state for test_case in verify("primary-destroyed", PASSED, lost=1, permitted=1).test_cases
+    } == {
         "passing",
         "failing",
     }

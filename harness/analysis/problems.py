@@ -96,7 +96,10 @@ def had_shortage(run: RunSummary) -> bool:
 
 def with_starvation(run: RunSummary, directory: Path) -> RunSummary:
     """Return the summary with `starved` set, if the run in `directory` lacked CPU time when something failed."""
-    if run.verdict is Verdict.PASSED or not (periods := _relevant_starvation(directory)):
+    if run.verdict is Verdict.PASSED:
+        return run
+    periods = _relevant_starvation(directory)
+    if not periods:
         return run
     worst = max(periods, key=lambda period: (period.late_s, period.waiting))
     starved = (
@@ -160,7 +163,8 @@ def _relevant_starvation(directory: Path) -> list[StarvationPeriod]:
 
     If none of those failed, all periods are relevant.
     """
-    if not (periods := list(starvation.read(directory))):
+    periods = list(starvation.read(directory))
+    if not periods:
         return []
     try:
         injections = json_lines.read_record(directory / RESULTS_FILE, RunResult).injections

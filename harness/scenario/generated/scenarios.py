@@ -11,7 +11,7 @@ from harness import plugins
 from harness.api.capabilities import TracesFiles
 from harness.api.contract import Failover, Mode
 from harness.api.injection import Effect
-from harness.api.planning import Setup, SetupConstraints
+from harness.api.planning import ONE, Setup, SetupConstraints
 from harness.api.runbook import POWER_CUT
 from harness.api.system import System
 from harness.errors import SettingError, UsageError
@@ -31,7 +31,7 @@ from harness.scenario.generated.fault_steps import (
     usual,
 )
 from harness.scenario.generated.rounds import Rounds
-from harness.scenario.scenario import DEFAULT_SYSTEM, SIMULATOR, Scenario
+from harness.scenario.scenario import DEFAULT_SYSTEM, SIMULATOR, FaultStep, Scenario
 
 SPAN_S = 10.0
 """How long the clients work in one run, in simulated seconds."""
@@ -140,6 +140,8 @@ def scenario(seed: int, fuzz_target: FuzzTarget) -> Scenario:
     faults = Planner(_steps(draws, generated, timing, fuzz_target, kinds)).plan(long=long)
     if faults and simulated and not fuzz_target.faults:
         faults = Planner(_steps(draws, generated, timing, fuzz_target)).enrich(faults)
+    if timing.careful and not simulated and not fuzz_target.faults:
+        faults = _erase_at_most_one_disk(faults, generated, timing)
     if faults and (simulated or any(step.longest_wait_s for step in faults)):
         # End the run soon after its last fault, because the remaining time would test little.
         last_s = fuzz_target.last_s * timing.scale
@@ -161,6 +163,28 @@ def with_promotions(scenario: Scenario) -> Scenario:
     )
     in_time = (step for step in promotions if step.at_s < scenario.time_limit_s)
     return replace(scenario, faults=(*scenario.faults, *in_time))
+
+
+def _erase_at_most_one_disk(
+    faults: Sequence[FaultStep], scenario: Scenario, timing: Timing
+) -> tuple[FaultStep, ...]:
+    """Replace each step that would erase a second disk with a crash.
+
+    A real server can take longer to copy its data than the plan lasts. Further erasures could then destroy every
+    copy, and such a run can neither recover nor be checked.
+    """
+    crashes = [kind for kind in usual(timing.lacking) if in_fuzzing()[kind].crash]
+    steps = []
+    erased = False
+    for step in faults:
+        if Effect.DISK_LOST not in effects(step.fault):
+            steps.append(step)
+        elif not erased and step.target in (*ONE, *scenario.machine_names):
+            steps.append(step)
+            erased = True
+        elif crashes:
+            steps.append(replace(step, fault=crashes[0], options={}))
+    return tuple(steps)
 
 
 def _with_rounds(

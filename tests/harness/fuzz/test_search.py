@@ -168,3 +168,13 @@ def test_inconclusive_seeds_of_one_check_are_listed_by_their_reasons(tmp_path: P
 def test_the_reference_store_passes_rare_plans(seed):
     request = simulation.SimulationRequest(scenario=scenarios.scenario(seed, FuzzTarget()), limit_s=600)
     assert simulation.simulate(request).summary.verdict is Verdict.PASSED
+
+
+def test_a_plan_for_a_real_database_erases_several_disks_only_on_request():
+    def most_erasures(*faults):
+        target = FuzzTarget(system="postgresql", modes=(Mode.SEMI_SYNC,), backend="local", faults=faults)
+        plans = (scenarios.scenario(seed, target).faults for seed in range(30))
+        return max(sum(step.fault == "disk-loss" for step in plan) for plan in plans)
+
+    assert most_erasures() == 1
+    assert most_erasures("disk-loss") > 1

@@ -173,7 +173,8 @@ def _relevant_starvation(directory: Path) -> list[StarvationPeriod]:
         return periods
     if state.blocked or state.unexpected_exits:  # the cause is known, and it is not the host
         return []
-    if state.stopped_ns is not None and state.unsettled:
+    needed_operator = any(injection.compared for injection in injections)
+    if state.stopped_ns is not None and (state.unsettled or needed_operator):
         during = [period for period in periods if period.until_ns >= state.stopped_ns]
         starved_s = sum(period.until_ns - period.from_ns for period in during) / 1e9
         return during if starved_s >= STARVED_SHARE * state.seconds.get("recover", 0.0) else []

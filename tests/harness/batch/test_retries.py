@@ -118,6 +118,7 @@ UNSETTLED = RunState(started_ns=1, stopped_ns=50 * S, unsettled="n3 did not answ
         ((SOUND,), UNSETTLED, 52, True),
         ((SOUND,), UNSETTLED, 20, False),
         ((SOUND, REFUSED), UNSETTLED, 30, False),
+        ((replace(SOUND, compared=("n2",)),), RunState(stopped_ns=50 * S), 3, False),
         ((SOUND,), replace(UNSETTLED, seconds={"recover": 60.0}), 52, False),  # too brief to explain the wait
         ((SOUND,), RunState(), 3, True),
         ((SOUND,), RunState(blocked=True), 3, False),

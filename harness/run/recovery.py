@@ -41,7 +41,6 @@ from harness.run.session import Session, harness_session
 from harness.run.status import ask, describe_status_errors, extremes
 from harness.scenario import assembly
 from harness.scenario.scenario import FaultStep
-from harness.tasks import cancel_and_wait
 
 REACH_S = 10.0
 """How long the operator waits for all nodes to answer before it chooses one to promote."""
@@ -69,15 +68,15 @@ async def _recover_and_watch(run: RunContext) -> None:
         await run.with_grace(_recover(run))
         return
     watch = RecoveryWatch(run)
-    tasks = [asyncio.create_task(restart_crashed_servers(run)), asyncio.create_task(watch.observe())]
+    tasks = {
+        "server-restarts": asyncio.create_task(restart_crashed_servers(run)),
+        "server-activity": asyncio.create_task(watch.observe()),
+    }
     try:
         await run.with_grace(_recover(run))
         run.state.absences = await run.with_grace(watch.find_absences())
     finally:
-        for task in tasks:
-            error = await cancel_and_wait(task)
-            if isinstance(error, Exception):
-                run.fail(error)
+        await run.stop_observers(tasks)
 
 
 async def recover_again(run: RunContext) -> None:

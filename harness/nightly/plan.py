@@ -404,7 +404,7 @@ def _supported_modes(changes: Sequence[Override], base: Path) -> Sequence[Mode]:
 
 
 def _available_scenarios(changes: Sequence[Override]) -> _AvailableScenarios:
-    system = _last_value(changes, "system") or scenario.DEFAULT_SYSTEM
+    system = scenario_file.system_of(changes)
     try:
         examples = matrix.example_files(system) if plugins.load(System, system).examples else ()
         return _AvailableScenarios(fault_scenarios.of_system(system), examples)

@@ -182,6 +182,15 @@ def implied_fields(names: Collection[str]) -> Mapping[str, Any]:
     return implied if COMPOSE in names else {}
 
 
+def system_of(changes: Sequence[Override]) -> str:
+    """Return the system that these overrides name or imply, or else the default system."""
+    named = [str(change.node.plain()) for change in changes if change.path == ("system",)]
+    if named:
+        return named[-1]
+    implied = implied_fields([change.path[0] for change in changes])
+    return str(implied.get("system", DEFAULT_SYSTEM))
+
+
 def deployment_overrides(scenario: Scenario) -> tuple[Override, ...]:
     """Return overrides that give another scenario the same deployment, guarantee and timeouts."""
     names = (COMPOSE, "guarantee", "ready_s", "recovery_s", "operation_timeout_s")

@@ -87,7 +87,7 @@ def command(
         if str(path) in FAULT_SCENARIOS and not path.exists():
             raise UsageError(f"{path} is a built-in scenario, not a file. Use --scenario {path}.")
     asked = Plan(
-        system=batch.system or scenario.DEFAULT_SYSTEM,
+        system=batch.system or scenario_file.system_of(batch.changes),
         faults=tuple(dict.fromkeys(faults)),
         backends=batch.backends or (scenario.HOSTS_BACKEND if batch.hosts else scenario.DEFAULT_BACKEND,),
         modes=tuple(dict.fromkeys(map(Mode, modes))),

@@ -1,15 +1,16 @@
 """Replaces every volume and bind mount of a project, so that no container can access the user's own files.
 
 A volume becomes an empty directory. A bind mount becomes a copy, without any database files that the original
-contains. The new directory is on the disk of the machine that uses it. If several machines use it, or none does,
-it is in *shared storage*, which never loses power.
+contains, and without the subdirectories that other mounts hide. The new directory is on the disk of the machine
+that uses it. If several machines use it, or none does, it is in *shared storage*, which never loses power.
 """
 
+import json
 import os
 import re
 import shutil
-from collections import defaultdict
-from collections.abc import Collection, Iterator, Mapping
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -53,6 +54,18 @@ class Storage(NamedTuple):
             place.mkdir()
 
 
+class _View(NamedTuple):
+    """How a service sees a bind mount."""
+
+    service: str
+    target: Path
+    hidden: Collection[Path]
+    """The paths, relative to `target`, on which the service has other mounts."""
+
+    def hides(self, relative: Path) -> bool:
+        return any(map(relative.is_relative_to, self.hidden))
+
+
 def resolve_mounts(config: Document, directory: Path) -> list[str]:
     """Turn volumes that are backed by a host directory into bind mounts, and resolve the path of each bind mount.
 
@@ -94,7 +107,8 @@ def relocate(
             continue  # on a disk, the data would be more durable than it is in the user's deployment
         if first["type"] == "bind":
             source = _host_path(first["source"])
-            if _copy(source, place, f"the service {service}"):
+            views = [_view(user, document["services"][user], mount) for user, mount in users]
+            if _copy(source, place, f"the service {service}", views):
                 storage.caveats.append(
                     f"{service} gets {source} without the database in it, so settings that are stored in that "
                     "database are not tested."
@@ -129,8 +143,7 @@ def _group_mounts(
     groups = defaultdict[object, list[tuple[str, Document]]](list)
     for name, service in document["services"].items():
         mounts = service.setdefault("volumes", [])
-        in_memory = (spec.partition(":")[0] for spec in service.get("tmpfs", ()))
-        targets = set(map(Path, (*in_memory, *(mount["target"] for mount in mounts))))
+        targets = _mount_targets(service)
         mounts += [
             {"type": "volume", "target": path} for path in image_volumes[name] if Path(path) not in targets
         ]
@@ -142,22 +155,43 @@ def _group_mounts(
     return groups.values()
 
 
-def _copy(source: Path, target: Path, user: str) -> bool:
-    """Copy a file or a directory with its owners and permissions, and return whether data was left out."""
+def _mount_targets(service: Document) -> set[Path]:
+    in_memory = {Path(spec.partition(":")[0]) for spec in service.get("tmpfs", ())}
+    return in_memory | {Path(mount["target"]) for mount in service["volumes"]}
+
+
+def _view(name: str, service: Document, mount: Document) -> _View:
+    target = Path(mount["target"])
+    inner = (path for path in _mount_targets(service) if target in path.parents)
+    return _View(name, target, [path.relative_to(target) for path in inner])
+
+
+def _copy(source: Path, target: Path, user: str, views: Sequence[_View] = ()) -> bool:
+    """Copy a file or a directory with its owners and permissions, and return whether data was left out.
+
+    A directory that all `views` hide is copied without its contents.
+    """
     if not source.exists():
         target.mkdir()
         return False
     if not (source.is_file() or source.is_dir()):
         raise UsageError(f"{source}: Acked refuses to mount a socket or a device for {user}.")
-    source, size_bytes, omitted = source.resolve(), 0, list[Path]()
+    source = source.resolve()
+    omitted: list[Path] = []
+    candidates = {path for view in views for path in view.hidden}
+    hidden = {source / path for path in candidates if all(view.hides(path) for view in views)}
+    entry_bytes = Counter[Path]()
+    total_bytes = 0
     try:
-        for path in _walk(source, omitted):
-            copy, status = target / path.relative_to(source), path.lstat()
-            if (size_bytes := size_bytes + status.st_size) > COPY_LIMIT_MB << 20:
-                raise UsageError(
-                    f"{source}: Acked copies bind mounts, and this one of {user} exceeds {COPY_LIMIT_MB} MiB. "
-                    "Mount only the configuration files, and use a volume for data."
-                )
+        for path in _walk(source, omitted, hidden):
+            relative = path.relative_to(source)
+            copy = target / relative
+            status = path.lstat()
+            entry_bytes[Path(*relative.parts[:1])] += status.st_size
+            total_bytes += status.st_size
+            if total_bytes > COPY_LIMIT_MB << 20:
+                largest, _ = entry_bytes.most_common(1)[0]
+                raise UsageError(_describe_excess(source, largest, user, views))
             if path.is_dir() and not path.is_symlink():
                 copy.mkdir()
                 shutil.copymode(path, copy)
@@ -169,12 +203,40 @@ def _copy(source: Path, target: Path, user: str) -> bool:
     return bool(omitted)
 
 
-def _walk(path: Path, omitted: list[Path]) -> Iterator[Path]:
-    """Yield the paths to copy, parents first, and add the paths of data to `omitted`."""
+def _describe_excess(source: Path, largest: Path, user: str, views: Sequence[_View]) -> str:
+    """Return the error message for a bind mount that is too large. `largest` is relative to `source`."""
+    problem = f"{source}: Acked copies bind mounts, and this one of {user} exceeds {COPY_LIMIT_MB} MiB."
+    if largest.parts:
+        problem += f" The largest part that Acked has seen is {source / largest}."
+    if not (largest.parts and (source / largest).is_dir()):
+        return f"{problem} Mount only the files that the test needs, and use a volume for data."
+    lines = [
+        problem,
+        "To hide it behind a volume, save these lines as hide.yaml, and add --compose hide.yaml:",
+        "services:",
+    ]
+    targets = defaultdict[str, list[str]](list)
+    for view in views:
+        if not view.hides(largest):
+            targets[view.service].append(str(view.target / largest))
+    lines += (f"  {service}: {{volumes: {json.dumps(paths)}}}" for service, paths in targets.items())
+    lines.append(
+        "# To leave out a service that the test does not need, give it `profiles: [excluded]` instead."
+    )
+    return "\n".join(lines)
+
+
+def _walk(path: Path, omitted: list[Path], hidden: Collection[Path]) -> Iterator[Path]:
+    """Yield the paths to copy, parents first, and add the paths of data to `omitted`.
+
+    The contents of `hidden` directories are left out.
+    """
     if path.is_symlink() or path.is_file():
         yield path
     elif path.is_dir():
         yield path
+        if path in hidden:
+            return
         if any((path / marker).exists() for marker in _DATA_MARKERS):
             omitted.append(path)
         elif path.name not in (".git", ".venv") and not files.is_own(path):
@@ -182,7 +244,7 @@ def _walk(path: Path, omitted: list[Path]) -> Iterator[Path]:
                 if _DATA_FILE.fullmatch(child.name):
                     omitted.append(child)
                 else:
-                    yield from _walk(child, omitted)
+                    yield from _walk(child, omitted, hidden)
 
 
 def _is_empty(path: Path) -> bool:

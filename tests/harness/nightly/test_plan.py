@@ -293,3 +293,14 @@ def test_the_time_limit_of_a_run_includes_its_crash_points(load):
     loaded = load()
     scenario = loaded.test_cases[0].scenario
     assert loaded.limit_s(replace(scenario, crash_points_s=3000)) == loaded.limit_s(scenario) + 3000
+
+
+@pytest.mark.parametrize("fields", ["{compose: {files: [compose.yaml]}}", "{compose.files: compose.yaml}"])
+def test_a_deployment_gets_the_scenarios_of_verify(tmp_path, fields):
+    def selected(name):
+        path = tmp_path / "plan.yaml"
+        path.write_text(f"budget: 1h\nmatrix:\n- {{scenarios: [{name}], set: {fields}}}\n")
+        return [planned.test_case.scenario for planned in plan.load_plan(path).test_cases]
+
+    assert selected("matrix") == [column.name for column in matrix.columns(matrix.Plan(system="compose"))]
+    assert selected("containers-recreated") == ["containers-recreated"]

@@ -218,6 +218,30 @@ def test_a_large_bind_mount_is_refused(tmp_path):
         relocate(tmp_path, a=[bind(tmp_path / "dump.sql")])
 
 
+@pytest.fixture
+def source_tree(tmp_path):
+    """A project directory whose dependencies exceed the limit of a copy."""
+    (tmp_path / "app/node_modules").mkdir(parents=True)
+    (tmp_path / "app/main.js").write_text("main")
+    with (tmp_path / "app/node_modules/packages").open("wb") as file:
+        file.truncate(1 << 30)
+    return tmp_path / "app"
+
+
+@pytest.mark.parametrize("kind", ["volume", "tmpfs"])
+def test_a_subdirectory_that_another_mount_hides_is_not_copied(tmp_path, source_tree, kind):
+    mounts = [bind(source_tree, "/app"), {"type": kind, "target": "/app/node_modules"}]
+    storage.relocate(config(web={"volumes": mounts}), {"web": ()}, {}, tmp_path)
+    assert {path.name for path in Path(mounts[0]["source"]).rglob("*")} == {"main.js", "node_modules"}
+
+
+def test_a_large_subdirectory_that_one_service_sees_is_named_with_a_way_to_hide_it(tmp_path, source_tree):
+    web = [bind(source_tree, "/app"), {"type": "volume", "target": "/app/node_modules"}]
+    with pytest.raises(UsageError, match=f"is {source_tree}/node_modules") as refusal:
+        relocate(tmp_path, web=web, worker=[bind(source_tree, "/src")])
+    assert 'services:\n  worker: {volumes: ["/src/node_modules"]}\n#' in str(refusal.value)
+
+
 def test_secrets_from_every_source_are_masked(tmp_path):
     for name, text in {
         ".env": "DB_PASSWORD=from-dotenv\nK='from-variable' # comment",

@@ -15,6 +15,7 @@ from msgspec import Struct
 from harness.api.checker import RecordedRun
 from harness.api.injection import Effect, Injection
 from harness.api.observer import StatusSample
+from harness.api.runbook import PROMOTE
 from harness.api.system import Role
 from harness.history.history import Operation, Outcome
 from harness.history.record.recording import Recording
@@ -201,7 +202,18 @@ def _replaced(window: _Window) -> PreconditionResult:
         text = f"the primary acknowledged {writes}, and no replica replaced it"
         return window.fact(text, met=False, applies=False)
     waited = f"in the {window.seconds(window.until_ns):.0f} s {window.when}"
-    return window.fact(f"no failover happened {waited}; --failover-timeout sets the wait", met=False)
+    return window.fact(f"no failover happened {waited}{_explain_missing_failover(window)}", met=False)
+
+
+def _explain_missing_failover(window: _Window) -> str:
+    """Return the end of a sentence that names silent replicas, and that suggests a longer wait if one could help."""
+    roles = {sample.node: sample.role for sample in window.samples if sample.node not in window.nodes}
+    silent = sorted(node for node, role in roles.items() if role is None)
+    text = f", and {', '.join(silent)} did not answer" if silent else ""
+    is_manual = any(injection.fault == PROMOTE for injection in window.observed.injections)
+    if is_manual or (silent and Role.REPLICA not in roles.values()):
+        return text
+    return f"{text}; --failover-timeout sets the wait"
 
 
 def _tried(window: _Window) -> PreconditionResult:

@@ -152,6 +152,7 @@ from harness.api.system import (
     Client,
     ConfigurableSystem,
     DeployedSystem,
+    RecoveryWait,
     Inspection,
     NodeStatus,
     OnRepair,

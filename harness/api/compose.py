@@ -25,6 +25,10 @@ class Compose(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The absolute paths of image archives, in the format of `docker save`."""
     setup: str = ""
     """A command that configures the deployment after its containers have started."""
+    rejoin: str = ""
+    """A command that brings back a node that stays down or does not replicate. `ACKED_NODE` names the node."""
+    intended_exits: tuple[str, ...] = ()
+    """Regular expressions for the log line with which a server exits on purpose, for example to fence itself."""
     failover: Failover = Failover.AUTOMATIC
     """Whether the deployment replaces a failed primary by itself, or Acked does it as an operator would."""
     settle_s: float = 10.0

@@ -10,7 +10,7 @@ from abc import abstractmethod
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import cached_property
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
 import msgspec
 from msgspec import Struct
@@ -27,6 +27,7 @@ from harness.api.machine import DISK_MB, Cluster, Machine
 from harness.api.options import Options
 from harness.api.planning import Bug, CustomFaultScenario, KnownBadConfiguration, Setup, SetupConstraints
 from harness.api.protocol import ProtocolSimulator
+from harness.api.server_failures import Absence
 from harness.errors import NodeError, OperationFailed, PluginError, SettingError, UsageError
 from harness.history.recorder import to_builtin
 from harness.plugins import Plugin
@@ -526,6 +527,16 @@ class ConfigurableSystem(System):
         """Return the steps that change the current settings to the settings in `fix`."""
 
 
+class RecoveryWait(NamedTuple):
+    """What a `DeployedSystem` needs to wait for its servers after the faults."""
+
+    recovery_s: float
+    warn: Callable[[str], None]
+    """Records a note that does not affect the verdict."""
+    find_shortage: Callable[[float], str]
+    """Returns `Absence.shortage` for a wait that ends now, and that has lasted this many seconds."""
+
+
 class DeployedSystem(System):
     """An adapter for a deployment whose nodes are not known until it has been started once."""
 
@@ -547,6 +558,18 @@ class DeployedSystem(System):
     @abstractmethod
     async def describe_wait(self) -> str:
         """Return a clause that says why `setup` or `discover` has not returned yet. Secrets must be masked."""
+
+    @abstractmethod
+    async def find_erased_replicas(self) -> Sequence[Absence]:
+        """Return the replicas if all have deleted their data while the primary is down, so that none can replace it."""
+
+    @abstractmethod
+    async def wait_for_servers(self, wait: RecoveryWait) -> Sequence[Absence]:
+        """After the faults, wait for the database, its manager and its proxies. Return those that stay away."""
+
+    @abstractmethod
+    async def wait_for_replicas(self, replicas: Sequence[str], wait: RecoveryWait) -> Sequence[Absence]:
+        """Wait until `replicas` have the writes made since `wait_for_servers`. Return those that stay without them."""
 
     @abstractmethod
     def fields_for_retry(self) -> Mapping[str, Any]:

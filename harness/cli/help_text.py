@@ -5,7 +5,7 @@ import click
 _HEADINGS = {
     "What to test": "--system --config --mode --scenario --fault --probe --full --bug --no-hints --nodes --set",
     "Your own deployment": "--compose --url --failover --failover-timeout --setup --images --db-node --proxy "
-    "--primary-query",
+    "--primary-query --rejoin --intended-exit",
     "Where to run": "--backend --nodes-file --node --accept-new-host-keys --ask-password --ask-sudo-password "
     "--scheduler",
     "How to run": "--seed --seeds --repeat --times --time-limit --budget"

@@ -123,6 +123,18 @@ def deployment(command: Callable[..., int]) -> Callable[..., int]:
             metavar="COMMAND",
             help="Run this command after each start of the deployment, until it succeeds.",
         ),
+        click.option(
+            "--rejoin",
+            "compose_rejoin",
+            metavar="COMMAND",
+            help="Run this command for a node that does not rejoin after the faults. $ACKED_NODE names the node.",
+        ),
+        many(
+            "--intended-exit",
+            "compose_intended_exits",
+            metavar="REGEX",
+            help="The log line with which a server exits on purpose (repeatable).",
+        ),
         many(
             "--images", "compose_images", type=FILE, help="Load this archive from `docker save` (repeatable)."
         ),

@@ -9,21 +9,22 @@ from harness.api.injection import Injection
 from harness.api.system import MOST_ADVANCED, NodeStatus, Role, primary_of, shortest_timeout_s
 from harness.errors import NodeError
 from harness.run.context import RunContext
+from harness.run.deployments import refuse_erased_replicas
 from harness.run.status import applied_offset
 from harness.run.targets import Targets
-from harness.scenario.scenario import Condition, Precondition
+from harness.scenario.scenario import Condition, Precondition, PreconditionKind
 
 ASK_EVERY_S = 0.03
 
 
 async def wait_for(run: RunContext, targets: Targets, condition: Condition) -> None:
-    """Wait until a condition is true. The caller is responsible for the timeout."""
+    """Wait until a condition is true, or raise NodeError if it cannot become true. The caller limits the wait."""
     match condition:
         case Condition.ACKNOWLEDGED:
             run.writing.clear()
             await run.writing.wait()
         case Condition.NEW_PRIMARY:
-            await _new_primary(targets)
+            await _new_primary(run, targets)
         case Condition.VOTED:
             targets.candidate = None
             targets.candidate = await _candidate(run, targets)
@@ -37,6 +38,8 @@ async def wait_for(run: RunContext, targets: Targets, condition: Condition) -> N
 
 def meets(run: RunContext, precondition: Precondition, injection: Injection) -> bool:
     """Return whether to stop waiting for a fault's precondition: either it is met, or it can never be met."""
+    if precondition.that is PreconditionKind.REPLACED and run.state.absences:
+        return True  # `refuse_erased_replicas` has found that no replica has any data
     observed = step_preconditions.Observed(run.injections.injections, run.writes.values(), run.samples)
     during = injection.injected_ns is not None
     fact = step_preconditions.evaluate(precondition, injection, observed, run.clock.now_ns(), during=during)
@@ -50,10 +53,11 @@ async def _replicas_recovered(run: RunContext, targets: Targets) -> None:
             with contextlib.suppress(NodeError):
                 await targets.extremes(MOST_ADVANCED)
                 return
+        await refuse_erased_replicas(run)
         await asyncio.sleep(ASK_EVERY_S)
 
 
-async def _new_primary(targets: Targets) -> None:
+async def _new_primary(run: RunContext, targets: Targets) -> None:
     """Wait for a new primary. A node that still claims to be the primary of an older epoch does not count."""
     former, epoch = targets.primary, targets.epoch
     while True:
@@ -61,6 +65,7 @@ async def _new_primary(targets: Targets) -> None:
             newer = node != former if epoch is None or epoch == status.epoch else status.epoch > epoch
             if status.role is Role.PRIMARY and newer:
                 return
+        await refuse_erased_replicas(run)
         await asyncio.sleep(ASK_EVERY_S)
 
 

@@ -23,7 +23,7 @@ from harness.api.system import MOST_ADVANCED, DeployedSystem, primary_of
 from harness.errors import PluginError
 from harness.history.history import Invocation
 from harness.history.record import node_events, starvation
-from harness.run import hangs, phases
+from harness.run import deployments, hangs, phases
 from harness.run.absences import RecoveryWatch, restart_crashed_servers
 from harness.run.context import RunContext
 from harness.run.nemesis import INJECT_S
@@ -201,20 +201,39 @@ async def _recover_primary(run: RunContext, session: Session) -> None:
     A returning node may take over or overwrite the primary, so first wait for every node.
     With two primaries, the run cannot pass, because the system may yet discard the writes of either.
     """
-    loop, state = asyncio.get_running_loop(), run.state
+    loop = asyncio.get_running_loop()
+    state = run.state
     end = loop.time() + run.scenario.recovery_s
+    awaited = run.nodes
+    present = run.nodes
+    if deployments.is_watched(run):
+        awaited = ()
+        absent = await deployments.wait_for_servers(run)
+        present = tuple(node for node in run.nodes if node not in absent)
+        if not absent:  # the manager can choose a primary only once the servers are back
+            end = loop.time() + run.scenario.recovery_s
     while True:
         statuses = await ask(run.system, run.nodes)
         primaries = [node for node, status in statuses.items() if status.role is Role.PRIMARY]
-        silent = [node for node in run.nodes if node not in statuses]
-        if loop.time() > end or (len(primaries) == 1 and not silent):
+        silent = [node for node in awaited if node not in statuses]
+        if loop.time() > end or not present or (len(primaries) == 1 and not silent):
             break
         await asyncio.sleep(_PAUSE_S)
     state.primaries = tuple(primaries)
     if silent:
         run.warn(f"{', '.join(silent)} did not rejoin within {run.scenario.recovery_s:g} s")
-    wait_s = max(REACH_S, end - loop.time())
-    state.final_primary = await write_until_acknowledged(run, session, run.recovery_writes, wait_s)
+    wait_s = max(REACH_S, end - loop.time()) if present else _PAUSE_S
+    try:
+        state.final_primary = await write_until_acknowledged(run, session, run.recovery_writes, wait_s)
+    except NodeError as error:
+        if len(primaries) != 1 or isinstance(error, DataMissingError) or not deployments.is_watched(run):
+            raise
+        # The primary may be waiting for a synchronous replica that does not replicate.
+        if await deployments.wait_for_replicas(run, present):
+            raise
+        state.final_primary = await write_until_acknowledged(run, session, run.last_writes, REACH_S)
+    if deployments.is_watched(run):
+        await deployments.wait_for_replicas(run, present)
     began_ns, catches_up = run.clock.now_ns(), partial(_catches_up, run.system, state.final_primary)
     if not await catches_up(wait_s) and (extra_s := _grant_extra_time(run, began_ns)):
         await catches_up(extra_s)  # the writes that have not arrived by then are lost

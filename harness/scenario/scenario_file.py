@@ -234,7 +234,8 @@ def _with_deployment(values: Mapping[str, Any], root: YamlNode, validator: Valid
 
     readers: Readers = {
         **dict.fromkeys(("files", "images"), paths),
-        **dict.fromkeys(("url", "url_env", "setup", "primary_query"), fields.text),
+        **dict.fromkeys(("url", "url_env", "setup", "rejoin", "primary_query"), fields.text),
+        "intended_exits": lambda node: tuple(map(_read_pattern, node.elements)),
         **dict.fromkeys(("nodes", "proxies", "others"), names),
         "failover": fields.choice(Failover.AUTOMATIC, Failover.MANUAL),
         "settle_s": fields.number(least=0, most=600),
@@ -254,6 +255,17 @@ def _with_deployment(values: Mapping[str, Any], root: YamlNode, validator: Valid
         "operation_timeout_s": 3.0,
     }
     return {**defaults, **values, **implied, COMPOSE: compose, "nodes": len(compose.nodes) or 1}
+
+
+def _read_pattern(node: YamlNode) -> str:
+    pattern = fields.text(node)
+    try:
+        matches_everything = re.search(pattern, "")
+    except re.error as error:
+        raise InvalidValue(f"{node} is not a regular expression: {error}") from None
+    if matches_everything:
+        raise InvalidValue(f"{node} matches an empty line; give a part of the server's message")
+    return pattern
 
 
 def _read_config(system: str, validator: Validator, node: YamlNode) -> Configuration:

@@ -7,21 +7,18 @@ clients' side of the network. Containers that run once and exit are never the ta
 import asyncio
 import contextlib
 import hashlib
-import json
 import os
 import re
 import resource
 import shlex
 import shutil
-import subprocess
-import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import ClassVar, NamedTuple
 
 from harness import files
-from harness.api import Backend, ClusterConfig, FaultyDisk, SystemConfig, UnexpectedExit, sharing, together
+from harness.api import Backend, ClusterConfig, FaultyDisk, SystemConfig, sharing, together
 from harness.api.compose import COMPOSE, Compose
 from harness.api.machine import CLIENTS, Check, require
 from harness.api.planning import DefaultMatrix
@@ -36,6 +33,7 @@ from nodes.agent.linux.programs import find
 from nodes.backends.compose import project, storage, user_engine
 from nodes.backends.compose.container import Container
 from nodes.backends.compose.engine import Engine, remove_abandoned_groups
+from nodes.backends.compose.exits import ExitWatch
 from nodes.backends.compose.machine import ContainerMachine
 from nodes.backends.compose.network import AddressSwitch
 from nodes.backends.exit_reasons import find_exit_reason
@@ -176,35 +174,48 @@ class ComposeCluster(AddressSwitch):
         await self._inputs.engine.docker("compose", "up", "--detach", "--no-recreate")
 
     async def recreate_containers(self) -> None:
-        """Do what `docker compose down` and `docker compose up` do. Raises NodeError."""
+        """Do what `docker compose down` and `docker compose create` do. Raises NodeError."""
         for container in self.containers.values():
-            container.held_down = True
+            container.hold_down()
         await self._inputs.engine.docker("compose", "stop")
         for container in self.containers.values():
             container.earlier_log += await container.log("--timestamps")
+        await self.exits.drain()
         await self._inputs.engine.docker("compose", "down")
         await asyncio.to_thread(self.storage.discard_temporary)
         await self._create_containers()
         for container in self.containers.values():
-            container.held_down = False
-        await self.start_containers()
+            container.held_down = container.expects_exit = False
 
     async def run_setup(self) -> None:
         """Run the user's set-up command in the directory of the Compose file. Raises NodeError or UsageError."""
-        deployment, engine = self._inputs.deployment, self._inputs.engine
-        try:
-            await engine.run(*shlex.split(deployment.setup), cwd=self._inputs.files[0].parent)
-        except (OSError, ValueError) as error:
-            raise UsageError(f"the set-up command cannot be run: {error}") from error
-        if self._created.difference((await engine.docker("ps", "--all", "--quiet")).split()):
-            raise UsageError(
-                "the set-up command removed or recreated a container, so Acked cannot cut that container's power. "
-                "The command must only configure the containers that Acked has started."
-            )
+        await self._run_command("set-up", self._inputs.deployment.setup)
 
-    def report_exits(self) -> None:
-        """From now on, report each container that exits although Acked has not stopped it."""
-        self._undo.push_async_callback(cancel_and_wait, asyncio.create_task(self._report_exits()))
+    async def run_rejoin(self, node: str) -> None:
+        """Run the user's command that brings back a node. Raises NodeError or UsageError."""
+        await self._run_command("rejoin", self._inputs.deployment.rejoin, {"ACKED_NODE": node})
+
+    def report_exits(self, servers: Collection[str]) -> None:
+        """From now on, report each container that exits although Acked has not stopped it.
+
+        `servers` are the containers of the database, its failover manager and its proxies.
+        """
+        report = self._config.on_unexpected_exit
+        assert report, "a run records unexpected exits"
+        hosts = {member.name: name for name, own in self.machines.items() for member in own.containers}
+        self.exits = ExitWatch(
+            self._inputs.engine,
+            self.containers,
+            {name: hosts.get(name, name) for name in servers},
+            intended=self._inputs.deployment.intended_exits,
+            mask=self.mask,
+            report=report,
+        )
+        self._undo.push_async_callback(cancel_and_wait, asyncio.create_task(self.exits.follow()))
+
+    def host_path(self, node: str, path: Path) -> Path | None:
+        """Return where the host keeps what a node has written to `path`, or None if that is in memory."""
+        return self.storage.locate(node, path, self.machines[node].layer_of(node))
 
     def resolve(self, host: str) -> list[Container]:
         """Return the containers that have a name or an address. Raises UsageError if there is none."""
@@ -264,6 +275,18 @@ class ComposeCluster(AddressSwitch):
             raise UsageError(ComposeBackend.no_shell)
         return self._given
 
+    async def _run_command(self, purpose: str, command: str, variables: Mapping[str, str] = {}) -> None:
+        engine = self._inputs.engine
+        try:
+            await engine.run(*shlex.split(command), cwd=self._inputs.files[0].parent, variables=variables)
+        except (OSError, ValueError) as error:
+            raise UsageError(f"the {purpose} command cannot be run: {error}") from error
+        if self._created.difference((await engine.docker("ps", "--all", "--quiet")).split()):
+            raise UsageError(
+                f"the {purpose} command removed or recreated a container, so Acked cannot cut that container's "
+                "power. The command must only configure the containers that Acked has started."
+            )
+
     async def _install(self, machine: ContainerMachine) -> None:
         engine, needs = self._inputs.engine, self._config.needs
         faulty = not self.missing and (needs is None or FaultyDisk in needs)
@@ -285,55 +308,23 @@ class ComposeCluster(AddressSwitch):
         }
         self.storage = await asyncio.to_thread(storage.relocate, document, volumes, disks, engine.directory)
         files.write_json(Path(engine.environment["COMPOSE_FILE"]), document)
-        # A set-up command that names the original files would mount the user's data. Only this run sees this.
-        for file in map(str, self._inputs.files) if self._inputs.deployment.setup else ():
-            await engine.run("mount", "--bind", "--read-only", engine.environment["COMPOSE_FILE"], file)
+        # A user's command that names the original files would mount the user's data. Only this run sees this.
+        if self._inputs.deployment.setup or self._inputs.deployment.rejoin:
+            for file in map(str, self._inputs.files):
+                await engine.run("mount", "--bind", "--read-only", engine.environment["COMPOSE_FILE"], file)
 
     async def _create_containers(self) -> None:
         await self._inputs.engine.docker("compose", "create")
         self._created = set((await self._inputs.engine.docker("ps", "--all", "--quiet")).split())
         await together(machine.move_layers() for machine in self.machines.values())
 
-    async def _report_exits(self) -> None:
-        argv = ("docker", "events", "--filter=event=die", "--format={{json .Actor.Attributes}}")
-        events = await asyncio.create_subprocess_exec(
-            *argv, stdout=subprocess.PIPE, env=self._inputs.engine.environment
-        )
-        report = self._config.on_unexpected_exit
-        assert events.stdout and report, "a run records unexpected exits"
-        members = {
-            member.service.container: (name, member)
-            for name, own in self.machines.items()
-            for member in own.containers
-        }
-        async for line in events.stdout:
-            event, at_ns = json.loads(line), time.monotonic_ns()
-            node, container = members.get(event["name"], ("", None))
-            if container and not container.held_down:
-                reason = self._inputs.mask.text(await container.log("--tail=1")).strip()
-                log, status = _log_path(container), int(event["exitCode"])
-                report(
-                    UnexpectedExit(
-                        node=node,
-                        process=CONTAINER,
-                        at_ns=at_ns,
-                        status=status,
-                        last_line=reason,
-                        log=log,
-                    )
-                )
-
     async def _save_log(self, container: Container) -> None:
         log = container.earlier_log
         with contextlib.suppress(NodeError):  # the run ended while the container was being recreated
             log += await container.log("--timestamps")
         text = await asyncio.to_thread(self._inputs.mask.text, log)
-        path = self._config.directory / _log_path(container)
+        path = self._config.directory / container.log_path
         files.write(path, text.encode())
-
-
-def _log_path(container: Container) -> str:
-    return f"logs/{container.name}/container.log"
 
 
 def _requirements() -> Iterator[Check]:

@@ -24,10 +24,24 @@ class Container:
         self.image = ""
         """The name and the ID of the image."""
         self.held_down = False
-        """Whether Acked has stopped the container, so that its exit is expected."""
+        """Whether Acked has stopped the container, and has not finished starting it again."""
+        self.expects_exit = False
+        """Whether Acked has stopped the container, and has not begun to start it again."""
+        self.log_path = f"logs/{self.name}/container.log"
+        """Where the log is saved, relative to the run's directory."""
         self.earlier_log = ""
         """The log, with timestamps, of the service's containers that have been removed."""
         self._init = 0
+
+    def hold_down(self) -> None:
+        """Record that Acked is about to stop the container."""
+        self.held_down = self.expects_exit = True
+
+    async def start(self) -> None:
+        """Start the container, unless it is running. Raises NodeError."""
+        self.expects_exit = False
+        await self._engine.docker("start", self.service.container)
+        self.held_down = False
 
     async def processes(self) -> list[int]:
         """Return the main process and its descendants, parents first. Health checks are not among them."""
@@ -77,6 +91,18 @@ def listening_ports(pids: Collection[int]) -> set[int]:
     tables = (_read(f"/proc/{min(pids, default=0)}/net/{name}") for name in ("tcp", "tcp6"))
     rows = (line.split() for table in tables for line in table.splitlines()[1:])
     return {int(row[1][-4:], 16) for row in rows if row[3] == _LISTENING and f"socket:[{row[9]}]" in sockets}
+
+
+def working_directory(pid: int) -> Path | None:
+    """Return the working directory of a process as its container sees it, or None if the process has exited."""
+    with suppress(OSError):
+        return Path(f"/proc/{pid}/cwd").readlink()
+    return None
+
+
+def transferred_bytes(pid: int) -> int:
+    """Return how many bytes a process has read and written, or 0 if it has exited."""
+    return sum(map(int, re.findall(r"^[rw]char: (\d+)", _read(f"/proc/{pid}/io"), re.MULTILINE)))
 
 
 def data_paths(pid: int) -> Iterator[tuple[str, int]]:

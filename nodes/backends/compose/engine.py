@@ -16,7 +16,7 @@ import os
 import re
 import signal
 import subprocess
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -106,14 +106,16 @@ class Engine:
         """Return Docker's description of a container or an image."""
         return json.loads(await self.docker(kind, "inspect", name))[0]
 
-    async def run(self, *argv: str, cwd: Path | None = None, merged: bool = False) -> str:
+    async def run(
+        self, *argv: str, cwd: Path | None = None, merged: bool = False, variables: Mapping[str, str] = {}
+    ) -> str:
         """Run a program that may use this engine. Return its output, with `merged` including standard error."""
         process = await asyncio.create_subprocess_exec(
             *argv,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT if merged else subprocess.PIPE,
-            env=self.environment,
+            env={**self.environment, **variables},
             cwd=cwd or self.directory,
         )
         try:

@@ -38,6 +38,8 @@ class ContainerMachine(ExternalMachine, FuseFaults):
         self._powered, self._mounted, self._paused = True, False, False
         self._watched_pid = 0
         self._shared_data = ""
+        self.erased = False
+        """Whether a fault has erased the disk."""
 
     async def install(self, containers: Sequence[Container], engine: Engine, disk: Ext4Disk) -> None:
         """Format and mount the disk. The first of the `containers` owns the network namespace."""
@@ -57,12 +59,16 @@ class ContainerMachine(ExternalMachine, FuseFaults):
                     "Acked cannot cut the power in this Docker engine, because it does not use overlay2."
                 )
             for part in (Path(driver["Data"][key]) for key in ("UpperDir", "WorkDir")):
-                moved = self.disk.directory / f"{part.name}-{container.name}"
+                moved = self.layer_of(container.name, part.name)
                 await self._engine.run("rm", "-rf", str(moved))  # the layer of a removed container
                 await self._engine.run("mv", str(part), str(moved))
                 part.symlink_to(moved)
         if not await asyncio.to_thread(self._blank.exists):
             await self._engine.run("cp", "--archive", str(self.disk.directory), str(self._blank))
+
+    def layer_of(self, container: str, part: str = "diff") -> Path:
+        """Return the directory on the disk that holds a part of a container's writable layer."""
+        return self.disk.directory / f"{part}-{container}"
 
     async def flush_disk(self) -> None:
         """Flush everything that has been written so far."""
@@ -165,8 +171,7 @@ class ContainerMachine(ExternalMachine, FuseFaults):
 
     async def _start(self) -> None:
         for container in self.containers:
-            await self._engine.docker("start", container.service.container)
-            container.held_down = False
+            await container.start()
 
     async def _kill(self) -> None:
         # Only Docker can kill a container without triggering its restart policy, but SIGSTOP takes effect sooner.
@@ -178,7 +183,7 @@ class ContainerMachine(ExternalMachine, FuseFaults):
     async def _hold_down(self, *command: str) -> None:
         await self.alive()
         for container in self.containers:
-            container.held_down = True
+            container.hold_down()
         await together(self._engine.docker(*command, member.service.container) for member in self.containers)
 
     async def _switch_off(self) -> None:
@@ -207,6 +212,7 @@ class ContainerMachine(ExternalMachine, FuseFaults):
 
     async def _wipe(self) -> None:
         was_powered = self._powered
+        self.erased = True
         await self._switch_off()
         await asyncio.to_thread(self.disk.format)
         await self._mount()

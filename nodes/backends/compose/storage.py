@@ -41,6 +41,15 @@ class Storage(NamedTuple):
     """The directories that stand for anonymous or tmpfs volumes, which `docker compose down` discards."""
     survives: dict[str, dict[Path, bool]]
     """For each service, maps the target of each mount to whether its contents survive `docker compose down`."""
+    places: dict[str, dict[Path, Path | None]]
+    """For each service, maps the target of each mount to its directory on the host, or to None for memory."""
+
+    def locate(self, service: str, path: Path, layer: Path) -> Path | None:
+        """Return the host's path for a path in a container whose writable layer is `layer`, or None for memory."""
+        places = {Path("/"): layer, **self.places[service]}
+        target = next(parent for parent in (path, *path.parents) if parent in places)
+        place = places[target]
+        return place / path.relative_to(target) if place else None
 
     def is_lasting(self, service: str, path: Path) -> bool:
         """Return whether a path in a container is in a named volume or a bind mount."""
@@ -95,7 +104,10 @@ def relocate(
     `image_volumes` has the paths that each service's image declares as volumes. `disks` has the disk of each
     service that belongs to a machine. Raises UsageError if a bind mount cannot be copied.
     """
-    storage, in_memory = Storage([], [], defaultdict(dict)), set(document.setdefault("volumes", {}))
+    storage = Storage([], [], defaultdict(dict), {})
+    in_memory = set(document.setdefault("volumes", {}))
+    for name, definition in document["services"].items():
+        storage.places[name] = dict.fromkeys(_mount_targets(definition))
     for number, users in enumerate(_group_mounts(document, image_volumes)):
         owners = {disks[service] for service, _ in users if service in disks}
         place = (owners.pop() if len(owners) == 1 else shared) / f"volume-{number}"
@@ -121,7 +133,8 @@ def relocate(
         if as_volume:
             options = {"type": "none", "o": "bind", "device": _escape(place)}
             document["volumes"][place.name] = {"driver_opts": options}
-        for _, mount in users:
+        for user, mount in users:
+            storage.places[user][Path(mount["target"])] = place
             mount.pop("bind", None)
             if not as_volume:
                 mount.pop("volume", None)
@@ -157,7 +170,7 @@ def _group_mounts(
 
 def _mount_targets(service: Document) -> set[Path]:
     in_memory = {Path(spec.partition(":")[0]) for spec in service.get("tmpfs", ())}
-    return in_memory | {Path(mount["target"]) for mount in service["volumes"]}
+    return in_memory | {Path(mount["target"]) for mount in service.get("volumes", ())}
 
 
 def _view(name: str, service: Document, mount: Document) -> _View:

@@ -18,7 +18,7 @@ from harness.api import CLIENTS, Compose, NodeError, OperationFailed, UsageError
 from harness.api.servers import ANSWER_S
 from nodes.backends.compose.backend import ComposeCluster
 from nodes.backends.compose.container import Container, listening_ports, program_of, script_of
-from nodes.systems.compose.protocols import ERRORS, LOGIN_REFUSED, Connection, ServerState, Url
+from nodes.systems.compose.protocols import ERRORS, LOGIN_REFUSED, REDIS, Connection, ServerState, Url
 
 CONNECT_S = 1.0
 """How long a client waits for one of several hosts before it tries the next."""
@@ -26,11 +26,21 @@ CONNECT_S = 1.0
 SETTLE_S = 45.0
 """How long to wait for an account that may not exist yet, and for a container that may still become a node."""
 
-_CLONE_PROGRAMS = ("pg_basebackup", "mariabackup", "mariadb-backup", "xtrabackup", "mbstream", "xbstream")
+CLONE_PROGRAMS = ("pg_basebackup", "mariabackup", "mariadb-backup", "xtrabackup", "mbstream", "xbstream")
 _MOST_RESTARTS = 8
 """Docker doubles its pause before each restart, so this many take at least 13 seconds."""
 
 _POLL_S = 0.5
+
+MANAGER = re.compile(
+    r"(?:^|bin/|python\S* \S*/)(patroni|repmgrd|pg_autoctl|stolon-keeper)\b|[ :][\[-]+(sentinel)\b"
+)
+"""Matches the command lines of well-known failover managers."""
+_MANAGER_SERVICE = re.compile(
+    r"^(\S*/)?(orchestrator|replication-manager|stolon-sentinel|masterha_manager)\s"
+)
+"""Matches managers that may be configured only to monitor."""
+_COORDINATOR = re.compile(r"^(\S*/)?(etcd|consul)\s|\.zookeeper\.server\.")
 
 _COMMAND_START = (
     r"(?:^|[;&|(]|\{(?=\s|\S*(?i:bin))"
@@ -40,7 +50,7 @@ _COMMAND_START = (
 _NOT_COMMANDS = re.compile(r"""(?m)^\s*#.*|\\\n|^[ \t]*[\w"'*-]+( *\| *[\w"'*-]+)*\)""")
 """Matches comments, line continuations and the labels of a `case` statement."""
 _WRAPPERS = ("pg_ctl", "pg_ctlcluster", "pg_autoctl", "patroni", "mysqld_safe", "mariadbd-safe")
-_STARTING = re.compile("starting up|not (yet )?accepting connections|shutting down|in recovery mode|LOADING")
+STARTING = re.compile("starting up|not (yet )?accepting connections|shutting down|in recovery mode|LOADING")
 
 
 class Deployment:
@@ -58,9 +68,12 @@ class Deployment:
         self._problems: dict[str, str] = {}
         self._marker, self._marked_server = "", ""
         self._waiting_for = "its containers did not start"
+        self.first_start_s = 0.0
+        """How long the first start took, until a write had reached every node."""
 
     async def start(self, within_s: float) -> None:
         """Start the deployment, and wait until all nodes in the options have the marker. Raises NodeError."""
+        began_s = time.monotonic()
         try:
             async with asyncio.timeout(within_s):
                 await self._cluster.start_containers()
@@ -73,6 +86,7 @@ class Deployment:
                     await self._refuse_crashed([self._cluster.containers[name] for name in missing])
                     await asyncio.sleep(_POLL_S)
                     await self._refresh_marker()
+                self.first_start_s = time.monotonic() - began_s
                 await self._wait_for_jobs()
         except TimeoutError:
             raise await self._cluster.explain(
@@ -136,6 +150,20 @@ class Deployment:
         lines = (f"{role}: {', '.join(names)}" for role, names in roles.items() if names)
         return discovered, (*lines, *notes)
 
+    async def find_managers(self) -> list[str]:
+        """Return the containers that run a failover manager, or the coordination service of one."""
+        managers = []
+        coordinators = []
+        for name, container in self._cluster.containers.items():
+            commands = [program_of(pid)[1] for pid in await container.processes()]
+            if any(MANAGER.search(command) or _MANAGER_SERVICE.search(command) for command in commands):
+                managers.append(name)
+            elif any(map(_COORDINATOR.search, commands)):
+                coordinators.append(name)
+        # Without a manager that needs it, a coordination service belongs to the application.
+        uses_coordinator = bool(managers) and self.url.database is not REDIS
+        return managers + coordinators if uses_coordinator else managers
+
     async def describe_untested(self) -> list[str]:
         """Return a sentence for each container that has a database server, but is not a node."""
         return [
@@ -151,10 +179,17 @@ class Deployment:
         only after Acked has tried in vain to log in. Raises NodeError if the containers do not start.
         """
         await self._cluster.recreate_containers()
+        try:
+            await self._cluster.start_containers()
+        except NodeError:
+            # Compose gives up if a container depends on a server that fails. The recovery phase reports that server.
+            await self._cluster.exits.drain()
+            if not any(self._cluster.exits.exits.values()):
+                raise
         setup_at_s = time.monotonic() + SETTLE_S / 2 if data_discarded and self._options.setup else math.inf
         with contextlib.suppress(TimeoutError):  # the run's recovery phase reports what is wrong
             async with asyncio.timeout(2 * SETTLE_S):
-                while True:
+                while not await self._has_failed_server():
                     with contextlib.suppress(*ERRORS):
                         if time.monotonic() > setup_at_s:
                             await self._cluster.run_setup()
@@ -321,6 +356,14 @@ class Deployment:
                 if all(listening_ports(pids) for pids in others if pids):
                     raise NodeError(f"the container {container.name} has exited at each of {restarts} starts")
 
+    async def _has_failed_server(self) -> bool:
+        """Return whether the container of a node has exited for good, or crashes at every start."""
+        try:
+            await self._refuse_crashed([self._cluster.containers[name] for name in self._named])
+        except NodeError:
+            return True
+        return False
+
     async def _describe_replication(self, node: str) -> object:
         with contextlib.suppress(*ERRORS):
             async with closing(self.connect_directly(node)) as connection, asyncio.timeout(5 * ANSWER_S):
@@ -344,7 +387,7 @@ class Deployment:
         while await self._look_for_nodes() and time.monotonic() < active_s + SETTLE_S:
             for name in () if self._named else self._cluster.containers.keys() - self.ports.keys():
                 pids = await self._cluster.containers[name].processes()
-                if any(program_of(pid)[0] in _CLONE_PROGRAMS for pid in pids):
+                if any(program_of(pid)[0] in CLONE_PROGRAMS for pid in pids):
                     active_s, self._waiting_for = time.monotonic(), f"{name} is copying the data"
                 if active_s > started_s + clone_s:
                     raise await self._cluster.explain(
@@ -382,7 +425,7 @@ class Deployment:
                 connection = self.url.database.connect(self.url, containers[name].address, min(ports))
                 async with closing(connection), asyncio.timeout(ANSWER_S):
                     return not (await connection.describe()).writable
-            return bool(_STARTING.search(self._problems[name]))
+            return bool(STARTING.search(self._problems[name]))
         pids = await containers[name].processes()
         # Sentinel and proxies may use the same script as the nodes, but they listen on other ports.
         shared = [listening_ports(await containers[node].processes()) for node in self.ports]

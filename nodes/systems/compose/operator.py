@@ -19,7 +19,7 @@ from harness.api import CLIENTS, NodeError, OperationFailed, UsageError, togethe
 from harness.api.servers import WAIT_S, asking, until
 from nodes.backends.compose.backend import ComposeCluster
 from nodes.backends.compose.container import program_of
-from nodes.systems.compose.discovery import Deployment, closing
+from nodes.systems.compose.discovery import MANAGER, Deployment, closing
 from nodes.systems.compose.protocols import ERRORS, MYSQL, POSTGRESQL, REDIS, Database
 from nodes.systems.mysql.server import read_link
 from nodes.systems.postgresql.node import alter_system, promote_standby
@@ -28,10 +28,6 @@ from nodes.systems.sql.connections import AdminPool, SqlClient
 
 _FENCE = "fence"
 _IDLE_S = 0.5
-_MANAGER = re.compile(
-    r"(?:^|bin/|python\S* \S*/)(patroni|repmgrd|pg_autoctl|stolon-keeper)\b|[ :][\[-]+(sentinel)\b"
-)
-"""Matches the command lines of well-known failover managers."""
 
 
 class Operator:
@@ -54,7 +50,7 @@ class Operator:
         """Find the primary. Raises UsageError if the operator could not replace it, or is not needed."""
         for name, container in self._cluster.containers.items():
             for pid in await container.processes():
-                if manager := _MANAGER.search(program_of(pid)[1]):
+                if manager := MANAGER.search(program_of(pid)[1]):
                     program = manager[1] or manager[2]
                     raise UsageError(
                         f"{name} runs the failover manager {program}. Leave out --failover manual."

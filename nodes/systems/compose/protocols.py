@@ -52,6 +52,16 @@ class ServerState(NamedTuple):
     version: str
 
 
+class Link(NamedTuple):
+    """What a replica says about its connection to the primary."""
+
+    working: bool
+    detail: str = ""
+    """The state or the error, in the replica's own words."""
+    stopped: bool = False
+    """Whether the replica has stopped trying."""
+
+
 class Connection(Protocol):
     """A connection to one address. It connects on first use."""
 
@@ -60,6 +70,9 @@ class Connection(Protocol):
 
     async def describe_replication(self) -> object:
         """Return a value that changes when a replica connects, or when the replicas that a write needs change."""
+
+    async def describe_link(self) -> Link:
+        """Return the state of a replica's connection to its primary. The account may lack the privilege."""
 
     async def create_table(self) -> None:
         """Create the table for the workload's lists, unless it exists."""
@@ -85,6 +98,8 @@ class Database(NamedTuple):
     programs: tuple[str, ...]
     connect: Callable[["Url", str, int], Connection]
     read_parameters: Callable[["Url"], dict[str, Any]]
+    reconnect_s: float
+    """How long a replica with default settings may need to notice a dead connection and to open another."""
 
 
 class Url:
@@ -238,6 +253,17 @@ class _PostgresConnection(postgresql.PostgresClient):
             " ARRAY(SELECT concat(pid, state, sync_state) FROM pg_stat_replication ORDER BY pid) AS senders"
         )
 
+    async def describe_link(self) -> Link:
+        if not (await self.execute("SELECT pg_is_in_recovery() AS standby"))[0]["standby"]:
+            return Link(working=False, detail="it is not a standby", stopped=True)
+        receivers = await self.execute("SELECT status FROM pg_stat_wal_receiver")
+        if not receivers:
+            return Link(working=False, detail="it has no WAL receiver")
+        status = receivers[0]["status"]  # an account without privileges sees NULL
+        return Link(
+            working=status in ("streaming", None), detail=f"its WAL receiver is {status or 'running'}"
+        )
+
     async def create_table(self) -> None:
         if (
             self._schema
@@ -275,6 +301,23 @@ class _MySQLConnection(mysql.GaleraClient):
         galera = await self.execute("SHOW STATUS LIKE 'wsrep_cluster_status'")
         return state._replace(writable=False) if galera and galera[0]["Value"] == "non-Primary" else state
 
+    async def describe_link(self) -> Link:
+        try:
+            rows = await self.execute("SHOW REPLICA STATUS")
+        except ERRORS:  # older servers know only this spelling
+            rows = await self.execute("SHOW SLAVE STATUS")
+        if not rows:  # Galera and Group Replication work without a source
+            return Link(working=False, detail="it has no replication source")
+        row = {name.replace("Slave", "Replica"): value for name, value in rows[0].items()}
+        receiver = row["Replica_IO_Running"]
+        applier = row["Replica_SQL_Running"]
+        threads = f"Replica_IO_Running is {receiver}, and Replica_SQL_Running is {applier}"
+        return Link(
+            working=receiver == applier == "Yes",
+            detail=row["Last_SQL_Error"] or row["Last_IO_Error"] or threads,
+            stopped="No" in (receiver, applier),
+        )
+
     async def create_table(self) -> None:
         # The table gets the default engine, like those of the application. MyISAM limits keys to 1000 bytes.
         columns = "name VARBINARY(1000) PRIMARY KEY, elements LONGTEXT NOT NULL"
@@ -310,6 +353,12 @@ class _RedisConnection(RedisClient):
     async def describe_replication(self) -> object:
         return re.findall(r"(?:master_link_status:|state=)\w+", await self.execute("INFO", "replication"))
 
+    async def describe_link(self) -> Link:
+        info = await self.execute("INFO", "replication")
+        if status := re.search(r"master_link_status:(\w+)", info):
+            return Link(working=status[1] == "up", detail=status[0])
+        return Link(working=False, detail="it is a master", stopped=True)
+
     async def create_table(self) -> None:
         """Do nothing, because Redis creates each list at its first write."""
 
@@ -319,11 +368,11 @@ class _RedisConnection(RedisClient):
 
 
 POSTGRESQL = Database(
-    "PostgreSQL", 5432, ("postgres", "postmaster"), _PostgresConnection, _postgresql_arguments
+    "PostgreSQL", 5432, ("postgres", "postmaster"), _PostgresConnection, _postgresql_arguments, 70.0
 )
-MYSQL = Database("MySQL/MariaDB", 3306, ("mysqld", "mariadbd"), _MySQLConnection, _mysql_arguments)
+MYSQL = Database("MySQL/MariaDB", 3306, ("mysqld", "mariadbd"), _MySQLConnection, _mysql_arguments, 130.0)
 REDIS = Database(
-    "Redis", 6379, ("redis-server", "valkey-server", "keydb-server"), _RedisConnection, _redis_arguments
+    "Redis", 6379, ("redis-server", "valkey-server", "keydb-server"), _RedisConnection, _redis_arguments, 70.0
 )
 _DATABASES = {
     **dict.fromkeys(("postgresql", "postgres", "postgis"), POSTGRESQL),

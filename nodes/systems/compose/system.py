@@ -22,12 +22,14 @@ from typing import Any
 from msgspec.structs import replace
 
 from harness import api
+from harness.api.server_failures import Absence
 from harness.api.servers import asking, until
 from nodes.backends.compose.backend import ComposeCluster
 from nodes.backends.compose.container import data_paths
 from nodes.systems.compose.discovery import Deployment, closing
 from nodes.systems.compose.operator import Operator
 from nodes.systems.compose.protocols import ERRORS, Connection, ServerState
+from nodes.systems.compose.returns import ReturnWatch, Write
 
 RECONNECT_S = 2.0
 """Half of the clients replace their connection at this interval, so that they find a new primary."""
@@ -106,6 +108,7 @@ class UrlClient:
     async def append(self, key: str, element: int) -> api.Reply:
         self._system.keys.add(key)
         reply = await self._call(lambda connection: connection.append(key, element))
+        self._system.last_write = Write(key, element)
         return api.Reply(node=self._system.identities.get(reply.node or ""))
 
     async def get(self, key: str) -> api.Reply:
@@ -160,6 +163,8 @@ class ComposeSystem(api.DeployedSystem):
         self.identities: dict[str, str] = {}
         """Maps the identity of each server to its node."""
         self.keys = set[str]()
+        self.last_write: Write | None = None
+        self.intended_exits = self._options.intended_exits
         self._primaries = Primaries()
         self._direct = defaultdict[str, list[Connection]](list)
         self._idle = defaultdict[str | None, list[Connection]](list)
@@ -205,6 +210,7 @@ class ComposeSystem(api.DeployedSystem):
             "the field `compose` selects both the system and the backend"
         )
         self._cluster, self.deployment = cluster, Deployment(self._options, cluster)
+        self._returns = ReturnWatch(self._options, self.deployment, cluster, self.keys)
         await self.deployment.start(self.config.ready_s)
 
     async def discover(self) -> tuple[Mapping[str, api.Compose], Sequence[str]]:
@@ -234,13 +240,31 @@ class ComposeSystem(api.DeployedSystem):
                     return True
         return False
 
+    async def find_erased_replicas(self) -> Sequence[Absence]:
+        primary = self._find_stopped_primary()
+        return await self._returns.find_erased_replicas(primary) if primary else ()
+
+    async def wait_for_servers(self, wait: api.RecoveryWait) -> Sequence[Absence]:
+        absences = await self._returns.wait_for_servers(wait)
+        await self._cluster.exits.report_inner_crashes()
+        self.last_write = None  # only a later write shows that the replicas work
+        return absences
+
+    async def wait_for_replicas(self, replicas: Sequence[str], wait: api.RecoveryWait) -> Sequence[Absence]:
+        nodes = [node for node in replicas if node in self._options.nodes and node != self._returns.fenced]
+        absences = await self._returns.wait_for_replicas(nodes, self.last_write, wait)
+        await self._cluster.exits.report_inner_crashes()
+        return absences
+
     async def start(self, machine: api.Machine) -> None:
+        self._returns.note_start(machine.name, primary_is_down=bool(self._find_stopped_primary()))
         await self._cluster.machines[machine.name].boot()
         if self._operator:
             await self._operator.restore_role(machine.name)
 
     async def form(self) -> None:
-        self._cluster.report_exits()
+        proxies = [proxy.name for name in self._options.proxies for proxy in self._cluster.resolve(name)]
+        self._cluster.report_exits([*self._options.nodes, *proxies, *await self.deployment.find_managers()])
         self._settled = await self.deployment.wait_until_settled()
         await api.together(
             until(f"the role of {node}", partial(self._ask, node)) for node in self._options.nodes
@@ -250,6 +274,7 @@ class ComposeSystem(api.DeployedSystem):
             self._primaries.peers = writable
         for node in self._options.nodes:
             self._cluster.machines[node].locate_data(await self.deployment.servers(node))
+        await self._returns.locate_data()
         # In production, the kernel would have flushed the files of the first start long before a power cut.
         await api.together(machine.flush_disk() for machine in self._cluster.machines.values())
         self._follower = asyncio.create_task(self._follow_url())
@@ -334,6 +359,11 @@ class ComposeSystem(api.DeployedSystem):
         if failure:
             raise failure
 
+    def _find_stopped_primary(self) -> str | None:
+        """Return the current primary if a fault keeps it down."""
+        primary = self._primaries.current
+        return primary if primary and self._cluster.containers[primary].held_down else None
+
     async def _prepare_operator(self) -> None:
         if self._manual:
             patience_s = min(10.0, self.failover_deadline_s / 3)
@@ -344,7 +374,10 @@ class ComposeSystem(api.DeployedSystem):
     async def _promote(self, node: str, *, force: bool = False) -> None:
         """Fail over to `node`. Even with `force`, it must be the most advanced replica."""
         assert self._operator, "the deployment has been formed"
-        await self._operator.fail_over(node)
+        try:
+            await self._operator.fail_over(node)
+        finally:
+            self._returns.fenced = self._operator.fenced
         self._primaries.reached(node, time.monotonic())
 
     async def _compare(self, one: str, other: str) -> int | None:

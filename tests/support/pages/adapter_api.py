@@ -32,7 +32,7 @@ SPECIAL = {
     "settings that need no `--trust`": "HARMLESS",
     "transactions": "COUNTER IsolationLevel",
     "`--config`": "ConfigurableSystem Configuration ConfigLine Deployment Risk Copy Fix Procedure",
-    "`--compose`": "DeployedSystem Compose CLIENTS",
+    "`--compose`": "DeployedSystem RecoveryWait Compose CLIENTS",
     "`choose_checkers`": "Guarantee",
     "`operations`": "Evidence",
     "`report`": "NodeEvent Started Stored Applied Truncated Elected SteppedDown Waiting Degraded Restored Damaged",

@@ -1,0 +1,428 @@
+"""Waits for the servers of a deployment after the faults, and describes those that do not return.
+
+First, every server must run, and every node must answer. Then every replica must show a write that was acknowledged
+after the faults. Acked helps only as an operator would. It starts a container that has failed and has no restart
+policy, and it runs the deployment's command `rejoin` for a node that has not returned by itself.
+
+A wait ends early only if waiting cannot help, as with a server that panics at every start. It is extended while a
+server makes progress. Some nodes are *exempt*, and cause only a warning:
+
+- A node whose disk was erased, unless `rejoin` is declared. The deployment may have no way to rebuild it.
+- The replicas after a failover by Acked's operator, because their containers still refer to the old primary.
+
+For example, `docker compose down` and `up` give a MySQL replica a new host name, so it cannot find its relay log. It
+answers after 5 s, but lacks the last write, and reports that its threads have stopped. No other process runs that
+could start them, so Acked reports the replica after another 10 s instead of waiting for `recovery_s`.
+"""
+
+import asyncio
+import contextlib
+import re
+import time
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from harness.api import Compose, NodeError, RecoveryWait, together
+from harness.api.server_failures import EXITS, START_FACTOR, Absence, AbsenceKind, was_stopped_by_signal
+from harness.api.servers import ANSWER_S
+from nodes.backends.compose.backend import ComposeCluster
+from nodes.backends.compose.container import program_of, transferred_bytes, working_directory
+from nodes.backends.exit_reasons import find_last_error
+from nodes.systems.compose.discovery import CLONE_PROGRAMS, STARTING, Deployment, closing, describe_error
+from nodes.systems.compose.protocols import ERRORS, LOGIN_REFUSED, Link
+
+STABLE_S = 10.0
+"""How long a state must last before Acked relies on it. Docker also counts a start as successful after this time."""
+
+_POLL_S = 1.0
+_RESTART_S = 3.0
+"""The pause before Acked starts a container that has no restart policy."""
+
+_BUSY_BYTES = 1 << 16
+"""A process makes progress if it reads and writes this much between two polls."""
+
+_INIT_PROGRAMS = ("docker-init", "tini", "dumb-init")
+_ABOUT_REPLICATION = re.compile(r"replica|slave|master|primary|relay|\bWAL\b|timeline|wsrep", re.IGNORECASE)
+_SEVERE = re.compile(r"\b(ERROR|FATAL|PANIC)\b|\d # ")
+_REFUSED = re.compile(
+    rf"{LOGIN_REFUSED.pattern}|FATAL: |Unknown database|Too many connections|is blocked|not allowed"
+)
+"""Matches the errors with which a working server refuses a connection."""
+_VARIABLE_WORDS = re.compile(r"\w*\d\w*")
+
+
+class Write(NamedTuple):
+    """An acknowledged append."""
+
+    key: str
+    element: int
+
+
+class Lapse(NamedTuple):
+    """One observation of a server that has not returned. `final` means that waiting any longer cannot help."""
+
+    absence: Absence
+    final: bool = False
+
+
+class Progress:
+    """Notices when a node logs a new kind of line, reads or writes its files, or shows more writes."""
+
+    def __init__(self, now_s: float) -> None:
+        self.advanced_s = now_s
+        self._kinds_of_lines: set[str] = set()
+        self._transferred: Mapping[int, int] = {}
+        self._writes = 0
+
+    def take_lines(self, lines: Sequence[str], now_s: float) -> None:
+        """Record the end of the log. A line that differs from an earlier one only in its numbers is not new."""
+        kinds = {_VARIABLE_WORDS.sub("", line) for line in lines}
+        if not kinds <= self._kinds_of_lines:
+            self.advanced_s = now_s
+        self._kinds_of_lines |= kinds
+
+    def take_transfers(self, transferred: Mapping[int, int], now_s: float) -> None:
+        """Record how many bytes each process has read and written."""
+        for pid in transferred.keys() & self._transferred.keys():
+            if transferred[pid] - self._transferred[pid] >= _BUSY_BYTES:
+                self.advanced_s = now_s
+        self._transferred = transferred
+
+    def take_writes(self, writes: int, now_s: float) -> None:
+        """Record how many of the clients' writes the node has."""
+        if writes > self._writes:
+            self.advanced_s = now_s
+            self._writes = writes
+
+
+class ReturnWatch:
+    """Observes the servers of a running deployment. `keys` are the keys that clients have written so far."""
+
+    def __init__(
+        self, options: Compose, deployment: Deployment, cluster: ComposeCluster, keys: Collection[str]
+    ) -> None:
+        self._options = options
+        self._deployment = deployment
+        self._cluster = cluster
+        self._keys = keys
+        self.fenced = ""
+        """The old primary that Acked's operator has fenced."""
+        self._data_directories: dict[str, Path] = {}
+        self._started_alone_s: dict[str, float] = {}
+        """The replicas that started with their data while the primary was down, each with the time of that start."""
+        self._began_s = 0.0
+        self._progress: dict[str, Progress] = {}
+        self._trying_s: dict[str, float] = {}
+        """The last time at which each replica had not stopped trying to replicate."""
+        self._restarted: set[str] = set()
+        self._given_up: set[str] = set()
+        """The exempt nodes for which Acked has already waited in vain."""
+
+    async def locate_data(self) -> None:
+        """Find the data directory of each node. The servers must be running."""
+        for node in self._options.nodes:
+            pids = await self._deployment.servers(node)
+            directory = working_directory(pids[0]) if pids else None
+            if directory and (path := self._cluster.host_path(node, directory)):
+                self._data_directories[node] = path
+
+    def note_start(self, node: str, *, primary_is_down: bool) -> None:
+        """Record that Acked is about to start a node."""
+        self._started_alone_s.pop(node, None)
+        if primary_is_down and self._has_data(node):
+            self._started_alone_s[node] = time.monotonic()
+
+    async def find_erased_replicas(self, primary: str) -> Sequence[Absence]:
+        """Return the replicas if all have deleted their own data since the primary went down, and do not answer."""
+        absences = []
+        for node in self._options.nodes:
+            if node in (primary, self.fenced):
+                continue
+            waited_s = time.monotonic() - self._started_alone_s.get(node, time.monotonic())
+            if waited_s < STABLE_S or self._has_data(node) or self._cluster.machines[node].erased:
+                return ()
+            if await self._deployment.identity(node):
+                return ()
+            reason = f"it deleted its data when it started, and cannot replace {primary}"
+            if error := find_last_error(await self._cluster.exits.recent_lines(node)):
+                reason += f" ({self._cluster.exits.quote(error)})"
+            absences.append(Absence(node=node, kind=AbsenceKind.SILENT, waited_s=waited_s, reason=reason))
+        return absences
+
+    async def wait_for_servers(self, wait: RecoveryWait) -> Sequence[Absence]:
+        """Wait until all servers run and all nodes answer, and return those that do not."""
+        names = [name for name, node in self._cluster.exits.servers.items() if node != self.fenced]
+
+        async def observe(name: str) -> Lapse | None:
+            return await self._observe_server(name, wait)
+
+        absences = await self._wait_and_rejoin(names, observe, wait)
+        for name in sorted(self._restarted - absences.keys()):
+            wait.warn(f"{name} returned only after Acked had started it again. Give it a restart policy.")
+        return self._drop_exempt(self._attribute_to_peers(absences, wait), wait)
+
+    async def wait_for_replicas(
+        self, replicas: Sequence[str], write: Write | None, wait: RecoveryWait
+    ) -> Sequence[Absence]:
+        """Wait until the replicas show a write that was acknowledged after the faults. Return those that do not.
+
+        If no write was acknowledged, wait only for the replicas that report a broken connection.
+        """
+        replicas = [node for node in replicas if node not in self._given_up]
+
+        async def observe(node: str) -> Lapse | None:
+            return await self._observe_replica(node, write, wait)
+
+        return self._drop_exempt(await self._wait_and_rejoin(replicas, observe, wait), wait)
+
+    async def _wait_and_rejoin(
+        self, names: Sequence[str], observe: Callable[[str], Awaitable[Lapse | None]], wait: RecoveryWait
+    ) -> dict[str, Absence]:
+        absences = await self._wait(names, observe)
+        nodes = [name for name in absences if name in self._options.nodes]
+        if not (self._options.rejoin and nodes):
+            return absences
+        errors = {}
+        for node in nodes:
+            try:
+                async with asyncio.timeout(wait.recovery_s):
+                    await self._cluster.run_rejoin(node)
+            except (NodeError, TimeoutError) as error:
+                errors[node] = self._cluster.exits.quote(str(error) or "it timed out")
+        absences = await self._wait(names, observe)
+        for node in nodes:
+            if node not in absences:
+                wait.warn(f"{node} rejoined only after Acked had run the command of --rejoin.")
+            elif node in errors:
+                cause = f"the failure of the command of --rejoin: {errors[node]}"
+                absences[node] = replace(absences[node], other_cause=cause)
+        return absences
+
+    async def _wait(
+        self, names: Sequence[str], observe: Callable[[str], Awaitable[Lapse | None]]
+    ) -> dict[str, Absence]:
+        self._began_s = time.monotonic()
+        self._progress = defaultdict(lambda: Progress(self._began_s))
+        self._trying_s = {}
+        while True:
+            observed = zip(names, await together(map(observe, names)), strict=True)
+            lapses = {name: lapse for name, lapse in observed if lapse}
+            # A silent server may be waiting for one that has exited, so the exits alone then decide.
+            exited = [lapse for lapse in lapses.values() if lapse.absence.kind is AbsenceKind.EXITED]
+            if all(lapse.final for lapse in lapses.values()) or self._have_ended(exited):
+                return {name: lapse.absence for name, lapse in lapses.items()}
+            await asyncio.sleep(_POLL_S)
+
+    def _have_ended(self, exited: Sequence[Lapse]) -> bool:
+        waited = bool(exited) and exited[0].absence.waited_s >= self._options.failover_timeout_s
+        return waited and all(lapse.final for lapse in exited)
+
+    async def _observe_server(self, name: str, wait: RecoveryWait) -> Lapse | None:
+        container = self._cluster.containers[name]
+        running = bool(await container.processes())
+        await self._cluster.exits.drain()
+        exits = self._cluster.exits.exits[name]
+        just_exited = bool(exits) and time.monotonic() - exits[-1].at_ns / 1e9 < STABLE_S
+        if not running or just_exited:
+            return await self._observe_exited(name, wait)
+        if name not in self._options.nodes:
+            return None
+        try:
+            async with closing(self._deployment.connect_directly(name)) as connection:
+                await asyncio.wait_for(connection.describe(), 5 * ANSWER_S)
+        except ERRORS as error:
+            return await self._observe_silent(name, describe_error(error), wait)
+        return None
+
+    async def _observe_exited(self, name: str, wait: RecoveryWait) -> Lapse:
+        watch = self._cluster.exits
+        state = await self._cluster.containers[name].state()
+        exits = watch.exits[name]
+        absence = Absence(
+            node=watch.servers[name],
+            kind=AbsenceKind.EXITED,
+            waited_s=self._waited_s(),
+            reason=f"the state of the container {name} is: {state}",
+        )
+        overdue = absence.waited_s >= wait.recovery_s
+        if state == "created":  # Compose did not start it, because a container that it depends on had failed
+            return Lapse(
+                replace(absence, kind=AbsenceKind.SILENT, other_cause="its dependencies"), final=True
+            )
+        if state == "finished" or state.startswith("exited"):
+            has_failed = bool(exits) and not watch.is_intended(exits[-1].last_line)
+            if state == "finished" or not has_failed or was_stopped_by_signal(exits[-1]):
+                cause = "an exit by design, because nothing shows an error. Declare a step with --rejoin"
+                return Lapse(replace(absence, other_cause=cause), final=absence.waited_s >= STABLE_S)
+            if time.monotonic() - exits[-1].at_ns / 1e9 >= _RESTART_S and not overdue:
+                self._restarted.add(name)
+                await self._cluster.containers[name].start()
+        recent = [ending for ending in exits if ending.at_ns / 1e9 >= self._began_s]
+        if len(exits) >= EXITS and recent and all(ending.crashed_by for ending in exits[-EXITS:]):
+            return Lapse(absence, final=True)
+        if len(exits) < EXITS or not recent:
+            cause = "the pause that Docker makes before a restart"
+            return Lapse(replace(absence, other_cause=cause), final=absence.waited_s >= 2 * wait.recovery_s)
+        # A server with peers may exit until they have finished a failover.
+        alone = len(watch.servers) - len(self._options.proxies) == 1
+        limit_s = wait.recovery_s / 2 if alone else wait.recovery_s
+        failed_late = recent[-1].at_ns / 1e9 - self._began_s >= limit_s / 2
+        is_down = not await self._cluster.containers[name].processes()
+        final = absence.waited_s >= limit_s and failed_late and is_down
+        return Lapse(absence, final=final or absence.waited_s >= 2 * wait.recovery_s)
+
+    async def _observe_silent(self, node: str, error: str, wait: RecoveryWait) -> Lapse:
+        lines = await self._cluster.exits.recent_lines(node)
+        self._progress[node].take_lines(lines, time.monotonic())
+        await self._sample_transfers(node)
+        reason = self._cluster.exits.quote(find_last_error(lines) or error)
+        absence = Absence(node=node, kind=AbsenceKind.SILENT, waited_s=self._waited_s(), reason=reason)
+        if self._is_exempt(node):
+            return Lapse(absence, final=absence.waited_s >= wait.recovery_s)
+        if _REFUSED.search(error) and not STARTING.search(error):
+            cause = f"that it runs, but refuses Acked's connections: {self._cluster.exits.quote(error)}"
+            return Lapse(replace(absence, other_cause=cause), final=absence.waited_s >= wait.recovery_s)
+        limit_s = max(wait.recovery_s, START_FACTOR * self._deployment.first_start_s)
+        return self._apply_limit(absence, limit_s, wait)
+
+    async def _observe_replica(self, node: str, write: Write | None, wait: RecoveryWait) -> Lapse | None:
+        if write and await self._has_write(node, write):
+            return None
+        link = await self._ask_link(node)
+        if write is None and (link is None or link.working):
+            return None
+        now_s = time.monotonic()
+        if not (link and link.stopped):
+            self._trying_s[node] = now_s
+        await self._sample_transfers(node)
+        absence = Absence(
+            node=node,
+            kind=AbsenceKind.NOT_REPLICATING,
+            waited_s=self._waited_s(),
+            reason=await self._explain_link(node, link),
+        )
+        if self._is_exempt(node):
+            return Lapse(absence, final=absence.waited_s >= STABLE_S)
+        stopped_s = now_s - self._trying_s.get(node, self._began_s)
+        if stopped_s >= STABLE_S and (absence.waited_s >= wait.recovery_s or await self._is_unattended()):
+            return Lapse(absence, final=True)
+        lapse = self._apply_limit(
+            absence, max(wait.recovery_s, self._deployment.url.database.reconnect_s), wait
+        )
+        if link and link.working:
+            cause = "a slow or delayed replica, because it reports a working connection"
+            return lapse._replace(absence=replace(lapse.absence, other_cause=cause))
+        return lapse
+
+    def _apply_limit(self, absence: Absence, limit_s: float, wait: RecoveryWait) -> Lapse:
+        """Give up after `limit_s`, or after twice that time if the node makes progress or the host is overloaded."""
+        if absence.waited_s < limit_s:
+            return Lapse(absence)
+        if time.monotonic() - self._progress[absence.node].advanced_s < limit_s / 2:
+            absence = replace(absence, other_cause="a slow server, because it was still making progress")
+        absence = replace(absence, shortage=wait.find_shortage(absence.waited_s))
+        explained = bool(absence.other_cause or absence.shortage)
+        return Lapse(absence, final=not explained or absence.waited_s >= 2 * limit_s)
+
+    def _attribute_to_peers(self, absences: Mapping[str, Absence], wait: RecoveryWait) -> dict[str, Absence]:
+        """Return the absences without blaming a server that may only be waiting for its peers."""
+        exited = {name: absence for name, absence in absences.items() if absence.kind is AbsenceKind.EXITED}
+        if exited and not all(map(self._is_exempt, exited)):
+            for name in sorted(absences.keys() - exited.keys()):
+                wait.warn(
+                    f"{name} did not answer while {', '.join(exited)} was down: {absences[name].reason}"
+                )
+            return exited
+        if len(self._options.nodes) > 1 and absences.keys() >= set(self._options.nodes):
+            cause = "that the nodes wait for each other"
+            return {name: replace(absence, other_cause=cause) for name, absence in absences.items()}
+        return dict(absences)
+
+    def _drop_exempt(self, absences: Mapping[str, Absence], wait: RecoveryWait) -> list[Absence]:
+        required = []
+        for name, absence in absences.items():
+            if self._is_exempt(name):
+                self._given_up.add(name)
+                event = "Acked's failover" if self.fenced else "the loss of its disk"
+                wait.warn(f"{name} did not rejoin after {event}: {absence.reason}")
+            else:
+                required.append(absence)
+        return required
+
+    def _is_exempt(self, name: str) -> bool:
+        if self.fenced:
+            return name in self._options.nodes
+        machine = self._cluster.machines.get(self._cluster.exits.servers[name])
+        return bool(machine and machine.erased) and not self._options.rejoin
+
+    async def _has_write(self, node: str, write: Write) -> bool:
+        keys = [write.key, *self._keys]
+        with contextlib.suppress(*ERRORS):
+            async with closing(self._deployment.connect_directly(node)) as connection:
+                lists = (await asyncio.wait_for(connection.peek(keys), 5 * ANSWER_S)).value
+            self._progress[node].take_writes(sum(map(len, lists)), time.monotonic())
+            return write.element in lists[0]
+        return False
+
+    async def _ask_link(self, node: str) -> Link | None:
+        """Return None if the node does not answer, or if the URL's account may not ask."""
+        with contextlib.suppress(*ERRORS):
+            async with closing(self._deployment.connect_directly(node)) as connection:
+                return await asyncio.wait_for(connection.describe_link(), 5 * ANSWER_S)
+        return None
+
+    async def _explain_link(self, node: str, link: Link | None) -> str:
+        parts = [link.detail] if link else []
+        if not (link and link.working):
+            parts += find_replication_error(await self._cluster.exits.recent_lines(node))
+        return (
+            "; ".join(map(self._cluster.exits.quote, parts)) or "it lacks the last write, and logs no error"
+        )
+
+    async def _sample_transfers(self, node: str) -> None:
+        programs = (*self._deployment.url.database.programs, *CLONE_PROGRAMS, "pg_rewind", "rsync")
+        pids = await self._cluster.containers[node].processes()
+        transferred = {pid: transferred_bytes(pid) for pid in pids if program_of(pid)[0] in programs}
+        self._progress[node].take_transfers(transferred, time.monotonic())
+
+    async def _is_unattended(self) -> bool:
+        """Return whether only database servers and proxies run, so that nothing could restart the replication."""
+        for name, container in self._cluster.containers.items():
+            if name in self._options.proxies:
+                continue
+            passive = _INIT_PROGRAMS
+            if name in self._options.nodes:
+                passive += self._deployment.url.database.programs
+            if any(program_of(pid)[0] not in passive for pid in await container.processes()):
+                return False
+        return True
+
+    def _has_data(self, node: str) -> bool:
+        """Return False only if the node's data directory is known, and is missing or empty."""
+        if node not in self._data_directories:
+            return True
+        try:
+            return any(
+                not path.name.startswith((".", "lost+found"))
+                for path in self._data_directories[node].iterdir()
+            )
+        except FileNotFoundError:
+            return False
+
+    def _waited_s(self) -> float:
+        return time.monotonic() - self._began_s
+
+
+def find_replication_error(lines: Sequence[str]) -> list[str]:
+    """Return the first line of the last group of errors about replication, or an empty list if there is none."""
+    group: list[str] = []
+    for line in reversed(lines):
+        if _SEVERE.search(line) and _ABOUT_REPLICATION.search(line):
+            group.append(line)
+        elif group:
+            break
+    return group[-1:]

@@ -1,0 +1,102 @@
+"""A deployment must fail if one of its servers crashes, does not return, or does not replicate again."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from tests.support.compose import IMAGE, acked, result_of, verify
+
+pytestmark = pytest.mark.needs("disk faults", "Compose")
+
+FILES = Path(__file__).parent / "failures"
+RECREATE = ("--scenario=containers-recreated", "--time-limit=4", "--set=compose.settle_s=0")
+REDIS = "redis-server --appendonly yes --appendfsync always --protected-mode no --repl-diskless-sync-delay 0"
+KILL = {"kill": {}, "at_s": 1, "for_s": 0.5, "when": "acknowledged", "wait_s": 60}
+
+
+def known(*nodes):
+    """Return the options with which Acked skips the first start of the deployment, which saves time."""
+    return (*(f"--db-node={node}" for node in nodes), "--set=compose.others=[]")
+
+
+def assert_reported(output, *texts):
+    """Assert that the terminal, the summary and the report of the batch contain each text."""
+    for page in (output, *(Path("runs/latest", name).read_text() for name in ("summary.md", "report.html"))):
+        for text in texts:
+            assert text in page
+
+
+def service(script, **options):
+    return {"image": "acked-example", "working_dir": "/var/lib/redis", "command": ["sh", "-c", script], **options}
+
+
+def run_kill(services, *options, target="db", code, **compose):
+    """Kill one container of a Redis deployment, whose primary is `db`."""
+    Path("compose.yaml").write_text(json.dumps({"services": services}))
+    deployment = {"files": "compose.yaml", "url": "redis://db", "images": str(IMAGE), "settle_s": 0}
+    scenario = {
+        "name": "kill",
+        "compose": {**deployment, "nodes": ["db"], "others": [], **compose},
+        "time_limit_s": 4,
+        "faults": [{**KILL, "target": target}],
+    }
+    Path("kill.yaml").write_text(json.dumps(scenario))
+    return acked("run", "kill.yaml", *options, code=code)
+
+
+@pytest.mark.long
+def test_a_write_ahead_log_outside_the_volume_fails():
+    file = FILES / "wal-outside-the-volume.yaml"
+    output = verify(file, "postgresql://postgres@db/postgres", *RECREATE, *known("db"), code=1)
+    assert_reported(output, "/var/tmp/wal", "could not locate a valid checkpoint record")
+
+
+@pytest.mark.long
+def test_a_standby_that_deletes_the_last_copy_fails():
+    options = ("--failover=manual", "--set=compose.settle_s=1", *known("primary", "standby"))
+    deployment = (FILES / "standby-clones.yaml", "postgresql://postgres@primary/postgres")
+    output = verify(*deployment, *options, "--scenario=primary-destroyed", "--scenario=flush-pending", code=1)
+    assert result_of("primary-destroyed")["verdict"] == "passed"
+    assert_reported(output, "standby did not answer", "deleted its data")
+    assert "--failover-timeout" not in output
+
+
+@pytest.mark.long
+def test_a_replica_that_loses_its_relay_log_fails():
+    options = ("--setup=sh replicate.sh", "--failover=manual", *RECREATE, *known("source", "replica"))
+    output = verify(FILES / "relay-log.yaml", "mariadb://admin:secret@source/app", *options, code=1)
+    assert_reported(output, "replica did not replicate again", "relay log")
+    assert result_of("containers-recreated")["lost"] == 0
+
+
+@pytest.mark.long
+def test_a_replica_may_need_the_declared_step_to_rejoin():
+    forgetful = f"if mkdir started; then exec {REDIS} --replicaof db 6379; fi; exec {REDIS}"
+    services = {"db": service(f"exec {REDIS}"), "copy": service(forgetful)}
+    deployment = {"target": "copy", "nodes": ["db", "copy"], "failover": "manual"}
+    assert "copy did not replicate again" in run_kill(services, code=1, **deployment)
+    rejoin = "--rejoin=sh -c 'docker compose exec $ACKED_NODE redis-cli replicaof db 6379'"
+    assert "copy rejoined only after" in run_kill(services, rejoin, code=0, **deployment)
+
+
+def test_a_crash_inside_a_container_fails_but_the_crash_of_an_application_does_not():
+    crash_once = "if [ -e crash ]; then rm crash; redis-server --port 0 --save '' --pidfile pid & "
+    crash_once += "until [ -s pid ]; do sleep 0.1; done; kill -SEGV $$!; wait; else touch crash; fi"
+    application = service("redis-cli -h db ping && redis-cli -h db blpop never 0; sh -c 'kill -SEGV $$$$'; exit 139")
+    services = {"db": service(f"{crash_once}; exec {REDIS}"), "app": {**application, "restart": "always"}}
+    output = run_kill(services, code=1, others=["app"])
+    assert "db crashed" in output and "app crashed" not in output and "the container on app" in output
+
+
+def test_a_declared_exit_is_no_crash():
+    fence = "if [ -e fence ]; then rm fence; echo 'panic: fencing this node'; exit 2; fi; touch fence"
+    services = {"db": service(f"{fence}; exec {REDIS}", restart="always")}
+    run_kill(services, "--intended-exit=fencing this node", code=0)
+    assert "panic: fencing this node" in Path("runs/latest/logs/db/container.log").read_text()
+
+
+def test_a_container_without_a_restart_policy_is_started_again():
+    fail_once = "if [ -e fail ]; then rm fail; echo 'FATAL: not yet'; exit 1; fi; touch fail"
+    output = run_kill({"db": service(f"{fail_once}; exec {REDIS}")}, code=0)
+    assert "db returned only after Acked had started it again" in output

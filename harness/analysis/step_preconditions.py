@@ -206,7 +206,7 @@ def _replaced(window: _Window) -> PreconditionResult:
 
 
 def _explain_missing_failover(window: _Window) -> str:
-    """Return the end of a sentence that names silent replicas, and that suggests a longer wait if one could help."""
+    """Return the end of a sentence. It names silent replicas, and suggests a longer wait if that could help."""
     roles = {sample.node: sample.role for sample in window.samples if sample.node not in window.nodes}
     silent = sorted(node for node, role in roles.items() if role is None)
     text = f", and {', '.join(silent)} did not answer" if silent else ""

@@ -561,7 +561,7 @@ class DeployedSystem(System):
 
     @abstractmethod
     async def find_erased_replicas(self) -> Sequence[Absence]:
-        """Return the replicas if all have deleted their data while the primary is down, so that none can replace it."""
+        """Return the replicas if all of them have deleted their own data while the primary is down."""
 
     @abstractmethod
     async def wait_for_servers(self, wait: RecoveryWait) -> Sequence[Absence]:
@@ -569,7 +569,7 @@ class DeployedSystem(System):
 
     @abstractmethod
     async def wait_for_replicas(self, replicas: Sequence[str], wait: RecoveryWait) -> Sequence[Absence]:
-        """Wait until `replicas` have the writes made since `wait_for_servers`. Return those that stay without them."""
+        """Wait until `replicas` have the writes made since `wait_for_servers`. Return those that lack them."""
 
     @abstractmethod
     def fields_for_retry(self) -> Mapping[str, Any]:

@@ -1,6 +1,6 @@
 """Asks a user's deployment which of its servers did not return, and records them as evidence.
 
-The adapter observes the servers, because only it knows the containers. `harness.analysis.servers` checks the result.
+The adapter observes the servers, because only it knows the containers. The check `servers` classifies them.
 """
 
 from collections.abc import Collection, Sequence

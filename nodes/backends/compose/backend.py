@@ -22,7 +22,6 @@ from harness.api import Backend, ClusterConfig, FaultyDisk, SystemConfig, sharin
 from harness.api.compose import COMPOSE, Compose
 from harness.api.machine import CLIENTS, Check, require
 from harness.api.planning import DefaultMatrix
-from harness.api.server_failures import CONTAINER
 from harness.errors import MissingError, NodeError, UsageError
 from harness.masking import Mask
 from harness.tasks import cancel_and_wait

@@ -1,7 +1,7 @@
-"""Reports the exits of a deployment's containers, and the crashes of processes inside containers that keep running.
+"""Reports the exits of a deployment's containers, and the crashes of processes inside running containers.
 
-Only the *servers* can cause a finding: the database nodes, their failover manager and their proxies. The exit of any
-other container, such as an application that has lost its database, is a warning.
+Only the *servers* can cause a finding: the database nodes, their failover manager and their proxies. The exit of
+any other container, such as an application that has lost its database, is a warning.
 """
 
 import asyncio

@@ -182,7 +182,7 @@ class Deployment:
         try:
             await self._cluster.start_containers()
         except NodeError:
-            # Compose gives up if a container depends on a server that fails. The recovery phase reports that server.
+            # Compose gives up if a container depends on a server that fails. Recovery reports that server.
             await self._cluster.exits.drain()
             if not any(self._cluster.exits.exits.values()):
                 raise
@@ -196,7 +196,8 @@ class Deployment:
                             setup_at_s = math.inf
                         connection, _ = await self.connect()
                         async with closing(connection), asyncio.timeout(5 * ANSWER_S):
-                            return await connection.create_table()
+                            await connection.create_table()
+                            return
                     await asyncio.sleep(_POLL_S)
 
     async def connect(self) -> tuple[Connection, ServerState]:

@@ -1,8 +1,8 @@
 """Waits for the servers of a deployment after the faults, and describes those that do not return.
 
-First, every server must run, and every node must answer. Then every replica must show a write that was acknowledged
-after the faults. Acked helps only as an operator would. It starts a container that has failed and has no restart
-policy, and it runs the deployment's command `rejoin` for a node that has not returned by itself.
+First, every server must run, and every node must answer. Then every replica must show a write that was
+acknowledged after the faults. Acked helps only as an operator would. It starts a failed container that has no
+restart policy, and it runs the deployment's command `rejoin` for a node that has not returned by itself.
 
 A wait ends early only if waiting cannot help, as with a server that panics at every start. It is extended while a
 server makes progress. Some nodes are *exempt*, and cause only a warning:
@@ -10,9 +10,9 @@ server makes progress. Some nodes are *exempt*, and cause only a warning:
 - A node whose disk was erased, unless `rejoin` is declared. The deployment may have no way to rebuild it.
 - The replicas after a failover by Acked's operator, because their containers still refer to the old primary.
 
-For example, `docker compose down` and `up` give a MySQL replica a new host name, so it cannot find its relay log. It
-answers after 5 s, but lacks the last write, and reports that its threads have stopped. No other process runs that
-could start them, so Acked reports the replica after another 10 s instead of waiting for `recovery_s`.
+For example, a recreated MySQL replica has a new host name, so it cannot find its relay log. It answers after 5 s,
+but lacks the last write, and reports that its threads have stopped. No other process runs that could start them,
+so Acked reports the replica after another 10 s instead of waiting for `recovery_s`.
 """
 
 import asyncio
@@ -36,7 +36,7 @@ from nodes.systems.compose.discovery import CLONE_PROGRAMS, STARTING, Deployment
 from nodes.systems.compose.protocols import ERRORS, LOGIN_REFUSED, Link
 
 STABLE_S = 10.0
-"""How long a state must last before Acked relies on it. Docker also counts a start as successful after this time."""
+"""How long a state must last before Acked relies on it. After this time, Docker counts a start as successful."""
 
 _POLL_S = 1.0
 _RESTART_S = 3.0
@@ -113,7 +113,7 @@ class ReturnWatch:
         """The old primary that Acked's operator has fenced."""
         self._data_directories: dict[str, Path] = {}
         self._started_alone_s: dict[str, float] = {}
-        """The replicas that started with their data while the primary was down, each with the time of that start."""
+        """When each replica was started, if it had its data and the primary was down."""
         self._began_s = 0.0
         self._progress: dict[str, Progress] = {}
         self._trying_s: dict[str, float] = {}
@@ -137,7 +137,7 @@ class ReturnWatch:
             self._started_alone_s[node] = time.monotonic()
 
     async def find_erased_replicas(self, primary: str) -> Sequence[Absence]:
-        """Return the replicas if all have deleted their own data since the primary went down, and do not answer."""
+        """Return the replicas if all are silent, and have deleted their data since the primary went down."""
         absences = []
         for node in self._options.nodes:
             if node in (primary, self.fenced):
@@ -319,7 +319,7 @@ class ReturnWatch:
         return lapse
 
     def _apply_limit(self, absence: Absence, limit_s: float, wait: RecoveryWait) -> Lapse:
-        """Give up after `limit_s`, or after twice that time if the node makes progress or the host is overloaded."""
+        """Give up after `limit_s`. Wait twice as long if the node makes progress or the host is overloaded."""
         if absence.waited_s < limit_s:
             return Lapse(absence)
         if time.monotonic() - self._progress[absence.node].advanced_s < limit_s / 2:
@@ -394,7 +394,7 @@ class ReturnWatch:
         for name, container in self._cluster.containers.items():
             if name in self._options.proxies:
                 continue
-            passive = _INIT_PROGRAMS
+            passive = list(_INIT_PROGRAMS)
             if name in self._options.nodes:
                 passive += self._deployment.url.database.programs
             if any(program_of(pid)[0] not in passive for pid in await container.processes()):

@@ -28,7 +28,12 @@ def assert_reported(output, *texts):
 
 
 def service(script, **options):
-    return {"image": "acked-example", "working_dir": "/var/lib/redis", "command": ["sh", "-c", script], **options}
+    return {
+        "image": "acked-example",
+        "working_dir": "/var/lib/redis",
+        "command": ["sh", "-c", script],
+        **options,
+    }
 
 
 def run_kill(services, *options, target="db", code, **compose):
@@ -81,9 +86,13 @@ def test_a_replica_may_need_the_declared_step_to_rejoin():
 
 
 def test_a_crash_inside_a_container_fails_but_the_crash_of_an_application_does_not():
-    crash_once = "if [ -e crash ]; then rm crash; redis-server --port 0 --save '' --pidfile pid & "
-    crash_once += "until [ -s pid ]; do sleep 0.1; done; kill -SEGV $$!; wait; else touch crash; fi"
-    application = service("redis-cli -h db ping && redis-cli -h db blpop never 0; sh -c 'kill -SEGV $$$$'; exit 139")
+    crash_once = (
+        "if [ -e crash ]; then rm crash; redis-server --port 6380 --bind 127.0.0.1 & "
+        "until redis-cli -p 6380 ping; do sleep 0.1; done; kill -SEGV $$!; wait; else touch crash; fi"
+    )
+    application = service(
+        "redis-cli -h db blpop never 0; exit 139"
+    )
     services = {"db": service(f"{crash_once}; exec {REDIS}"), "app": {**application, "restart": "always"}}
     output = run_kill(services, code=1, others=["app"])
     assert "db crashed" in output and "app crashed" not in output and "the container on app" in output

@@ -214,7 +214,8 @@ def _absence_finding(run: RecordedRun, absences: Sequence[Absence], acknowledged
     title = _describe_absences(first.kind, _names([absence.node for absence in absences]), first.waited_s)
     if run.final_primary is None and acknowledged:
         title += f", which left {plural(acknowledged, 'acknowledged write')} unreadable"
-    if reason := last_exit.description if last_exit else first.reason:
+    exit_description = last_exit.description if last_exit else ""
+    if reason := "; ".join(filter(None, (first.reason, exit_description))):
         title += f": {reason}"
     signature = _absence_signature(run, first)
     if cause:

@@ -24,7 +24,6 @@ from harness.api.machine import CLIENTS, Check, require
 from harness.api.planning import DefaultMatrix
 from harness.errors import MissingError, NodeError, UsageError
 from harness.masking import Mask
-from harness.tasks import cancel_and_wait
 from nodes.agent.linux import kernel
 from nodes.agent.linux.disk import Ext4Disk, why_no_ext4
 from nodes.agent.linux.probe import connects
@@ -210,7 +209,7 @@ class ComposeCluster(AddressSwitch):
             mask=self.mask,
             report=report,
         )
-        self._undo.push_async_callback(cancel_and_wait, asyncio.create_task(self.exits.follow()))
+        self._undo.push_async_callback(self.exits.close)
 
     def host_path(self, node: str, path: Path) -> Path | None:
         """Return where the host keeps what a node has written to `path`, or None if that is in memory."""

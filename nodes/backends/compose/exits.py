@@ -17,8 +17,10 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from harness.api import UnexpectedExit
+from harness.api import NodeError, UnexpectedExit, together
 from harness.api.server_failures import CONTAINER
+from harness.errors import HarnessError
+from harness.tasks import cancel_and_wait
 from nodes.agent.linux import shortages
 from nodes.backends.compose.container import Container
 from nodes.backends.compose.engine import Engine
@@ -29,6 +31,9 @@ _RECENT_LINES = 300
 
 _NEARBY_LINES = 20
 """How many lines before an exit are searched for a declared message, or for the panic of a child process."""
+
+_RELOAD_SIGNALS = ("1", "10", "12")
+"""SIGHUP, SIGUSR1 and SIGUSR2, with which `docker kill` does not request an exit."""
 
 _SHOWN_CHARACTERS = 1 << 10
 _SIGNAL_NUMBERS = {name: number for number, name in FATAL_SIGNALS.items()}
@@ -79,24 +84,32 @@ class ExitWatch:
         self._examined_ns = dict.fromkeys(containers, self._began_ns)
         """The time up to which each log has been searched."""
         self._endings = asyncio.Queue[_Ending]()
-
-    async def follow(self) -> None:
-        """Report exits until canceled."""
         # Reading a log takes time, and an event must be seen while Acked still expects the exit.
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._read_events())
-            tasks.create_task(self._examine_endings())
+        self._tasks = (asyncio.create_task(self._read_events()), asyncio.create_task(self._examine_endings()))
+
+    async def close(self) -> None:
+        """Stop following the events."""
+        await together(map(cancel_and_wait, self._tasks))
 
     async def drain(self) -> None:
-        """Wait until all exits that Docker has announced are reported."""
-        await self._endings.join()
+        """Wait until all exits that Docker has announced are reported. Raises HarnessError."""
+        joined = asyncio.create_task(self._endings.join())
+        try:
+            await asyncio.wait((joined, *self._tasks), return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            joined.cancel()
+        for task in self._tasks:
+            if task.done():
+                reason = task.exception() or "`docker events` has ended"
+                raise HarnessError(f"Acked could not observe the exits of the containers: {reason}")
 
     async def report_inner_crashes(self) -> None:
         """Search the logs of the running servers for crashed processes that have not been reported yet."""
         for name in self.servers:
             now_ns = time.time_ns()
-            if await self._containers[name].processes():
-                await self.drain()
+            is_running = await self._containers[name].processes()
+            await self.drain()
+            if is_running:
                 self._report_inner_crash(name, await self._read_log(name, now_ns))
 
     async def recent_lines(self, name: str) -> list[str]:
@@ -127,7 +140,7 @@ class ExitWatch:
             event = json.loads(line)
             attributes = event["Actor"]["Attributes"]
             container = by_engine_name.get(attributes.get("name"))
-            if container is None:
+            if container is None or attributes.get("signal") in _RELOAD_SIGNALS:
                 continue
             actions = since_start[container.name]
             actions.add(event["Action"])
@@ -145,11 +158,16 @@ class ExitWatch:
             ending = await self._endings.get()
             try:
                 await self._examine(ending)
+            except NodeError:
+                if not ending.requested:  # otherwise, Acked has removed the container and its log
+                    raise
             finally:
                 self._endings.task_done()
 
     async def _examine(self, ending: _Ending) -> None:
         name = ending.container.name
+        if ending.requested and name not in self.servers:
+            return
         log = await self._read_log(name, ending.at_ns)
         lines = [line.text for line in log[-_RECENT_LINES:]]
         # Docker reports a signal as a shell does.
@@ -170,7 +188,7 @@ class ExitWatch:
         if name in self.servers:
             self.exits[name].append(unexpected)
             self._report(unexpected)
-        elif not ending.requested:
+        else:
             asyncio.get_running_loop().call_exception_handler({"message": unexpected.description})
 
     def _measure_shortage(self, ending: _Ending) -> str:

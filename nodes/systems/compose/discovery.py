@@ -156,13 +156,12 @@ class Deployment:
         coordinators = []
         for name, container in self._cluster.containers.items():
             commands = [program_of(pid)[1] for pid in await container.processes()]
-            if any(MANAGER.search(command) or _MANAGER_SERVICE.search(command) for command in commands):
+            if any(map(self._is_manager, commands)):
                 managers.append(name)
-            elif any(map(_COORDINATOR.search, commands)):
+            elif self.url.database is not REDIS and any(map(_COORDINATOR.search, commands)):
                 coordinators.append(name)
         # Without a manager that needs it, a coordination service belongs to the application.
-        uses_coordinator = bool(managers) and self.url.database is not REDIS
-        return managers + coordinators if uses_coordinator else managers
+        return managers + coordinators if managers else []
 
     async def describe_untested(self) -> list[str]:
         """Return a sentence for each container that has a database server, but is not a node."""
@@ -356,6 +355,14 @@ class Deployment:
                 others = await together(map(self.servers, self._cluster.containers.keys() - {container.name}))
                 if all(listening_ports(pids) for pids in others if pids):
                     raise NodeError(f"the container {container.name} has exited at each of {restarts} starts")
+
+    def _is_manager(self, command: str) -> bool:
+        """Return whether a command line runs a manager of this database. A Sentinel may belong to a cache."""
+        manager = MANAGER.search(command)
+        is_sentinel = bool(manager and manager[2])
+        if self.url.database is REDIS:
+            return is_sentinel
+        return bool(manager or _MANAGER_SERVICE.search(command)) and not is_sentinel
 
     async def _has_failed_server(self) -> bool:
         """Return whether the container of a node has exited for good, or crashes at every start."""

@@ -26,8 +26,15 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from harness.api import Compose, NodeError, RecoveryWait, together
-from harness.api.server_failures import EXITS, START_FACTOR, Absence, AbsenceKind, was_stopped_by_signal
+from harness.api import Compose, NodeError, RecoveryWait, UnexpectedExit, together
+from harness.api.server_failures import (
+    EXITS,
+    START_FACTOR,
+    TIMED_OUT,
+    Absence,
+    AbsenceKind,
+    was_stopped_by_signal,
+)
 from harness.api.servers import ANSWER_S
 from nodes.backends.compose.backend import ComposeCluster
 from nodes.backends.compose.container import program_of, transferred_bytes, working_directory
@@ -182,7 +189,7 @@ class ReturnWatch:
     async def _wait_and_rejoin(
         self, names: Sequence[str], observe: Callable[[str], Awaitable[Lapse | None]], wait: RecoveryWait
     ) -> dict[str, Absence]:
-        absences = await self._wait(names, observe)
+        absences = await self._wait(names, observe, wait)
         nodes = [name for name in absences if name in self._options.nodes]
         if not (self._options.rejoin and nodes):
             return absences
@@ -193,7 +200,7 @@ class ReturnWatch:
                     await self._cluster.run_rejoin(node)
             except (NodeError, TimeoutError) as error:
                 errors[node] = self._cluster.exits.quote(str(error) or "it timed out")
-        absences = await self._wait(names, observe)
+        absences = await self._wait(names, observe, wait)
         for node in nodes:
             if node not in absences:
                 wait.warn(f"{node} rejoined only after Acked had run the command of --rejoin.")
@@ -203,7 +210,7 @@ class ReturnWatch:
         return absences
 
     async def _wait(
-        self, names: Sequence[str], observe: Callable[[str], Awaitable[Lapse | None]]
+        self, names: Sequence[str], observe: Callable[[str], Awaitable[Lapse | None]], wait: RecoveryWait
     ) -> dict[str, Absence]:
         self._began_s = time.monotonic()
         self._progress = defaultdict(lambda: Progress(self._began_s))
@@ -211,15 +218,22 @@ class ReturnWatch:
         while True:
             observed = zip(names, await together(map(observe, names)), strict=True)
             lapses = {name: lapse for name, lapse in observed if lapse}
-            # A silent server may be waiting for one that has exited, so the exits alone then decide.
-            exited = [lapse for lapse in lapses.values() if lapse.absence.kind is AbsenceKind.EXITED]
-            if all(lapse.final for lapse in lapses.values()) or self._have_ended(exited):
+            if self._is_decided(lapses, wait):
                 return {name: lapse.absence for name, lapse in lapses.items()}
             await asyncio.sleep(_POLL_S)
 
-    def _have_ended(self, exited: Sequence[Lapse]) -> bool:
-        waited = bool(exited) and exited[0].absence.waited_s >= self._options.failover_timeout_s
-        return waited and all(lapse.final for lapse in exited)
+    def _is_decided(self, lapses: Mapping[str, Lapse], wait: RecoveryWait) -> bool:
+        exited = self._select_exited({name: lapse.absence for name, lapse in lapses.items()})
+        if exited and self._waited_s() >= wait.recovery_s:  # the silent servers may be waiting for these
+            return all(lapses[name].final for name in exited)
+        return all(lapse.final for lapse in lapses.values())
+
+    def _select_exited(self, absences: Mapping[str, Absence]) -> dict[str, Absence]:
+        return {
+            name: absence
+            for name, absence in absences.items()
+            if absence.kind is AbsenceKind.EXITED and not self._is_exempt(name)
+        }
 
     async def _observe_server(self, name: str, wait: RecoveryWait) -> Lapse | None:
         container = self._cluster.containers[name]
@@ -227,53 +241,62 @@ class ReturnWatch:
         await self._cluster.exits.drain()
         exits = self._cluster.exits.exits[name]
         just_exited = bool(exits) and time.monotonic() - exits[-1].at_ns / 1e9 < STABLE_S
-        if not running or just_exited:
+        if not running:
             return await self._observe_exited(name, wait)
-        if name not in self._options.nodes:
-            return None
+        if (
+            name not in self._options.nodes
+        ):  # Acked cannot query a manager or a proxy, so it must keep running
+            return await self._observe_exited(name, wait) if just_exited else None
         try:
             async with closing(self._deployment.connect_directly(name)) as connection:
                 await asyncio.wait_for(connection.describe(), 5 * ANSWER_S)
         except ERRORS as error:
+            if just_exited:
+                return await self._observe_exited(name, wait)
             return await self._observe_silent(name, describe_error(error), wait)
         return None
 
     async def _observe_exited(self, name: str, wait: RecoveryWait) -> Lapse:
         watch = self._cluster.exits
-        state = await self._cluster.containers[name].state()
+        container = self._cluster.containers[name]
+        state = await container.state()
         exits = watch.exits[name]
-        absence = Absence(
-            node=watch.servers[name],
-            kind=AbsenceKind.EXITED,
-            waited_s=self._waited_s(),
-            reason=f"the state of the container {name} is: {state}",
-        )
-        overdue = absence.waited_s >= wait.recovery_s
-        if state == "created":  # Compose did not start it, because a container that it depends on had failed
-            return Lapse(
-                replace(absence, kind=AbsenceKind.SILENT, other_cause="its dependencies"), final=True
-            )
+        absence = Absence(node=watch.servers[name], kind=AbsenceKind.EXITED, waited_s=self._waited_s())
+        if state == "created":
+            cause = "that Compose did not start it, because a container that it depends on had failed"
+            return Lapse(replace(absence, kind=AbsenceKind.SILENT, other_cause=cause), final=True)
         if state == "finished" or state.startswith("exited"):
-            has_failed = bool(exits) and not watch.is_intended(exits[-1].last_line)
-            if state == "finished" or not has_failed or was_stopped_by_signal(exits[-1]):
-                cause = "an exit by design, because nothing shows an error. Declare a step with --rejoin"
+            # Starting a server that has fenced itself could cause a split brain.
+            if not (exits and self._has_failed(exits[-1])):
+                cause = (
+                    "an exit by design. If an operator would start the container, declare that with --rejoin"
+                )
                 return Lapse(replace(absence, other_cause=cause), final=absence.waited_s >= STABLE_S)
-            if time.monotonic() - exits[-1].at_ns / 1e9 >= _RESTART_S and not overdue:
+            if time.monotonic() - exits[-1].at_ns / 1e9 >= _RESTART_S:
                 self._restarted.add(name)
-                await self._cluster.containers[name].start()
-        recent = [ending for ending in exits if ending.at_ns / 1e9 >= self._began_s]
-        if len(exits) >= EXITS and recent and all(ending.crashed_by for ending in exits[-EXITS:]):
+                await container.start()
+        return self._assess_loop(absence, exits, wait)
+
+    def _has_failed(self, ending: UnexpectedExit) -> bool:
+        if ending.status == 0 or was_stopped_by_signal(ending):
+            return False
+        return not self._cluster.exits.is_intended(ending.last_line)
+
+    def _assess_loop(self, absence: Absence, exits: Sequence[UnexpectedExit], wait: RecoveryWait) -> Lapse:
+        """Decide whether a server that is restarted after each exit has had enough chances."""
+        last_exit_s = exits[-1].at_ns / 1e9 - self._began_s if exits else -1.0
+        is_looping = len(exits) >= EXITS and last_exit_s >= 0
+        if is_looping and all(ending.crashed_by for ending in exits[-EXITS:]):
             return Lapse(absence, final=True)
-        if len(exits) < EXITS or not recent:
-            cause = "the pause that Docker makes before a restart"
-            return Lapse(replace(absence, other_cause=cause), final=absence.waited_s >= 2 * wait.recovery_s)
         # A server with peers may exit until they have finished a failover.
-        alone = len(watch.servers) - len(self._options.proxies) == 1
-        limit_s = wait.recovery_s / 2 if alone else wait.recovery_s
-        failed_late = recent[-1].at_ns / 1e9 - self._began_s >= limit_s / 2
-        is_down = not await self._cluster.containers[name].processes()
-        final = absence.waited_s >= limit_s and failed_late and is_down
-        return Lapse(absence, final=final or absence.waited_s >= 2 * wait.recovery_s)
+        has_peers = len(self._cluster.exits.servers.keys() - set(self._options.proxies)) > 1
+        limit_s = wait.recovery_s / 2 if has_peers else wait.recovery_s / 4
+        if not is_looping or last_exit_s < limit_s:
+            cause = "that Docker had not restarted the container often enough; try a longer recovery_s"
+            return Lapse(replace(absence, other_cause=cause), final=absence.waited_s >= 2 * wait.recovery_s)
+        if TIMED_OUT.search(exits[-1].last_line):
+            absence = replace(absence, shortage=wait.find_shortage(absence.waited_s))
+        return Lapse(absence, final=absence.waited_s >= 2 * limit_s)
 
     async def _observe_silent(self, node: str, error: str, wait: RecoveryWait) -> Lapse:
         lines = await self._cluster.exits.recent_lines(node)
@@ -330,12 +353,9 @@ class ReturnWatch:
 
     def _attribute_to_peers(self, absences: Mapping[str, Absence], wait: RecoveryWait) -> dict[str, Absence]:
         """Return the absences without blaming a server that may only be waiting for its peers."""
-        exited = {name: absence for name, absence in absences.items() if absence.kind is AbsenceKind.EXITED}
-        if exited and not all(map(self._is_exempt, exited)):
+        if exited := self._select_exited(absences):
             for name in sorted(absences.keys() - exited.keys()):
-                wait.warn(
-                    f"{name} did not answer while {', '.join(exited)} was down: {absences[name].reason}"
-                )
+                wait.warn(f"{name} did not answer while {', '.join(exited)} was down.")
             return exited
         if len(self._options.nodes) > 1 and absences.keys() >= set(self._options.nodes):
             cause = "that the nodes wait for each other"
@@ -348,7 +368,9 @@ class ReturnWatch:
             if self._is_exempt(name):
                 self._given_up.add(name)
                 event = "Acked's failover" if self.fenced else "the loss of its disk"
-                wait.warn(f"{name} did not rejoin after {event}: {absence.reason}")
+                wait.warn(
+                    f"{name} did not rejoin after {event}: {absence.reason or 'its container has exited'}"
+                )
             else:
                 required.append(absence)
         return required

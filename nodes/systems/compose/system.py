@@ -171,6 +171,8 @@ class ComposeSystem(api.DeployedSystem):
         self._follower: asyncio.Task[None] | None = None
         self._operator: Operator | None = None
         self._settled = self._recreated = False
+        self._discarded: Mapping[str, str] = {}
+        """For each node that was recreated without one of its files, a remark that names the file."""
         self._manual = self._options.failover is api.Failover.MANUAL
         if self._manual:
             vars(self).update(promote=self._promote, compare=self._compare)
@@ -248,13 +250,16 @@ class ComposeSystem(api.DeployedSystem):
         absences = await self._returns.wait_for_servers(wait)
         await self._cluster.exits.report_inner_crashes()
         self.last_write = None  # only a later write shows that the replicas work
-        return absences
+        if self._primaries.peers and not any(self._primaries.writable.values()):
+            cause = "the loss of the quorum, after which an operator must bootstrap the cluster"
+            absences = [replace(absence, other_cause=cause) for absence in absences]
+        return [self._mention_discarded_file(absence) for absence in absences]
 
     async def wait_for_replicas(self, replicas: Sequence[str], wait: api.RecoveryWait) -> Sequence[Absence]:
         nodes = [node for node in replicas if node in self._options.nodes and node != self._returns.fenced]
         absences = await self._returns.wait_for_replicas(nodes, self.last_write, wait)
         await self._cluster.exits.report_inner_crashes()
-        return absences
+        return [self._mention_discarded_file(absence) for absence in absences]
 
     async def start(self, machine: api.Machine) -> None:
         self._returns.note_start(machine.name, primary_is_down=bool(self._find_stopped_primary()))
@@ -263,8 +268,13 @@ class ComposeSystem(api.DeployedSystem):
             await self._operator.restore_role(machine.name)
 
     async def form(self) -> None:
-        proxies = [proxy.name for name in self._options.proxies for proxy in self._cluster.resolve(name)]
-        self._cluster.report_exits([*self._options.nodes, *proxies, *await self.deployment.find_managers()])
+        proxies = {proxy.name for name in self._options.proxies for proxy in self._cluster.resolve(name)}
+        proxies.discard(
+            api.CLIENTS
+        )  # a service with this name is on the clients' side even if it is no proxy
+        self._cluster.report_exits(
+            [*self._options.nodes, *sorted(proxies), *await self.deployment.find_managers()]
+        )
         self._settled = await self.deployment.wait_until_settled()
         await api.together(
             until(f"the role of {node}", partial(self._ask, node)) for node in self._options.nodes
@@ -290,6 +300,7 @@ class ComposeSystem(api.DeployedSystem):
             if path := next((path for path in stored if not storage.is_lasting(node, Path(path))), None):
                 remarks[node] = f"recreated without {path}, which is in no named volume"
         self._recreated = True
+        self._discarded = {node: self._cluster.mask(remark) for node, remark in remarks.items()}
         await self.deployment.recreate(data_discarded=len(remarks) == len(self._options.nodes))
         return tuple(
             [
@@ -358,6 +369,12 @@ class ComposeSystem(api.DeployedSystem):
             await self._operator.close()
         if failure:
             raise failure
+
+    def _mention_discarded_file(self, absence: Absence) -> Absence:
+        if absence.node not in self._discarded:
+            return absence
+        remark = f"{absence.node} was {self._discarded[absence.node]}"
+        return replace(absence, reason="; ".join(filter(None, (remark, absence.reason))))
 
     def _find_stopped_primary(self) -> str | None:
         """Return the current primary if a fault keeps it down."""

@@ -236,6 +236,36 @@ def test_a_run_without_a_failover_does_not_meet_its_precondition(new_epoch, coun
     assert (result.met, result.applies) == expected
 
 
+@pytest.mark.parametrize(
+    ("role", "other_fault", "ending"),
+    [
+        (Role.REPLICA, "disk-loss", "taken effect; --failover-timeout sets the wait"),
+        (Role.REPLICA, "promote", "taken effect"),
+        (None, "disk-loss", "taken effect, and b did not answer"),
+    ],
+)
+def test_a_longer_wait_for_a_failover_is_suggested_only_if_it_could_help(role, other_fault, ending):
+    cut = Injection(
+        id=0, name="lost", fault="power-cut", targets=("a",), effects=(), from_ns=2, injected_ns=2
+    )
+    skipped = Injection(id=1, fault=other_fault, targets=(), effects=(), from_ns=3)
+    observed = Observed([cut, skipped], [], [StatusSample(at_ns=5, node="b", role=role)])
+    result = evaluate(Precondition(PreconditionKind.REPLACED, of="lost"), cut, observed, 9, during=True)
+    assert result.text.endswith(ending)
+
+
+@pytest.mark.parametrize(("pattern", "message"), [("(", "not a regular expression"), (".*", "an empty line")])
+def test_an_intended_exit_must_be_a_specific_regular_expression(pattern, message):
+    def parse(text):
+        return scenario_file.parse(
+            {"name": "x", "compose": {"files": "c.yaml", "intended_exits": [text]}}, "s"
+        )
+
+    assert assembly.system(parse("fenced")).intended_exits == ("fenced",)
+    with pytest.raises(UsageError, match=message):
+        parse(pattern)
+
+
 OFFERED = [name for name in FAULT_SCENARIOS if name not in ELECTIONS]
 
 

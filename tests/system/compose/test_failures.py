@@ -36,6 +36,13 @@ def service(script, **options):
     }
 
 
+def exiting_once(line, **options):
+    """Return a server whose second start ends with this line as soon as Acked has asked for its status."""
+    asked = "until redis-cli client list | grep -q cmd=info"
+    second_start = f"{REDIS} & {asked}; do sleep 0.1; done; redis-cli shutdown; echo '{line}'; exit 2"
+    return service(f"if ! mkdir first && mkdir second; then {second_start}; fi; exec {REDIS}", **options)
+
+
 def run_kill(services, *options, target="db", code, **compose):
     """Kill one container of a Redis deployment, whose primary is `db`."""
     Path("compose.yaml").write_text(json.dumps({"services": services}))
@@ -90,22 +97,21 @@ def test_a_crash_inside_a_container_fails_but_the_crash_of_an_application_does_n
         "if [ -e crash ]; then rm crash; redis-server --port 6380 --bind 127.0.0.1 & "
         "until redis-cli -p 6380 ping; do sleep 0.1; done; kill -SEGV $$!; wait; else touch crash; fi"
     )
-    application = service(
-        "redis-cli -h db blpop never 0; exit 139"
-    )
+    application = service("redis-cli -h db blpop never 0; exit 139")
     services = {"db": service(f"{crash_once}; exec {REDIS}"), "app": {**application, "restart": "always"}}
     output = run_kill(services, code=1, others=["app"])
-    assert "db crashed" in output and "app crashed" not in output and "the container on app" in output
+    assert "a child process of the container on db was killed by SIGSEGV" in output
+    state = json.loads(Path("runs/latest/course.json").read_text())
+    assert {ending["node"] for ending in state["unexpected_exits"]} == {"db"}
+    assert any("the container on app" in warning for warning in state["warnings"])
 
 
 def test_a_declared_exit_is_no_crash():
-    fence = "if [ -e fence ]; then rm fence; echo 'panic: fencing this node'; exit 2; fi; touch fence"
-    services = {"db": service(f"{fence}; exec {REDIS}", restart="always")}
+    services = {"db": exiting_once("panic: fencing this node", restart="always")}
     run_kill(services, "--intended-exit=fencing this node", code=0)
     assert "panic: fencing this node" in Path("runs/latest/logs/db/container.log").read_text()
 
 
 def test_a_container_without_a_restart_policy_is_started_again():
-    fail_once = "if [ -e fail ]; then rm fail; echo 'FATAL: not yet'; exit 1; fi; touch fail"
-    output = run_kill({"db": service(f"{fail_once}; exec {REDIS}")}, code=0)
+    output = run_kill({"db": exiting_once("FATAL: not yet")}, code=0)
     assert "db returned only after Acked had started it again" in output

@@ -218,6 +218,13 @@ def test_a_large_bind_mount_is_refused(tmp_path):
         relocate(tmp_path, a=[bind(tmp_path / "dump.sql")])
 
 
+def test_a_path_in_a_container_is_located_on_the_host(tmp_path):
+    mounts = [{"type": "volume", "source": "data", "target": "/db"}, {"type": "tmpfs", "target": "/db/tmp"}]
+    relocated = storage.relocate(config(db={"volumes": mounts}), {"db": ()}, {}, tmp_path)
+    located = [relocated.locate("db", Path(path), Path("/layer")) for path in ("/db/a", "/db/tmp/a", "/wal")]
+    assert located == [tmp_path / "volume-0/a", None, Path("/layer/wal")]
+
+
 @pytest.fixture
 def source_tree(tmp_path):
     """A project directory whose dependencies exceed the limit of a copy."""

@@ -100,7 +100,8 @@ class ExitWatch:
             joined.cancel()
         for task in self._tasks:
             if task.done():
-                reason = task.exception() or "`docker events` has ended"
+                error = None if task.cancelled() else task.exception()
+                reason = error or "`docker events` has ended"
                 raise HarnessError(f"Acked could not observe the exits of the containers: {reason}")
 
     async def report_inner_crashes(self) -> None:
@@ -134,9 +135,17 @@ class ExitWatch:
             env=self._engine.environment,
         )
         assert events.stdout, "the output is a pipe"
+        try:
+            await self._queue_endings(events.stdout)
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                events.kill()
+            await events.wait()
+
+    async def _queue_endings(self, stream: asyncio.StreamReader) -> None:
         by_engine_name = {container.service.container: container for container in self._containers.values()}
         since_start = defaultdict[str, set[str]](set)
-        async for line in events.stdout:
+        async for line in stream:
             event = json.loads(line)
             attributes = event["Actor"]["Attributes"]
             container = by_engine_name.get(attributes.get("name"))

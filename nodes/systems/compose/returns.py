@@ -59,7 +59,7 @@ _REFUSED = re.compile(
     rf"{LOGIN_REFUSED.pattern}|FATAL: |Unknown database|Too many connections|is blocked|not allowed"
 )
 """Matches the errors with which a working server refuses a connection."""
-_VARIABLE_WORDS = re.compile(r"\w*\d\w*")
+_VARIABLE_WORDS = re.compile(r"\b\w*\d\w*")
 
 
 class Write(NamedTuple):
@@ -352,7 +352,7 @@ class ReturnWatch:
         return Lapse(absence, final=not explained or absence.waited_s >= 2 * limit_s)
 
     def _attribute_to_peers(self, absences: Mapping[str, Absence], wait: RecoveryWait) -> dict[str, Absence]:
-        """Return the absences without blaming a server that may only be waiting for its peers."""
+        """Return the absences except for silent servers that may be waiting for one that has exited."""
         if exited := self._select_exited(absences):
             for name in sorted(absences.keys() - exited.keys()):
                 wait.warn(f"{name} did not answer while {', '.join(exited)} was down.")

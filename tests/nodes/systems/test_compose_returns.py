@@ -1,4 +1,4 @@
-"""When Acked gives up on a deployment's server, and whom it blames. The containers and the clock are stand-ins."""
+"""When Acked gives up on a deployment's server, and what it reports. The containers and the clock are stand-ins."""
 
 import asyncio
 from collections import defaultdict
@@ -140,7 +140,7 @@ def test_a_silent_node_that_repeats_one_error_is_absent(world, first_start_s, wa
 
 
 @pytest.mark.parametrize("circumstance", ["log", "disk", "CPU", "peer", "login"])
-def test_a_silent_node_is_not_blamed_if_something_may_explain_it(world, circumstance, monkeypatch):
+def test_a_silent_node_is_no_violation_if_something_may_explain_it(world, circumstance, monkeypatch):
     world.servers["b"].describe.side_effect = OSError(
         "Access denied" if circumstance == "login" else "refused"
     )
@@ -192,7 +192,7 @@ def test_a_container_that_may_have_exited_by_design_is_not_started(world, status
     [(True, True, True), (True, False, False), (False, True, False)],
 )
 def test_a_replica_must_not_delete_its_data_while_the_primary_is_down(
-    world, tmp_path, monkeypatch, primary_is_down, deletes, is_absent
+    world, tmp_path, monkeypatch, *, primary_is_down, deletes, is_absent
 ):
     (tmp_path / "ibdata1").touch()
     monkeypatch.setattr(returns, "working_directory", lambda pid: tmp_path)

@@ -134,13 +134,16 @@ class ReturnWatch:
         for node in self._options.nodes:
             pids = await self._deployment.servers(node)
             directory = working_directory(pids[0]) if pids else None
-            if directory and (path := self._cluster.host_path(node, directory)):
+            path = self._cluster.host_path(node, directory) if directory else None
+            if path:
                 self._data_directories[node] = path
 
-    def note_start(self, node: str, *, primary_is_down: bool) -> None:
-        """Record that Acked is about to start a node."""
+    def note_start(self, node: str, stopped_primary: str | None) -> None:
+        """Record that Acked is about to start a node. `stopped_primary` is the primary, if that is down."""
         self._started_alone_s.pop(node, None)
-        if primary_is_down and self._has_data(node):
+        if node == stopped_primary:
+            self._started_alone_s.clear()
+        elif stopped_primary and self._has_data(node):
             self._started_alone_s[node] = time.monotonic()
 
     async def find_erased_replicas(self, primary: str) -> Sequence[Absence]:
@@ -150,9 +153,10 @@ class ReturnWatch:
             if node in (primary, self.fenced):
                 continue
             waited_s = time.monotonic() - self._started_alone_s.get(node, time.monotonic())
-            if waited_s < STABLE_S or self._has_data(node) or self._cluster.machines[node].erased:
+            is_faulty = self._cluster.containers[node].held_down or self._cluster.machines[node].erased
+            if waited_s < STABLE_S or is_faulty:
                 return ()
-            if await self._deployment.identity(node):
+            if self._has_data(node) or await self._deployment.identity(node):
                 return ()
             reason = f"it deleted its data when it started, and cannot replace {primary}"
             if error := find_last_error(await self._cluster.exits.recent_lines(node)):
@@ -432,8 +436,8 @@ class ReturnWatch:
                 not path.name.startswith((".", "lost+found"))
                 for path in self._data_directories[node].iterdir()
             )
-        except FileNotFoundError:
-            return False
+        except OSError as error:
+            return not isinstance(error, FileNotFoundError)
 
     def _waited_s(self) -> float:
         return time.monotonic() - self._began_s

@@ -262,7 +262,7 @@ class ComposeSystem(api.DeployedSystem):
         return [self._mention_discarded_file(absence) for absence in absences]
 
     async def start(self, machine: api.Machine) -> None:
-        self._returns.note_start(machine.name, primary_is_down=bool(self._find_stopped_primary()))
+        self._returns.note_start(machine.name, self._find_stopped_primary())
         await self._cluster.machines[machine.name].boot()
         if self._operator:
             await self._operator.restore_role(machine.name)

@@ -34,7 +34,9 @@ class World:
         monkeypatch.setattr(returns, "transferred_bytes", lambda pid: 0)
         self.servers = {node: mock.AsyncMock(**{"peek.return_value.value": [[]]}) for node in "ab"}
         self.cluster = mock.AsyncMock(
-            containers={node: mock.AsyncMock(**{"processes.return_value": [1]}) for node in "ab"},
+            containers={
+                node: mock.AsyncMock(held_down=False, **{"processes.return_value": [1]}) for node in "ab"
+            },
             machines={node: SimpleNamespace(erased=False) for node in "ab"},
         )
         self.cluster.exits.configure_mock(
@@ -199,7 +201,7 @@ def test_a_replica_must_not_delete_its_data_while_the_primary_is_down(
     world.cluster.host_path = lambda node, path: path
     world.deployment.identity.return_value = None
     asyncio.run(world.watch.locate_data())
-    world.watch.note_start("b", primary_is_down=primary_is_down)
+    world.watch.note_start("b", "a" if primary_is_down else None)
     if deletes:
         (tmp_path / "ibdata1").unlink()
     world.now_s += 60

@@ -211,7 +211,7 @@ async def _recover_primary(run: RunContext, session: Session) -> None:
         absent = await deployments.wait_for_servers(run)
         present = tuple(node for node in run.nodes if node not in absent)
         if not absent:  # the manager can choose a primary only once the servers are back
-            end = loop.time() + run.scenario.recovery_s
+            end = max(end, loop.time() + run.scenario.recovery_s / 2)
     while True:
         statuses = await ask(run.system, run.nodes)
         primaries = [node for node, status in statuses.items() if status.role is Role.PRIMARY]

@@ -40,6 +40,8 @@ class ContainerMachine(ExternalMachine, FuseFaults):
         self._shared_data = ""
         self.erased = False
         """Whether a fault has erased the disk."""
+        self.had_disk_error = False
+        """Whether a fault has made the disk fail or fill up, or has made its flushes ineffective."""
 
     async def install(self, containers: Sequence[Container], engine: Engine, disk: Ext4Disk) -> None:
         """Format and mount the disk. The first of the `containers` owns the network namespace."""
@@ -138,6 +140,8 @@ class ContainerMachine(ExternalMachine, FuseFaults):
 
     async def break_disk(self, key: str, fault: DiskFault, *, amount: int = 0) -> None:
         self._require_own_data()
+        if fault not in (DiskFault.SLOW, DiskFault.VOLATILE):
+            self.had_disk_error = True
         if fault is not DiskFault.VOLATILE and (pids := await self.alive()) and pids[0] != self._watched_pid:
             # The disk counts flushes as they begin and end, so none may be in progress when the count starts.
             was_paused, self._watched_pid = self._paused, pids[0]

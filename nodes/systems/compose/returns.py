@@ -8,6 +8,7 @@ A wait ends early only if waiting cannot help, as with a server that panics at e
 server makes progress. Some nodes are *exempt*, and cause only a warning:
 
 - A node whose disk was erased, unless `rejoin` is declared. The deployment may have no way to rebuild it.
+- A node that stays down after an error of its disk, unless `rejoin` is declared.
 - The replicas after a failover by Acked's operator, because their containers still refer to the old primary.
 
 For example, a recreated MySQL replica has a new host name, so it cannot find its relay log. It answers after 5 s,
@@ -236,7 +237,7 @@ class ReturnWatch:
         return {
             name: absence
             for name, absence in absences.items()
-            if absence.kind is AbsenceKind.EXITED and not self._is_exempt(name)
+            if absence.kind is AbsenceKind.EXITED and not self._find_exemption(name, absence)
         }
 
     async def _observe_server(self, name: str, wait: RecoveryWait) -> Lapse | None:
@@ -308,7 +309,7 @@ class ReturnWatch:
         await self._sample_transfers(node)
         reason = self._cluster.exits.quote(find_last_error(lines) or error)
         absence = Absence(node=node, kind=AbsenceKind.SILENT, waited_s=self._waited_s(), reason=reason)
-        if self._is_exempt(node):
+        if self._find_exemption(node, absence):
             return Lapse(absence, final=absence.waited_s >= wait.recovery_s)
         if _REFUSED.search(error) and not STARTING.search(error):
             cause = f"that it runs, but refuses Acked's connections: {self._cluster.exits.quote(error)}"
@@ -332,7 +333,7 @@ class ReturnWatch:
             waited_s=self._waited_s(),
             reason=await self._explain_link(node, link),
         )
-        if self._is_exempt(node):
+        if self._find_exemption(node, absence):
             return Lapse(absence, final=absence.waited_s >= STABLE_S)
         stopped_s = now_s - self._trying_s.get(node, self._began_s)
         if stopped_s >= STABLE_S and (absence.waited_s >= wait.recovery_s or await self._is_unattended()):
@@ -357,6 +358,9 @@ class ReturnWatch:
 
     def _attribute_to_peers(self, absences: Mapping[str, Absence], wait: RecoveryWait) -> dict[str, Absence]:
         """Return the absences except for silent servers that may be waiting for one that has exited."""
+        if exempt := [name for name, absence in absences.items() if self._find_exemption(name, absence)]:
+            cause = f"that {', '.join(exempt)} did not return"
+            return {name: replace(absence, other_cause=cause) for name, absence in absences.items()}
         if exited := self._select_exited(absences):
             for name in sorted(absences.keys() - exited.keys()):
                 wait.warn(f"{name} did not answer while {', '.join(exited)} was down.")
@@ -369,9 +373,8 @@ class ReturnWatch:
     def _drop_exempt(self, absences: Mapping[str, Absence], wait: RecoveryWait) -> list[Absence]:
         required = []
         for name, absence in absences.items():
-            if self._is_exempt(name):
+            if event := self._find_exemption(name, absence):
                 self._given_up.add(name)
-                event = "Acked's failover" if self.fenced else "the loss of its disk"
                 wait.warn(
                     f"{name} did not rejoin after {event}: {absence.reason or 'its container has exited'}"
                 )
@@ -379,11 +382,17 @@ class ReturnWatch:
                 required.append(absence)
         return required
 
-    def _is_exempt(self, name: str) -> bool:
-        if self.fenced:
-            return name in self._options.nodes
-        machine = self._cluster.machines.get(self._cluster.exits.servers[name])
-        return bool(machine and machine.erased) and not self._options.rejoin
+    def _find_exemption(self, name: str, absence: Absence) -> str:
+        """Return the event after which a server need not return, or "" if it must."""
+        if self.fenced and name in self._options.nodes:
+            return "Acked's failover"
+        machine = self._cluster.machines.get(absence.node)
+        if machine is None or (self._options.rejoin and name in self._options.nodes):
+            return ""
+        if machine.erased:
+            return "the loss of its disk"
+        may_stay_down = machine.had_disk_error and absence.kind is not AbsenceKind.NOT_REPLICATING
+        return "a fault of its disk" if may_stay_down else ""
 
     async def _has_write(self, node: str, write: Write) -> bool:
         keys = [write.key, *self._keys]

@@ -37,7 +37,7 @@ class World:
             containers={
                 node: mock.AsyncMock(held_down=False, **{"processes.return_value": [1]}) for node in "ab"
             },
-            machines={node: SimpleNamespace(erased=False) for node in "ab"},
+            machines={node: SimpleNamespace(erased=False, had_disk_error=False) for node in "ab"},
         )
         self.cluster.exits.configure_mock(
             servers={"a": "a", "b": "b"},
@@ -172,6 +172,16 @@ def test_a_node_that_may_wait_for_an_exited_one_is_a_warning(world):
     world.servers["b"].describe.side_effect = TimeoutError
     assert [absence.node for absence in world.absent_servers()] == ["a"]
     assert world.warnings == ["b did not answer while a was down."]
+
+
+def test_a_server_may_stay_down_after_an_error_of_its_disk_and_its_peer_may_wait_for_it(world):
+    world.cluster.machines["a"].had_disk_error = True
+    world.on_tick = lambda second: world.exit("a", "restarting")
+    world.on_tick(0)
+    world.servers["b"].describe.side_effect = TimeoutError
+    (absence,) = world.absent_servers()
+    assert (absence.node, absence.other_cause) == ("b", "that a did not return")
+    assert "a did not rejoin after a fault of its disk" in world.warnings[0]
 
 
 def test_a_long_pause_before_dockers_next_restart_is_no_violation(world):

@@ -3,17 +3,17 @@
 # The relay log is named after the container's ID, so a recreated replica cannot find it.
 x-mariadb: &mariadb
   image: acked-example
-  entrypoint: [sh, /start.sh, --datadir=/var/lib/mysql, --user=mysql, --skip-name-resolve, --innodb-log-file-size=16M]
+  entrypoint: sh /start.sh
   environment: {ADMIN_PASSWORD: secret}
 
 services:
   source:
     <<: *mariadb
     command: --server-id=1 --log-bin=source
-    volumes: ["source:/var/lib/mysql", "../mariadb-pair/start.sh:/start.sh:ro"]
+    volumes: ["source:/var/lib/mysql", "../mariadb-pair/start.sh:/start.sh:ro", "./my.cnf:/etc/mysql/conf.d/my.cnf"]
   replica:
     <<: *mariadb
     command: --server-id=2
-    volumes: ["replica:/var/lib/mysql", "../mariadb-pair/start.sh:/start.sh:ro"]
+    volumes: ["replica:/var/lib/mysql", "../mariadb-pair/start.sh:/start.sh:ro", "./my.cnf:/etc/mysql/conf.d/my.cnf"]
 
 volumes: {source: {}, replica: {}}

@@ -20,7 +20,7 @@ import asyncio
 import contextlib
 import re
 import time
-from collections import defaultdict
+from collections import defaultdict, deque
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
@@ -49,6 +49,9 @@ STABLE_S = 10.0
 _POLL_S = 1.0
 _RESTART_S = 3.0
 """The pause before Acked starts a container that has no restart policy."""
+
+_LINK_SAMPLES = 9
+"""The majority of this many polls decides, because a failing connection may work for a moment at each attempt."""
 
 _BUSY_BYTES = 1 << 16
 """A process makes progress if it reads and writes this much between two polls."""
@@ -124,6 +127,10 @@ class ReturnWatch:
         """When each replica was started, if it had its data and the primary was down."""
         self._began_s = 0.0
         self._progress: dict[str, Progress] = {}
+        self._present_s: dict[str, float] = {}
+        """The last time in the current wait at which nothing was wrong with each server."""
+        self._links = defaultdict[str, deque[bool]](lambda: deque(maxlen=_LINK_SAMPLES))
+        """Whether each replica reported a working connection in the last polls."""
         self._trying_s: dict[str, float] = {}
         """The last time at which each replica had not stopped trying to replicate."""
         self._restarted: set[str] = set()
@@ -220,16 +227,20 @@ class ReturnWatch:
         self._began_s = time.monotonic()
         self._progress = defaultdict(lambda: Progress(self._began_s))
         self._trying_s = {}
+        self._present_s = {}
+        self._links.clear()
         while True:
             observed = zip(names, await together(map(observe, names)), strict=True)
             lapses = {name: lapse for name, lapse in observed if lapse}
+            self._present_s |= dict.fromkeys(set(names) - lapses.keys(), time.monotonic())
             if self._is_decided(lapses, wait):
                 return {name: lapse.absence for name, lapse in lapses.items()}
             await asyncio.sleep(_POLL_S)
 
     def _is_decided(self, lapses: Mapping[str, Lapse], wait: RecoveryWait) -> bool:
         exited = self._select_exited({name: lapse.absence for name, lapse in lapses.items()})
-        if exited and self._waited_s() >= wait.recovery_s:  # the silent servers may be waiting for these
+        if any(absence.waited_s >= wait.recovery_s for absence in exited.values()):
+            # The silent servers may be waiting for these, so their own limits do not matter.
             return all(lapses[name].final for name in exited)
         return all(lapse.final for lapse in lapses.values())
 
@@ -248,9 +259,8 @@ class ReturnWatch:
         just_exited = bool(exits) and time.monotonic() - exits[-1].at_ns / 1e9 < STABLE_S
         if not running:
             return await self._observe_exited(name, wait)
-        if (
-            name not in self._options.nodes
-        ):  # Acked cannot query a manager or a proxy, so it must keep running
+        # Acked cannot query a manager or a proxy, so only its uptime shows that it works.
+        if name not in self._options.nodes:
             return await self._observe_exited(name, wait) if just_exited else None
         try:
             async with closing(self._deployment.connect_directly(name)) as connection:
@@ -266,16 +276,14 @@ class ReturnWatch:
         container = self._cluster.containers[name]
         state = await container.state()
         exits = watch.exits[name]
-        absence = Absence(node=watch.servers[name], kind=AbsenceKind.EXITED, waited_s=self._waited_s())
+        absence = Absence(node=watch.servers[name], kind=AbsenceKind.EXITED, waited_s=self._waited_s(name))
         if state == "created":
             cause = "that Compose did not start it, because a container that it depends on had failed"
             return Lapse(replace(absence, kind=AbsenceKind.SILENT, other_cause=cause), final=True)
         if state == "finished" or state.startswith("exited"):
             # Starting a server that has fenced itself could cause a split brain.
             if not (exits and self._has_failed(exits[-1])):
-                cause = (
-                    "an exit by design. If an operator would start the container, declare that with --rejoin"
-                )
+                cause = "an exit by design. If an operator would start the node, give that step as --rejoin"
                 return Lapse(replace(absence, other_cause=cause), final=absence.waited_s >= STABLE_S)
             if time.monotonic() - exits[-1].at_ns / 1e9 >= _RESTART_S:
                 self._restarted.add(name)
@@ -308,7 +316,7 @@ class ReturnWatch:
         self._progress[node].take_lines(lines, time.monotonic())
         await self._sample_transfers(node)
         reason = self._cluster.exits.quote(find_last_error(lines) or error)
-        absence = Absence(node=node, kind=AbsenceKind.SILENT, waited_s=self._waited_s(), reason=reason)
+        absence = Absence(node=node, kind=AbsenceKind.SILENT, waited_s=self._waited_s(node), reason=reason)
         if self._find_exemption(node, absence):
             return Lapse(absence, final=absence.waited_s >= wait.recovery_s)
         if _REFUSED.search(error) and not STARTING.search(error):
@@ -326,11 +334,12 @@ class ReturnWatch:
         now_s = time.monotonic()
         if not (link and link.stopped):
             self._trying_s[node] = now_s
+        self._links[node].append(bool(link and link.working))
         await self._sample_transfers(node)
         absence = Absence(
             node=node,
             kind=AbsenceKind.NOT_REPLICATING,
-            waited_s=self._waited_s(),
+            waited_s=self._waited_s(node),
             reason=await self._explain_link(node, link),
         )
         if self._find_exemption(node, absence):
@@ -338,10 +347,9 @@ class ReturnWatch:
         stopped_s = now_s - self._trying_s.get(node, self._began_s)
         if stopped_s >= STABLE_S and (absence.waited_s >= wait.recovery_s or await self._is_unattended()):
             return Lapse(absence, final=True)
-        lapse = self._apply_limit(
-            absence, max(wait.recovery_s, self._deployment.url.database.reconnect_s), wait
-        )
-        if link and link.working:
+        limit_s = max(wait.recovery_s, self._deployment.url.database.reconnect_s)
+        lapse = self._apply_limit(absence, limit_s, wait)
+        if self._links[node].count(True) > _LINK_SAMPLES / 2:
             cause = "a slow or delayed replica, because it reports a working connection"
             return lapse._replace(absence=replace(lapse.absence, other_cause=cause))
         return lapse
@@ -395,12 +403,14 @@ class ReturnWatch:
         return "a fault of its disk" if may_stay_down else ""
 
     async def _has_write(self, node: str, write: Write) -> bool:
-        keys = [write.key, *self._keys]
+        """Return whether a node shows the write. If it does not, record how many writes it has."""
         with contextlib.suppress(*ERRORS):
             async with closing(self._deployment.connect_directly(node)) as connection:
-                lists = (await asyncio.wait_for(connection.peek(keys), 5 * ANSWER_S)).value
-            self._progress[node].take_writes(sum(map(len, lists)), time.monotonic())
-            return write.element in lists[0]
+                reply = await asyncio.wait_for(connection.peek([write.key]), 5 * ANSWER_S)
+                if write.element in reply.value[0]:
+                    return True
+                reply = await asyncio.wait_for(connection.peek(list(self._keys)), 5 * ANSWER_S)
+            self._progress[node].take_writes(sum(map(len, reply.value)), time.monotonic())
         return False
 
     async def _ask_link(self, node: str) -> Link | None:
@@ -448,8 +458,8 @@ class ReturnWatch:
         except OSError as error:
             return not isinstance(error, FileNotFoundError)
 
-    def _waited_s(self) -> float:
-        return time.monotonic() - self._began_s
+    def _waited_s(self, name: str) -> float:
+        return time.monotonic() - self._present_s.get(name, self._began_s)
 
 
 def find_replication_error(lines: Sequence[str]) -> list[str]:

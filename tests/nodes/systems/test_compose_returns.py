@@ -184,6 +184,19 @@ def test_a_server_may_stay_down_after_an_error_of_its_disk_and_its_peer_may_wait
     assert "a did not rejoin after a fault of its disk" in world.warnings[0]
 
 
+def test_a_node_that_falls_silent_late_gets_the_whole_wait(world):
+    def fall_silent(waited_s):
+        if waited_s == RECOVERY_S:
+            world.servers["a"].describe.side_effect = TimeoutError
+        elif waited_s == RECOVERY_S + 1:
+            world.servers["a"].describe.side_effect = None
+
+    world.servers["b"].describe.side_effect = TimeoutError
+    world.on_tick = fall_silent
+    (absence,) = world.absent_servers()
+    assert (absence.node, absence.other_cause) == ("b", "")
+
+
 def test_a_long_pause_before_dockers_next_restart_is_no_violation(world):
     for _ in range(10):
         world.exit("b", "restarting")

@@ -38,6 +38,7 @@ OTHER_WORDS = {
     "nodes/backends/local/fuse_image.py": "what a disk does",
     "nodes/agent/injectors/mapped_disk.py": "what a disk does",
     "nodes/backends/compose/backend.py": "a command of Compose",
+    "nodes/backends/compose/exits.py": "an event of Docker",
     "nodes/backends/compose/machine.py": "a command of Docker",
     "nodes/protocol_sim/": "an action of the protocol simulator, which does not use the fault classes",
     "nodes/reference/commands.py": "a command of the store",

@@ -148,6 +148,7 @@ from harness.api.planning import (
 )
 from harness.api.protocol import ProtocolOutcome, ProtocolSearch, ProtocolSimulator, ProtocolViolation
 from harness.api.replica_group import Demotable, ReplicaGroup, ReplicatedServer
+from harness.api.server_failures import Absence, AbsenceKind
 from harness.api.system import (
     Client,
     ConfigurableSystem,

@@ -27,15 +27,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from harness.api import Compose, NodeError, RecoveryWait, UnexpectedExit, together
-from harness.api.server_failures import (
-    EXITS,
-    START_FACTOR,
-    TIMED_OUT,
-    Absence,
-    AbsenceKind,
-    was_stopped_by_signal,
-)
+from harness.api import Absence, AbsenceKind, Compose, NodeError, RecoveryWait, UnexpectedExit, together
+from harness.api.server_failures import EXITS, START_FACTOR, TIMED_OUT, was_stopped_by_signal
 from harness.api.servers import ANSWER_S
 from nodes.backends.compose.backend import ComposeCluster
 from nodes.backends.compose.container import program_of, transferred_bytes, working_directory

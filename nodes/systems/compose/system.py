@@ -22,7 +22,6 @@ from typing import Any
 from msgspec.structs import replace
 
 from harness import api
-from harness.api.server_failures import Absence
 from harness.api.servers import asking, until
 from nodes.backends.compose.backend import ComposeCluster
 from nodes.backends.compose.container import data_paths
@@ -242,11 +241,11 @@ class ComposeSystem(api.DeployedSystem):
                     return True
         return False
 
-    async def find_erased_replicas(self) -> Sequence[Absence]:
+    async def find_erased_replicas(self) -> Sequence[api.Absence]:
         primary = self._find_stopped_primary()
         return await self._returns.find_erased_replicas(primary) if primary else ()
 
-    async def wait_for_servers(self, wait: api.RecoveryWait) -> Sequence[Absence]:
+    async def wait_for_servers(self, wait: api.RecoveryWait) -> Sequence[api.Absence]:
         absences = await self._returns.wait_for_servers(wait)
         await self._cluster.exits.report_inner_crashes()
         self.last_write = None  # only a later write shows that the replicas work
@@ -255,7 +254,9 @@ class ComposeSystem(api.DeployedSystem):
             absences = [replace(absence, other_cause=cause) for absence in absences]
         return [self._mention_discarded_file(absence) for absence in absences]
 
-    async def wait_for_replicas(self, replicas: Sequence[str], wait: api.RecoveryWait) -> Sequence[Absence]:
+    async def wait_for_replicas(
+        self, replicas: Sequence[str], wait: api.RecoveryWait
+    ) -> Sequence[api.Absence]:
         nodes = [node for node in replicas if node in self._options.nodes and node != self._returns.fenced]
         absences = await self._returns.wait_for_replicas(nodes, self.last_write, wait)
         await self._cluster.exits.report_inner_crashes()
@@ -370,7 +371,7 @@ class ComposeSystem(api.DeployedSystem):
         if failure:
             raise failure
 
-    def _mention_discarded_file(self, absence: Absence) -> Absence:
+    def _mention_discarded_file(self, absence: api.Absence) -> api.Absence:
         if absence.node not in self._discarded:
             return absence
         remark = f"{absence.node} was {self._discarded[absence.node]}"

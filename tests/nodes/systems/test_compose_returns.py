@@ -1,4 +1,4 @@
-"""When Acked gives up on a deployment's server, and what it reports. The containers and the clock are stand-ins."""
+"""When Acked gives up on a deployment's server, and what it reports. Containers and time are stand-ins."""
 
 import asyncio
 from collections import defaultdict

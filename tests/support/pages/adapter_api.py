@@ -32,7 +32,9 @@ SPECIAL = {
     "settings that need no `--trust`": "HARMLESS",
     "transactions": "COUNTER IsolationLevel",
     "`--config`": "ConfigurableSystem Configuration ConfigLine Deployment Risk Copy Fix Procedure",
-    "`--compose`": "DeployedSystem RecoveryWait Compose CLIENTS",
+    "`--compose`": "DeployedSystem Compose CLIENTS RecoveryWait Absence AbsenceKind UnexpectedExit "
+    "server_failures.EXITS server_failures.START_FACTOR server_failures.TIMED_OUT "
+    "server_failures.was_stopped_by_signal",
     "`choose_checkers`": "Guarantee",
     "`operations`": "Evidence",
     "`report`": "NodeEvent Started Stored Applied Truncated Elected SteppedDown Waiting Degraded Restored Damaged",

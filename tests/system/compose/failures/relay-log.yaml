@@ -1,9 +1,9 @@
 # mariadb://admin:secret@source/app, with --setup "sh replicate.sh"
 #
-# The relay log is named after the container's ID, so a recreated replica cannot find it.
+# The relay log is named after the container's ID, as MySQL names it by default, so a recreated replica cannot find it.
 x-mariadb: &mariadb
   image: acked-example
-  entrypoint: sh /start.sh
+  entrypoint: [sh, -c, 'exec sh /start.sh --relay-log="$$(uname -n)-relay-bin" "$$@"', sh]
   environment: {ADMIN_PASSWORD: secret}
 
 services:

@@ -203,7 +203,7 @@ class ComposeCluster(AddressSwitch):
         hosts = {member.name: name for name, own in self.machines.items() for member in own.containers}
         self.exits = ExitWatch(
             self._inputs.engine,
-            self.containers,
+            {name: self.containers[name] for name in (*hosts, *servers)},  # the others run once and exit
             {name: hosts.get(name, name) for name in servers},
             intended=self._inputs.deployment.intended_exits,
             mask=self.mask,

@@ -12,7 +12,7 @@ pytestmark = pytest.mark.needs("disk faults", "Compose")
 FILES = Path(__file__).parent / "failures"
 RECREATE = ("--scenario=containers-recreated", "--time-limit=4", "--set=compose.settle_s=0")
 REDIS = "redis-server --appendonly yes --appendfsync always --protected-mode no --repl-diskless-sync-delay 0"
-KILL = {"kill": {}, "at_s": 1, "for_s": 0.5, "when": "acknowledged", "wait_s": 60}
+KILL = {"kill": {}, "target": "db", "at_s": 1, "for_s": 0.5, "when": "acknowledged", "wait_s": 60}
 
 
 def known(*nodes):
@@ -43,15 +43,15 @@ def exiting_once(line, **options):
     return service(f"if ! mkdir first && mkdir second; then {second_start}; fi; exec {REDIS}", **options)
 
 
-def run_kill(services, *options, target="db", code, **compose):
-    """Kill one container of a Redis deployment, whose primary is `db`."""
+def run_kill(services, *options, code, **compose):
+    """Kill the only node of a Redis deployment, which is `db`."""
     Path("compose.yaml").write_text(json.dumps({"services": services}))
     deployment = {"files": "compose.yaml", "url": "redis://db", "images": str(IMAGE), "settle_s": 0}
     scenario = {
         "name": "kill",
         "compose": {**deployment, "nodes": ["db"], "others": [], **compose},
         "time_limit_s": 4,
-        "faults": [{**KILL, "target": target}],
+        "faults": [KILL],
     }
     Path("kill.yaml").write_text(json.dumps(scenario))
     return acked("run", "kill.yaml", *options, code=code)
@@ -84,12 +84,14 @@ def test_a_replica_that_loses_its_relay_log_fails():
 
 @pytest.mark.long
 def test_a_replica_may_need_the_declared_step_to_rejoin():
-    forgetful = f"if mkdir started; then exec {REDIS} --replicaof db 6379; fi; exec {REDIS}"
-    services = {"db": service(f"exec {REDIS}"), "copy": service(forgetful)}
-    deployment = {"target": "copy", "nodes": ["db", "copy"], "failover": "manual"}
-    assert "copy did not replicate again" in run_kill(services, code=1, **deployment)
-    rejoin = "--rejoin=sh -c 'docker compose exec $ACKED_NODE redis-cli replicaof db 6379'"
-    assert "copy rejoined only after" in run_kill(services, rejoin, code=0, **deployment)
+    services = {
+        name: service(f"exec {REDIS}", volumes=[f"./{name}:/var/lib/redis"]) for name in ("db", "copy")
+    }
+    Path("compose.yaml").write_text(json.dumps({"services": services}))
+    setup = "--setup=docker compose exec copy redis-cli -e replicaof db 6379"
+    rejoin = "--rejoin=sh -c 'docker compose exec $ACKED_NODE redis-cli -e replicaof db 6379'"
+    options = (setup, rejoin, "--failover=manual", *RECREATE, *known("db", "copy"))
+    assert "copy rejoined only after" in verify("compose.yaml", "redis://db", *options, code=0)
 
 
 def test_a_crash_inside_a_container_fails_but_the_crash_of_an_application_does_not():

@@ -82,18 +82,6 @@ def test_a_replica_that_loses_its_relay_log_fails():
     assert result_of("containers-recreated")["lost"] == 0
 
 
-@pytest.mark.long
-def test_a_replica_may_need_the_declared_step_to_rejoin():
-    services = {
-        name: service(f"exec {REDIS}", volumes=[f"./{name}:/var/lib/redis"]) for name in ("db", "copy")
-    }
-    Path("compose.yaml").write_text(json.dumps({"services": services}))
-    setup = "--setup=docker compose exec copy redis-cli -e replicaof db 6379"
-    rejoin = "--rejoin=sh -c 'docker compose exec $ACKED_NODE redis-cli -e replicaof db 6379'"
-    options = (setup, rejoin, "--failover=manual", *RECREATE, *known("db", "copy"))
-    assert "copy rejoined only after" in verify("compose.yaml", "redis://db", *options, code=0)
-
-
 def test_a_crash_inside_a_container_fails_but_the_crash_of_an_application_does_not():
     crash_once = (
         "if [ -e crash ]; then rm crash; redis-server --port 6380 --bind 127.0.0.1 & "

@@ -51,7 +51,8 @@ _ABOUT_CONFIGURATION = re.compile(r"config", re.IGNORECASE)
 _FAILURE = re.compile(r"\b(cannot|can't|could not|unable to|failed|denied|refused)\b", re.IGNORECASE)
 _CONSEQUENCE = re.compile(
     r"the database system is (starting up|shutting down|in recovery|not yet accepting)|terminating connection"
-    r"|^Crash dump is being written|^\s*\d+: |PatroniFatalException|^--- |^\*\*\* FATAL CONFIG"
+    r"|^Crash dump is being written|^\s*\d+: "
+    r"|PatroniFatalException|error happened above|^--- |^\*\*\* FATAL CONFIG"
 )
 """Lines that accompany an exit without giving its cause."""
 _MESSAGE_FOLLOWS = re.compile(r"panicked at .*:$|^terminate called after ")

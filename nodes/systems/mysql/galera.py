@@ -154,6 +154,12 @@ _LEFTOVERS = (_TRANSFER, "data/rsync_sst.pid", "data/wsrep_sst.pid")
 _OWN_SYNC = 'sync() { command sync --file-system "$HOME"; }\n'
 """Makes the state transfer script flush only its own disk. A plain `sync` would flush every node on the host."""
 
+_LOST_DONOR = (
+    r"WSREP: .*(Failed to handle state message|Will never receive state|SST failed|IST failed"
+    r"|State transfer request failed|Process completed with error: wsrep_sst_\w+ --role 'joiner')"
+)
+"""A joiner aborts by design if its state transfer fails, and its service unit starts it again."""
+
 _POLL_S = 0.2
 _RESTART_S = 5
 
@@ -319,6 +325,7 @@ class GaleraSystem(SqlSystem[GaleraServer]):
     """MariaDB Galera Cluster. Clients write to one node, as behind a proxy."""
 
     name = "galera"
+    intended_exits = (_LOST_DONOR,)
     modes = (api.Mode.SEMI_SYNC_MEMORY, api.Mode.ASYNC)
     read_config = GALERA.dialect.read
     refusal = REFUSAL

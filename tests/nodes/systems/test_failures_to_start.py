@@ -1,6 +1,7 @@
 """A server that cannot start says why, and so does a client that cannot connect."""
 
 import asyncio
+import re
 import socket
 from types import SimpleNamespace
 
@@ -11,6 +12,7 @@ from nodes.backends.exit_reasons import find_child_crash, find_crash, find_exit_
 from nodes.backends.process_output import open_log
 from nodes.systems.etcd import EtcdClient
 from nodes.systems.mysql.client import MySQLClient
+from nodes.systems.mysql.galera import GaleraSystem
 from nodes.systems.nats import NatsClient
 from nodes.systems.zookeeper import ZooKeeperClient
 
@@ -106,6 +108,23 @@ def test_a_crash_is_told_from_other_exits(line, status, crashed_by):
 )
 def test_a_supervisor_reports_the_crash_of_its_child(output, number):
     assert find_child_crash(output) == number
+
+
+@pytest.mark.parametrize(
+    ("error", "intended"),
+    [
+        ("WSREP: gcs_core.cpp:1085: Failed to handle state message: -131 (State not recoverable)", True),
+        ("WSREP: gcs_core.cpp:900: Corrupt write set", False),
+    ],
+)
+def test_galera_declares_only_the_abort_of_a_joiner_that_lost_its_donor(error, intended):
+    log = [
+        f"0 [ERROR] {error}",
+        "0 [ERROR] WSREP: gcs_core.cpp:1345: Unrecoverable error happened above. Aborting...",
+        "0 [Note] WSREP: /usr/sbin/mariadbd: Terminated.",
+    ]
+    assert find_exit_reason(log) == log[0]
+    assert any(re.search(pattern, log[0]) for pattern in GaleraSystem.intended_exits) is intended
 
 
 @pytest.mark.parametrize("size", [100, 1 << 20])

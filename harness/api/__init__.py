@@ -122,6 +122,7 @@ from harness.api.machine import (
     DetectsUnreachableMachines,
     HasSimulatedTime,
     Link,
+    LogTime,
     Machine,
     MissingCapability,
     OwnFiles,

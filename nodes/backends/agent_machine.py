@@ -146,6 +146,7 @@ class AgentMachine:
         return frozenset(await self.service.processes.alive())
 
     async def activity(self) -> Activity:
+        """Implement `ShowsActivity` with the output that has arrived, and with the agent's view of /proc."""
         lines = self.processes.recent_lines()
         return Activity(
             lines={without_timestamps(line) for line in lines},

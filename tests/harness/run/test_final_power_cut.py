@@ -59,7 +59,9 @@ def test_reads_from_before_the_power_cut_are_not_final(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     read, skip = final_reads.read, mock.AsyncMock()
-    monkeypatch.setattr(final_reads, "read", lambda run: skip() if run.state.final_cut_ns else read(run))
+    monkeypatch.setattr(
+        final_reads, "read", lambda run, again: skip() if run.state.final_cut_ns else read(run, again)
+    )
     assert simulate(tmp_path, Mode.QUORUM).verdict is Verdict.INCONCLUSIVE
 
 

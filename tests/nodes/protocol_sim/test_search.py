@@ -111,7 +111,8 @@ def test_a_forced_promotion_permits_losses_even_if_the_node_crashes_before_it_re
         Fault(at_ms=900, action=Action.FORCE, target="n2", for_ms=0),
         Fault(at_ms=900, action=Action.KILL, target="self", for_ms=1, trigger="before-report-elected"),
     )
-    assert [event["cause"] for event in run.cluster.events if "cause" in event] == ["bootstrap", "election"]
+    causes = [event["cause"] for event in run.cluster.events if "cause" in event]
+    assert causes == ["bootstrap", "election", "election"]
     assert run.violation is None
 
 

@@ -35,6 +35,7 @@ SPECIAL = {
     "`--compose`": "DeployedSystem Compose CLIENTS RecoveryWait Absence AbsenceKind UnexpectedExit "
     "server_failures.EXITS server_failures.START_FACTOR server_failures.TIMED_OUT "
     "server_failures.was_stopped_by_signal",
+    "`report_repair`": "OnRepair Repair",
     "`choose_checkers`": "Guarantee",
     "`operations`": "Evidence",
     "`report`": "NodeEvent Started Stored Applied Truncated Elected SteppedDown Waiting Degraded Restored Damaged",

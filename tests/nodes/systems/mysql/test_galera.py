@@ -52,8 +52,8 @@ def test_a_deadlock_leaves_the_outcome_of_a_commit_unknown(statement, in_transac
 def test_a_recovery_that_hangs_is_stopped(monkeypatch):
     monkeypatch.setattr("nodes.systems.mysql.galera.COMMAND_S", 0.01)
     recovery = Mock(wait=asyncio.Event().wait, stop=AsyncMock())
-    machine = Mock(run=AsyncMock(return_value=Mock(returncode=0)), start=AsyncMock(return_value=recovery))
-    server = Mock(machine=machine, _marker=Mock(returncode=None))
+    machine = Mock(start=AsyncMock(return_value=recovery))
+    server = Mock(machine=machine, _marker=Mock(returncode=None), _state_matches=AsyncMock(return_value=True))
     with pytest.raises(NodeError, match="recovery took more than"):
         asyncio.run(GaleraServer._recover(server, ["mariadbd"]))
     recovery.stop.assert_awaited_once()

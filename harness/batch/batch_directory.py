@@ -30,14 +30,13 @@ from harness.batch.records import Batch, BatchRecord, JournalEntry, ShrunkScenar
 from harness.errors import DamagedError, UsageError
 from harness.history import json_lines
 from harness.history.record import run_directory
-from harness.history.record.run_directory import PROGRESS_FILE
+from harness.history.record.run_directory import PROGRESS_FILE, SHORTEST
 from harness.scenario.scenario import Scenario
 from harness.text import escape_invisible, plural
 
 T = TypeVar("T", bound=Struct)
 
 JOURNAL = "journal.jsonl"
-SHORTEST = "shortest"
 FAILED_SCENARIOS = "failed"
 
 
@@ -181,6 +180,17 @@ def _records(directory: Path, pattern: str, kind: type[T], damaged: list[str]) -
 def _runs(directory: Path, damaged: list[str]) -> Iterator[JournalEntry]:
     try:
         for path in _regular(directory, JOURNAL):
-            yield from (run for _, run in json_lines.read(path, JournalEntry, on_damage=damaged.append))
+            for number, run in json_lines.read(path, JournalEntry, on_damage=damaged.append):
+                if _leads_outside(run.summary.directory):
+                    damaged.append(f"{path}:{number}: the run's directory is outside the batch")
+                    yield replace(run, summary=replace(run.summary, directory=None))
+                else:
+                    yield run
     except DamagedError as error:
         damaged.append(str(error))
+
+
+def _leads_outside(relative_path: str | None) -> bool:
+    if relative_path is None:
+        return False
+    return relative_path.startswith("/") or ".." in relative_path.split("/")

@@ -22,7 +22,7 @@ from harness import files
 from harness.batch import batch_directory
 from harness.batch.retention import KeptRun, Pruner
 from harness.errors import AckedError
-from harness.history.record.run_directory import TEST_CASES
+from harness.history.record.run_directory import SHORTEST, TEST_CASES
 from harness.nightly import directories, history_page
 from harness.nightly.history import NightlyHistory, history_of
 from harness.nightly.history_page import NightlyRunColumn
@@ -103,7 +103,7 @@ def _stamp(nightly_run: Path, plan: NightlyPlan) -> str:
 
     It ignores modification times, so restoring the directory from a backup does not invalidate the cache.
     """
-    shortest = nightly_run.glob(f"{batch_directory.SHORTEST}/*.json")
+    shortest = nightly_run.glob(f"{SHORTEST}/*.json")
     records = sorted((*nightly_run.glob(batch_directory.JOURNAL), *shortest))
     sizes = [(path.name, path.lstat().st_size) for path in records]
     state = nightly_run.name, batch_directory.record_in(nightly_run), sizes, plan.name, plan.known

@@ -28,6 +28,7 @@ from harness.cli.batch_options import BatchOptions
 from harness.cli.batches import SuiteDefaults
 from harness.cli.display import Display
 from harness.errors import DamagedError, KilledError, PluginError, UsageError
+from harness.history.record import run_directory
 from harness.history.record.batch_result import SCHEDULE_SUFFIX
 from harness.history.record.recording import Recording
 from harness.history.record.run_directory import SCENARIO_FILE
@@ -116,8 +117,11 @@ def command(
 
 
 def _source(path: Path, *, trust: bool) -> _Source:
-    if (path / SCENARIO_FILE).is_file():
-        return _Source(scenario_file.plain(steps.open_run(path, trust=trust).scenario), path)
+    # The name also decides, because another user can replace a run's directory with a scenario file.
+    if run_directory.is_name_of_run(path) or (path / SCENARIO_FILE).is_file():
+        run = steps.open_run(path, trust=trust)
+        run.refuse_code()  # `open_run` checks nothing if the scenario is missing at that moment
+        return _Source(scenario_file.plain(run.scenario), path)
     file = _scenario_path(path)
     return _Source(yaml_document.read_text(file), file)
 

@@ -60,12 +60,17 @@ PROGRESS_FILE = "progress.json"
 TEST_CASES = "test_cases"
 """The subdirectory of a batch's directory that contains one directory for each run."""
 
+SHORTEST = "shortest"
+"""The subdirectory of a batch's directory that contains the shrunk scenarios and a run of each."""
+
 MACHINES = "machines"
 """The subdirectory that holds the nodes' disks while a run on the local backend is in progress."""
 
 PACKAGES = ("click", "jinja2", "msgspec", "networkx", "numpy", "pyyaml", "rich", "uvloop")
 
 ELSEWHERE = "; choose another directory with --results"
+
+_DATED = re.compile(r"\d{8}T\d{6}Z")
 
 
 class RunInfo(Struct, frozen=True, kw_only=True):
@@ -152,6 +157,14 @@ def find(run: Path) -> Path:
         raise UsageError(f"{run}: there is no such run directory")
     refuse_special_files(directory)
     return directory
+
+
+def is_name_of_run(path: Path) -> bool:
+    """Return whether Acked gives such paths to the directories of runs. This does not look at the file system."""
+    if path.suffix in (".yaml", ".yml", ".json"):
+        return False
+    is_in_batch = path.absolute().parent.name in (TEST_CASES, SHORTEST)
+    return is_in_batch or path.name == LATEST or bool(_DATED.match(path.name))
 
 
 def refuse_special_files(directory: Path) -> None:

@@ -9,7 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from harness.batch import attempts
+from harness.batch import attempts, batch_directory
+from harness.cli import steps
+from harness.cli.commands import run as run_command
 from harness.errors import UsageError
 from harness.history.record.recording import Recording
 from nodes import reference
@@ -72,6 +74,33 @@ def test_a_recorded_run_executes_foreign_code_only_with_trust():
     assert Path("ran").exists()
 
 
+@pytest.mark.parametrize("name", ["latest", "20260131T101500Z-s-s0", "1/test_cases/s-1", "1/shortest/s-run"])
+def test_a_scenario_file_in_the_place_of_a_run_is_not_executed(name):
+    Path("plugin.py").write_text("open('ran', 'w').close()")
+    run = Path("runs", name)
+    run.parent.mkdir(parents=True)
+    run.write_text(f"{{name: s, mode: sync, backend: sim, system: '{Path('plugin.py').absolute()}:Mine'}}")
+    assert "not the directory of a run" in acked(f"run {run}", code=64)
+    assert not Path("ran").exists()
+
+
+def test_a_scenario_that_is_missing_for_a_moment_is_still_refused(monkeypatch):
+    acked("run s.yaml --directory shared", code=0)
+    scenario = Path("shared/scenario.json")
+    edit(scenario, settings={"code": "shared"})
+    open_run = steps.open_run
+
+    def open_without_scenario(path, *, trust):
+        hidden = scenario.rename("hidden")
+        recording = open_run(path, trust=trust)
+        hidden.rename(scenario)
+        return recording
+
+    monkeypatch.setattr(steps, "open_run", open_without_scenario)
+    with pytest.raises(UsageError, match="--trust"):
+        run_command._source(Path("shared"), trust=False)
+
+
 def test_a_resumed_batch_names_a_record_that_differs_from_its_plan():
     acked("run s.yaml --times 2 --directory batch", code=0)
     plant_code(Path("batch/test_cases/s-1"))
@@ -101,6 +130,18 @@ def test_a_resumed_nightly_run_refuses_a_link(name, target):
     link.rename("moved")
     link.symlink_to(Path(target).absolute())
     assert f"{link}: not a regular file or directory" in acked(NIGHT, code=3)
+
+
+@pytest.mark.parametrize("outside", ["/etc", "test_cases/../../../etc"])
+def test_a_journal_cannot_name_a_directory_outside_its_batch(outside):
+    acked(NIGHT, code=0)
+    journal = Path("nightly/1/journal.jsonl")
+    entry = json.loads(journal.read_text())
+    entry["summary"]["directory"] = outside
+    journal.write_text(json.dumps(entry) + "\n")
+    batch = batch_directory.read(journal.parent)
+    assert [run.summary.directory for run in batch.runs] == [None]
+    assert batch.damaged == (f"{journal}:1: the run's directory is outside the batch",)
 
 
 def test_a_results_directory_may_be_a_link():

@@ -43,6 +43,7 @@ _STARTED_AS_ROOT = os.geteuid() == 0
 """An unprivileged run later becomes root in a user namespace, where it cannot give files away."""
 
 _FULL = {errno.ENOSPC, errno.EDQUOT}
+_DEFAULT_ACL = "system.posix_acl_default"
 
 
 @contextlib.contextmanager
@@ -111,6 +112,23 @@ def make_directory(path: Path, *, exist_ok: bool = True) -> None:
             return
     with _parent(claim(path), create=True) as parent:
         _make_directory(parent, path.name)
+
+
+@contextlib.contextmanager
+def open_own_directory(path: Path) -> Iterator[int]:
+    """Create a directory that is not given to the invoking user, and yield its descriptor. Raises OSError.
+
+    Under sudo, the directory must be empty and only root may be able to change it. Programs can then safely use
+    paths below the descriptor.
+    """
+    with _parent(claim(path), create=True) as parent:
+        with contextlib.suppress(FileExistsError):
+            os.mkdir(path.name, 0o755, dir_fd=parent)
+        descriptor = os.open(path.name, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=parent)
+    with _closing(descriptor):
+        if _invoking_user():
+            _exclude_other_users(descriptor)
+        yield descriptor
 
 
 def write(path: Path, data: bytes) -> None:
@@ -229,6 +247,27 @@ def _make_directory(parent: int, name: str) -> None:
             _give(descriptor)
 
 
+def _exclude_other_users(directory: int) -> None:
+    """Ensure that only root can change a directory's future contents. Someone may have swapped the directory."""
+    status = os.fstat(directory)
+    if status.st_uid != 0 or status.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
+        raise OSError(errno.EPERM, "a user other than root can change it")
+    if os.listdir(directory):
+        raise OSError(errno.ENOTEMPTY, os.strerror(errno.ENOTEMPTY))
+    # A default ACL that was inherited from the parent would apply to everything below.
+    if _DEFAULT_ACL in _attributes(directory):
+        os.removexattr(directory, _DEFAULT_ACL)
+
+
+def _attributes(descriptor: int) -> list[str]:
+    try:
+        return os.listxattr(descriptor)
+    except OSError as error:
+        if error.errno == errno.ENOTSUP:
+            return []
+        raise
+
+
 def _replace(parent: int, name: str, mode: int) -> int:
     with contextlib.suppress(FileNotFoundError):
         os.unlink(name, dir_fd=parent)
@@ -272,17 +311,25 @@ def _refuse_link(name: str, status: os.stat_result) -> None:
         raise OSError(errno.ELOOP, f"{name} is a symbolic link, which Acked does not follow there")
 
 
-def _give(descriptor: int) -> None:
-    """Under sudo, give a new file to the invoking user, unless it is temporary. Print a warning if that fails."""
+def _invoking_user() -> tuple[int, int] | None:
+    """Return the user ID and the group ID of the user who ran sudo, or None if no ordinary user did."""
     environment = masking.read_original()
     uid = environment.get("SUDO_UID", "")
     gid = environment.get("SUDO_GID", "")
     if not (_STARTED_AS_ROOT and uid.isdecimal() and gid.isdecimal() and int(uid)):
+        return None
+    return int(uid), int(gid)
+
+
+def _give(descriptor: int) -> None:
+    """Under sudo, give a new file to the invoking user, unless it is temporary. Print a warning if that fails."""
+    user = _invoking_user()
+    if user is None:
         return
     pinned = Path(f"/proc/self/fd/{descriptor}")
     try:
         if os.fstat(descriptor).st_uid == 0 and f"/{_PREFIX}" not in str(pinned.readlink()):
-            os.chown(pinned, int(uid), int(gid))
+            os.chown(pinned, *user)
     except OSError as error:
         _warn_once(f"some of the new files still belong to root: {error.strerror}")
 

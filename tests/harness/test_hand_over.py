@@ -1,6 +1,7 @@
 """Under sudo, the invoking user gets the files that a command created, and no others."""
 
 import os
+import struct
 import subprocess
 import sys
 from pathlib import Path
@@ -79,6 +80,25 @@ def test_temporary_files_stay_roots() -> None:
     with files.Scratch(".") as scratch:
         files.write(scratch / "below/file", b"")
         assert not owned_by(USER)
+
+
+def test_a_directory_for_disks_stays_roots_and_inherits_no_permissions() -> None:
+    directory = begin_results()
+    # The entries of the ACL are the owner, a named user, the group, the mask and others. All have all permissions.
+    entries = (struct.pack("<HHI", tag, 0o7, USER) for tag in (0x01, 0x02, 0x04, 0x10, 0x20))
+    os.setxattr(directory, "system.posix_acl_default", struct.pack("<I", 2) + b"".join(entries))
+    with files.open_own_directory(directory / "machines") as descriptor:
+        os.mkdir("n1", dir_fd=descriptor)
+    assert owned_by(0) == {"runs/new/machines", "runs/new/machines/n1"}
+    assert "system.posix_acl_access" not in os.listxattr(directory / "machines/n1")
+
+
+@pytest.mark.parametrize("command", [f"chown {USER} .", "chmod g+w .", "chmod o+w .", "ln -s /etc n1"])
+def test_a_directory_for_disks_is_refused_if_another_user_may_have_prepared_it(command: str) -> None:
+    Path("machines").mkdir(0o755)
+    subprocess.run(command.split(), cwd="machines", check=True)
+    with pytest.raises(OSError, match=r"can change it|not empty"), files.open_own_directory(Path("machines")):
+        pass
 
 
 KILLER = """

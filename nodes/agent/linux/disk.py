@@ -140,7 +140,9 @@ class Ext4Disk:
 
     async def wait_until_released(self) -> None:
         deadline = time.monotonic() + RELEASE_S
-        while str(self._backing) in loop_devices().values():  # the loop device is the last thing to be freed
+        # The loop device is the last thing to be freed. Only the name of its file is compared, because the rest of
+        # the path changes when the machine's mounts are detached.
+        while self._backing.name in (Path(file).name for file in loop_devices().values()):
             if time.monotonic() > deadline:
                 raise NodeError(
                     f"{self.image} is still in use {RELEASE_S:g} s after the machine was switched off"

@@ -22,7 +22,7 @@ from nodes.agent.linux.disk import DirectoryDisk, Ext4Disk, why_no_ext4
 from nodes.agent.linux.probe import connects
 from nodes.agent.linux.programs import feed, find, last_line
 from nodes.agent.service import missing_capabilities
-from nodes.backends.local import launcher, namespaces, network
+from nodes.backends.local import disks_directory, launcher, namespaces, network
 from nodes.backends.local.fuse_disk import FuseDisk, why_no_fuse
 from nodes.backends.local.machine import LocalMachine
 from nodes.backends.local.network import PROBE_PORT
@@ -100,11 +100,11 @@ class LocalCluster(BridgeShaper):
         self._ip = config.ip
         self._data = config.directory.absolute() / "machines"
         self._undo = AsyncExitStack()
-        with files.explain_write_errors(self._data):
-            files.make_directory(self._data)
-            for name in (*config.names, "trial"):
-                files.claim(self._data / name, contents=True)
-        no_ext4 = why_no_ext4(self._data)
+        with disks_directory.mounted(self._data):
+            with files.explain_write_errors(self._data):
+                for name in (*config.names, "trial"):
+                    files.claim(self._data / name, contents=True)
+            no_ext4 = why_no_ext4(disks_directory.PATH)
         self.missing: dict[str, str | MissingCapability] = {**ELSEWHERE, **missing_capabilities(no_ext4)}
         if no_fuse := no_ext4 or why_no_fuse():
             self.missing |= {capability.__name__: no_fuse for capability in _ON_FUSE}
@@ -114,7 +114,8 @@ class LocalCluster(BridgeShaper):
         ext4 = FuseDisk if faulty else Ext4Disk
         self.machines: dict[str, LocalMachine] = {}
         for name in config.names:
-            directory, draws = self._data / name, Draws(derive(config.seed, "power", name))
+            directory = disks_directory.PATH / name
+            draws = Draws(derive(config.seed, "power", name))
             disk = DirectoryDisk(directory) if no_ext4 else ext4(directory, config.disk_mb, draws)
             self.machines[name] = LocalMachine(name, config, disk, self)
 
@@ -122,6 +123,8 @@ class LocalCluster(BridgeShaper):
         versions, machines = network.ip_versions(), self.machines.values()
         if self._ip not in versions:
             raise MissingError("this kernel has IPv6 switched off (ipv6.disable): use ip: 4, or enable IPv6")
+        self._undo.callback(self._remove_disks_directory)
+        self._undo.enter_context(disks_directory.mounted(self._data))
         self._undo.callback(self._remove_disks)
         self._undo.push_async_callback(network.delete_interface, network.BRIDGE)
         await feed(network.bridge_batch(self.ports.values(), versions=versions), "ip", "-batch", "-")
@@ -139,7 +142,10 @@ class LocalCluster(BridgeShaper):
         for name, machine in self.machines.items():
             if isinstance(machine.service.disk, FuseDisk):
                 machine.service.disk.close()
-            files.remove_tree(self._data / name)
+            if (disks_directory.PATH / name).is_dir():  # a file of that name is the user's
+                files.remove_tree(disks_directory.PATH / name)
+
+    def _remove_disks_directory(self) -> None:
         with suppress(OSError):  # the user may have put a file beside the disks
             files.remove(self._data)
 

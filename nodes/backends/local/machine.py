@@ -22,7 +22,6 @@ from nodes.backends.local.shaper import BridgeShaper
 from nodes.backends.local.tracer_process import TracerProcess
 from nodes.backends.process_output import ProcessTable
 
-_MOUNTS = ("mount -t tmpfs -o mode=755 tmpfs /run",)
 _UNFILTERED = {Point.WRITE, Point.WRITTEN, Point.SEND, Point.SENT, Point.REPLY, Point.ANY}
 """The points that can be reached by a call at which the tracer's filter does not stop."""
 
@@ -38,7 +37,7 @@ class LocalMachine(AgentMachine, FuseFaults):
 
     def __init__(self, name: str, config: ClusterConfig, disk: DataDisk, network: BridgeShaper):
         table, cable, ports = ProcessTable(name, config), network.cable(name), network.ports
-        service = MachineService(name, disk, cable, table.on_event, launch=launch, mounts=_MOUNTS)
+        service = MachineService(name, disk, cable, table.on_event, launch=launch)
         super().__init__(config, service, table)
         self.address = ports[name].address(config.ip)
         self.disk, self.directory = disk, str(disk.directory)

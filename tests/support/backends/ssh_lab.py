@@ -20,6 +20,7 @@ from harness.api.backend import Host, Hosts
 from harness.errors import NodeError
 from nodes.agent.linux.files import MOUNT_POINT
 from nodes.agent.linux.programs import feed, find, search_path
+from nodes.backends.local import disks_directory
 from nodes.backends.local.backend import LocalCluster
 from nodes.backends.local.machine import LocalMachine
 from nodes.backends.local.network import BRIDGE
@@ -73,7 +74,7 @@ class Lab:
         room: str = "400m",
     ) -> "Lab":
         """Let all machines of a local cluster be hosts; `room` is the size of each one's /var/lib."""
-        directory = Path(next(iter(cluster.machines.values())).directory).parents[2] / "lab"
+        directory = cluster._data.with_name("lab")
         directory.mkdir()
         os.environ["HOME"] = str(directory / "home")
         (directory / "home").mkdir()
@@ -161,7 +162,8 @@ class Lab:
     async def left_behind(self, name: str) -> str:
         """Return what Acked has left on a host: directories, firewall tables, processes and control groups."""
         script = (
-            "ls -A /var/lib; ls /run | grep acked; nft list tables; ps -eo args | grep [a]cked/agent-; "
+            f"ls -A /var/lib; ls /run | grep acked | grep -vx {disks_directory.PATH.name}; "
+            "nft list tables; ps -eo args | grep [a]cked/agent-; "
             "mount | grep /var/lib/acked; "
             'find /sys/fs/cgroup -name "acked-$(stat -c %D /var/lib)-*"'
         )

@@ -31,6 +31,7 @@ async def put_on_full(cluster: LocalCluster) -> None:
     assert (await n1.run(["find", "/run"])).stdout == listing, "something was left behind"
     assert (await n1.run(["cat", "/run/file"])).stdout == b"kept", "what was there is gone"
     await raises_node_error(n1.put(scratch / "none", "/run/x"), f"No such file or directory ({scratch}/none)")
+    assert (await n1.run(["umount", "/run"])).returncode == 0  # it hides the path of the machine's disk
 
 
 def test_a_file_that_does_not_fit_on_a_machine_leaves_nothing_there(tmp_path: Path) -> None:

@@ -126,8 +126,9 @@ def marked() -> list[int]:
 
 
 def loop_files(directory: Path) -> list[str]:
-    files = Path("/sys/block").glob("loop*/loop/backing_file")
-    return [text for file in files if str(directory) in (text := _read(file))]
+    """Return the names of the files behind those loop devices whose disk images are below `directory`."""
+    images = {image.stem for image in directory.rglob("disk-*.img")}
+    return [file.name for file in map(Path, loop_devices().values()) if file.stem in images]
 
 
 def _read(path: Path) -> str:
@@ -252,7 +253,7 @@ def test_a_kill_during_each_disk_fault_leaves_nothing(victim: str, tmp_path: Pat
         (init,) = children(process.pid)
         (harness,) = children(init)
         exited = kernel.open_process(init)
-        names = {Path(file).name for file in loop_devices().values() if str(tmp_path) in file}
+        names = set(loop_files(tmp_path))
         assert len(names) == 5
         os.kill({"supervisor": process.pid, "init": init, "harness": harness}[victim], signal.SIGKILL)
         process.wait(20)

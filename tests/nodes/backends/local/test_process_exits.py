@@ -185,7 +185,7 @@ async def lost_machine(cluster: LocalCluster, unexpected_exits: list[UnexpectedE
     assert [unexpected_exit.process for unexpected_exit in unexpected_exits] == [MACHINE], (
         "to tear down is no death"
     )
-    assert not Path(n1.directory).parents[1].exists()
+    assert not cluster._data.exists()
 
 
 def test_a_machine_whose_pid_1_crashes_is_reported_once_and_torn_down(tmp_path: Path) -> None:

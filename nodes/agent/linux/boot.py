@@ -83,7 +83,8 @@ class Boot:
     ) -> Child:
         """Start a process in a new process group; raises NodeError. Cancelling this call kills the process.
 
-        The process inherits only the descriptors `stdio`. Its environment is PATH, HOME, LANG and `env`.
+        The process inherits only the descriptors `stdio`. Its environment is PATH, HOME, LANG,
+        PYTHONDONTWRITEBYTECODE and `env`.
         """
         request = {"argv": list(argv), "env": {**self._environment, **env}, "supervised": supervised}
         task = asyncio.create_task(self._spawn(request, stdio))

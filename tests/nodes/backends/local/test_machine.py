@@ -23,7 +23,8 @@ async def commands(cluster: LocalCluster) -> None:
     assert killed.returncode == -signal.SIGKILL
     assert n1.directory.encode() + b"\n" == (await n1.run(["sh", "-c", "cd; pwd"])).stdout
     environment = (await n1.run(["env"])).stdout.decode().splitlines()
-    assert {line.split("=")[0] for line in environment} <= {"PATH", "HOME", "LANG"}, environment
+    names = {line.split("=")[0] for line in environment}
+    assert names <= {"PATH", "HOME", "LANG", "PYTHONDONTWRITEBYTECODE"}, environment
     await raises_node_error(n1.run(["no-such-program"]), "n1: cannot start no-such-program")
 
 

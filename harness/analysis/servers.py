@@ -1,5 +1,6 @@
 """The check `servers`, which reports servers that crashed, did not return, or did not replicate again.
 
+An *absence* is a server that kept exiting, stayed silent or did not replicate until the recovery phase ended.
 No adapter or scenario can deselect this check. It has a result only if a run recorded an exit or an absence.
 
 Each unexpected exit is classified by the first of these rules that applies:
@@ -10,7 +11,8 @@ Each unexpected exit is classified by the first of these rules that applies:
 3. A measured shortage on the host explains the exit. The run is inconclusive.
 4. A fatal signal, a panic or a failed assertion ended the process. This is a violation.
 5. The exit is part of normal operation: a fault killed a process that this one needs, the server's own manager
-   stopped or restarted it, or the adapter repaired the server. It is no finding.
+   stopped and restarted it, or it failed to start until the adapter repaired it.
+   It is no finding.
 6. Any other exit makes the run inconclusive. In a simulation it is a violation, because nothing else can cause it.
 
 An absence is a violation if the guarantees cover the faults, and nothing else may explain it.
@@ -58,13 +60,16 @@ _EXIT_VERDICTS = {
 }
 
 _FAULTS_SHOWN = 3
-_KEY_WORDS = 8
+_KEY_WORDS = 10
 _NOT_IN_KEYS = re.compile(
     r"[\w.@-]*/[\w.@/-]*|\w*\d\w*|\b[a-f]{6,}\b"
     r"|\b(Mon|Tue|Wed|Thu|Fri|Sat|Sun|Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec|UTC)\b"
 )
 """Paths, numbers, node names, ids and dates, which differ between two occurrences of the same error."""
-_BEFORE_MESSAGE = re.compile(r"^.*?\b(panicked at|panic|fatal( error)?|error|assertion)\b", re.IGNORECASE)
+_SOURCE_FILE = re.compile(r"[\w.@/-]*/(\w+)\.(?:rs|go|c|cc|cpp|h|java|py|erl)\b")
+_BEFORE_MESSAGE = re.compile(
+    r'^.*"msg":|^.*?(\b(panic|fatal( error)?|error)[]:]|\bpanicked at |\bduring boot )', re.IGNORECASE
+)
 
 
 def check_servers(run: RecordedRun, *, acknowledged: int) -> CheckResult:
@@ -109,29 +114,44 @@ def _is_active(fault: Injection, at_ns: int) -> bool:
     return fault.from_ns <= at_ns and (fault.until_ns is None or at_ns <= fault.until_ns)
 
 
-def _is_during_kill(run: RecordedRun, ending: UnexpectedExit) -> bool:
+def _kills_of(run: RecordedRun, node: str) -> list[Injection]:
     kills = (fault for fault in run.injections if fault.has_effect(Effect.KILLED, Effect.PARTLY_KILLED))
-    return any(
-        ending.node in kill.targets and kill.from_ns <= ending.at_ns <= (kill.healing_ns or ending.at_ns)
-        for kill in kills
-    )
+    return [kill for kill in kills if node in kill.targets]
+
+
+def _is_during_kill(run: RecordedRun, ending: UnexpectedExit) -> bool:
+    kills = _kills_of(run, ending.node)
+    return any(kill.from_ns <= ending.at_ns <= (kill.healing_ns or ending.at_ns) for kill in kills)
 
 
 def _is_normal_operation(run: RecordedRun, ending: UnexpectedExit) -> bool:
     if ending.process == MACHINE:
         return False
-    if _was_repaired(run, ending):
+    if _is_during_kill(run, ending) or ending.process == CONTAINER:
         return True
-    has_manager = ending.process == CONTAINER or server_failures.was_stopped_by_signal(ending)
-    return _is_during_kill(run, ending) or (has_manager and ending.node not in run.restarted)
+    next_fault_ns = min(
+        (fault.from_ns for fault in _kills_of(run, ending.node) if fault.from_ns > ending.at_ns),
+        default=math.inf,
+    )
+    if server_failures.was_stopped_by_signal(ending):
+        # Only a manager can have brought the server back before Acked started it.
+        return ending.node not in run.restarted and _answered(run, ending.node, ending.at_ns, next_fault_ns)
+    repairs = (repair for repair in run.repairs if repair.node == ending.node)
+    return _was_starting(run, ending) and any(
+        ending.at_ns <= repair.at_ns < next_fault_ns for repair in repairs
+    )
 
 
-def _was_repaired(run: RecordedRun, ending: UnexpectedExit) -> bool:
-    """Return whether the adapter answered an exit with a repair, before any other fault hit the node."""
-    later_ns = [fault.from_ns for fault in _faults(run) if ending.node in fault.targets]
-    next_fault_ns = min((at_ns for at_ns in later_ns if at_ns > ending.at_ns), default=math.inf)
+def _was_starting(run: RecordedRun, ending: UnexpectedExit) -> bool:
+    """Return whether a server exited after a restart, before it had answered."""
+    restarts_ns = [kill.healing_ns for kill in _kills_of(run, ending.node) if kill.healing_ns]
+    restart_ns = max((at_ns for at_ns in restarts_ns if at_ns <= ending.at_ns), default=None)
+    return restart_ns is not None and not _answered(run, ending.node, restart_ns, ending.at_ns)
+
+
+def _answered(run: RecordedRun, node: str, from_ns: int, until_ns: float) -> bool:
     return any(
-        repair.node == ending.node and ending.at_ns <= repair.at_ns < next_fault_ns for repair in run.repairs
+        sample.node == node and sample.role and from_ns < sample.at_ns < until_ns for sample in run.statuses
     )
 
 
@@ -192,9 +212,11 @@ def _signature(ending: UnexpectedExit) -> str:
         return ending.crashed_by.lower()
     if server_failures.was_stopped_by_signal(ending):
         return "signal"
-    message = _BEFORE_MESSAGE.sub("", _NOT_IN_KEYS.sub(" ", ending.last_line))
-    words = re.findall(r"[a-z]{2,}", message.lower())[:_KEY_WORDS]
-    return f"{ending.crashed_by or 'exit'}/{'-'.join(words)}".removesuffix("/")
+    message = _BEFORE_MESSAGE.sub("", ending.last_line, count=1)
+    message = _NOT_IN_KEYS.sub(" ", _SOURCE_FILE.sub(r"\1", message))
+    # Without a last component, the key would also match every other error as a known finding.
+    words = re.findall(r"[a-z]{2,}", message.lower())[:_KEY_WORDS] or ["no-message"]
+    return f"{ending.crashed_by or 'exit'}/{'-'.join(words)}"
 
 
 def _absence_findings(run: RecordedRun, acknowledged: int) -> Iterator[Finding]:
@@ -256,8 +278,8 @@ def _classify_absence(run: RecordedRun, absence: Absence) -> tuple[str, str]:
     down = [other for other in run.absences if other.kind is not AbsenceKind.NOT_REPLICATING]
     related = [absence, *down]
     exits = [ending for other in related if (ending := _last_exit(run, other))]
-    shortages = [other.shortage for other in related] + [ending.shortage for ending in exits]
-    causes = [other.other_cause for other in related] + [
+    shortages = [absence.shortage] + [ending.shortage for ending in exits]
+    causes = [other.other_cause or other.shortage for other in related] + [
         server_failures.explain_exit(ending) for ending in exits
     ]
     absent = [other.node for other in down]

@@ -48,7 +48,7 @@ _NOT_EXECUTED = (126, 127)
 
 ROUTINE_LINE = re.compile(
     r"\b(INFO|INF|DEBUG|DBG|TRACE|NOTICE|NOTE)\b|\[(?i:info|note|notice|debug|trace)\]|^I\d{4} | I \| "
-    r"|level\W{1,4}(info|debug|trace)|^(?i:info|note|notice|debug|hint|tip)\b"
+    r"|level\W{1,4}(info|debug|trace)|\"s\":\"[ID]|^(?i:info|note|notice|debug|hint|tip)\b"
 )
 """Matches a log line whose level is below that of a warning."""
 

@@ -383,7 +383,7 @@ class System(Plugin):
     """Regular expressions for the exits that are part of the server's design, such as those of fencing.
 
     They are searched in the line that Acked quotes for an exit. A matching exit is no crash and no finding, but
-    the server must still return after the faults.
+    the server must still return after the faults. Of the fatal signals, only SIGABRT can be intended.
     """
 
     # Information for the report

@@ -6,7 +6,7 @@ This module only collects evidence. `harness.analysis.servers` decides whether a
 - A server that does not answer is watched until it has made no progress for the longer of `recovery_s` and ten
   times its first start. A new line in its log and any access to its files count as progress.
 - A replica that answers must have reached the offset of the primary. If the system reports no offsets, the replica
-  must show the write with which Acked tested the recovery.
+  must show the write that Acked made after the faults.
 """
 
 import asyncio
@@ -82,6 +82,10 @@ class RecoveryWatch:
         looping = [self._describe_loop(node, statuses) for node in looping_nodes(run) if node not in statuses]
         if looping or silent:
             return (*looping, *(self._describe_silence(node, statuses) for node in silent))
+        if len(statuses) < len(
+            run.nodes
+        ):  # a server has only just returned, and the replicas may have needed it
+            return ()
         stuck = await self._find_stuck_replicas(statuses)
         return tuple(self._describe_replica(node, statuses) for node in stuck)
 
@@ -184,7 +188,11 @@ class RecoveryWatch:
         if run.state.settled is None:
             return await self._wait_for_write(replicas)
         head = statuses[primary].applied or 0
-        return [node for node in replicas if (statuses[node].applied or 0) < head]
+        await asyncio.sleep(
+            _POLL_S
+        )  # a working replica may have been sampled just before it applied an entry
+        later = await ask(run.system, tuple(replicas))
+        return [node for node, status in later.items() if (status.applied or 0) < head]
 
     async def _wait_for_write(self, replicas: list[str]) -> list[str]:
         """Return the replicas on which Acked's last write does not become visible within `recovery_s`."""

@@ -291,6 +291,8 @@ class RunContext:
         at_ns = unexpected_exit.at_ns - self.clock.origin.monotonic_ns
         last_line = self.mask.text(unexpected_exit.last_line)
         intended = any(re.search(pattern, last_line) for pattern in self.system.intended_exits)
+        if unexpected_exit.crashed_by.startswith("SIG") and unexpected_exit.crashed_by != "SIGABRT":
+            intended = False  # no server does this on purpose, so the line only happens to precede the crash
         unexpected_exit = replace(unexpected_exit, at_ns=at_ns, last_line=last_line, intended=intended)
         self.state.unexpected_exits += (unexpected_exit,)
         self.died.set()

@@ -4,6 +4,7 @@ The last line often states only that the server has exited, or is the end of a s
 the recent lines of one start of the server, oldest first.
 """
 
+import itertools
 import re
 import signal
 from collections.abc import Sequence
@@ -22,16 +23,16 @@ FATAL_SIGNALS = {
 }
 """The signals that a process causes itself, by number."""
 
-PANIC_STATUSES = (2, 101)
+_PANIC_STATUSES = (2, 101)
 """The exit statuses of a Go program and of a Rust program after a panic."""
 
 _ASSERTION = re.compile(
     r"[Aa]ssertion\b.* fail|\bAssertionError\b|==> .* is not true|\bTRAP: (failed Assert|FailedAssertion)"
-    r"|\bCheck failed: |\b(Invariant|Fatal assertion) (failure|\d+)"
+    r"|\] Check failed: |\bInvariant failure|\bFatal assertion\b"
 )
 _PANIC = re.compile(
     r"^(panic|fatal error): |^Fatal Python error: |\bpanicked at |^terminate called |^F\d{4,8} |\bPANIC[]:]"
-    r'|level"?[:=] ?"?panic|^thread \d+ panic: |Sanitizer: '
+    r'|level"?[:=] ?"?panic|^thread \d+ panic: |Sanitizer: |Guru Meditation: '
     r"|^(Kernel pid terminated|Runtime terminating during boot|init terminating in do_boot)"
 )
 _HANDLED_SIGNAL = re.compile(
@@ -44,15 +45,19 @@ _FATAL = re.compile(
     r"|^[\w.$]+(Error|Exception):|^Exception in thread |^Caused by: "
 )
 _ERROR = re.compile(
-    r"\b(ERROR|ERR)\b(?!\]? Aborting)|\[error\]|^(?i:error)\b|level\"?[:=] ?\"?error|\d E \| "
+    r"\b(ERROR|ERR)\b(?!\]? Aborting)|\[error\]|^(?i:error)\b|level\"?[:=] ?\"?error|\d E \| |\"s\":\"E\""
 )
+_WARNING = re.compile(r"\bWARN(ING)?\b")
+_EXCEPTION = re.compile(r"[\w.$]+(Error|Exception):")
 _REFUSED_SETTING = re.compile(r"unrecognized|unknown (variable|option|field)|not defined|invalid value", re.I)
 _ABOUT_CONFIGURATION = re.compile(r"config", re.IGNORECASE)
 _FAILURE = re.compile(r"\b(cannot|can't|could not|unable to|failed|denied|refused)\b", re.IGNORECASE)
 _CONSEQUENCE = re.compile(
     r"the database system is (starting up|shutting down|in recovery|not yet accepting)|terminating connection"
     r"|^Crash dump is being written|^\s*\d+: "
-    r"|PatroniFatalException|error happened above|^--- |^\*\*\* FATAL CONFIG"
+    r"|If you get repeated assertion|Unknown/unsupported storage engine|Plugin ('\w+' )?(init|registration)"
+    r"|BUG REPORT (START|END)|aborting after \w+\(\) failure|PatroniFatalException|error happened above"
+    r"|Exiting JVM with code|^--- |^\*\*\* FATAL CONFIG"
 )
 """Lines that accompany an exit without giving its cause."""
 _MESSAGE_FOLLOWS = re.compile(r"panicked at .*:$|^terminate called after ")
@@ -60,24 +65,29 @@ _MESSAGE_FOLLOWS = re.compile(r"panicked at .*:$|^terminate called after ")
 
 _TIMESTAMP = re.compile(r"\d{4}[-/]\d\d[-/]\d\d|\d\d?:\d\d:\d\d([.,]\d+)?|\b1\d{9}(\d{3})*(\.\d+)?\b")
 
-_SHELL_SIGNALS = {"Segmentation fault": "SIGSEGV", "Aborted": "SIGABRT", "Bus error": "SIGBUS"}
+_SHELL_SIGNALS = {
+    "Segmentation fault": "SIGSEGV",
+    "Aborted": "SIGABRT",
+    "Bus error": "SIGBUS",
+    "Illegal instruction": "SIGILL",
+}
 _CHILD_CRASH = re.compile(
     rb"\(PID \d+\) was terminated by signal (4|6|7|8|11)\b|\bterminated by (SIG(?:SEGV|ABRT|BUS|ILL|FPE))\b"
-    rb"|^(?:\S+: line \d+: +\d+ (?=\w+(?: \w+)?  )|(?=\w+(?: \w+)?(?: \(core dumped\))?$))"
-    rb"(Segmentation fault|Aborted|Bus error)",
+    rb"|^(\S+: line \d+: +\d+ )?(%b)(?(3) |(?: \(core dumped\))?$)" % "|".join(_SHELL_SIGNALS).encode(),
     re.MULTILINE,
 )
 """The words with which PostgreSQL, supervisord and shells report that a fatal signal has ended their child."""
 
 
-def find_exit_reason(lines: Sequence[str]) -> str:
+def find_exit_reason(lines: Sequence[str], *, may_have_crashed: bool = True) -> str:
     """Return the line that best explains why a server exited, or "" if there are no lines.
 
     A panic or a failed assertion is preferred, and then the last error of the highest level. A routine line is
-    returned only if nothing else is left.
+    returned only if nothing else is left. Without `may_have_crashed`, any panic is one that the server survived.
     """
     candidates = _candidates(lines)
-    reason = _find_last(candidates, _ASSERTION, _PANIC) or _find_error(candidates)
+    reason = _find_last(candidates, _ASSERTION, _PANIC) if may_have_crashed else ""
+    reason = reason or _find_error(candidates)
     reason = reason or _find_last(candidates, _HANDLED_SIGNAL)
     reason = reason or _find_last(candidates, _REFUSED_SETTING) or _find_last(candidates[-3:], _FAILURE)
     reason = reason or "".join((candidates or lines)[-1:])
@@ -100,7 +110,8 @@ def find_crash(lines: Sequence[str], status: int) -> str:
     if status == 0 or (0 < number < signal.SIGRTMIN and not fatal_signal):
         return ""
     candidates = _candidates(lines)
-    if reason := _find_last(candidates, _ASSERTION, _PANIC):
+    reason = _find_last(candidates, _ASSERTION, _PANIC)
+    if reason and (fatal_signal or status in _PANIC_STATUSES or not _was_survived(reason, candidates)):
         return ASSERTION if _ASSERTION.search(reason) else PANIC
     if match := _HANDLED_SIGNAL.search(_find_last(candidates, _HANDLED_SIGNAL)):
         return match[1] or FATAL_SIGNALS[int(match[2])]
@@ -113,8 +124,15 @@ def find_child_crash(output: bytes) -> int | None:
         return None
     if match[1]:
         return int(match[1])
-    name = match[2].decode() if match[2] else _SHELL_SIGNALS[match[3].decode()]
+    name = match[2].decode() if match[2] else _SHELL_SIGNALS[match[4].decode()]
     return int(signal.Signals[name])
+
+
+def find_child_crash_reason(lines: Sequence[str]) -> str:
+    """Return the panic or failed assertion that preceded the crash of a child, or else the report of the crash."""
+    if _find_last(_candidates(lines), _ASSERTION, _PANIC):
+        return find_exit_reason(lines)
+    return next((line for line in reversed(lines) if find_child_crash(line.encode())), "")
 
 
 def without_timestamps(line: str) -> str:
@@ -124,8 +142,19 @@ def without_timestamps(line: str) -> str:
 
 def _candidates(lines: Sequence[str]) -> list[str]:
     """Omit stack frames, routine lines, and lines that give no cause."""
-    unindented = (line for line in lines if not line.startswith(" "))
-    return [line for line in unindented if not (_is_routine(line) or _CONSEQUENCE.search(line))]
+    candidates = []
+    for previous, line in itertools.pairwise(("", *lines)):
+        details_a_warning = _EXCEPTION.match(line) and _WARNING.search(previous)
+        if not (line.startswith(" ") or details_a_warning or _is_routine(line) or _CONSEQUENCE.search(line)):
+            candidates.append(line)
+    return candidates
+
+
+def _was_survived(panic: str, candidates: Sequence[str]) -> bool:
+    """Return whether the server went on to log another error after a panic or a failed assertion."""
+    later = itertools.takewhile(lambda line: line != panic, reversed(candidates))
+    errors = [line for line in later if _FATAL.search(line) or _ERROR.search(line)]
+    return bool(errors) and not any(map(_HANDLED_SIGNAL.search, errors))
 
 
 def _is_routine(line: str) -> bool:

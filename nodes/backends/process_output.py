@@ -8,12 +8,14 @@ import asyncio
 import os
 import re
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence, Set
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 from typing import Any
+
+from msgspec.structs import replace
 
 from harness import files
 from harness.api.machine import LOG_CUT, MACHINE, ClusterConfig, LogTime, OnLine, UnexpectedExit
@@ -21,9 +23,8 @@ from harness.errors import DirectoryError, NodeError
 from nodes.agent.linux.boot import KILLED
 from nodes.agent.linux.processes import Supervisor
 from nodes.backends.exit_reasons import (
-    FATAL_SIGNALS,
-    PANIC_STATUSES,
     find_child_crash,
+    find_child_crash_reason,
     find_crash,
     find_exit_reason,
 )
@@ -40,6 +41,8 @@ _PAUSE_NS = 5_000_000_000
 _LOG_TIME_NS = 20_000_000
 """The arrival time of a stream's output is recorded at most this often."""
 
+_BIND_LINES = 5
+"""A failure to bind a port explains an exit only if it is among this many last lines."""
 _ADDRESS_IN_USE = re.compile(
     r"address (is )?(already )?in use|EADDRINUSE|AddrInUse|\bport .*(in use|taken)", re.I
 )
@@ -277,16 +280,17 @@ class ProcessTable:
                 process = self._processes[number]
                 process.streams[stream].take(at_ns or time.monotonic_ns(), data)
                 if fatal_signal := find_child_crash(data):
-                    self._report(self._describe_exit(process, -fatal_signal, {"ports": ()}, child=True))
+                    ending = self._describe_exit(process, -fatal_signal, {"ports": (), **event}, child=True)
+                    self._report(replace(ending, last_line=find_child_crash_reason(process.lines)))
             case {"event": "exit", "process": number, "status": status, "unexpected": unexpected}:
                 process = self._processes[number]
                 process.on_exit(status)
                 ending = self._describe_exit(process, status, event)
-                if (unexpected and not process.watchers) or _is_certain_crash(ending):
+                if (unexpected and not process.watchers) or _is_crash(ending):
                     self._report(ending)
             case {"event": "orphan", "process": number, "status": status}:
                 ending = self._describe_exit(self._processes[number], status, event, child=True)
-                if _is_certain_crash(ending):
+                if _is_crash(ending):
                     self._report(ending)
             case {"event": "lost", "text": text}:
                 now_ns = time.monotonic_ns()
@@ -324,20 +328,21 @@ class ProcessTable:
     ) -> UnexpectedExit:
         """Describe an exit. An event without measurements means that Acked has caused the exit."""
         lines = process.lines
+        crashed_by = find_crash(lines, status) if "ports" in event else ""
         shortage = event.get("shortage", "")
-        if any(map(_ADDRESS_IN_USE.search, lines)):
-            taken = sorted(set(self._config.ports.values()).intersection(event.get("ports", ())))
-            if taken and not shortage:
-                shortage = f"a port conflict, because a socket was using the port {taken[0]}"
+        if not (shortage or crashed_by.startswith("SIG")):
+            taken = set(self._config.ports.values()).intersection(event.get("ports", ()))
+            shortage = _describe_port_conflict(lines, taken)
+        reason = find_exit_reason(lines, may_have_crashed=bool(crashed_by))
         return UnexpectedExit(
             node=self.machine,
             process=process.name,
             at_ns=time.monotonic_ns(),
             status=status,
             # After SIGKILL, earlier errors did not cause the exit.
-            last_line=process.streams[1].last_line if status == KILLED else find_exit_reason(lines),
+            last_line=process.streams[1].last_line if status == KILLED else reason,
             log=self._log(process.name),
-            crashed_by=find_crash(lines, status) if "ports" in event else "",
+            crashed_by=crashed_by,
             shortage=shortage,
             child=child,
         )
@@ -347,9 +352,19 @@ class ProcessTable:
             self._config.on_unexpected_exit(ending)
 
 
-def _is_certain_crash(ending: UnexpectedExit) -> bool:
-    """Return whether the exit status confirms a crash, which is reported even if Acked expected the exit."""
-    if ending.crashed_by == "SIGPIPE":  # helper programs commonly end this way when their server is stopped
-        return False
-    by_signal = -ending.status in FATAL_SIGNALS or ending.status - 128 in FATAL_SIGNALS
-    return bool(ending.crashed_by) and (by_signal or ending.status in PANIC_STATUSES)
+def _describe_port_conflict(lines: Sequence[str], taken: Set[int]) -> str:
+    """Return the shortage if a server ended by reporting a port in use, and a socket does have such a port."""
+    for line in (*lines[-_BIND_LINES:], find_exit_reason(lines)):
+        named = {int(port) for port in re.findall(r"(?:port |:)(\d{4,5})\b", line)}
+        ports = taken & named if named else taken
+        if ports and _ADDRESS_IN_USE.search(line):
+            return f"a port conflict, because a socket was using the port {min(ports)}"
+    return ""
+
+
+def _is_crash(ending: UnexpectedExit) -> bool:
+    """Return whether an exit must be reported even if Acked expected it.
+
+    SIGPIPE is excluded, because helper programs commonly end that way when their server is stopped.
+    """
+    return ending.crashed_by not in ("", "SIGPIPE")

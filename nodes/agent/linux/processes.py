@@ -250,7 +250,10 @@ class Supervisor:
             await asyncio.sleep(0.001)
 
     def _on_output(self, number: int, stream: int, data: bytes) -> None:
-        self._emit({"event": "output", "process": number, "stream": stream, "data": data})
+        event = {"event": "output", "process": number, "stream": stream, "data": data}
+        if b"terminated by signal" in data and number in self._running:  # a child of the server has ended
+            event["shortage"] = self._find_shortage(self._running[number], was_killed=False)
+        self._emit(event)
 
     def _on_exit(self, number: int, status: int) -> None:
         process = self._running.pop(number)
@@ -276,12 +279,14 @@ class Supervisor:
             pipe.drain()
         if self._losing_power:
             return {}
-        shortage = ""
-        was_killed = status in (KILLED, 128 - KILLED)
-        if shortages.lacks_memory() or (was_killed and shortages.count_oom_kills() > process.oom_kills):
-            shortage = "a lack of memory"
-        elif shortages.is_full(self._disk_directory.parent):
-            shortage = "a lack of disk space on the host"
-        elif shortages.is_full(Path(f"{process.boot.root}{self._disk_directory}")):
-            shortage = "a lack of space on the node's disk; try a larger disk_mb"
+        shortage = self._find_shortage(process, was_killed=status in (KILLED, 128 - KILLED))
         return {"shortage": shortage, "ports": shortages.ports_in_use(process.boot.pid)}
+
+    def _find_shortage(self, process: _Supervised, *, was_killed: bool) -> str:
+        if shortages.lacks_memory() or (was_killed and shortages.count_oom_kills() > process.oom_kills):
+            return "a lack of memory"
+        if shortages.is_full(self._disk_directory.parent):
+            return "a lack of disk space on the host"
+        if shortages.is_full(Path(f"{process.boot.root}{self._disk_directory}")):
+            return "a lack of space on the node's disk; try a larger disk_mb"
+        return ""

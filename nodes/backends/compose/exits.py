@@ -186,7 +186,7 @@ class ExitWatch:
             self._report_inner_crash(name, log)
         if ending.requested and not crashed_by:
             return
-        reason = find_exit_reason(lines)
+        reason = find_exit_reason(lines, may_have_crashed=bool(crashed_by))
         if not crashed_by:
             reason = next(filter(self.is_intended, lines[-_NEARBY_LINES:]), reason)
         unexpected = replace(

@@ -1,5 +1,6 @@
 """A crash and a server that does not return are violations, unless something else may explain them."""
 
+import itertools
 import signal
 
 import pytest
@@ -7,7 +8,7 @@ from msgspec.structs import replace
 
 from harness.analysis.grouping import group_findings
 from harness.analysis.servers import check_servers
-from harness.api import Evidence, Failover, Mode, Repair, UnexpectedExit, Verdict
+from harness.api import Evidence, Failover, Mode, Repair, Role, StatusSample, UnexpectedExit, Verdict
 from harness.api.machine import MACHINE
 from harness.api.server_failures import CONTAINER, Absence, AbsenceKind, crash_loops
 from nodes.backends.exit_reasons import find_exit_reason
@@ -83,7 +84,7 @@ def test_the_key_of_a_panic_ignores_times_and_numbers_but_not_the_message():
     [
         (replace(SEGFAULT, intended=True), ("n1",), []),
         (replace(SEGFAULT, shortage="a lack of memory"), (), ["inconclusive/servers/host-shortage"]),
-        (replace(EXIT, status=-signal.SIGTERM), (), []),
+        (replace(EXIT, status=-signal.SIGTERM), (), ["inconclusive/servers/unexplained-exit/signal"]),
         (replace(EXIT, status=-signal.SIGTERM), ("n1",), ["inconclusive/servers/unexplained-exit/signal"]),
         (
             replace(EXIT, process=MACHINE, status=-signal.SIGKILL),
@@ -113,6 +114,33 @@ def test_other_exits_are_no_violation(ending, restarted, expected):
 def test_a_repair_accounts_for_the_exit_that_it_follows_but_not_for_a_crash(ending, node, at_ms, passes):
     repair = Repair(node=node, at_ns=ms(at_ms), what="deleted the lock file")
     assert (outcome(after(), ending, restarted=("n1",), repairs=(repair,)) == {}) is passes
+
+
+def test_a_repair_does_not_account_for_the_exit_of_a_server_that_had_started():
+    answer = StatusSample(at_ns=ms(2500), node="n1", role=Role.PRIMARY)
+    repair = Repair(node="n1", at_ns=ms(4000), what="deleted the lock file")
+    assert outcome(after(), EXIT, repairs=(repair,), statuses=[answer])
+
+
+@pytest.mark.parametrize(("answer_ms", "passes"), [(3500, True), (5500, False)])
+def test_a_signal_is_a_managers_only_if_the_server_returned_without_acked(answer_ms, passes):
+    script = after()
+    script.injection("power-cut", "n1", at=4000, until=5000)
+    answer = StatusSample(at_ns=ms(answer_ms), node="n1", role=Role.REPLICA)
+    assert (outcome(script, replace(EXIT, status=-signal.SIGKILL), statuses=[answer]) == {}) is passes
+
+
+def test_different_errors_have_keys_of_which_none_covers_another():
+    lines = [
+        "cannot replay the log: checksum error",
+        "panic: 42",
+        "thread 'main' panicked at src/log.rs:9:5: called `Option::unwrap()` on a `None` value",
+        "thread 'main' panicked at src/vote.rs:7:1: called `Option::unwrap()` on a `None` value",
+        '{"t":{"$date":"x"},"s":"F","ctx":"conn","msg":"Invariant failure","attr":{"expr":"ok"}}',
+        '{"t":{"$date":"x"},"s":"F","ctx":"conn","msg":"Invariant failure","attr":{"expr":"on"}}',
+    ]
+    keys = [causes(after(), replace(EXIT, crashed_by="panic", last_line=line))[0].key for line in lines]
+    assert not any(f"{one}/".startswith(f"{other}/") for one, other in itertools.permutations(keys, 2))
 
 
 def test_in_a_simulation_any_exit_without_a_disk_fault_is_a_violation():

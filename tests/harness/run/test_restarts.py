@@ -115,10 +115,13 @@ def test_a_server_with_a_port_conflict_is_inconclusive_and_no_list_shows_livenes
     assert not any("(passed)" in line for line in summary_text.lines(result, short=True))
 
 
-def test_a_declared_exit_passes_if_the_server_returns(tmp_path):
-    system = Exiting(["n3"], times=1, status=-6, crashed_by="SIGABRT", last_line="fenced: lease lost")
+@pytest.mark.parametrize(
+    ("crashed_by", "verdict"), [("SIGABRT", Verdict.PASSED), ("SIGSEGV", Verdict.FAILED)]
+)
+def test_a_declared_abort_passes_if_the_server_returns(tmp_path, crashed_by, verdict):
+    system = Exiting(["n3"], times=1, status=-6, crashed_by=crashed_by, last_line="fenced: lease lost")
     system.intended_exits = ("^fenced",)
-    assert execute(tmp_path, system, recovery_s=10.0).verdict is Verdict.PASSED
+    assert execute(tmp_path, system, recovery_s=10.0).verdict is verdict
 
 
 class Hanging(FakeSystem):

@@ -30,6 +30,7 @@ def test_a_listening_port_is_in_use():
     [
         (b"bind: Address already in use\n", [22, 7000], True),
         (b"bind: Address already in use\n", [22], False),
+        (b"metrics port 9100 is in use\nFATAL: corrupt record\n", [7000], False),
         (b"FATAL: corrupt record\n", [7000], False),
     ],
 )

@@ -8,7 +8,12 @@ from types import SimpleNamespace
 import pytest
 
 from harness.api import OperationFailed
-from nodes.backends.exit_reasons import find_child_crash, find_crash, find_exit_reason
+from nodes.backends.exit_reasons import (
+    find_child_crash,
+    find_child_crash_reason,
+    find_crash,
+    find_exit_reason,
+)
 from nodes.backends.process_output import open_log
 from nodes.systems.etcd import EtcdClient
 from nodes.systems.mysql.client import MySQLClient
@@ -48,6 +53,11 @@ patroni.exceptions.PatroniFatalException: 'Failed to bootstrap cluster'""",
         "*FATAL:  no such file\nFATAL:  the database system is starting up\nLOG:  database system is shut down",
         "BOOT FAILED\n*Runtime terminating during boot ({badmatch,eof})\nCrash dump is being written to: x...done",
         "*could not read the index\nINFO shutting down",
+        "*InnoDB: Assertion failure in file a.cc line 9\nInnoDB: If you get repeated assertion failures",
+        "*0 [ERROR] InnoDB: Page 0 is corrupted\n0 [ERROR] Unknown/unsupported storage engine: InnoDB",
+        '*{"s":"E","msg":"WiredTiger error"}\n{"s":"I","msg":"Shutting down"}',
+        "*1:M # Guru Meditation: Unknown type\n=== REDIS BUG REPORT END ===",
+        "WARN Cannot open channel\njava.net.ConnectException: refused\n*ERROR Unable to load database on disk",
         "*Fatal Python error: Aborted\nExtension modules: zlib",
     ],
 )
@@ -94,6 +104,17 @@ def test_a_crash_is_told_from_other_exits(line, status, crashed_by):
     assert find_crash(["starting", line], status) == crashed_by
 
 
+def test_a_panic_that_the_server_survived_does_not_explain_an_orderly_exit():
+    log = ["thread 'worker' panicked at a.rs:1:1: oops", "FATAL: lost the lease"]
+    assert find_crash(log, 1) == ""
+    assert find_exit_reason(log, may_have_crashed=False) == log[1]
+
+
+def test_the_crash_of_a_child_is_not_explained_by_a_clients_error():
+    log = ["ERROR:  duplicate key", "LOG:  server process (PID 7) was terminated by signal 11"]
+    assert find_child_crash_reason(log) == log[1]
+
+
 @pytest.mark.parametrize(
     ("output", "number"),
     [
@@ -103,6 +124,8 @@ def test_a_crash_is_told_from_other_exits(line, status, crashed_by):
         (b"WARN exited: db (terminated by SIGABRT (core dumped); not expected)\n", 6),
         (b"ready\nSegmentation fault (core dumped)\n", 11),
         (b"./loop.sh: line 3:    41 Aborted                 ./server\n", 6),
+        (b"Aborted compaction\n", None),
+        (b"Illegal instruction\n", 4),
         (b"Aborted connection 12 to db\n", None),
     ],
 )

@@ -340,7 +340,14 @@ def test_a_run_that_fails_in_setup_prints_only_the_reason(
     acked: Acked, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     empty = CheckResult(checker="durability", verdict=Verdict.INCONCLUSIVE, summary="nothing")
-    conclude(monkeypatch, verdict=Verdict.ERROR, acknowledged=0, error="unshare is missing", checks=(empty,))
+    conclude(
+        monkeypatch,
+        verdict=Verdict.ERROR,
+        acknowledged=0,
+        error="unshare is missing",
+        setup_failed=True,
+        checks=(empty,),
+    )
     code, out, _ = acked("run", "s.yaml")
     assert code == 3
     lines = out.splitlines()

@@ -276,32 +276,67 @@ for line in sys.stdin:
 """
 
 
-@pytest.mark.slow
-@pytest.mark.needs("power cuts")
-def test_a_program_that_aborts_at_every_start_after_a_power_cut_fails_the_run_and_the_check(tmp_path):
+def write_store(directory, fault, wrapper='exec "$@"'):
+    """Write the system `store.yaml`, whose server starts through a shell script, and the scenario `s.yaml`."""
+    server = [sys.executable, "-S", "./server.py", "{directory}", "{address}"]
     system = {
         "modes": ["async"],
         "ports": {"server": 7000},
         "timeouts": {},
         "contract": {"failover": "manual"},
-        "start": [sys.executable, "-S", "./server.py", "{directory}", "{address}"],
+        "start": ["sh", "./start.sh", *server],
         "client": [sys.executable, "-S", "./client.py"],
     }
     scenario = (
         "{name: s, system: ./store.yaml, mode: async, nodes: 1, workload: {name: append, rate: 20},"
-        " time_limit_s: 2, recovery_s: 10, faults: [{power-cut: {}, target: n1, at_s: 1}]}"
+        f" time_limit_s: 2, recovery_s: 10, faults: [{{{fault}: {{}}, target: n1, at_s: 1}}]}}"
     )
-    files = {"server.py": SERVER, "client.py": CLIENT, "store.yaml": json.dumps(system), "s.yaml": scenario}
-    for name, text in files.items():
-        (tmp_path / name).write_text(text)
+    files = {"server.py": SERVER, "client.py": CLIENT, "start.sh": wrapper, "s.yaml": scenario}
+    for name, text in {**files, "store.yaml": json.dumps(system)}.items():
+        (directory / name).write_text(text)
 
-    def acked(*args):
-        argv = [sys.executable, "-m", "harness", *args, "--json"]
-        done = subprocess.run(argv, cwd=tmp_path, capture_output=True, text=True, check=False, timeout=200)
-        assert done.returncode == 1, done.stdout + done.stderr
-        return json.loads(done.stdout)
 
-    result = acked("run", "s.yaml")
+def failing(directory, *args):
+    argv = [sys.executable, "-m", "harness", *args, "--json"]
+    done = subprocess.run(argv, cwd=directory, capture_output=True, text=True, check=False, timeout=200)
+    assert done.returncode == 1, done.stdout + done.stderr
+    return json.loads(done.stdout)
+
+
+@pytest.mark.slow
+@pytest.mark.needs("power cuts")
+def test_a_program_that_aborts_at_every_start_after_a_power_cut_fails_the_run_and_the_check(tmp_path):
+    write_store(tmp_path, "power-cut")
+    result = failing(tmp_path, "run", "s.yaml")
     assert [cause["key"] for cause in result["causes"]] == ["servers/failed-recovery/sigabrt"]
     assert "unreadable: server on n1 was killed by SIGABRT: FATAL: the file format" in result["headline"]
-    assert acked("check", result["directory"], "--trust")["causes"] == result["causes"]
+    assert failing(tmp_path, "check", result["directory"], "--trust")["causes"] == result["causes"]
+
+
+LEAVES_A_DAEMON = """
+setsid -f sleep 1000 >/dev/null 2>&1
+[ -e "$4/format" ] || exec "$@"
+echo "INFO compaction must be started manually"
+echo "FATAL: corrupt record"
+exit 1
+"""
+
+CRASHES_ONCE = """
+[ -e "$4/format" ] && mkdir "$4/crashed" && kill -SEGV $$
+exec "$@"
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.needs("machines")
+@pytest.mark.parametrize(
+    ("wrapper", "key"),
+    [
+        (LEAVES_A_DAEMON, "servers/failed-recovery/exit/corrupt-record"),
+        (CRASHES_ONCE, "servers/crash/sigsegv"),
+    ],
+    ids=["daemon", "segfault"],
+)
+def test_a_daemon_a_harmless_line_or_a_later_start_does_not_hide_a_failure(tmp_path, wrapper, key):
+    write_store(tmp_path, "kill", wrapper)
+    assert key in [cause["key"] for cause in failing(tmp_path, "run", "s.yaml")["causes"]]

@@ -212,11 +212,15 @@ def _signature(ending: UnexpectedExit) -> str:
         return ending.crashed_by.lower()
     if server_failures.was_stopped_by_signal(ending):
         return "signal"
-    message = _BEFORE_MESSAGE.sub("", ending.last_line, count=1)
+    return f"{ending.crashed_by or 'exit'}/{_key_words(ending.last_line)}"
+
+
+def _key_words(line: str) -> str:
+    message = _BEFORE_MESSAGE.sub("", line, count=1)
     message = _NOT_IN_KEYS.sub(" ", _SOURCE_FILE.sub(r"\1", message))
     # Without a last component, the key would also match every other error as a known finding.
     words = re.findall(r"[a-z]{2,}", message.lower())[:_KEY_WORDS] or ["no-message"]
-    return f"{ending.crashed_by or 'exit'}/{'-'.join(words)}"
+    return "-".join(words)
 
 
 def _absence_findings(run: RecordedRun, acknowledged: int) -> Iterator[Finding]:
@@ -260,8 +264,9 @@ def _absence_finding(run: RecordedRun, absences: Sequence[Absence], acknowledged
 
 
 def _absence_signature(run: RecordedRun, absence: Absence) -> str:
-    last_exit = _last_exit(run, absence)
-    return _signature(last_exit) if last_exit else ""
+    if last_exit := _last_exit(run, absence):
+        return _signature(last_exit)
+    return f"exit/{_key_words(absence.reason)}" if absence.kind is AbsenceKind.EXITED else ""
 
 
 def _describe_absences(kind: AbsenceKind, nodes: str, waited_s: float) -> str:

@@ -11,13 +11,14 @@ This module only collects evidence. `harness.analysis.servers` decides whether a
 
 import asyncio
 import contextlib
+import re
 from collections.abc import Collection, Mapping
 
 from harness import plugins
 from harness.api import Effect, NodeError, NodeStatus, Role, System, runbook, server_failures
 from harness.api.capabilities import Activity, ShowsActivity
 from harness.api.contract import Failover
-from harness.api.server_failures import START_FACTOR, Absence, AbsenceKind
+from harness.api.server_failures import EXITS, START_FACTOR, Absence, AbsenceKind
 from harness.api.system import database_pids
 from harness.history.record import starvation
 from harness.run.context import RunContext
@@ -30,6 +31,9 @@ _RESTART_S = 0.5
 """How long a server stays down before Acked restarts it. Its adapter may restart it in the meantime."""
 
 _POLL_S = 0.5
+
+_FAILED_START = re.compile(r"startup process \(PID \d+\) exited with exit code")
+"""PostgreSQL's report of a failed start. Under a manager such as Patroni, Acked does not see the exit itself."""
 
 
 async def restart_crashed_servers(run: RunContext) -> None:
@@ -61,6 +65,7 @@ class RecoveryWatch:
         self._began_ns = run.clock.now_ns()
         self._activity: dict[str, Activity] = {}
         self._seen_lines: dict[str, set[str]] = {node: set() for node in run.nodes}
+        self._failed_starts_ns: dict[str, list[int]] = {node: [] for node in run.nodes}
         self._answered_ns = dict.fromkeys(run.nodes, self._began_ns)
         self._logged_ns = dict.fromkeys(run.nodes, self._began_ns)
         self._used_disk_ns = dict.fromkeys(run.nodes, self._began_ns)
@@ -104,8 +109,10 @@ class RecoveryWatch:
             return
         if node not in self._activity or activity.disk != self._activity[node].disk:
             self._used_disk_ns[node] = now_ns
-        if not self._seen_lines[node].issuperset(activity.lines):
-            self._seen_lines[node].update(activity.lines)
+        if new_lines := set(activity.lines) - self._seen_lines[node]:
+            if node in self._activity and any(map(_FAILED_START.search, new_lines)):
+                self._failed_starts_ns[node].append(now_ns)
+            self._seen_lines[node].update(new_lines)
             self._logged_ns[node] = now_ns
         self._activity[node] = activity
 
@@ -140,7 +147,7 @@ class RecoveryWatch:
         # A server that still made progress after this time is slow, and watching it could take forever.
         is_slow = (self._progressed_ns(node) - self._began_ns) / 1e9 > self._silence_s / 2
         is_proved = self._seconds_since(self._progressed_ns(node)) >= self._silence_s
-        return node in self._activity and not (is_slow or is_proved)
+        return node in self._activity and not (is_slow or is_proved or self._loops_under_manager(node))
 
     def _describe_loop(self, node: str, statuses: Mapping[str, NodeStatus]) -> Absence:
         last = next(ending for ending in reversed(self._run.state.unexpected_exits) if ending.node == node)
@@ -153,7 +160,18 @@ class RecoveryWatch:
             other_cause=self._explain_by_peers(node, statuses),
         )
 
+    def _loops_under_manager(self, node: str) -> bool:
+        """Return whether the server's own manager has restarted it in vain, as often as in a crash loop."""
+        failures_ns = self._failed_starts_ns[node]
+        late_ns = self._began_ns + self._run.scenario.recovery_s / 2 * 1e9
+        return len(failures_ns) >= EXITS and failures_ns[-1] >= max(late_ns, self._answered_ns[node])
+
     def _describe_silence(self, node: str, statuses: Mapping[str, NodeStatus]) -> Absence:
+        if self._loops_under_manager(node):
+            waited_s = self._seconds_since(self._began_ns)
+            return Absence(
+                node=node, kind=AbsenceKind.EXITED, waited_s=waited_s, reason=self._last_error(node)
+            )
         other_cause = self._explain_by_peers(node, statuses)
         if node not in self._activity:
             other_cause = "a slow start, which this backend cannot measure"

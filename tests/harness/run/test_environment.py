@@ -50,7 +50,7 @@ def test_a_client_program_gets_only_what_it_is_given(monkeypatch: pytest.MonkeyP
             await program.stop()
 
     variables, home = asyncio.run(main())
-    assert sorted(variables) == ["GIVEN", "HOME", "LANG", "PATH"]
+    assert sorted(variables) == ["GIVEN", "HOME", "LANG", "PATH", "PYTHONDONTWRITEBYTECODE"]
     assert home == [f".{Path(variables['HOME']).name}"], "only the marker of a temporary directory"
     assert not Path(variables["HOME"]).exists()
 

@@ -149,6 +149,10 @@ class Hanging(FakeSystem):
         return await super().peek(client, node, keys)
 
 
+def failing_under_a_manager(count):
+    return Activity([f"startup process (PID {count}) exited with exit code 1"], "", "FATAL: bad timeline")
+
+
 @pytest.mark.parametrize(
     ("activity", "starved_s", "key"),
     [
@@ -159,12 +163,14 @@ class Hanging(FakeSystem):
             0,
             "inconclusive/servers/unexplained-absence/silent",
         ),
+        (failing_under_a_manager, 1e6, "servers/failed-recovery/exit/bad-timeline"),
         (lambda count: Activity([], str(count), ""), 0, "inconclusive/servers/unexplained-absence/silent"),
     ],
 )
 def test_a_silent_server_fails_the_run_only_if_it_is_idle(tmp_path, monkeypatch, activity, starved_s, key):
     monkeypatch.setattr(final_reads, "PATIENCE_S", 0)
     monkeypatch.setattr(absences, "START_FACTOR", 0)
+    monkeypatch.setattr(absences, "_POLL_S", 0.05)
     monkeypatch.setattr(absences, "starvation", SimpleNamespace(total_s=lambda *_: starved_s))
     monkeypatch.setattr(recovery, "_STARVED_S", math.inf)
     assert [cause.key for cause in execute(tmp_path, Hanging(activity), recovery_s=4.0).causes] == [key]

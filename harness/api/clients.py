@@ -47,7 +47,7 @@ class _Addressed(msgspec.Struct):
 class ClientProgram:
     """Runs a client program on the harness's host. Start it in `System.setup`, and stop it in `disconnect`.
 
-    The program's environment consists of PATH, LANG, an empty directory as HOME, and the variables in `env`.
+    The program's environment consists of PATH, LANG, PYTHONDONTWRITEBYTECODE, an empty HOME, and `env`.
     """
 
     def __init__(self, argv: Sequence[str], *, env: Mapping[str, str] | None = None) -> None:

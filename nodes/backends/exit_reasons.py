@@ -4,7 +4,9 @@ The last line often states only that the server has exited, or is the end of a s
 the recent lines of one start of the server, oldest first.
 """
 
+import errno
 import itertools
+import os
 import re
 import signal
 from collections.abc import Sequence
@@ -51,6 +53,7 @@ _WARNING = re.compile(r"\bWARN(ING)?\b")
 _EXCEPTION = re.compile(r"[\w.$]+(Error|Exception):")
 _REFUSED_SETTING = re.compile(r"unrecognized|unknown (variable|option|field)|not defined|invalid value", re.I)
 _ABOUT_CONFIGURATION = re.compile(r"config", re.IGNORECASE)
+_SYSTEM_ERROR = re.compile("|".join(re.escape(f": {os.strerror(number)}") for number in errno.errorcode))
 _FAILURE = re.compile(r"\b(cannot|can't|could not|unable to|failed|denied|refused)\b", re.IGNORECASE)
 _CONSEQUENCE = re.compile(
     r"the database system is (starting up|shutting down|in recovery|not yet accepting)|terminating connection"
@@ -89,7 +92,8 @@ def find_exit_reason(lines: Sequence[str], *, may_have_crashed: bool = True) -> 
     reason = _find_last(candidates, _ASSERTION, _PANIC) if may_have_crashed else ""
     reason = reason or _find_error(candidates)
     reason = reason or _find_last(candidates, _HANDLED_SIGNAL)
-    reason = reason or _find_last(candidates, _REFUSED_SETTING) or _find_last(candidates[-3:], _FAILURE)
+    reason = reason or _find_last(candidates, _REFUSED_SETTING)
+    reason = reason or _find_last(candidates[-3:], _SYSTEM_ERROR) or _find_last(candidates[-3:], _FAILURE)
     reason = reason or "".join((candidates or lines)[-1:])
     if _MESSAGE_FOLLOWS.search(reason):
         return " ".join(line.strip() for line in lines[lines.index(reason) :][:2])

@@ -23,6 +23,7 @@ faults:
 TRACED = """
 import json, sys
 from pathlib import Path
+from harness import files
 from harness.__main__ import main
 from harness.history.record import recording
 from harness.run import final_reads
@@ -42,7 +43,7 @@ trace(assembly, "system", lambda *_: "system")
 trace(assembly, "workload", lambda *_: "workload")
 trace(recording, "read_recorded", lambda *_: "history")
 trace(final_reads, "read_recorded", lambda *_: "history")
-sys.addaudithook(lambda event, args: event == "open" and args[1] == "r" and calls.append(str(args[0])))
+trace(files, "open_to_read", str)
 try:
     main()
 finally:

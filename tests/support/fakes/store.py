@@ -191,7 +191,7 @@ class FakeSystem(StubSystem):
         if not self.machines[node].running:
             raise NodeError(f"{node} does not answer")
         primary = node == self.primary()
-        offsets = {other: self.offset for other in self.nodes if other != node} if primary else {}
+        offsets = {other: self.offset or 0 for other in self.nodes if other != node} if primary else {}
         return NodeStatus(
             role=Role.PRIMARY if primary else Role.REPLICA,
             epoch=1,

@@ -75,6 +75,8 @@ class MirrorSystem(api.System):
     name = "mirror"
     client_class = sqlite.SqliteClient  # the clients of all applications have the same operations
     planted_bugs = planted.BUGS
+    # The mirror fences a deposed primary by failing its file operations, at which PostgreSQL panics.
+    intended_exits = ("PANIC: .*: (Input/output error|Transport endpoint is not connected)",)
     switchover_by = api.ReplicaGroup.OPERATOR
     modes = tuple(map(api.Mode, flush_rules.MirrorMode))
 

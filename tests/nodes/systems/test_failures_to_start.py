@@ -16,6 +16,7 @@ from nodes.backends.exit_reasons import (
 )
 from nodes.backends.process_output import open_log
 from nodes.systems.etcd import EtcdClient
+from nodes.systems.mirror.system import MirrorSystem
 from nodes.systems.mysql.client import MySQLClient
 from nodes.systems.mysql.galera import GaleraSystem
 from nodes.systems.nats import NatsClient
@@ -148,6 +149,12 @@ def test_galera_declares_only_the_abort_of_a_joiner_that_lost_its_donor(error, i
     ]
     assert find_exit_reason(log) == log[0]
     assert any(re.search(pattern, log[0]) for pattern in GaleraSystem.intended_exits) is intended
+
+
+@pytest.mark.parametrize(("error", "intended"), [("Input/output error", True), ("invalid checksum", False)])
+def test_the_mirror_declares_only_the_panic_that_its_fencing_causes(error, intended):
+    line = f'[12] PANIC:  could not fdatasync file "0008": {error}'
+    assert any(re.search(pattern, line) for pattern in MirrorSystem.intended_exits) is intended
 
 
 @pytest.mark.parametrize("size", [100, 1 << 20])

@@ -66,7 +66,8 @@ class PinClients(Fault):
 
 
 def _set_pins(world: World, pins: list[Pin]) -> None:
-    world.pins[:], world.system.pinned = pins, {pin.node for pin in pins}
+    world.pins[:] = pins
+    world.system.pinned = {pin.node for pin in pins}
 
 
 async def _release(world: World, name: str) -> Evidence:

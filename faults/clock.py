@@ -63,7 +63,8 @@ class ClockDrift(NodeFault):
             after = await _rate_ppm(clocks)
         if before is None or after is None:
             return None
-        measured_ppm, expected_ppm = after - before, ppm or -self._ppm
+        measured_ppm = after - before
+        expected_ppm = ppm or -self._ppm
         what = f"{name}: its clock rate changed by {measured_ppm:+.0f} ppm"
         return Evidence(what=what, shown=abs(measured_ppm - expected_ppm) <= abs(expected_ppm) / 10)
 

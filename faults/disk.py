@@ -74,7 +74,8 @@ class DiskLoss(NodeFault):
     async def _inject_on(self, world: World, name: str) -> tuple[Evidence, ...]:
         target = as_capability(world.machine(name), WipeableDisk)
         async with world.alone(name, "disk"):
-            before, ran = await target.disk_identity(), set(await world.machine(name).alive())
+            before = await target.disk_identity()
+            ran = set(await world.machine(name).alive())
             await self._replace(world, name)
             after = await target.disk_identity()
         left = ran & set(await world.machine(name).alive())
@@ -295,7 +296,8 @@ class DiskFull(BrokenDisk):
     def __init__(self, options: Mapping[str, Any]) -> None:
         full = _FullOptions.read(options)
         super().__init__({})
-        self._amount, self._within_s = full.free_kb * 1024, full.within_s
+        self._amount = full.free_kb * 1024
+        self._within_s = full.within_s
         self._shown_by = None if full.free_kb else lambda probe: probe.full
         self._exited: dict[str, bool] = {}
         """For each real server that was running at the injection, whether it has exited by itself."""

@@ -217,7 +217,9 @@ class Partition(TriggeredFault):
     def __init__(self, options: Mapping[str, Any]) -> None:
         read = _Options.read(options)
         self._read_step(options, read)
-        self._shape, self._direction, self._seed = read.shape, read.direction, read.seed
+        self._shape = read.shape
+        self._direction = read.direction
+        self._seed = read.seed
         if "direction" in options and self._shape is not Shape.ONE_WAY:
             raise SettingError("direction", f"direction applies only to the shape one-way, not {self._shape}")
         self._brief = read.brief

@@ -114,7 +114,8 @@ class Switchover(Fault):
 
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         """Request the switchover. If the system chooses another new primary, record that node as the target."""
-        name, nodes = _single_target(targets), world.system.contract().nodes
+        name = _single_target(targets)
+        nodes = world.system.contract().nodes
 
         async def primaries() -> set[str]:
             roles = await together(_role(world, node) for node in nodes)
@@ -123,7 +124,8 @@ class Switchover(Fault):
         before = await primaries()
         if not before or name in before:
             return (idle(f"no other node was the primary, so none could hand over to {name}", name),)
-        error_suffix, by = "", f"by {world.system.switchover_by}"
+        error_suffix = ""
+        by = f"by {world.system.switchover_by}"
         try:
             await world.system.switch_over(name)
         except OperationFailed as error:
@@ -210,7 +212,8 @@ def _single_target(targets: tuple[str, ...]) -> str:
 async def _retry_until_received(world: World, name: str, promote: Callable[[], Awaitable[None]]) -> None:
     """Retry a promotion for up to `_PROMOTED_S` while the node is unreachable, since it may still be starting."""
     loop = asyncio.get_running_loop()
-    end, answers = loop.time() + _PROMOTED_S, False
+    end = loop.time() + _PROMOTED_S
+    answers = False
     while True:
         try:
             return await promote()

@@ -264,7 +264,9 @@ class Reset(Fault):
 
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         cluster = as_capability(world.cluster, ResetsConnections)
-        counts, ran, left = [], 0, 0
+        counts = []
+        ran = 0
+        left = 0
         for one, other in sorted(probes.pairs(links_of(world, targets, clients=self._clients))):
             before = set(await cluster.connections(one, other))
             await cluster.reset(one, other)

@@ -35,7 +35,8 @@ async def probe_open(world: World, among: set[Pair], *, within_s: float, seed: i
     pings, so each retry sends more pings and waits longer.
     """
     loop = asyncio.get_running_loop()
-    end, heard = loop.time() + within_s, dict[Pair, bool]()
+    end = loop.time() + within_s
+    heard = dict[Pair, bool]()
     for attempt in itertools.count():
         off = {name for name in world.cluster.machines if await is_off(world, name)}
         apart = await _blocked_pairs(world)

@@ -102,8 +102,10 @@ class Kill(_ProcessFault, base.TriggeredFault, NodeFault):
     async def _heal_on(self, world: World, name: str) -> Evidence:
         if name not in self._touched:
             return await self._downtime.end(world, name)
-        machine, loop = as_capability(world.machine(name), NamedProcesses), asyncio.get_running_loop()
-        before, end = machine.supervised().values(), loop.time() + _RESPAWN_WAIT_S
+        machine = as_capability(world.machine(name), NamedProcesses)
+        loop = asyncio.get_running_loop()
+        before = machine.supervised().values()
+        end = loop.time() + _RESPAWN_WAIT_S
         while True:
             released = await world.restore_process(name, self)
             if started := [each.name for each in machine.supervised().values() if each not in before]:
@@ -186,7 +188,8 @@ class Stop(_ProcessFault, NodeFault):
 
     async def _shut_down(self, world: World, name: str) -> str | None:
         """Shut down the server and wait for it to exit. Return None on success, or the reason for the failure."""
-        system, machine = world.system, world.machine(name)
+        system = world.system
+        machine = world.machine(name)
         grace_s = self._grace_s + world.cluster.patience_s / 4
         for process in system.database_processes or ("",):
             # Signal 0 kills nothing. It only tells the backend to expect this process to exit.
@@ -282,7 +285,8 @@ class Slow(_ProcessFault):
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         read = _SlowOptions.read(options)
-        self._share, self._period_s = read.share, read.period_s
+        self._share = read.share
+        self._period_s = read.period_s
         self._slowed: dict[str, _PauseCycle] = {}
 
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:

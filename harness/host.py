@@ -69,7 +69,8 @@ def find_ignored_code() -> str | None:
     """Return a warning if child processes ignore PYTHONPATH or import another copy of Acked. Otherwise, None."""
     argv = interpreter.command("-c", "import nodes; print(nodes.__path__[0], end='')")
     imported = os.fsdecode(subprocess.run(argv, capture_output=True, check=False).stdout)
-    tested, running = os.path.realpath(f"{imported}/.."), os.path.realpath(f"{__file__}/../..")
+    tested = os.path.realpath(f"{imported}/..")
+    running = os.path.realpath(f"{__file__}/../..")
     if "-E" in argv and os.environ.get("PYTHONPATH"):
         cause = "The runs ignore PYTHONPATH, because Acked was started as root."
     elif tested != running:

@@ -145,7 +145,8 @@ def _spellings(secret: str) -> Iterator[str]:
 
 
 def _is_secret(name: str, value: str) -> bool:
-    name, value = name.lower(), _unquoted(value).rstrip(").,")
+    name = name.lower()
+    value = _unquoted(value).rstrip(").,")
     count = value.isdigit() and name.endswith(("tokens", "passwords", "secrets"))
     method = value in _METHODS and name.endswith(("auth", "token"))
     # The values in `Configuration.left_out` are file names and line numbers, not secrets.

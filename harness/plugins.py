@@ -99,7 +99,8 @@ def translate_errors(what: str) -> Iterator[None]:
 
 def load(base: type[P], name: str) -> type[P]:
     """Return the plugin class called `name`. Raises UsageError for a missing or misspelled method."""
-    plugin, kind = lookup(base.entry_point_group, name), f"{GROUPS[base.entry_point_group]} {name}"
+    plugin = lookup(base.entry_point_group, name)
+    kind = f"{GROUPS[base.entry_point_group]} {name}"
     if not (isinstance(plugin, type) and issubclass(plugin, base)):
         raise UsageError(f"{kind} is not a subclass of harness.api.{base.__name__}")
     if mistake := _mistake_in_methods(plugin):
@@ -113,7 +114,8 @@ def make(base: type[P], name: str, *arguments: object) -> P:
     Raises UsageError for a missing or misspelled member, SettingError if the class rejects its options, and
     PluginError for any other exception.
     """
-    maker, kind = load(base, name), f"{GROUPS[base.entry_point_group]} {name}"
+    maker = load(base, name)
+    kind = f"{GROUPS[base.entry_point_group]} {name}"
     with translate_errors(f"{kind} cannot be created"):
         instance = maker(*arguments)
         if mistake := _mistake_in_attributes(instance):
@@ -222,7 +224,8 @@ def _mistake_in_methods(cls: type) -> str | None:
 
 def _misfit(cls: type, name: str, model: Callable[..., object]) -> str | None:
     """Return an error message if a method's signature is incompatible with the base class, and otherwise None."""
-    actual, awaited = getattr(cls, name), inspect.iscoroutinefunction(model)
+    actual = getattr(cls, name)
+    awaited = inspect.iscoroutinefunction(model)
     parameters = inspect.signature(model).parameters
     named = [key for key in parameters if parameters[key].kind is inspect.Parameter.KEYWORD_ONLY]
     placed = [key for key in parameters if key not in (*named, "self")]

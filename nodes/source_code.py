@@ -89,7 +89,8 @@ def pack(root: Path, wanted: Iterable[str], more: Mapping[str, bytes] | None = N
 
 
 def _compiled(directory: Path, name: str, source: bytes) -> bytes:
-    file, compiled = directory / "source.py", directory / "kept.pyc"
+    file = directory / "source.py"
+    compiled = directory / "kept.pyc"
     file.write_bytes(source)
     py_compile.compile(
         str(file),

@@ -151,7 +151,8 @@ def _untitled_difference(run: RecordedRun, diagnosis: Diagnosis | UnsetType) -> 
 
 def _not_merely_behind(facts: RunFacts, key: str, views: Mapping[str, Any]) -> dict[str, list[Any]]:
     """Return the elements on each node, omitting the nodes whose value may be explained by replication lag."""
-    run, final = facts.run, views.get(facts.run.final_primary or "")
+    run = facts.run
+    final = views.get(facts.run.final_primary or "")
 
     def is_earlier(view: Any) -> bool:
         if not isinstance(view, list | tuple):
@@ -268,7 +269,8 @@ def _flaws(write: LedgerRow, times: Mapping[str, int], gapped: Collection[str]) 
 
     `gapped` contains the nodes that are known to lack a write that had to survive.
     """
-    without, most = [node for node in times if not times[node]], max(times.values())
+    without = [node for node in times if not times[node]]
+    most = max(times.values())
     if most == 1 and all(node in gapped for node in without):
         return [_Difference(_LACKS, node, write) for node in without]
     return [
@@ -296,7 +298,8 @@ def _sentence(facts: RunFacts, wrong: str) -> str:
 def _diagnose_writes(
     facts: RunFacts, title: str, kind: str, flaws: Sequence[_Difference], views: Mapping[str, Views]
 ) -> Diagnosis:
-    node, write = flaws[0].node, flaws[0].write
+    node = flaws[0].node
+    write = flaws[0].write
     others = listed(views[write.key].keys() - {flaw.node for flaw in flaws if flaw.write == write})
     wrong = {
         _REPEATS: f"{node} holds {write.element} more often than {others}",

@@ -94,7 +94,8 @@ class DirtyReads(Checker):
 
 def _read_and_lost(facts: RunFacts) -> Iterator[LostElement]:
     """Yield the lost writes that a client read before the clients stopped."""
-    classifier, absent = LossClassifier(facts), facts.run.derived(_checked_reads)
+    classifier = LossClassifier(facts)
+    absent = facts.run.derived(_checked_reads)
     writes = facts.ledger.absent() if absent else {}
     acknowledged = []
     for element, seen in absent.items():
@@ -105,7 +106,8 @@ def _read_and_lost(facts: RunFacts) -> Iterator[LostElement]:
         if outcome == OK:
             acknowledged.append(write.row)
         elif outcome == INFO:
-            unnamed, degraded = replace(write, node=None), _perhaps_degraded(facts, write, seen)
+            unnamed = replace(write, node=None)
+            degraded = _perhaps_degraded(facts, write, seen)
             trace = WriteTrace(
                 write=unnamed, existed_ns=seen.return_ns, degraded=degraded, acknowledged=False
             )
@@ -123,7 +125,8 @@ def _perhaps_degraded(facts: RunFacts, write: LedgerRow, seen: ReadSummary) -> b
     fewer replicas) may show any write. If the nodes do not report when they degrade, a primary is assumed to be
     degraded unless the harness's periodic status queries show otherwise.
     """
-    run, terms = facts.run, facts.run.derived(Terms)
+    run = facts.run
+    terms = facts.run.derived(Terms)
     promoted = (
         promotion
         for promotion in terms.promotions
@@ -141,7 +144,8 @@ def _perhaps_degraded(facts: RunFacts, write: LedgerRow, seen: ReadSummary) -> b
 
 def _checked_reads(run: RecordedRun) -> dict[Element, ReadSummary]:
     """Map each lost element to the first read that showed it, ignoring reads that the contract exempts."""
-    facts, anomalies = RunFacts(run), run.derived(AnomalousReads)
+    facts = RunFacts(run)
+    anomalies = run.derived(AnomalousReads)
     on_replicas = run.contract.reads.replicas_show_pending_writes
     in_peek = run.contract.reads.peek_shows_pending_writes
     if not (on_replicas or in_peek) or run.guarantee is Guarantee.READS_LAST or not anomalies.absent:
@@ -190,7 +194,8 @@ def _statistics(losses: Sequence[LostElement]) -> dict[str, int]:
 
 
 def _explanation(facts: RunFacts, lost: LostElement) -> Finding:
-    write, status = lost.write, lost.classification.status
+    write = lost.write
+    status = lost.classification.status
     return Finding(
         verdict=VERDICTS[status],
         title=f"{write.element} was read and then lost: {status}",
@@ -206,7 +211,10 @@ def _explanation(facts: RunFacts, lost: LostElement) -> Finding:
 
 
 def _diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagnosis:
-    write, seen, loss, ledger = first.write, _first_read(facts, first), first.classification, facts.ledger
+    write = first.write
+    seen = _first_read(facts, first)
+    loss = first.classification
+    ledger = facts.ledger
     writes = list(ledger.writes(np.isin(ledger.id, ids) & ~ledger.present))
     elements = {(dirty.key, dirty.value) for dirty in writes}
     reads = sum(

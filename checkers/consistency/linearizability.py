@@ -302,7 +302,8 @@ class _Search:
 
     def _take(self, current: _Configuration, index: int) -> _Configuration | None:
         """Return the configuration after a candidate call takes effect, or None if the search can skip it."""
-        call, state = self._calls[index], current.state
+        call = self._calls[index]
+        state = current.state
         answered = call.return_ns is not None
         for action in call.actions:
             state = self._model.step(state, action, answered=answered)
@@ -311,7 +312,8 @@ class _Search:
         if not answered and state == current.state:
             return None
         place = current.candidates.index(index)
-        others, horizon_ns = current.candidates[:place] + current.candidates[place + 1 :], current.horizon_ns
+        others = current.candidates[:place] + current.candidates[place + 1 :]
+        horizon_ns = current.horizon_ns
         if call.return_ns == horizon_ns:
             horizon_ns = min(map(self._returns_ns.__getitem__, others), default=math.inf)
         return self._admit(state, current.started, others, horizon_ns)
@@ -356,7 +358,8 @@ def shrink(model: type[Model], calls: Sequence[Call], budget: Budget) -> list[Ca
     suspects = sorted((call for call in calls if call.return_ns is not None), key=_end_ns)
     needed: list[Call] = []
     while suspects and not budget.is_expired() and not is_proof(needed):
-        too_few, enough = 0, len(suspects)
+        too_few = 0
+        enough = len(suspects)
         while enough - too_few > 1:
             middle = (too_few + enough) // 2
             too_few, enough = (too_few, middle) if is_proof(suspects[:middle] + needed) else (middle, enough)
@@ -400,7 +403,8 @@ class Linearizable(Checker):
                 if model is None:
                     unchecked += 1
                     continue
-                checked, operations = checked + 1, operations + len(accesses)
+                checked = checked + 1
+                operations = operations + len(accesses)
                 try:
                     violations += _check_key(key, model, [_call(access) for access in accesses], budget)
                 except LimitExceeded as limit:
@@ -475,7 +479,8 @@ def _remarks(model: type[Model], calls: Sequence[Call], proof: Sequence[Call]) -
 
 def _finding(violations: Sequence[_Violation], place: int, checked: int) -> Finding:
     """Report one key. The last finding also covers all keys beyond MAX_FINDINGS."""
-    reported, count = violations[place], len(violations)
+    reported = violations[place]
+    count = len(violations)
     covered = violations[place:] if place == MAX_FINDINGS - 1 else [reported]
     *others, last = reported.proof
     noun = reported.noun if all(other.noun == reported.noun for other in violations) else "key"

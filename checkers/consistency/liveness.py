@@ -73,7 +73,8 @@ class Liveness(Checker):
         if came_back and rescue is None:
             nodes = "all nodes agreed" if run.settled else "all nodes answered"
             return result_of(self.name, f"writes were acknowledged after the last heal, and {nodes}")
-        exemption, events = _why_recovery_is_optional(run), _before_rescue(run)
+        exemption = _why_recovery_is_optional(run)
+        events = _before_rescue(run)
         why = runbook.reason(_effective_contract(run), run.injections, events, counted=run.counted)
         if exemption is not None and (why is None or not came_back):
             return self._not_required(run, f"not expected to recover: {exemption}")

@@ -86,8 +86,10 @@ class Sessions(Checker):
     def check(self, run: RecordedRun) -> CheckResult:
         if result := without_final_state(self.name, run):
             return result
-        facts, surviving = RunFacts(run), SurvivingWrites(run)
-        clients, counts = _Clients(run, surviving), Counter[str]()
+        facts = RunFacts(run)
+        surviving = SurvivingWrites(run)
+        clients = _Clients(run, surviving)
+        counts = Counter[str]()
         exemption = facts.why_not_linearizable()
         lags_ns: dict[str, list[int]] = defaultdict(list)
         violations = []
@@ -144,7 +146,8 @@ class _Clients:
         )
         for key, values in shown.items():
             self._seen_by_any[key] |= values
-            saw, writes = self._saw[key].setdefault(read.process, {}), self._surviving.of(key).by_value
+            saw = self._saw[key].setdefault(read.process, {})
+            writes = self._surviving.of(key).by_value
             for value in values.difference(saw):
                 if not may_wait or writes[value].return_ns <= now[0]:
                     saw[value] = now
@@ -217,9 +220,11 @@ def _shown(run: RecordedRun, surviving: SurvivingWrites, read: Operation) -> _Sh
 
 
 def _diagnosis(run: RecordedRun, violations: Sequence[tuple[Operation, _Violation]]) -> Diagnosis:
-    misses, first = [(read, anomaly.missed) for read, anomaly in violations], violations[0][1]
+    misses = [(read, anomaly.missed) for read, anomaly in violations]
+    first = violations[0][1]
     if first.later is not None:
-        what, role = "showed a write but missed an earlier one", f"with the later write {first.later} but"
+        what = "showed a write but missed an earlier one"
+        role = f"with the later write {first.later} but"
         return miss_diagnosis(run, misses, clause="no-gaps", what=what, role=role)
     what = "missed what the same client had written or read before"
     return miss_diagnosis(run, misses, clause="own-past", what=what, role="as the primary")
@@ -244,7 +249,8 @@ def _findings(run: RecordedRun, violations: Iterable[tuple[Operation, _Violation
 
 
 def _explanation(read: Operation, anomaly: _Violation) -> Iterator[str]:
-    missed, later = anomaly.missed, anomaly.later
+    missed = anomaly.missed
+    later = anomaly.later
     if missed.return_ns < FOREVER:
         yield f"{at(missed.return_ns)}: {missed} was acknowledged to process {missed.process}"
     if anomaly.shown_by is not None:
@@ -293,7 +299,8 @@ def _late_acknowledgements(ledger: Ledger) -> tuple[list[tuple[int, int]], int]:
 
 
 def _late_finding(write: LedgerRow, newer: LedgerRow) -> Finding:
-    old, new = write.node or "the old primary", newer.node or "the new primary"
+    old = write.node or "the old primary"
+    new = newer.node or "the new primary"
     diagnosis = Diagnosis(
         clause="fencing",
         title="an old primary acknowledged writes after its successor had taken over",

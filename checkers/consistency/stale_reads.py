@@ -54,7 +54,8 @@ class Recency(Checker):
             return result
         surviving = SurvivingWrites(run)
         facts = RunFacts(run)
-        answered, stale = 0, []
+        answered = 0
+        stale = []
         for read in run.history.answered("get"):
             if (read.return_ns or 0) < facts.forced_ns:
                 answered += 1
@@ -96,7 +97,8 @@ def _answered_by(read: Operation, write: SurvivingWrite) -> str:
 def _findings(
     run: RecordedRun, kind: str, misses: Sequence[tuple[Operation, SurvivingWrite]]
 ) -> Iterator[Finding]:
-    role, what = "as the primary", "from the primary missed a write that had been acknowledged"
+    role = "as the primary"
+    what = "from the primary missed a write that had been acknowledged"
     diagnosis = miss_diagnosis(run, misses, clause="fresh-reads", what=what, role=role, kind=kind)
     for read, write in misses[:EXPLANATIONS]:
         explanation = describe_miss(read, write, role=role)
@@ -120,7 +122,8 @@ class Staleness(Checker):
             return not_applicable(self.name, "leases do not apply when an operator promotes a node")
         if result := without_final_state(self.name, run):
             return result
-        surviving, reads_checked = SurvivingWrites(run), plural(len(answered), "bounded read")
+        surviving = SurvivingWrites(run)
+        reads_checked = plural(len(answered), "bounded read")
         stale = [
             (read, write)
             for read in answered

@@ -169,7 +169,8 @@ class RunTransactions(Checker):
 
     def check(self, run: RecordedRun) -> CheckResult:
         """Return one finding per kind of anomaly. Only the kinds that the level forbids are violations."""
-        level, lost = self._options.model(run), LostBranches()
+        level = self._options.model(run)
+        lost = LostBranches()
         if why := NO_RECOVERY if run.left_down else unknown_operations(run):
             return not_applicable(self.name, why)
         if why_not_ordered(run):
@@ -286,7 +287,8 @@ def _internal_anomalies(transaction: Transaction) -> Iterator[Anomaly]:
     last_read: dict[str, tuple[Any, ...]] = {}
     appended: dict[str, tuple[Any, ...]] = {}
     for index, step in enumerate(transaction.steps):
-        key, own_appends = step.key, appended.pop(step.key, ())
+        key = step.key
+        own_appends = appended.pop(step.key, ())
         if step.is_append:
             appended[key] = (*own_appends, step.value)
             continue
@@ -318,7 +320,8 @@ class _List:
         if not step.is_append:
             self.reads.append((transaction.id, step.value))
             if len(step.value) > len(self.longest):
-                self.longest_reader, self.longest = transaction.id, step.value
+                self.longest_reader = transaction.id
+                self.longest = step.value
         elif transaction.outcome is Outcome.FAIL:
             self.writer.setdefault(step.value, transaction)
         else:
@@ -432,7 +435,8 @@ def _dependency_graph(
             graph.add_edge(first, second, kind=kind, key=key, value=value)
 
     for key_list in lists:
-        key, shown = key_list.key, set(key_list.longest)
+        key = key_list.key
+        shown = set(key_list.longest)
         order = [(key_list.writer[value].id, value) for value in key_list.longest]
         unread = [
             (id_, new[-1]) for id_, new in key_list.appends.items() if id_ in graph and new[-1] not in shown
@@ -632,7 +636,8 @@ def _without_adjacent_anti_dependencies(graph: DiGraph[int]) -> DiGraph[tuple[in
 
 
 def _finding(cases: Sequence[Anomaly], level: str, transactions: Mapping[int, Transaction]) -> Finding:
-    name, count = cases[0].name, plural(len(cases), "case")
+    name = cases[0].name
+    count = plural(len(cases), "case")
     involved = [[transactions[id_] for id_ in case.ids if id_ in transactions] for case in cases[:2]]
     lines = [
         line

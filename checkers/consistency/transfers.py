@@ -46,7 +46,8 @@ class Transfers(Checker):
         return any(map(increments, run.history.called("txn")))
 
     def check(self, run: RecordedRun) -> CheckResult:
-        transactions, model = run.history.called("txn"), self._options.model(run)
+        transactions = run.history.called("txn")
+        model = self._options.model(run)
         audits = [txn for txn in transactions if _is_audit(run, txn)]
         unbalanced = [audit for audit in audits if _total(audit) != 0]
         summary = f"{plural(len(audits), 'audit')}, {len(unbalanced)} with a wrong total"
@@ -54,7 +55,8 @@ class Transfers(Checker):
         findings = [*_wrong_totals(unbalanced, len(audits))] if audits else [no_audit]
         allows_read_skew = not run.contract.reads.snapshot_reads and "G-single" not in FORBIDDEN[model]
         if unbalanced and allows_read_skew and None not in map(_total, unbalanced):
-            summary, findings = f"{summary}, as {model} allows", []
+            summary = f"{summary}, as {model} allows"
+            findings = []
         findings += unanswered_transactions(run)
         balances = _final_balances(run, transactions)
         wrong = {key: (final, expected) for key, (final, expected) in balances.items() if final != expected}
@@ -81,7 +83,8 @@ def _total(audit: Operation) -> int | None:
 def _wrong_totals(wrong: Sequence[Operation], audits: int) -> Iterator[Finding]:
     if not wrong:
         return
-    first, examples = wrong[0], [_describe_audit(audit) for audit in wrong]
+    first = wrong[0]
+    examples = [_describe_audit(audit) for audit in wrong]
     call = ExplanationStep(first.call_ns, f"process {first.process} invokes operation {first.id}, an audit")
     diagnosis = Diagnosis(
         clause="wrong-total",
@@ -103,7 +106,8 @@ def _describe_audit(audit: Operation) -> str:
 
 def _final_balances(run: RecordedRun, transactions: Sequence[Operation]) -> dict[str, tuple[Any, int]]:
     """Return each account's final balance and its expected balance, the sum of the surviving transfers."""
-    ledger, expected = RunFacts(run).ledger, Counter[str]()
+    ledger = RunFacts(run).ledger
+    expected = Counter[str]()
     surviving_ids = set(ledger.id[ledger.present].tolist())
     for transfer in transactions:
         for key, amount in increments(transfer):

@@ -68,7 +68,8 @@ class Attribution(Struct, frozen=True, kw_only=True):
     @property
     def kind(self) -> str:
         """The last part of the finding's key: the classification's kind, refined to tell defects apart."""
-        classification, later = self.classification, self.later_faults
+        classification = self.classification
+        later = self.later_faults
         if classification.election:
             degraded = classification.cause is ViolationKind.HOLDER_UNHEARD and self.write.degraded
             return f"degraded-{classification.kind}" if degraded else classification.kind
@@ -175,7 +176,8 @@ def copies_without_power(facts: RunFacts, loss: Attribution) -> tuple[Copy, ...]
     """Return the value of `Diagnosis.without_power` for a loss."""
     if not (loss.destroyer and loss.destroyer.has_effect(Effect.MEMORY_LOST)):
         return ()
-    nodes, primary = set(loss.required).intersection(loss.destroyer.targets), facts.primary_of(loss.write)
+    nodes = set(loss.required).intersection(loss.destroyer.targets)
+    primary = facts.primary_of(loss.write)
     for fault in facts.run.injections:
         # A server that mishandles a failed flush or a full disk loses writes even if it waits for each flush.
         if fault.has_effect(Effect.DISK_FAILED) and fault.from_ns < loss.destroyer.from_ns:
@@ -252,7 +254,8 @@ def _last_destroyer(facts: RunFacts, lost: LostElement, alone: LedgerRow | None)
         return next(
             (fault for fault in faults if fault.id == last.injection and fault.injection_proven), None
         )
-    following, primary = facts.next_surviving(lost.write.key, lost.write.end_ns), facts.primary_of(lost.write)
+    following = facts.next_surviving(lost.write.key, lost.write.end_ns)
+    primary = facts.primary_of(lost.write)
     faults = [fault for fault in faults if following is None or fault.from_ns <= following.end_ns]
     on_primary = [fault for fault in faults if primary in (None, *fault.targets)]
     return max(
@@ -327,7 +330,8 @@ def _unrelated_faults(
 
 
 def _faults(facts: RunFacts, lost: LostElement, unrelated: Set[int]) -> list[Injection]:
-    by_id, acked_ns = {injection.id: injection for injection in facts.run.injections}, lost.write.end_ns
+    by_id = {injection.id: injection for injection in facts.run.injections}
+    acked_ns = lost.write.end_ns
     active = (
         injection.id
         for injection in facts.run.injections
@@ -348,7 +352,8 @@ def _faults(facts: RunFacts, lost: LostElement, unrelated: Set[int]) -> list[Inj
 
 def _acknowledged_alone(facts: RunFacts, ids: Sequence[int]) -> LedgerRow | None:
     """Return the first of these writes that provably reached no other node before its acknowledgement."""
-    ledger, copies = facts.ledger, count_copies(facts)
+    ledger = facts.ledger
+    copies = count_copies(facts)
     alone = np.array([holders.disk | holders.unknown == {holders.primary} for holders in copies.patterns])
     rows = alone[copies.pattern] & ledger.lost() & np.isin(ledger.id, ids)
     return next(ledger.writes(rows), None) if len(facts.contract.nodes) > 1 else None

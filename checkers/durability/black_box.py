@@ -67,10 +67,12 @@ def stale_primary(loss: BlackBoxLoss) -> Match | None:
 
     Example: A sample shows n2 as primary of epoch 2 at 5 s. n1 acknowledges a write that was invoked at 6 s.
     """
-    successor, terms = loss.successor, loss.terms
+    successor = loss.successor
+    terms = loss.terms
     if not loss.contract.fenced or loss.origin is None or successor in (None, loss.origin):
         return None
-    old, new = terms.at(loss.origin, loss.call_ns), terms.at(successor, loss.call_ns - SAMPLE_NS)
+    old = terms.at(loss.origin, loss.call_ns)
+    new = terms.at(successor, loss.call_ns - SAMPLE_NS)
     if not (old and new and new.epoch > old.epoch) or _promotions_of_others(loss):
         return None
     interrupted = terms.term_changed(new.node, new.first_ns, loss.successor_ns)
@@ -143,7 +145,8 @@ def samples_may_hide_failover(loss: BlackBoxLoss) -> Match | None:
 
     Example: n1 is primary of epoch 1 before the write and of epoch 3 after it, but no sample shows epoch 2.
     """
-    run, terms = loss.run, loss.terms
+    run = loss.run
+    terms = loss.terms
     if run.reports or loss.contract.failover.kind is Failover.MANUAL or not run.statuses or not loss.deposed:
         return None
     first = terms.at(loss.origin, loss.existed_ns)
@@ -160,7 +163,8 @@ def replica_held_write(loss: BlackBoxLoss) -> Match | None:
 
     Example: n1 returns with a blank disk, and its replicas follow it and erase their data.
     """
-    primary, damaged = loss.primary, any(gone.damage for gone in loss.facts.destructions)
+    primary = loss.primary
+    damaged = any(gone.damage for gone in loss.facts.destructions)
     if damaged or loss.promotions or loss.successor != primary or loss.destroyed(primary) != {primary}:
         return None
     holders = {
@@ -362,7 +366,8 @@ def _new_terms(loss: BlackBoxLoss) -> list[Term]:
     since_ns = loss.call_ns - (0 if loss.run.reports else SAMPLE_NS)
     if not loss.contract.fenced and (of_write := loss.terms.at(loss.origin, loss.call_ns)):
         since_ns = min(since_ns, of_write.first_ns + 1)  # An unfenced primary may have been replaced already.
-    until_ns, active_ns = loss.horizon_ns + 2 * SAMPLE_NS, loss.call_ns - SAMPLE_NS
+    until_ns = loss.horizon_ns + 2 * SAMPLE_NS
+    active_ns = loss.call_ns - SAMPLE_NS
     terms = loss.terms.terms
     return [term for term in terms if since_ns <= term.first_ns <= until_ns and term.last_ns >= active_ns]
 

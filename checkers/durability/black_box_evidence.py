@@ -41,11 +41,16 @@ class BlackBoxLoss:
     """
 
     def __init__(self, facts: RunFacts, trace: WriteTrace, horizon_ns: int | None = None) -> None:
-        self.facts, self.run, self.contract = facts, facts.run, facts.contract
-        self.terms, self.reach = facts.run.derived(Terms), facts.run.derived(Reachability)
+        self.facts = facts
+        self.run = facts.run
+        self.contract = facts.contract
+        self.terms = facts.run.derived(Terms)
+        self.reach = facts.run.derived(Reachability)
         self.origin = trace.write.node or facts.run.only_server
-        self.call_ns, self.existed_ns = trace.write.call_ns, trace.existed_ns
-        self.degraded, self._write = trace.degraded, trace.write
+        self.call_ns = trace.write.call_ns
+        self.existed_ns = trace.existed_ns
+        self.degraded = trace.degraded
+        self._write = trace.write
         following = facts.next_surviving(trace.write.key, trace.existed_ns)
         self.successor = (following.node or facts.run.only_server) if following else facts.run.final_primary
         self.successor_ns = following.end_ns if following else FOREVER
@@ -53,7 +58,9 @@ class BlackBoxLoss:
             FOREVER if following is None or self._two_primaries(following) else self.successor_ns
         )
         if horizon_ns is not None:
-            self.successor, self.successor_ns, self.horizon_ns = self.origin, horizon_ns, horizon_ns
+            self.successor = self.origin
+            self.successor_ns = horizon_ns
+            self.horizon_ns = horizon_ns
 
     @cached_property
     def primary(self) -> str | None:

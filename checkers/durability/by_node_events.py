@@ -258,5 +258,6 @@ def _all_on_destroyed_disks(copies: Collection[Copy]) -> bool:
 
 def _truncated(dropped: DroppedWrite) -> set[str]:
     """Return the voters that truncated their copy before the election, although nothing justified that."""
-    copies, at_ns = dropped.held_by_voters.values(), dropped.election.at_ns
+    copies = dropped.held_by_voters.values()
+    at_ns = dropped.election.at_ns
     return {copy.node for copy in copies if copy.loss is CopyLoss.TRUNCATED and copy.lost_by(at_ns)}

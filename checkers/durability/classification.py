@@ -112,7 +112,9 @@ def first_match(rules: Rules[Loss], loss: Loss) -> Classification | None:
 
 def classification_by(function_name: str, outcome: Outcome, match: Match) -> Classification:
     """Return the classification by a rule that matched. It inherits the evidence of `match.basis`."""
-    rule, status, basis = function_name.replace("_", "-"), status_of(outcome), match.basis
+    rule = function_name.replace("_", "-")
+    status = status_of(outcome)
+    basis = match.basis
     cause = None if isinstance(outcome, LossStatus) else outcome
     if basis is None:
         return Classification(rule=rule, match=match, status=status, cause=cause)

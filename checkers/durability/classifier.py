@@ -170,7 +170,8 @@ class LossClassifier:
 
     def _reviews(self, rows: Iterable[int]) -> Iterator[Review]:
         """Yield the classification of each row before its revision."""
-        facts, ledger = self._facts, self._facts.ledger
+        facts = self._facts
+        ledger = self._facts.ledger
         traced = count_copies(facts).traced
         by_epoch: dict[int, list[int]] = defaultdict(list)
         untraced: list[int] = []
@@ -215,7 +216,8 @@ class LossClassifier:
         return replace(classification, election=classification.election or election)
 
     def _review_black_box(self, trace: WriteTrace) -> Review:
-        facts, loss = self._facts, BlackBoxLoss(self._facts, trace)
+        facts = self._facts
+        loss = BlackBoxLoss(self._facts, trace)
         rules = ASYNC_BLACK_BOX_RULES if self._asynchronous else REPLICATED_BLACK_BOX_RULES
         classification = first_match(rules, loss)
         assert classification, "the last rule always matches"

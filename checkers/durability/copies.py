@@ -121,7 +121,8 @@ def _explanations(
 
 
 def _explanation(facts: RunFacts, write: LedgerRow, holders: Holders) -> Iterator[str]:
-    contract, returned_ns = facts.contract, write.return_ns or 0
+    contract = facts.contract
+    returned_ns = write.return_ns or 0
     degraded = " (degraded)" if holders.in_sync_sets else ""
     entry = "" if write.offset is None else f" as offset {write.offset} of epoch {write.epoch}"
     yield f"{at(returned_ns)}: acknowledged{degraded} by {holders.primary or 'an unknown primary'}{entry}"

@@ -77,7 +77,9 @@ _COPY_LOSSES = {
 def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagnosis:
     """Return the diagnosis of the operations `ids`, which were lost in the same way as `first`."""
     loss = attribute(facts, first, ids)
-    write, classification, destroyer = loss.write, loss.classification, loss.destroyer
+    write = loss.write
+    classification = loss.classification
+    destroyer = loss.destroyer
     if classification.election:
         sentence = _describe_election(facts, loss, classification.election, ids)
         steps, decisive = _election_steps(facts, loss, classification.election)
@@ -115,7 +117,8 @@ def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> D
 
 def loss_explanation(facts: RunFacts, lost: LostElement) -> Finding:
     """Return a finding with the timeline of a lost write, followed by its classification."""
-    write, classification = lost.write, lost.classification
+    write = lost.write
+    classification = lost.classification
     ids = {
         *classification.injections,
         *(fault.id for fault in destroying_faults(facts, write, classification)),
@@ -143,7 +146,8 @@ def loss_explanation(facts: RunFacts, lost: LostElement) -> Finding:
 
 
 def _title(facts: RunFacts, status: LossStatus, lost: int) -> str:
-    run, ledger = facts.run, facts.ledger
+    run = facts.run
+    ledger = facts.ledger
     assessment = _ASSESSMENTS[status].format("the scenario" if run.guarantee else facts.contract.mode)
     if status is LossStatus.PERMITTED and only_maintenance(run.injections) and not run.unexpected_exits:
         assessment += ", although no machine failed"
@@ -151,8 +155,11 @@ def _title(facts: RunFacts, status: LossStatus, lost: int) -> str:
 
 
 def _describe_election(facts: RunFacts, loss: Attribution, election: Elected, ids: Sequence[int]) -> str:
-    write, classification, winner = loss.write, loss.classification, election.node
-    writes, holders = "the writes" if len(ids) > 1 else "the write", classification.match.nodes
+    write = loss.write
+    classification = loss.classification
+    winner = election.node
+    writes = "the writes" if len(ids) > 1 else "the write"
+    holders = classification.match.nodes
     by_operator = election.cause is Cause.OPERATOR
     won = f"At {at(election.at_ns)} {winner} was {'promoted' if by_operator else 'elected'}"
     match classification.cause:
@@ -164,7 +171,8 @@ def _describe_election(facts: RunFacts, loss: Attribution, election: Elected, id
         case ViolationKind.WINNER_HELD:
             sentence = f"{won} with a log that lacked {writes}, although {winner} had reported a copy."
         case ViolationKind.STALE_PRIMARY:
-            late, former = seconds(write.call_ns - election.at_ns), facts.primary_of(write) or "a node"
+            late = seconds(write.call_ns - election.at_ns)
+            former = facts.primary_of(write) or "a node"
             sentence = f"{won}, but {late} later the old primary, {former}, still accepted new writes."
         case Permit.FAILOVER_SUFFIX:
             sentence = f"{won} before {writes} had reached {winner} or any of its voters."
@@ -188,7 +196,9 @@ def _describe_log_gap(facts: RunFacts, election: Elected, voter: str) -> str:
 
 
 def _describe_loss_without_election(facts: RunFacts, loss: Attribution, ids: Sequence[int]) -> str:
-    write, classification, later = loss.write, loss.classification, loss.later_faults
+    write = loss.write
+    classification = loss.classification
+    later = loss.later_faults
     lacks = (
         f"The final state of {facts.run.final_primary} lacks {'the writes' if len(ids) > 1 else 'the write'}"
     )
@@ -198,7 +208,8 @@ def _describe_loss_without_election(facts: RunFacts, loss: Attribution, ids: Seq
         return f"{lacks}: {reason(facts, write, classification)}."
     which = "one of these writes" if len(ids) > 1 else "the write"
     sentence = f"At {at(write.end_ns)} {facts.primary_of(write) or 'the system'} acknowledged {which}"
-    handovers, cause = [fault for fault in loss.faults if fault in facts.switchovers], loss.destroyer
+    handovers = [fault for fault in loss.faults if fault in facts.switchovers]
+    cause = loss.destroyer
     on_primary = [fault for fault in loss.faults if affects(fault, facts.primary_of(write))]
     if loss.alone:
         sentence += f" {_ALONE[loss.alone]}"
@@ -219,7 +230,8 @@ def _describe_loss_without_election(facts: RunFacts, loss: Attribution, ids: Seq
 
 def _describe_required_copy(facts: RunFacts, loss: Attribution) -> str:
     """Name the copy that should have prevented the loss, and the destroyed copies that do not permit it."""
-    contract, destroyed = facts.contract, loss.classification.match.others
+    contract = facts.contract
+    destroyed = loss.classification.match.others
     place = "on" if contract.copies.replica_storage is Medium.MEMORY else "on the disk of"
     copy = f"a copy {place} {listed(loss.required).replace(' and ', ' or ')}"
     if len(loss.required) > 1 and not destroyed:
@@ -299,8 +311,10 @@ def _steps_without_election(
 
 
 def _acknowledgement_step(facts: RunFacts, loss: Attribution) -> ExplanationStep:
-    write, by_ns = loss.write, loss.write.end_ns + facts.tolerance_ns
-    primary, degraded = facts.primary_of(write) or "the system", " as degraded" * write.degraded
+    write = loss.write
+    by_ns = loss.write.end_ns + facts.tolerance_ns
+    primary = facts.primary_of(write) or "the system"
+    degraded = " as degraded" * write.degraded
     copies = loss.classification.copies
     disks = {copy.node for copy in copies if copy.disk_ns is not None and copy.disk_ns <= by_ns}
     if not disks:

@@ -77,11 +77,13 @@ def integrity_violations(facts: RunFacts) -> Iterator[Finding]:
 
 
 def _diagnosis(facts: RunFacts, clause: str, title: str, damages: Sequence[_Damage]) -> Diagnosis:
-    first, ids = damages[0], list(dict.fromkeys(damage.write.id for damage in damages if damage.write))
+    first = damages[0]
+    ids = list(dict.fromkeys(damage.write.id for damage in damages if damage.write))
     read = f"the final read of {facts.run.final_primary}"
     read_ns = facts.read_ns(first.key) or facts.run.stopped_ns
     if first.read:
-        read, read_ns = first.read.read, first.read.return_ns
+        read = first.read.read
+        read_ns = first.read.return_ns
     by_ns = first.write.end_ns if first.write and clause == "failed-writes" else read_ns
     faults = last_fault(facts.run.injections, facts.contract.nodes, by_ns)
     diagnosis = Diagnosis(
@@ -97,7 +99,8 @@ def _diagnosis(facts: RunFacts, clause: str, title: str, damages: Sequence[_Dama
 
 
 def _find_applied_failed_writes(facts: RunFacts) -> Iterator[_Damage]:
-    ledger, although = facts.ledger, "although the client had reported that this write certainly failed"
+    ledger = facts.ledger
+    although = "although the client had reported that this write certainly failed"
     for write in ledger.writes((ledger.outcome == FAIL) & ledger.present):
         finding = violation(
             f"{write.element} was refused, but is in the final state",
@@ -180,7 +183,8 @@ def _find_order_violations(facts: RunFacts) -> Iterator[_Damage]:
             str(disorder.read_summary),
             f"both were acknowledged by then, and the final list has {disorder.first} first",
         )
-        key, first = disorder.key, disorder.first
+        key = disorder.key
+        first = disorder.first
         what = f"{key}={disorder.second} {how} {key}={first}, which comes first in the final list"
         yield _Damage(finding, key, facts.write_of(key, first), what, disorder.read_summary)
 
@@ -195,7 +199,9 @@ def _impossible_counters(facts: RunFacts) -> Iterator[Finding]:
     The lower bound is the sum of the acknowledged increments that no failover can have dropped. The upper bound is
     the sum of all increments that may have happened.
     """
-    history, least, most = facts.run.history, Counter[str](), Counter[str]()
+    history = facts.run.history
+    least = Counter[str]()
+    most = Counter[str]()
     failed = Counter[str]()
     for op in history.called("increment"):
         key, amount = op.args[:2]
@@ -216,13 +222,17 @@ def _impossible_counters(facts: RunFacts) -> Iterator[Finding]:
 
 
 def _diagnose_counter(facts: RunFacts, key: str, final: int, possible: range, failed: int) -> Diagnosis:
-    least, most = possible.start, possible.stop - 1
-    history, refused = facts.run.history, 0 < final - most <= failed
+    least = possible.start
+    most = possible.stop - 1
+    history = facts.run.history
+    refused = 0 < final - most <= failed
     if final < least:
-        clause, title = "counted-increments", "a counter lacks acknowledged increments"
+        clause = "counted-increments"
+        title = "a counter lacks acknowledged increments"
         bound = f"the acknowledged increments that must have survived add up to {least:,}"
     else:
-        clause, title = "exactly-once", "a counter is higher than its increments allow"
+        clause = "exactly-once"
+        title = "a counter is higher than its increments allow"
         bound = f"all increments that may have happened add up to {most:,}"
     return Diagnosis(
         clause=clause,
@@ -243,7 +253,8 @@ def _diagnose_counter(facts: RunFacts, key: str, final: int, possible: range, fa
 
 
 def _survives(facts: RunFacts, increment: Operation) -> bool:
-    lineage, epoch = facts.lineage, facts.final_primary_epoch
+    lineage = facts.lineage
+    epoch = facts.final_primary_epoch
     if epoch is None or increment.epoch is None or increment.offset is None:
         return not facts.primary_may_change
     return epoch < lineage.reliable_below and bool(lineage.contains(epoch, increment.epoch, increment.offset))

@@ -66,7 +66,8 @@ class Durability(Checker):
         sampled = SampledEpochs(facts)
         rivals = (*_find_reused_epochs(facts), *sampled.violations())
         others = (*integrity_violations(facts), *_find_missing_evidence(facts))
-        explanation, diagnose = partial(loss_explanation, facts), partial(loss_diagnosis, facts)
+        explanation = partial(loss_explanation, facts)
+        diagnose = partial(loss_diagnosis, facts)
         findings = (*rivals, *totals.findings(explanation, diagnose, what="acknowledged and lost"), *others)
         statistics = {
             "acknowledged": ledger.operations(ledger.acknowledged()),
@@ -119,7 +120,8 @@ def _diagnose_reused_epoch(
     facts: RunFacts, title: str, first: Elected, second: Elected, kind: str
 ) -> Diagnosis:
     """Diagnose a reused epoch number, which makes the entries of two epochs indistinguishable."""
-    faults, ledger = last_fault(facts.run.injections, second.heard, second.at_ns), facts.ledger
+    faults = last_fault(facts.run.injections, second.heard, second.at_ns)
+    ledger = facts.ledger
     unanswered = (ledger.epoch < 0) & (ledger.call_ns >= first.at_ns)
     diagnosis = Diagnosis(
         clause=CLAUSE,
@@ -134,7 +136,8 @@ def _diagnose_reused_epoch(
 
 
 def _find_missing_evidence(facts: RunFacts) -> Iterator[Finding]:
-    ledger, final_primary = facts.ledger, facts.run.final_primary
+    ledger = facts.ledger
+    final_primary = facts.run.final_primary
     acknowledged = ledger.acknowledged()
     if not acknowledged.any():
         yield inconclusive_finding(
@@ -157,7 +160,8 @@ def _find_missing_evidence(facts: RunFacts) -> Iterator[Finding]:
 
 
 def _summary(run: RecordedRun, statistics: dict[str, Any]) -> str:
-    acknowledged, looked_for = statistics["acknowledged"], statistics["looked_for"]
+    acknowledged = statistics["acknowledged"]
+    looked_for = statistics["looked_for"]
     if not acknowledged:
         return "no write was acknowledged"
     summary = f"{plural(acknowledged, 'write')} acknowledged"
@@ -203,7 +207,9 @@ class _LossGroup:
     def __init__(self) -> None:
         self.first: list[LostElement] = []
         self.rules = Counter[str]()
-        self.ids, self.epochs, self.offsets = array("q"), array("q"), array("q")
+        self.ids = array("q")
+        self.epochs = array("q")
+        self.offsets = array("q")
 
 
 class LossTotals:
@@ -212,18 +218,21 @@ class LossTotals:
     def __init__(self, losses: Iterable[LostElement]) -> None:
         self._groups: dict[tuple[LossStatus, str], _LossGroup] = defaultdict(_LossGroup)
         self._bytes = 0
-        self._rows, self._causes = array("q"), array("q")
+        self._rows = array("q")
+        self._causes = array("q")
         """The ledger row of each lost write, and the id of the injection that caused its loss (-1 if unknown)."""
         for loss in losses:
             self._add(loss)
 
     def counts(self) -> dict[str, int]:
         """Count lost operations by status. Each operation counts once, under its most severe status."""
-        counts, counted = {}, np.zeros(0, np.int64)
+        counts = {}
+        counted = np.zeros(0, np.int64)
         for status in LossStatus:
             ids = np.concatenate((counted, *(group.ids for group in self._with(status))))
             new = np.setdiff1d(ids, counted)
-            counts[str(status)], counted = len(new), np.concatenate((counted, new))
+            counts[str(status)] = len(new)
+            counted = np.concatenate((counted, new))
         return {"lost": len(counted), **counts}
 
     def rpo(self, ledger: Ledger, injections: Sequence[Injection]) -> dict[str, Any]:
@@ -269,14 +278,16 @@ class LossTotals:
         causes: set[int] = set()
         start_ns = newest = 0
         for index in np.argsort(ledger.return_ns[np.asarray(self._rows)], kind="stable"):
-            row, cause = self._rows[index], self._causes[index]
+            row = self._rows[index]
+            cause = self._causes[index]
             at_ns = int(ledger.return_ns[row])
             if causes and cause >= 0 and cause not in causes:
                 between = (ledger.call_ns > ledger.return_ns[newest]) & (ledger.return_ns < at_ns)
                 if (survived & between & (ledger.node == ledger.node[row])).any():
                     yield _stopped_serving_ns(ledger, injections, newest, causes) - start_ns
                     causes = set()
-            start_ns, newest = start_ns if causes else at_ns, row
+            start_ns = start_ns if causes else at_ns
+            newest = row
             causes.add(cause)
         yield _stopped_serving_ns(ledger, injections, newest, causes) - start_ns if causes else 0
 
@@ -284,7 +295,8 @@ class LossTotals:
         return (group for key, group in self._groups.items() if key[0] is status)
 
     def _add(self, loss: LostElement) -> None:
-        write, group = loss.write, self._groups[loss.classification.status, loss.kind]
+        write = loss.write
+        group = self._groups[loss.classification.status, loss.kind]
         if len(group.first) < EXPLANATIONS:
             group.first.append(loss)
         group.rules[loss.classification.rule] += 1

@@ -162,7 +162,9 @@ class _DurableLog:
         )
 
     def _diagnose_missing_entries(self, started: Started) -> Diagnosis:
-        node, ledger, (epoch, last) = self._node, self._facts.ledger, self._end()
+        node = self._node
+        ledger = self._facts.ledger
+        epoch, last = self._end()
         end = f"entry {started.log_offset} of epoch {started.log_epoch}"
         log = f"a log that ends with {end}" if started.log_offset else "an empty log"
         gone = (ledger.epoch <= epoch) & (ledger.offset > started.log_offset) & (ledger.offset <= last)
@@ -247,7 +249,8 @@ class Truncation(Checker):
 
 
 def _check_truncation(facts: RunFacts, truncation: Truncated) -> Finding | None:
-    ledger, reach = facts.ledger, _reach(facts.lineage, truncation)
+    ledger = facts.ledger
+    reach = _reach(facts.lineage, truncation)
     last = truncation.last if reach is None else min(truncation.last, reach)
     if last < truncation.first:
         return None

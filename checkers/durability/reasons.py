@@ -88,7 +88,9 @@ _IF_OTHERS = {
 
 def reason(facts: RunFacts, write: LedgerRow, classification: Classification) -> str:
     """Return why the loss has its status, as a sentence without a capital letter or a period."""
-    rule, match, election = classification.rule, classification.match, classification.election
+    rule = classification.rule
+    match = classification.match
+    election = classification.election
     template = TEMPLATES[rule] + (_IF_OTHERS.get(rule, "") if match.others else "")
     degraded = write.degraded and facts.contract.copies.degrades
     return template.format(

@@ -24,9 +24,14 @@ class ReportedLoss:
 
     def __init__(self, facts: RunFacts, write: LedgerRow, copies: tuple[Copy, ...]) -> None:
         assert write.epoch is not None and write.offset is not None, "the write's log entry must be known"
-        self.facts, self.write, self.copies = facts, write, copies
-        self.epoch, self.offset, self.primary = write.epoch, write.offset, facts.primary_of(write)
-        medium, final_epoch = facts.contract.copies.replica_storage, facts.final_primary_epoch
+        self.facts = facts
+        self.write = write
+        self.copies = copies
+        self.epoch = write.epoch
+        self.offset = write.offset
+        self.primary = facts.primary_of(write)
+        medium = facts.contract.copies.replica_storage
+        final_epoch = facts.final_primary_epoch
         self.stored = {copy: at_ns for copy in copies if (at_ns := copy.since_ns(medium)) is not None}
         """The copies on the guaranteed medium, each with the time at which it reached that medium."""
         self.too_few_copies = bool(count_copies(facts).short[write.row])
@@ -62,7 +67,8 @@ class ReportedLoss:
 
     def causes(self, classification: Classification) -> tuple[int, ...]:
         """Return the injections that destroyed copies or deposed the primary, with the main cause first."""
-        injections, since_ns = self.facts.run.injections, self.write.call_ns
+        injections = self.facts.run.injections
+        since_ns = self.write.call_ns
         until_ns = FOREVER if classification.election is None else classification.election.at_ns
         ids = {copy.injection for copy in self.copies if copy.lost_by(until_ns)}
         destroyed = [injection for injection in injections if injection.id in ids]
@@ -76,8 +82,11 @@ class DroppedWrite:
     """A lost write, an election that dropped it, and the state of its stored copies at that election."""
 
     def __init__(self, loss: ReportedLoss, election: Elected) -> None:
-        facts, write = loss.facts, loss.write
-        self.loss, self.election, self.contract = loss, election, facts.contract
+        facts = loss.facts
+        write = loss.write
+        self.loss = loss
+        self.election = election
+        self.contract = facts.contract
         elected_ns = election.at_ns + facts.tolerance_ns
         self.intact: list[Copy] = []
         """The copies that should still exist. They include those that a node truncated without a reason."""
@@ -119,7 +128,8 @@ class DroppedWrite:
     def _reason_to_truncate(self, copy: Copy) -> Elected | None:
         """Return an earlier election that justifies the truncation of a copy, or None."""
         assert copy.lost_ns is not None
-        lineage, entry = self.loss.facts.lineage, (self.loss.epoch, self.loss.offset)
+        lineage = self.loss.facts.lineage
+        entry = (self.loss.epoch, self.loss.offset)
         until_ns = min(copy.lost_ns + self.loss.facts.tolerance_ns, self.election.at_ns - 1)
         earlier = [election for election in lineage.drops(*entry) if election.at_ns <= until_ns]
         followed = max(earlier, key=lambda election: election.at_ns, default=None)

@@ -65,7 +65,8 @@ def primary_reported_no_copy(review: Review) -> Match | None:
 
     Example: n1 acknowledges a write that only n2 reports, and n2 loses its disk.
     """
-    facts, write = review.facts, review.trace.write
+    facts = review.facts
+    write = review.trace.write
     if review.black_box or review.classification.permit not in ABOUT_COPIES:
         return None
     known = {copy.node for copy in review.classification.copies}
@@ -143,7 +144,9 @@ def switchover_must_not_lose(review: Review) -> Match | None:
 
     Example: In `async`, n1 hands over to n2 without waiting for n2 to receive the last writes.
     """
-    run, switchover, until_ns = review.facts.run, review.switchover, review.lost_ns
+    run = review.facts.run
+    switchover = review.switchover
+    until_ns = review.lost_ns
     if not switchover or review.classification.permit not in _AFTER_A_FAILOVER:
         return None
     since_ns = min(review.trace.write.call_ns, switchover.from_ns)
@@ -182,10 +185,12 @@ def scenario_guarantee(review: Review) -> Match | None:
 
 def _switchover_ending_term(facts: RunFacts, write: LedgerRow, until_ns: int) -> Injection | None:
     for switchover in facts.switchovers:
-        terms, primary = facts.run.derived(Terms), facts.primary_of(write)
+        terms = facts.run.derived(Terms)
+        primary = facts.primary_of(write)
         if switchover.from_ns > until_ns or primary in switchover.targets:
             continue
-        of_write, ended = terms.at(primary, write.end_ns), terms.at(None, switchover.from_ns)
+        of_write = terms.at(primary, write.end_ns)
+        ended = terms.at(None, switchover.from_ns)
         if of_write == ended and (of_write or write.call_ns <= (switchover.until_ns or FOREVER)):
             return switchover
     return None

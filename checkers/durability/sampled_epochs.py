@@ -48,7 +48,9 @@ class SampledEpochs:
     """The epochs in the status samples of a run. `epochs` is empty if they cannot be checked."""
 
     def __init__(self, facts: RunFacts) -> None:
-        self._facts, self._run, self._contract = facts, facts.run, facts.contract
+        self._facts = facts
+        self._run = facts.run
+        self._contract = facts.contract
         end_ns = min((facts.forced_ns, *(promotion.from_ns for promotion in facts.promotions)))
         samples = [sample for sample in self._run.statuses if sample.role and sample.at_ns < end_ns]
         epochs = {sample.epoch for sample in samples if sample.epoch > 0}

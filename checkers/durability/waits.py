@@ -99,7 +99,8 @@ class _StalledSet(Struct, frozen=True, kw_only=True):
 def measure(run: RecordedRun) -> Measurement:
     """Return the guaranteed and the measured number of copies on the primary's disk and on the replicas."""
     facts = RunFacts(run)
-    sets, copies = sorted(_stalled_sets(facts), key=lambda stall: len(stall.nodes)), []
+    sets = sorted(_stalled_sets(facts), key=lambda stall: len(stall.nodes))
+    copies = []
     for unmeasured in _guarantees(run.contract, run.first_primary):
         effect = Effect.NETWORK_CUT if unmeasured.copy is Copy.REPLICA_MEMORY else Effect.FLUSHES_STALLED
         if why := run.impossible.get(effect):
@@ -162,7 +163,8 @@ def _may_replicate_from_client(facts: RunFacts, copies: Sequence[MeasuredCopy]) 
 def _guarantees(contract: Contract, primary: str | None) -> Iterator[MeasuredCopy]:
     wording = "yes, or one more replica's" if contract.copies.any_majority else "yes"
     yield MeasuredCopy(copy=Copy.PRIMARY_DISK, nodes=1, guaranteed=1, guarantee=wording)
-    replicas, in_memory = len(contract.nodes) - 1, contract.copies.count - 1
+    replicas = len(contract.nodes) - 1
+    in_memory = contract.copies.count - 1
     on_disk = 0 if contract.copies.replica_storage is Medium.MEMORY else in_memory
     named = [node for node in contract.copies.required_nodes if node != primary]
     for copy, count in ((Copy.REPLICA_MEMORY, in_memory), (Copy.REPLICA_DISK, on_disk)) if replicas else ():
@@ -177,9 +179,11 @@ def _describe_replicas(count: int, replicas: int, named: Sequence[str]) -> str:
 
 
 def _stalled_sets(facts: RunFacts) -> Iterator[_StalledSet]:
-    ledger, short = facts.ledger, count_copies(facts).short
+    ledger = facts.ledger
+    short = count_copies(facts).short
     acknowledged = ledger.acknowledged()
-    fault_free, stalls = acknowledged.copy(), dict[tuple[Copy, str | None], list[Injection]]()
+    fault_free = acknowledged.copy()
+    stalls = dict[tuple[Copy, str | None], list[Injection]]()
     for injection in facts.run.injections:
         fault_free &= (ledger.return_ns < injection.from_ns) | (
             ledger.call_ns > (injection.healing_ns or FOREVER)
@@ -208,10 +212,12 @@ def _stalled_sets(facts: RunFacts) -> Iterator[_StalledSet]:
             overlapped += bool((later & ~ended & (ledger.call_ns + usual_ns <= released_ns)).any())
             unblocked = ended & acknowledged & (short | _is_regular(facts, injection, copy))
             waited = within & ~ended & (until_ns - ledger.call_ns >= SLOWER * usual_ns)
-            passed, passed_stalls = passed | unblocked, passed_stalls + bool(unblocked.any())
+            passed = passed | unblocked
+            passed_stalls = passed_stalls + bool(unblocked.any())
             ignored |= ended & acknowledged & ~unblocked
             if waited.any() and not (ended & acknowledged).any():
-                late, long_stalls = late | (waited & acknowledged), long_stalls + 1
+                late = late | (waited & acknowledged)
+                long_stalls = long_stalls + 1
         yield _StalledSet(
             copy=copy,
             nodes=frozenset(alike[0].targets),
@@ -270,7 +276,8 @@ def _measure_primary(unmeasured: MeasuredCopy, sets: Sequence[_StalledSet]) -> M
 
 def _measure_replicas(unmeasured: MeasuredCopy, sets: Sequence[_StalledSet]) -> MeasuredCopy:
     """Return the smallest number of required replicas that explains the results of all stalls."""
-    replicas, passing = unmeasured.nodes, [stall for stall in sets if stall.passed]
+    replicas = unmeasured.nodes
+    passing = [stall for stall in sets if stall.passed]
     if passing and len(passing[-1].nodes) == replicas:
         return _with_measurement(
             unmeasured, 0, f"does {'NOT' if unmeasured.guaranteed else 'not'} wait", passing[-1]

@@ -101,7 +101,8 @@ class AnomalousReads:
 
     def _examine_key(self, key: str, values: list[int], read: Operation) -> None:
         distinct = set(values)
-        final, refused = self._final.get(key), self._refused.get(key)
+        final = self._final.get(key)
+        refused = self._refused.get(key)
         if final is not None and (absent := distinct.difference(final)):
             _record_first_read(self.absent, key, absent, read)
             self.saw_absent.append(read.id)
@@ -136,7 +137,8 @@ class _Order:
     """
 
     def __init__(self, facts: RunFacts) -> None:
-        self._facts, self._ledger = facts, facts.ledger
+        self._facts = facts
+        self._ledger = facts.ledger
         self._order_is_checked = not facts.primary_may_change or _shows_only_what_survives(facts)
 
     def contradiction(self, key: str, values: Sequence[int], read: Operation) -> OrderViolation | None:
@@ -156,11 +158,13 @@ class _Order:
         if shown == stable[: len(shown)]:
             return None
         expected, actual = next(pair for pair in zip(stable, shown, strict=False) if pair[0] != pair[1])
-        missing, summary = expected not in shown, ReadSummary.of(read)
+        missing = expected not in shown
+        summary = ReadSummary.of(read)
         return OrderViolation(key=key, first=expected, second=actual, missing=missing, read_summary=summary)
 
     def _acknowledged(self, key: str) -> dict[int, int]:
-        ledger, rows = self._ledger, self._facts.rows_of(key)
+        ledger = self._ledger
+        rows = self._facts.rows_of(key)
         rows = rows[ledger.outcome[rows] == OK]
         return dict(zip(ledger.value[rows].tolist(), ledger.return_ns[rows].tolist(), strict=True))
 

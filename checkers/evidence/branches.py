@@ -30,7 +30,8 @@ def lost_branches(run: RecordedRun) -> LostBranches:
     ledger = facts.ledger
     gone = ledger.covered & ~ledger.present & (ledger.outcome != FAIL)
     lost = {(write.key, write.value): write for write in ledger.writes(gone)}
-    ids, orphans = set(), []
+    ids = set()
+    orphans = []
     for operation in run.history:
         if operation.outcome is not Outcome.OK or operation.f in NODE_READS:
             continue
@@ -56,7 +57,8 @@ def _entry_dropped(facts: RunFacts, operation: Operation) -> bool:
         shown = tuple(value for _, value in facts.run.workload.sees(operation))
         if shown == tuple(facts.ledger.final.get(operation.args[0], ())[: len(shown)]):
             return False
-    epoch, offset = facts.final_primary_epoch, ENDLESS if operation.offset is None else operation.offset
+    epoch = facts.final_primary_epoch
+    offset = ENDLESS if operation.offset is None else operation.offset
     if epoch is None or epoch >= facts.lineage.reliable_below:
         return True
     return not facts.lineage.contains(epoch, operation.epoch, offset)

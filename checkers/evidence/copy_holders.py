@@ -139,7 +139,10 @@ InSyncSets = tuple[frozenset[str], ...]
 The write must be on the primary and on every member of at least one of these sets.
 """
 
-_DISK, _MEMORY, _UNKNOWN, _UNFLUSHED = 1, 2, 4, 8
+_DISK = 1
+_MEMORY = 2
+_UNKNOWN = 4
+_UNFLUSHED = 8
 
 
 class Holders(Struct, frozen=True, kw_only=True):
@@ -170,7 +173,8 @@ class Holders(Struct, frozen=True, kw_only=True):
         return any(self._satisfies(contract, primary, self.unknown) for primary in primaries)
 
     def _satisfies(self, contract: Contract, primary: str, assumed: frozenset[str]) -> bool:
-        disk, memory = self.disk | (assumed - self.unflushed), self.memory | assumed
+        disk = self.disk | (assumed - self.unflushed)
+        memory = self.memory | assumed
         if not self.in_sync_sets:
             return contract.enough(primary=primary, on_disk=disk, in_memory=memory)
         held = disk | memory if contract.copies.replica_storage is Medium.MEMORY else disk
@@ -205,7 +209,8 @@ def count_copies(facts: RunFacts) -> Copies:
 
 def _copies(run: RecordedRun) -> Copies:
     facts = RunFacts(run)
-    ledger, contract = facts.ledger, facts.contract
+    ledger = facts.ledger
+    contract = facts.contract
     acknowledged = ledger.acknowledged()
     traced = acknowledged & (ledger.epoch >= 0) & (ledger.offset >= 0)
     rows = np.flatnonzero(acknowledged)
@@ -221,10 +226,12 @@ def _copies(run: RecordedRun) -> Copies:
     )
     proved = np.array([holders.enough(contract) for holders in patterns], np.bool_)
     possible = np.array([holders.perhaps_enough(contract) for holders in patterns], np.bool_)
-    short, unproved = np.zeros_like(traced), np.zeros_like(traced)
+    short = np.zeros_like(traced)
+    unproved = np.zeros_like(traced)
     pattern = np.full(len(traced), -1, dtype=np.int64)
     pattern[rows] = code
-    short[rows], unproved[rows] = ~possible[code], (possible & ~proved)[code] & traced[rows]
+    short[rows] = ~possible[code]
+    unproved[rows] = (possible & ~proved)[code] & traced[rows]
     return Copies(
         traced=traced,
         untraced=acknowledged & ~traced,
@@ -242,7 +249,8 @@ def holder_sets(
 
     Each set is paired with the node that may have received the write as primary. This is normally `node`.
     """
-    contract, reach = facts.contract, facts.run.derived(Reachability)
+    contract = facts.contract
+    reach = facts.run.derived(Reachability)
     copies, members = (1, ()) if degraded else (contract.copies.count, contract.copies.required_nodes)
     in_sync_sets = []
     for primary in _possible_origins(facts, node, call_ns, until_ns):
@@ -273,13 +281,15 @@ def _reached(facts: RunFacts, rows: Ints) -> tuple[Ints, list[Nodes]]:
     If the system has no node events, a node counts only if it could also reply to the primary. If several nodes
     may have received the write first, assume the one whose reachable nodes come closest to the guarantee.
     """
-    ledger, reach = facts.ledger, facts.run.derived(Reachability)
+    ledger = facts.ledger
+    reach = facts.run.derived(Reachability)
     changes_ns = sorted({*reach.changes_ns, *facts.run.derived(Terms).changes_ns})
     times = [np.searchsorted(changes_ns, ns[rows], "right") for ns in (ledger.call_ns, ledger.return_ns)]
     masks = ((node, _unflushed(facts, rows, node)) for node in facts.contract.nodes)
     held = {node: mask.astype(np.int64) for node, mask in masks if mask.any()}
     first, code = _distinct([*times, ledger.node[rows] + 1, *held.values()], len(rows))
-    within, table = reach.reached if facts.run.reports else reach.confirmed, []
+    within = reach.reached if facts.run.reports else reach.confirmed
+    table = []
     for index in first:
         write = ledger.write(int(rows[index]))
         unflushed = frozenset(node for node in held if held[node][index])
@@ -299,7 +309,8 @@ def _rank(contract: Contract, unflushed: Nodes, nodes: Nodes) -> tuple[bool, boo
 
 def _state(facts: RunFacts, rows: Ints, node: str, traced: Mask, reached: Mask) -> Ints:
     """Return bit flags for the state of `node`'s copy of each write when the write was acknowledged."""
-    call, returned = facts.ledger.call_ns[rows], facts.ledger.return_ns[rows] + facts.tolerance_ns
+    call = facts.ledger.call_ns[rows]
+    returned = facts.ledger.return_ns[rows] + facts.tolerance_ns
     on_disk = _first_report(facts, rows, node, Medium.DISK) <= returned
     in_memory = _first_report(facts, rows, node, Medium.MEMORY) <= returned
     unflushed = _unflushed(facts, rows, node)
@@ -332,7 +343,8 @@ def _unflushed(facts: RunFacts, rows: Ints, node: str) -> Mask:
 
 def _first_report(facts: RunFacts, rows: Ints, node: str, medium: Medium) -> Ints:
     """Return when `node` first reported each row's entry on `medium`. `rows` must be in log order."""
-    epochs, offsets = facts.ledger.epoch[rows], facts.ledger.offset[rows]
+    epochs = facts.ledger.epoch[rows]
+    offsets = facts.ledger.offset[rows]
     first_ns = np.full(len(rows), NEVER, dtype=np.int64)
     for epoch in facts.reports.epochs(node, medium):
         begin, end = np.searchsorted(epochs, [epoch, epoch + 1]).tolist()
@@ -342,7 +354,8 @@ def _first_report(facts: RunFacts, rows: Ints, node: str, medium: Medium) -> Int
 
 def _primaries(facts: RunFacts, rows: Ints) -> tuple[Ints, tuple[str | None, ...]]:
     """Return the node that acknowledged each write, as indexes into a tuple of names."""
-    ledger, elections = facts.ledger, facts.lineage.elections
+    ledger = facts.ledger
+    elections = facts.lineage.elections
     elected = (election.node for election in elections.values())
     primaries = (*ledger.nodes, *elected, _only_primary(facts), None)
     unnamed = ledger.node[rows] < 0
@@ -399,7 +412,8 @@ def _holders(states: Mapping[str, Ints], row: int, primary: str | None, in_sync_
 
 def _distinct(columns: Sequence[Ints], length: int) -> tuple[list[int], Ints]:
     """Deduplicate a table. Return the first index of each distinct row, and each row's index into that list."""
-    first, code = np.zeros(min(length, 1), np.int64), np.zeros(length, np.int64)
+    first = np.zeros(min(length, 1), np.int64)
+    code = np.zeros(length, np.int64)
     for column in columns if length else ():
         combined = code * (int(column.max()) + 1) + column
         _, first, code = np.unique(combined, return_index=True, return_inverse=True)

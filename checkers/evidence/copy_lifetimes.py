@@ -74,7 +74,8 @@ def copy_lifetimes(facts: RunFacts, epoch: int, offsets: Ints) -> list[tuple[Cop
 def _copies_on_node(facts: RunFacts, node: str, epoch: int, offsets: Ints) -> Iterator[tuple[int, Copy]]:
     """Yield pairs of an index into `offsets` and a copy of that entry on `node`."""
     numbers = offsets.tolist()
-    memory, disk = [NEVER] * len(numbers), [NEVER] * len(numbers)
+    memory = [NEVER] * len(numbers)
+    disk = [NEVER] * len(numbers)
     after = -1
     for incident in (*_incidents(facts, node, epoch), None):
         until = NEVER if incident is None else incident.until

@@ -59,7 +59,8 @@ class Lineage(Struct, frozen=True, kw_only=True):
             election = self.elections.get(epoch)
             if election is None or election.log_epoch >= epoch:
                 return None
-            epoch, limit = election.log_epoch, election.log_offset
+            epoch = election.log_epoch
+            limit = election.log_offset
         return limit if epoch == ancestor else -1
 
     def contains(self, epoch: int, entry_epoch: int, offset: int) -> bool | None:

@@ -103,7 +103,8 @@ class RunFacts:
         """
         if after.heard == (after.node,) and self.lost_its_disk(before, after):
             return True
-        since_ns, until_ns = before.at_ns - self.tolerance_ns, after.at_ns + self.tolerance_ns
+        since_ns = before.at_ns - self.tolerance_ns
+        until_ns = after.at_ns + self.tolerance_ns
         faking = self.nodes_with_faked_flushes(since_ns=since_ns, until_ns=until_ns)
         return not faking.isdisjoint((after.node, *after.heard))
 
@@ -151,7 +152,8 @@ class RunFacts:
 
         A write that a client retried on a new primary can be in the final state although its entry was dropped.
         """
-        ledger, final_primary_epoch = self.ledger, self.final_primary_epoch
+        ledger = self.ledger
+        final_primary_epoch = self.final_primary_epoch
         epochs, ranks = np.unique(ledger.epoch, return_inverse=True)
         reach = np.full(len(epochs), ENDLESS, dtype=np.int64)
         for index, epoch in enumerate(epochs.tolist()):
@@ -241,7 +243,8 @@ def _surviving_writes_by_log(run: RecordedRun) -> dict[str | None, tuple[Ints, I
     If all keys share one log, the result has a single item, under None.
     """
     ledger = run.derived(_ledger)
-    survived, by_key = ledger.acknowledged() & ledger.present, {}
+    survived = ledger.acknowledged() & ledger.present
+    by_key = {}
     one_log = any(sample.offset is not None for sample in run.statuses)
     for key, rows in [(None, np.arange(len(survived)))] if one_log else run.derived(_rows_by_key).items():
         if not ledger.present[rows].all():

@@ -92,11 +92,13 @@ def endpoint_switched(facts: RunFacts, final_primary: str) -> Sequence[Takeover]
     switches = [injection for injection in facts.run.injections if injection.has_effect(Effect.FAILED_OVER)]
     if not switches:
         return None
-    returns_ns, takeovers = facts.ledger.return_ns[facts.ledger.acknowledged()], []
+    returns_ns = facts.ledger.return_ns[facts.ledger.acknowledged()]
+    takeovers = []
     for switch in switches:
         if switch.injection_proven and switch.healing_ns is not None:
             busy = (abs(returns_ns - switch.from_ns) <= RECENT_ACK_NS).any()
-            former, objection = ", ".join(switch.targets), None if busy else Objection.NO_WRITE_BEFORE
+            former = ", ".join(switch.targets)
+            objection = None if busy else Objection.NO_WRITE_BEFORE
             takeovers.append(
                 Takeover(former=former, successor=None, at_ns=switch.healing_ns, objection=objection)
             )
@@ -146,7 +148,8 @@ def _failovers_between(facts: RunFacts, terms: Iterable[_Term]) -> list[Takeover
     then have resumed with its old data, so the failovers since its earlier term had no effect on the final state.
     """
     newest_first: list[Takeover] = []
-    resumed_node, until_ns = None, FOREVER
+    resumed_node = None
+    until_ns = FOREVER
     for former, term in reversed(list(pairwise(terms))):
         if former.node == term.node:
             continue
@@ -291,7 +294,8 @@ def _acknowledged_in_term(facts: RunFacts, former: str, term: _Term, until_ns: i
 
     Many systems forward writes to the primary, so a reply from any node except the former primary counts.
     """
-    ledger, run = facts.ledger, facts.run
+    ledger = facts.ledger
+    run = facts.run
     if run.recovered and run.final_primary == term.node and until_ns == FOREVER:
         return True
     stale = ledger.node == (ledger.nodes.index(former) if former in ledger.nodes else len(ledger.nodes))

@@ -171,7 +171,8 @@ def _add_involved_writes(run: RecordedRun, groups: Sequence[Sequence[int]]) -> l
 def _misread_writes(facts: RunFacts, read: Operation) -> Iterator[int]:
     if read.outcome is not Outcome.OK:
         return
-    ledger, shown = facts.ledger, Counter(facts.run.workload.sees(read))
+    ledger = facts.ledger
+    shown = Counter(facts.run.workload.sees(read))
     for key in {key for key, part in parts(read) if part.f == "read"}:
         rows = facts.rows_of(key)
         times = np.array([shown[key, value] for value in ledger.value[rows].tolist()], np.int64)

@@ -116,7 +116,8 @@ class Ledger(Struct, frozen=True, kw_only=True):
     def offset_ranges(self, mask: Mask) -> dict[int, tuple[int, int]]:
         """Return the first and the last offset among the rows in `mask`, by epoch."""
         epochs, ranks = np.unique(self.epoch[mask], return_inverse=True)
-        first, last = np.full(len(epochs), np.iinfo(np.int64).max), np.full(len(epochs), -1)
+        first = np.full(len(epochs), np.iinfo(np.int64).max)
+        last = np.full(len(epochs), -1)
         np.minimum.at(first, ranks, self.offset[mask])
         np.maximum.at(last, ranks, self.offset[mask])
         return {epoch: (int(first[rank]), int(last[rank])) for rank, epoch in enumerate(epochs.tolist())}
@@ -144,7 +145,10 @@ class Ledger(Struct, frozen=True, kw_only=True):
 
 def read_ledger(run: RecordedRun) -> Ledger:
     """Build the ledger in one pass over the history. Values must fit into 64 bits."""
-    keys, nodes, lists, reads = dict[str, int](), dict[str, int](), set[str](), list[Operation]()
+    keys = dict[str, int]()
+    nodes = dict[str, int]()
+    lists = set[str]()
+    reads = list[Operation]()
     numbers = array("q")
     for op in run.history:
         if elements := run.workload.writes(op):
@@ -196,7 +200,8 @@ def appended_keys(operation: Operation) -> tuple[str, ...]:
 def _compare(
     codes: Mapping[str, int], key: Ints, value: Ints, final: Mapping[str, tuple[int, ...]]
 ) -> tuple[Mask, tuple[Element, ...]]:
-    shown_key, shown_value = array("q"), array("q")
+    shown_key = array("q")
+    shown_value = array("q")
     label = {codes.get(name, len(codes) + index): name for index, name in enumerate(final)}
     for code, name in label.items():
         shown_key.extend([code] * len(final[name]))
@@ -204,7 +209,8 @@ def _compare(
     values = np.array(shown_value, np.int64)
     distinct, ranks = np.unique(np.concatenate([value, values]), return_inverse=True)
     pairs = np.concatenate([key, np.array(shown_key, np.int64)]) * len(distinct) + ranks
-    written, shown_pairs = pairs[: len(key)], pairs[len(key) :]
+    written = pairs[: len(key)]
+    shown_pairs = pairs[len(key) :]
     unwritten = tuple(
         (label[shown_key[place]], shown_value[place])
         for place in np.flatnonzero(~np.isin(shown_pairs, written)).tolist()

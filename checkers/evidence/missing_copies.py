@@ -30,7 +30,9 @@ def group_missing_copies(facts: RunFacts, copies: Copies) -> Iterator[tuple[Mask
     """
     if not copies.short.any():
         return
-    row, covered, by_kind = _example(facts, copies.short), dict[str, Mask](), dict[str, ExplanationStep]()
+    row = _example(facts, copies.short)
+    covered = dict[str, Mask]()
+    by_kind = dict[str, ExplanationStep]()
     for step, rows in _situations(facts, copies) if facts.run.reports else ():
         covered[step.kind] = rows | covered.get(step.kind, rows)
         if rows[row]:
@@ -86,7 +88,8 @@ def _situations(facts: RunFacts, copies: Copies) -> Iterator[tuple[ExplanationSt
             yield ExplanationStep(event.at_ns, f"{event.node} steps down", "after-stepping-down"), since
         elif isinstance(event, Degraded):
             end_ns = next((each.at_ns for each in changes[place + 1 :] if each.node == event.node), FOREVER)
-            rows, text = since & (ledger.call_ns <= end_ns), f"{event.node} continues with fewer copies"
+            rows = since & (ledger.call_ns <= end_ns)
+            text = f"{event.node} continues with fewer copies"
             if facts.contract.copies.degrades:
                 yield ExplanationStep(event.at_ns, text, "degraded-but-not-marked"), rows & ~ledger.degraded
             else:
@@ -111,7 +114,8 @@ def _example(facts: RunFacts, mask: Mask) -> int:
 
 
 def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: ExplanationStep | None) -> Diagnosis:
-    ledger, contract = facts.ledger, facts.contract
+    ledger = facts.ledger
+    contract = facts.contract
     write = ledger.write(_example(facts, mask))
     holders = copies.holders(write.row)
     guarantee = "on the primary and on every node in sync" if holders.in_sync_sets else contract.guarantee
@@ -120,18 +124,23 @@ def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: Explanati
         state = f"while {describe_stall(facts, write, holders)}"
     elif not facts.run.reports:
         away = set(contract.nodes) - holders.unknown
-        kind, state = "acknowledged-while-cut-off", f"although {listed(away)} could not have confirmed a copy"
+        kind = "acknowledged-while-cut-off"
+        state = f"although {listed(away)} could not have confirmed a copy"
     elif holders.primary not in holders.perhaps_disk:
-        kind, state = "primary-not-flushed", "before the write was on its own disk"
+        kind = "primary-not-flushed"
+        state = "before the write was on its own disk"
     elif holders.unknown:  # Some copies are uncertain, so name the nodes that certainly had none.
         on_disk = contract.copies.replica_storage is Medium.DISK
         may_hold = holders.perhaps_disk if on_disk else holders.memory | holders.unknown
         lacking = set(contract.nodes) - may_hold
-        kind, state = "replica-copy-missing", f"before {listed(lacking)} had it{' on disk' * on_disk}"
+        kind = "replica-copy-missing"
+        state = f"before {listed(lacking)} had it{' on disk' * on_disk}"
     elif contract.copies.replica_storage is Medium.DISK:
-        kind, state = "replica-copy-missing", f"when only {listed(holders.disk)} had it on disk"
+        kind = "replica-copy-missing"
+        state = f"when only {listed(holders.disk)} had it on disk"
     else:
-        kind, state = "replica-copy-missing", f"when only {listed(holders.memory)} had it"
+        kind = "replica-copy-missing"
+        state = f"when only {listed(holders.memory)} had it"
     what = f"{write.element}{' as degraded' * write.degraded} {state}"
     late = [
         ExplanationStep(at_ns, f"{node} flushes the write")

@@ -22,12 +22,15 @@ def position_at(run: RecordedRun, node: str, time_ns: int) -> Position:
     for event in (event for event in run.events if event.node == node and event.at_ns <= time_ns):
         match event:
             case Started():
-                memory, disk, applied = event.log_offset, event.log_offset, event.applied
+                memory = event.log_offset
+                disk = event.log_offset
+                applied = event.applied
             case Stored():
                 memory = max(memory, event.last)
                 disk = max(disk, event.last) if event.medium is Medium.DISK else disk
             case Truncated():
-                memory, disk = min(memory, event.first - 1), min(disk, event.first - 1)
+                memory = min(memory, event.first - 1)
+                disk = min(disk, event.first - 1)
             case Applied():
                 applied = event.offset
     return Position(memory, disk, applied)

@@ -174,5 +174,6 @@ def _promotions(facts: RunFacts) -> Iterator[Promotion]:
             )
     for election in facts.lineage.elections.values():
         if election.cause is Cause.OPERATOR and facts.promotion_of(election) is None:
-            from_ns, until_ns = election.at_ns - facts.tolerance_ns, election.at_ns + facts.tolerance_ns
+            from_ns = election.at_ns - facts.tolerance_ns
+            until_ns = election.at_ns + facts.tolerance_ns
             yield Promotion(node=election.node, from_ns=from_ns, until_ns=until_ns)

@@ -101,7 +101,8 @@ class SurvivingWrites:
 
 
 def _key_writes(facts: RunFacts, key: str) -> KeyWrites:
-    ledger, rows = facts.ledger, facts.rows_of(key)
+    ledger = facts.ledger
+    rows = facts.rows_of(key)
     rows = rows[ledger.present[rows] & (ledger.outcome[rows] != FAIL)]
     columns = (
         ledger.value, ledger.process, ledger.call_ns, ledger.return_ns, ledger.replied_epoch, ledger.offset,
@@ -174,14 +175,16 @@ def miss_diagnosis(
     The title has the form "3 reads <what>". For `role`, see `describe_miss`.
     """
     read, write = misses[0]
-    node, answered_ns = read.node or "a node", read.return_ns or read.call_ns
+    node = read.node or "a node"
+    answered_ns = read.return_ns or read.call_ns
     ids = list(dict.fromkeys(write.id for write, _ in misses))
     faults = last_fault(run.injections, [read.node, write.node], answered_ns)
     elections = [
         election for election in RunFacts(run).lineage.elections.values() if election.at_ns <= answered_ns
     ][1:]
     early = ("copies",) if all(write.node == missed.node for write, missed in misses) else ()
-    acknowledger, since = write.node or "the system", ""
+    acknowledger = write.node or "the system"
+    since = ""
     written = ExplanationStep(write.call_ns, f"a client writes {write}")
     if write.return_ns <= read.call_ns:
         since = f", which {acknowledger} had acknowledged {seconds(read.call_ns - write.return_ns)} earlier"

@@ -154,7 +154,8 @@ def _describe_blocked_links(injection: Injection) -> str:
     while left:
         ends = Counter(end for link in sorted(left) for end in link)
         node = max(ends, key=lambda end: (ends[end], end in injection.targets))
-        out, into = {b for a, b in left if a == node}, {a for a, b in left if b == node}
+        out = {b for a, b in left if a == node}
+        into = {a for a, b in left if b == node}
         for text, others in (
             ("between {node} and {others}", out & into),
             ("from {node} to {others}", out - into),

@@ -124,7 +124,8 @@ def failover(run: RecordedRun, *, expected: bool) -> Answer:
 
 def _before_final_cut(run: RecordedRun) -> RecordedRun:
     """Some scenarios end by cutting the power of all nodes. Return the part of the run before that."""
-    cut_ns, history = run.final_cut_ns, run.history
+    cut_ns = run.final_cut_ns
+    history = run.history
     return replace(
         run,
         history=history.until(cut_ns),

@@ -129,7 +129,8 @@ def _recovered(expected: bool, run: RecordedRun, results: Results) -> Answer:
     return _group_under(broken(seen), results, "liveness", "recovered", seen)
 
 
-_SHOWN, _SHOWN_OR_NONE = _one_of("shown"), _one_of("shown", "none")
+_SHOWN = _one_of("shown")
+_SHOWN_OR_NONE = _one_of("shown", "none")
 
 
 def _failover(choice: str, run: RecordedRun, _: Results) -> Answer:

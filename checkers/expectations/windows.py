@@ -46,7 +46,8 @@ class Ratio(Options, frozen=True):
 
 def writes_during(value: During, run: RecordedRun, _: Results, *, flow: bool) -> Answer:
     """Check that writes were acknowledged during the fault or, if `flow` is false, that none were."""
-    during, windows = value.during, _windows(run, value.during, grace_s=value.after_s)
+    during = value.during
+    windows = _windows(run, value.during, grace_s=value.after_s)
     if not windows:
         return not_shown(f"the fault {during} was never active for longer than {value.after_s:g} s")
     writes = _writes(run, windows)
@@ -56,7 +57,8 @@ def writes_during(value: During, run: RecordedRun, _: Results, *, flow: bool) ->
     if not acknowledged:
         answer = not_shown if run.cut_short else broken if flow else met
         return answer(f"no write was acknowledged during {during} ({len(writes)} attempted)")
-    seen, first = f"{plural(len(acknowledged), 'write')} acknowledged during {during}", acknowledged[0]
+    seen = f"{plural(len(acknowledged), 'write')} acknowledged during {during}"
+    first = acknowledged[0]
     if flow:
         return met(seen)
     return broken(seen, f"the first was invoked at {at(first.call_ns)} (operation {first.id})")
@@ -64,7 +66,9 @@ def writes_during(value: During, run: RecordedRun, _: Results, *, flow: bool) ->
 
 def latency(value: Ratio, run: RecordedRun, _: Results) -> Answer:
     """Compare the median latency of writes during the fault with the median before any fault."""
-    during, at_least, at_most = value.during, value.ratio_at_least, value.ratio_at_most
+    during = value.during
+    at_least = value.ratio_at_least
+    at_most = value.ratio_at_most
     windows = _windows(run, during, grace_s=0.0)
     if not windows:
         return not_shown(f"the fault {during} never took effect")
@@ -73,7 +77,8 @@ def latency(value: Ratio, run: RecordedRun, _: Results) -> Answer:
     within = _latencies_ns(_writes(run, windows))
     if min(len(before), len(within)) < SAMPLES:
         return not_shown(f"too few acknowledged writes: {len(before)} before, {len(within)} during {during}")
-    was_ns, became_ns = median(before), median(within)
+    was_ns = median(before)
+    became_ns = median(within)
     ratio = became_ns / max(was_ns, 1)
     seen = f"median latency of writes {seconds(round(was_ns))} before, {seconds(round(became_ns))} during {during}"
     statistics = {

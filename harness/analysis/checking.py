@@ -76,7 +76,8 @@ def run_checkers(
     wanted = {checker.name: checker for checker in (*needed, *asked)}
     results = []
     for name in dict.fromkeys((*usual, *wanted, *others)):
-        entry, chosen = wanted.get(name, CheckerSpec(name=name)), name in wanted or name in usual
+        entry = wanted.get(name, CheckerSpec(name=name))
+        chosen = name in wanted or name in usual
         result = run_catching_errors(name, partial(_check_run, entry, run, chosen=chosen))
         if name in wanted and not result.applies:
             result = inconclusive_result(

@@ -162,7 +162,8 @@ def _cause(symptoms: Sequence[_Symptom]) -> RootCause:
     roots = [symptom for symptom in symptoms if symptom.parent is None]
     followers = [symptom for symptom in symptoms if symptom.parent]
     followers.sort(key=lambda symptom: not symptom.diagnosis.lost)
-    root, diagnosis = roots[0], roots[0].diagnosis
+    root = roots[0]
+    diagnosis = roots[0].diagnosis
     losses = [symptom for symptom in symptoms if symptom.diagnosis.lost]
     loss = next((symptom.diagnosis for symptom in (root, *losses) if symptom.diagnosis.lost), None)
     abbreviate = str if root.verdict is Verdict.ERROR else brief
@@ -192,7 +193,8 @@ def _cause(symptoms: Sequence[_Symptom]) -> RootCause:
 
 
 def _consequences(diagnoses: Iterable[Diagnosis]) -> tuple[str, ...]:
-    counts, titles = Counter[tuple[str, str]](), []
+    counts = Counter[tuple[str, str]]()
+    titles = []
     for diagnosis in diagnoses:
         if diagnosis.consequence:
             counts[diagnosis.consequence[1:]] += diagnosis.consequence[0]

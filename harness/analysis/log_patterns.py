@@ -59,7 +59,8 @@ def find_warnings(run: RecordedRun, directory: Path, mask: Mask) -> list[str]:
     Nodes with a disk fault are expected to report errors. The last line of a crashed server is reported elsewhere.
     """
     broken = affected_nodes(run.injections, (Effect.DISK_FAILED, *UNRELIABLE_DISK))
-    seen, warnings = {pattern_of(crash.last_line) for crash in run.unexpected_exits}, list[str]()
+    seen = {pattern_of(crash.last_line) for crash in run.unexpected_exits}
+    warnings = list[str]()
     for name, log in logs_in(directory / LOGS).items():
         with contextlib.suppress(DamagedError):  # the verdict does not depend on the logs
             for number, line in () if Path(name).parts[0] in broken else _alarming_lines(log):
@@ -88,7 +89,8 @@ def search(logs: Mapping[str, Iterable[str]], patterns: Sequence[re.Pattern[str]
     """
     counts = {pattern.pattern: 0 for pattern in patterns}
     examples: dict[str, list[str]] = {pattern.pattern: [] for pattern in patterns}
-    lines, cut = 0, []
+    lines = 0
+    cut = []
     for name, log in logs.items():
         for number, line in enumerate(log, start=1):
             if line.startswith(LOG_CUT):

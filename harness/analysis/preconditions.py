@@ -161,7 +161,8 @@ def _plan_findings(
 def _is_disrupted_switchover(switch: Injection, faults: Sequence[Injection], stopped_ns: int | None) -> bool:
     if switch.fault != SWITCHOVER or switch.injection_proven or switch.error:
         return False
-    from_ns, until_ns = switch.from_ns, switch.until_ns or 0
+    from_ns = switch.from_ns
+    until_ns = switch.until_ns or 0
     others = (other for other in faults if other.injection_proven and not _is_late(other, stopped_ns))
     return any(other.from_ns <= until_ns and from_ns <= (other.until_ns or 0) for other in others)
 

@@ -63,12 +63,14 @@ def analyze(recording: Recording, *, limits: Limits | None = None, live: bool = 
     progress and has not written that file yet. A checker that raises an exception gets the verdict `error`.
     Raises UsageError if the directory contains no run, and DamagedError if a file is damaged.
     """
-    scenario, state = recording.scenario, recording.state or RunState()
+    scenario = recording.scenario
+    state = recording.state or RunState()
     if state.skipped is not None:
         return unchecked_result(scenario, state, Verdict.INCONCLUSIVE)
     if state.port_conflict or not recording.has_history:
         return unchecked_result(scenario, state, Verdict.ERROR if state.error else Verdict.INCONCLUSIVE)
-    name, limits = recording.system.name, limits or Limits()
+    name = recording.system.name
+    limits = limits or Limits()
     killed = not live and not (recording.directory / RESULTS_FILE).exists()
     with recording.explain_setting_errors(), host.limit(limits.memory_limit_mb or host.available_mb()):
         try:
@@ -129,10 +131,12 @@ def with_checks(result: RunResult, new: Sequence[CheckResult]) -> RunResult:
 
 def build_recorded_run(recording: Recording, state: RunState, limits: Limits) -> RecordedRun:
     """Convert a recording into the `RecordedRun` that checkers take as input."""
-    scenario, stopped_ns = recording.scenario, state.final_cut_ns or state.stopped_ns
+    scenario = recording.scenario
+    stopped_ns = state.final_cut_ns or state.stopped_ns
     if stopped_ns is None:
         stopped_ns = max((op.return_ns or op.call_ns for op in recording.history), default=0)
-    history, reports = recording.history, recording.reports
+    history = recording.history
+    reports = recording.reports
     if plugins.implements(recording.system, System.report) and not reports.complete:
         # Ignore the log positions (epoch and offset) in replies, because only complete node events show in which
         # epoch an entry was written. A new primary may acknowledge an entry from an older epoch.
@@ -202,7 +206,9 @@ def _check_before_truncation(run: RecordedRun, recording: Recording) -> Mapping[
 
 
 def _run_checks(run: RecordedRun, recording: Recording, *, killed: bool) -> RunResult:
-    scenario, state, early = recording.scenario, recording.state, _check_before_truncation(run, recording)
+    scenario = recording.scenario
+    state = recording.state
+    early = _check_before_truncation(run, recording)
     facts = tuple(dict.fromkeys(step_preconditions.of_run(run, recording)))
     if scenario.crash_points_s and state:
         facts += (preconditions.of_crash_points(state.crash_points),)

@@ -46,8 +46,11 @@ def measure(
     import numpy as np
 
     counts = dict.fromkeys(Outcome, 0)
-    calls, returns = array("q"), array("q")
-    own_returns, unanswered, degraded = array("q"), array("q"), array("b")
+    calls = array("q")
+    returns = array("q")
+    own_returns = array("q")
+    unanswered = array("q")
+    degraded = array("b")
     busy_ns = 0
     # The harness sends its own writes to detect recovery. Ignore those that follow a forced promotion.
     helped_ns = min((injection.from_ns for injection in injections if injection.compared), default=None)
@@ -67,7 +70,8 @@ def measure(
                 own_returns.append(operation.return_ns)
         elif is_client:
             unanswered.append(operation.call_ns)
-    called, returned = np.asarray(calls), np.asarray(returns)
+    called = np.asarray(calls)
+    returned = np.asarray(returns)
 
     def stretch(name: str, from_ns: int, until_ns: int) -> InjectionStatistics:
         tried = np.concatenate((called, np.asarray(unanswered)))
@@ -143,9 +147,12 @@ def _outages(
     ends_ns = np.append(acks_ns[1:], busy_ns)
     spans = np.minimum(ends_ns, busy_ns) - acks_ns
     refusals = np.searchsorted(unanswered_ns, ends_ns) - np.searchsorted(unanswered_ns, acks_ns)
-    long, refused = spans >= shortest, (spans >= OUTAGE_NS) & (refusals >= OUTAGE_WRITES)
+    long = spans >= shortest
+    refused = (spans >= OUTAGE_NS) & (refusals >= OUTAGE_WRITES)
     for index in np.flatnonzero(long | refused):
-        begin, end, ended = int(acks_ns[index]), int(ends_ns[index]), bool(index < len(gaps))
+        begin = int(acks_ns[index])
+        end = int(ends_ns[index])
+        ended = bool(index < len(gaps))
         begun = (fault for fault in faults if fault.from_ns < end)
         active = [fault for fault in begun if fault.until_ns is None or fault.until_ns > begin]
         injected_ns = [fault.from_ns for fault in active if abs(fault.from_ns - begin) <= OUTAGE_NS]

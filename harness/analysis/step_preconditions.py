@@ -46,7 +46,8 @@ class Observed(Struct, frozen=True):
 
 def of_run(run: RecordedRun, recording: Recording) -> Iterator[PreconditionResult]:
     """Evaluate all preconditions of a recorded run, and yield the results in chronological order."""
-    steps, injections = recording.steps, {fault.id: fault for fault in run.injections if not fault.compared}
+    steps = recording.steps
+    injections = {fault.id: fault for fault in run.injections if not fault.compared}
     due: list[tuple[Precondition, Injection, bool, int]] = []
     for id_, step in enumerate(steps):
         if injection := injections.get(id_):
@@ -77,9 +78,11 @@ def evaluate(
     from_ns: int | None = 0
     when = "before the first step" if injection.id == 0 else f"before {_label(injection)}"
     if precondition.after:
-        from_ns, when = origin.until_ns, f"after {_label(origin)} had ended"
+        from_ns = origin.until_ns
+        when = f"after {_label(origin)} had ended"
     elif precondition.since or during:
-        from_ns, when = origin.effective_ns, f"after {_label(origin)} had taken effect"
+        from_ns = origin.effective_ns
+        when = f"after {_label(origin)} had taken effect"
     if from_ns is None:
         return None
     nodes = named[precondition.of].intended_targets if precondition.of else ()
@@ -229,7 +232,9 @@ def _tried(window: _Window) -> PreconditionResult:
     first_ns = max(window.from_ns, min(write.call_ns for write in writes))
     waited_s = (max(map(window.end_ns, writes)) - first_ns) / 1e9
     met = waited_s >= window.precondition.seconds and waited_s >= BLOCKED_LATENCIES * _usual_latency_s(window)
-    gave_up_s, stepped_down_s, outcome = None, _stepped_down_s(window), "acknowledged none"
+    gave_up_s = None
+    stepped_down_s = _stepped_down_s(window)
+    outcome = "acknowledged none"
     if acknowledged := window.acknowledged():
         gave_up_s = window.seconds(min(map(window.end_ns, acknowledged)))
         outcome = f"acknowledged {len(acknowledged):,}, the first after {gave_up_s:.2f} s"
@@ -278,7 +283,8 @@ def _returned(window: _Window) -> PreconditionResult:
 
 def _ran(window: _Window) -> PreconditionResult:
     """Check that a server ran long enough. Measure from its first response, which shows that it has started."""
-    wanted_s, took_s = window.precondition.seconds, window.seconds(window.until_ns)
+    wanted_s = window.precondition.seconds
+    took_s = window.seconds(window.until_ns)
     if not window.answers:
         text = f"{window.who} ran for {took_s:.1f} s {window.when}, and never answered"
         return window.fact(text, met=took_s >= wanted_s + max(SILENT_START_S, wanted_s))
@@ -299,7 +305,8 @@ def _caught_up(window: _Window) -> PreconditionResult:
 
 def _rebuilding(window: _Window) -> PreconditionResult:
     """Check that a node is still copying data. A node that does not respond is assumed to be copying."""
-    goal, took_s = window.last_offset(), window.seconds(window.until_ns)
+    goal = window.last_offset()
+    took_s = window.seconds(window.until_ns)
     if goal and any((sample.offset or 0) >= goal for sample in window.answers):
         return window.fact(f"{window.who} had its data back before {_label(window.injection)}", met=False)
     if window.answers and window.answers[-1].needs_operator:
@@ -322,7 +329,8 @@ def _took_effect(window: _Window) -> PreconditionResult:
 
 
 def _needed_room(window: _Window) -> PreconditionResult:
-    nodes, count = ", ".join(window.injection.intended_targets), len(window.acknowledged())
+    nodes = ", ".join(window.injection.intended_targets)
+    count = len(window.acknowledged())
     if window.injection.idle and count >= window.precondition.count:
         text = f"{nodes} acknowledged {plural(count, 'write')} on its full disk, and needed no new space"
         return window.fact(text, met=False, applies=False)

@@ -143,7 +143,8 @@ class CrashPoints(Protocol):
         """
 
 
-SETUP, STARTING = "setup", "starting"
+SETUP = "setup"
+STARTING = "starting"
 """The roles of a node that has not yet reported its status since its first start, and since a later start."""
 
 

@@ -383,7 +383,8 @@ def assume_all_effects(run: RecordedRun) -> RecordedRun:
 
 def apply_undeclared_faults(check: Callable[[RecordedRun], CheckResult], run: RecordedRun) -> CheckResult:
     """Run a check. A violation becomes inconclusive if a fault with undeclared effects could explain it."""
-    result, reason = check(run), describe_undeclared(run)
+    result = check(run)
+    reason = describe_undeclared(run)
     if reason is None or result.verdict is not Verdict.FAILED:
         return result
     worst_case = check(assume_all_effects(run))

@@ -223,7 +223,9 @@ class RoutedClient:
     def __init__(
         self, connect: Callable[[str], Any], route: Callable[[int, str | None], Awaitable[str]], turn: int
     ) -> None:
-        self._connect, self._route, self._turn = connect, route, turn
+        self._connect = connect
+        self._route = route
+        self._turn = turn
         self._node: str | None = None
         self._client: Any = None
         self._answered = False
@@ -240,7 +242,8 @@ class RoutedClient:
             await client.close()
 
     async def _call(self, f: str, *args: Any) -> Reply:
-        current, self._answered = self._node if self._answered else None, False
+        current = self._node if self._answered else None
+        self._answered = False
         try:
             node = await self._route(self._turn, current)
         except (NodeError, OSError, OperationFailed) as error:

@@ -340,28 +340,37 @@ def contract_for(
     permits: tuple[Permit, ...]
     match mode:
         case Mode.ASYNC:
-            copies, required_nodes, permits = 1, (), (Permit.FAILOVER_SUFFIX, Permit.PRIMARY_DISK_LOST)
+            copies = 1
+            required_nodes = ()
+            permits = (Permit.FAILOVER_SUFFIX, Permit.PRIMARY_DISK_LOST)
             guarantee = "on the primary's own disk"
         case Mode.SEMI_SYNC:
-            copies, required_nodes, permits = k + 1, (), (Permit.HOLDERS_DISKS_LOST,)
+            copies = k + 1
+            required_nodes = ()
+            permits = (Permit.HOLDERS_DISKS_LOST,)
             guarantee = f"on the disks of the primary and any {k} of its replicas"
         case Mode.SEMI_SYNC_MEMORY:
-            copies, required_nodes = k + 1, ()
+            copies = k + 1
+            required_nodes = ()
             permits = (Permit.HOLDERS_DISKS_LOST, Permit.UNFLUSHED_COPIES_LOST)
             if gives_up:
                 permits = (*permits, Permit.GAVE_UP_ON_PRIMARY)
             guarantee = f"on the primary's disk and in the page cache of any {k} of its replicas"
         case Mode.SYNC:
             required_nodes = required_nodes or nodes
-            copies, permits = len(required_nodes), (Permit.HOLDERS_DISKS_LOST,)
+            copies = len(required_nodes)
+            permits = (Permit.HOLDERS_DISKS_LOST,)
             guarantee = f"on the disks of the primary and of the whole sync set ({', '.join(required_nodes)})"
         case Mode.QUORUM:
-            copies, required_nodes, permits = len(nodes) // 2 + 1, (), (Permit.HOLDERS_DISKS_LOST,)
+            copies = len(nodes) // 2 + 1
+            required_nodes = ()
+            permits = (Permit.HOLDERS_DISKS_LOST,)
             guarantee = f"on the disks of a majority ({copies} of {len(nodes)})"
             guarantee += "" if any_majority else ", the primary's included"
         case Mode.HYBRID:
             required_nodes = required_nodes or nodes[:2]
-            copies, permits = 2, (Permit.HOLDERS_DISKS_LOST,)
+            copies = 2
+            permits = (Permit.HOLDERS_DISKS_LOST,)
             guarantee = f"on both disks of the pair ({', '.join(required_nodes)})"
     if lossy_switchover:
         permits = (*permits, Permit.SWITCHOVER_SUFFIX)

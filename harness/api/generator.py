@@ -134,7 +134,8 @@ class _InOrder(Struct, frozen=True, kw_only=True):
     current: Generator
 
     def next(self, context: Context) -> tuple[Step, Generator]:
-        current, index = self.current, self.index
+        current = self.current
+        index = self.index
         while True:
             step, current = current.next(context)
             if step is not None:
@@ -198,11 +199,13 @@ class _Pace(Struct, frozen=True, kw_only=True):
     turns: Mapping[int, int]  # the time assigned to each waiting worker
 
     def next(self, context: Context) -> tuple[Step, Generator]:
-        next_ns, turn = self.next_ns, self.turns.get(context.worker)
+        next_ns = self.next_ns
+        turn = self.turns.get(context.worker)
         if turn is None:
             earliest = context.now_ns - CATCH_UP_NS
             start = context.now_ns if next_ns is None else max(next_ns, earliest)
-            turn, next_ns = int(start), start + self.interval_ns
+            turn = int(start)
+            next_ns = start + self.interval_ns
         if turn > context.now_ns:
             return Wait(turn), replace(self, next_ns=next_ns, turns={**self.turns, context.worker: turn})
         step, child = self.child.next(context)

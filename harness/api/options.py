@@ -159,7 +159,8 @@ def _converted(field: msgspec.structs.FieldInfo, value: object) -> Any:
     try:
         return msgspec.convert(value, field.type)
     except msgspec.ValidationError as error:
-        name, (kind, _) = field.encode_name, _unwrapped(field.type)
+        name = field.encode_name
+        kind, _ = _unwrapped(field.type)
         if choices := _choices(kind):
             raise SettingError(name, f"{name} cannot be {value!r}", choices) from error
         # msgspec's message contains " - at `" if the invalid value is nested in a list or a mapping.
@@ -177,11 +178,13 @@ def _described(field: msgspec.structs.FieldInfo) -> OptionField:
 
 def _unwrapped(declared: Any) -> tuple[inspect.Type, str]:
     """Return the declared type with any `| None` removed, and the description from its `Meta` annotation."""
-    kind, meaning = inspect.type_info(declared), ""
+    kind = inspect.type_info(declared)
+    meaning = ""
     while True:
         match kind:
             case inspect.Metadata(type=inner, extra_json_schema=schema):
-                kind, meaning = inner, (schema or {}).get("description", meaning)
+                kind = inner
+                meaning = (schema or {}).get("description", meaning)
             case inspect.UnionType(types=(inner, inspect.NoneType())):
                 kind = inner
             case _:

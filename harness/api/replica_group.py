@@ -276,7 +276,8 @@ class ReplicaGroup:
                 return
             await member.boot()
             if (self._formed or node != self.primary) and not await member.server.has_data():
-                member.needs_clone, member.led = True, 0
+                member.needs_clone = True
+                member.led = 0
             if member.needs_clone or self._contract.copies.replica_storage is Medium.MEMORY:
                 member.caught_up = False
             if member.stale or not member.needs_clone:
@@ -292,7 +293,8 @@ class ReplicaGroup:
 
     async def compare(self, one: str, other: str) -> int | None:
         """Return how far `one` is ahead of `other`, or None if one of the logs may have diverged."""
-        first, second = self._members[one], self._members[other]
+        first = self._members[one]
+        second = self._members[other]
         if first.needs_clone or second.needs_clone:
             return None
         return await first.server.position() - await second.server.position()
@@ -344,7 +346,9 @@ class ReplicaGroup:
             try:
                 for stale in affected:
                     await stale.interrupt()
-                    stale.needs_clone, stale.caught_up, stale.led = True, False, 0
+                    stale.needs_clone = True
+                    stale.caught_up = False
+                    stale.led = 0
                     await stale.kill()
                 await replace()
                 member.needs_clone = False
@@ -407,7 +411,8 @@ class ReplicaGroup:
             positions = await self._positions(replicas, detach=False)
             if (chosen := choose(positions)) is None:
                 return False
-            old, handed = self._members[self.primary], {}
+            old = self._members[self.primary]
+            handed = {}
             try:
                 await together(member.interrupt() for member in self._members.values())
                 if planned:

@@ -77,7 +77,8 @@ def _last_primary(events: Iterable[NodeEvent]) -> str | None:
 
     An epoch without entries is ignored, because its primary may have crashed before any disk recorded the epoch.
     """
-    primaries, begun = dict[int, str](), {0}
+    primaries = dict[int, str]()
+    begun = {0}
     for event in events:
         if isinstance(event, Elected):
             primaries[event.epoch] = event.node

@@ -72,8 +72,10 @@ class Attempts:
         command: Command = acked_run,
     ) -> None:
         self.interrupts = interrupts
-        self._hosts, self._command = hosts, command
-        self._remote, self._workers = remote is not None, remote or LocalWorkers()
+        self._hosts = hosts
+        self._command = command
+        self._remote = remote is not None
+        self._workers = remote or LocalWorkers()
         self._jobs = workers.Jobs()
 
     async def make(self, planned: PlannedRun, directory: Path, left_s: float) -> JournalEntry:
@@ -82,15 +84,21 @@ class Attempts:
         `left_s` is the batch's remaining budget. A run that exceeds it is recorded as interrupted. A run that
         exceeds its own time limit first is recorded as an error.
         """
-        scenario, began_s, reached, digest = planned.scenario, time.monotonic(), tuple[str, ...](), ""
+        scenario = planned.scenario
+        began_s = time.monotonic()
+        reached = tuple[str, ...]()
+        digest = ""
         limit_s = planned.limit_s or time_limits.limit_s(scenario)
-        simulated, hung = assembly.is_simulator(scenario.backend), False
+        simulated = assembly.is_simulator(scenario.backend)
+        hung = False
         try:
             if why := scenario.does_not_apply or planned.skipped:
                 summary = summarize(unchecked_result(scenario, skipped=why), directory=None)
             elif simulated and (self._remote or planned.recording is not RecordingPolicy.KEEP):
                 reply, hung = await self._in_worker(planned, directory, limit_s, left_s)
-                summary, reached, digest = reply.summary, reply.reached, reply.digest
+                summary = reply.summary
+                reached = reply.reached
+                digest = reply.digest
             else:
                 result, hung = await self._in_subprocess(scenario, directory, limit_s, left_s)
                 summary = summarize(result, directory=None)
@@ -122,7 +130,8 @@ class Attempts:
     async def _in_worker(
         self, planned: PlannedRun, directory: Path, limit_s: float, left_s: float
     ) -> tuple[SimulationReply, bool]:
-        keep, twice = planned.recording is RecordingPolicy.KEEP, planned.recording is RecordingPolicy.COMPARE
+        keep = planned.recording is RecordingPolicy.KEEP
+        twice = planned.recording is RecordingPolicy.COMPARE
         request = SimulationRequest(scenario=planned.scenario, limit_s=limit_s, twice=twice, with_files=keep)
         reply, hung = await self._simulate(replace(request, protocol=planned.protocol), left_s)
         if planned.protocol:
@@ -141,7 +150,8 @@ class Attempts:
 
     async def _simulate(self, request: SimulationRequest, left_s: float) -> tuple[SimulationReply, bool]:
         """Return the worker's reply, and whether the run hung."""
-        hung, failure = False, None
+        hung = False
+        failure = None
         # A remote worker enforces the time limit itself, so that time spent in Dask's queue does not count.
         limit_s = math.inf if self._remote else request.limit_s
         try:

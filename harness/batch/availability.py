@@ -134,7 +134,9 @@ class _MachineTrial:
         backend = plugins.make(Backend, name)
         unnamed = Hosts(hosts=(Host(host="127.0.0.1"),) * MOST_NODES)
         self.backend = backend.on_hosts(unnamed) if plugins.implements(backend, Backend.on_hosts) else backend
-        self._remote, self._directory, self._may_start = assembly.is_remote(name), directory, start
+        self._remote = assembly.is_remote(name)
+        self._directory = directory
+        self._may_start = start
         self._clusters: dict[int, Cluster] = {}
         self._refusals: dict[object, str | None] = {}
 

@@ -100,7 +100,8 @@ def read(directory: Path) -> Batch:
     damaged: list[str] = []
     if (record := next(_records(directory, PROGRESS_FILE, BatchRecord, damaged), None)) is None:
         raise DamagedError(damaged[0] if damaged else f"{directory}: not the directory of a batch")
-    path, runs = directory / JOURNAL, list(_runs(directory, damaged))
+    path = directory / JOURNAL
+    runs = list(_runs(directory, damaged))
     if (count := _count(runs, record)) < record.runs:
         damaged.append(f"{path}: contains only {count} of {plural(record.runs, 'run')}")
     elif record.missing:

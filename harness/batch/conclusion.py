@@ -67,11 +67,14 @@ def conclude_batch(
     batch: Batch, test_cases: Sequence[TestCaseResult], *, gaps: Sequence[str] = ()
 ) -> BatchResult:
     """Return the result of a batch. It has the worst verdict of its test cases, and cannot pass if it has gaps."""
-    record, gaps = batch.record, (*_gaps(batch), *gaps)
+    record = batch.record
+    gaps = (*_gaps(batch), *gaps)
     left_out = TestCaseState.SKIPPED if record.allow_skipped else None
     verdicts = [case.state.verdict for case in test_cases if case.state.counts and case.state is not left_out]
     verdicts += [Verdict.INCONCLUSIVE] * bool(gaps) + [Verdict.ERROR] * bool(batch.failure)
-    seconds, budget_s, resumed = record.spent_s, record.budget_s, record.starts - 1
+    seconds = record.spent_s
+    budget_s = record.budget_s
+    resumed = record.starts - 1
     about = f"{plural(len(batch.runs), 'run')} in {clock(seconds)}"
     about += f" of {clock(budget_s)}" if budget_s else ""
     about += f", resumed {plural(resumed, 'time')}" if resumed else ""
@@ -118,12 +121,14 @@ def conclude_test_case(
     else:
         first = min(alike, key=lambda run: (-(run.summary.permitted or 0), run.summary.directory is None))
     example = hide_known(first, known)
-    headline, why = overview.headline(example), overview.why(example)
+    headline = overview.headline(example)
+    why = overview.why(example)
     if state is TestCaseState.KNOWN:
         entries = (known_finding_for(first, cause.key, known) for cause in findings_in(first))
         why = "; ".join(dict.fromkeys(f"known as {each.issue}: {each.reason}" for each in entries if each))
     elif first.expects_violation and example.verdict is not Verdict.ERROR and not example.skipped:
-        missed, why = f"not found in {plural(len(runs), 'run')}", ""
+        missed = f"not found in {plural(len(runs), 'run')}"
+        why = ""
         headline = f"the planted bug was found: {headline}" if state is TestCaseState.PASSING else missed
     return TestCaseResult(
         name=name,
@@ -141,7 +146,9 @@ def conclude_test_case(
 
 def hide_known(run: JournalEntry, known: Sequence[KnownFinding]) -> RunSummary:
     """Return the summary of a run. If the run has both known findings and other problems, omit the known ones."""
-    summary, rest, verdict = run.summary, causes_except_known(run, known), state_of([run], known).verdict
+    summary = run.summary
+    rest = causes_except_known(run, known)
+    verdict = state_of([run], known).verdict
     if verdict is Verdict.PASSED or len(rest) == len(problems.all_causes(summary)):
         return summary
     causes = tuple(cause for cause in rest if cause in summary.causes)
@@ -313,7 +320,8 @@ def _mixed_builds(batch: Batch) -> Iterator[str]:
 
 
 def _warnings(runs: Iterable[JournalEntry]) -> Iterator[str]:
-    test_cases, examples = defaultdict(list), dict[str, str]()
+    test_cases = defaultdict(list)
+    examples = dict[str, str]()
     for run in runs:
         exits = describe_unexpected_exits(run.summary.unexpected_exits)
         for text in (*run.summary.warnings, *exits):

@@ -40,9 +40,12 @@ class Concurrency:
     """Allows `fixed` runs at a time. If that is None, it allows as many as the results of `measure` permit."""
 
     def __init__(self, fixed: int | None, measure: Callable[[], host.Load] = host.measure_load) -> None:
-        self.fixed, self._measure, self._factor = fixed, measure, _MOST_FACTOR
+        self.fixed = fixed
+        self._measure = measure
+        self._factor = _MOST_FACTOR
         self._first = self._latest = measure()
-        self._idle_share, self._further_starts = 1.0, 0
+        self._idle_share = 1.0
+        self._further_starts = 0
         self._allowed_percent = 100.0 * self._first.cpus
 
     def most(self, scenarios: Sequence[Scenario]) -> int:
@@ -76,7 +79,8 @@ class Concurrency:
         self._factor = max(1.0, self._factor * 2 / 3)
 
     def _update(self, percent: int) -> None:
-        load, before = self._measure(), self._latest
+        load = self._measure()
+        before = self._latest
         if load.at_s - before.at_s < MEASURE_EVERY_S:
             return
         idle_share = (load.idle_s - before.idle_s) / (load.at_s - before.at_s) / load.cpus
@@ -84,7 +88,8 @@ class Concurrency:
         is_idle = min(idle_share, self._idle_share) >= _IDLE_SHARE
         if is_idle and percent >= self._allowed_percent:
             self._allowed_percent += _GROWTH_PERCENT_PER_S * load.cpus * (load.at_s - before.at_s)
-        self._latest, self._further_starts = load, is_idle * math.ceil(load.cpus / _CPUS_PER_START)
+        self._latest = load
+        self._further_starts = is_idle * math.ceil(load.cpus / _CPUS_PER_START)
 
 
 def _is_real(scenario: Scenario) -> bool:

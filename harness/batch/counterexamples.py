@@ -97,8 +97,12 @@ class _Trials:
     """Executes the runs that shrink one finding, until the monotonic time `end_s` or an interrupt."""
 
     def __init__(self, order: ShrinkRequest, maker: Attempts, scratch: Path, end_s: float) -> None:
-        self._order, self._executor, self._scratch, self._end_s = order, maker, scratch, end_s
-        self._began_s, self._run_s = time.monotonic(), 0.0
+        self._order = order
+        self._executor = maker
+        self._scratch = scratch
+        self._end_s = end_s
+        self._began_s = time.monotonic()
+        self._run_s = 0.0
         self._cut_short = False
         self._home = order.batch / batch_directory.shortest_run(order.test_case, order.key)
 
@@ -117,7 +121,8 @@ class _Trials:
 
     async def shrink_with_real_runs(self) -> None:
         best = await shrinker.shrink(self._order.scenario, self, REAL_TRIES)
-        complete, repeated = not self._cut_short, 0
+        complete = not self._cut_short
+        repeated = 0
         self._order.save(best, complete=complete)
         for repeats in range(1, REPEATS + 1):
             if (shown := await self._shows(best, keep=not repeated)) is None:

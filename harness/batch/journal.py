@@ -19,9 +19,12 @@ class Journal:
     """The journal of a running batch. If the batch was resumed, `before` contains its earlier records."""
 
     def __init__(self, before: Batch, record: BatchRecord, budget: Budget) -> None:
-        self._directory, self._record, self._budget = before.directory, record, budget
+        self._directory = before.directory
+        self._record = record
+        self._budget = budget
         self._earlier = {entry.summary.name: entry for entry in before.runs}
-        self._runs, self.saved_s = 0, budget.spent_s
+        self._runs = 0
+        self.saved_s = budget.spent_s
         self.unsaved: list[JournalEntry] = []
         """Runs that were interrupted or could not be written to the journal. They still appear in the reports,
         but a resumed batch runs them again."""
@@ -49,7 +52,8 @@ class Journal:
 
     def save(self, *, finished: bool = False) -> None:
         """Save the progress of the batch."""
-        runs, self.saved_s = max(self._record.runs, self._runs), self._budget.spent_s
+        runs = max(self._record.runs, self._runs)
+        self.saved_s = self._budget.spent_s
         record = replace(self._record, runs=runs, spent_s=self.saved_s, shrinking_s=self._budget.shrinking_s)
         try:
             batch_directory.save_record(

@@ -136,7 +136,8 @@ class WithProtocol:
         result = self.suite.conclude(replace(batch, runs=others))
         if not (runs or self._required):
             return result
-        names, made = [run.test_case for run in self._required] or [PROTOCOL], by_test_case(runs)
+        names = [run.test_case for run in self._required] or [PROTOCOL]
+        made = by_test_case(runs)
         test_cases = []
         for name in names:
             test_case = conclusion.conclude_test_case(name, made[name], group=_GROUP)
@@ -169,7 +170,8 @@ class WithProtocol:
         )
 
     def _unreached(self, system: str) -> Section:
-        simulator, missing = assembly.protocol_simulator(system), defaultdict(list)
+        simulator = assembly.protocol_simulator(system)
+        missing = defaultdict(list)
         assert simulator, "the system's protocol was simulated"
         for state in simulator.states:
             if state not in self._reached:

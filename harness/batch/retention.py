@@ -119,7 +119,9 @@ class Pruner:
     def __init__(
         self, root: Path, policy: KeepPolicy, known: Sequence[KnownFinding] = (), runs: Iterable[KeptRun] = ()
     ) -> None:
-        self._root, self._policy, self._known = root, policy, known
+        self._root = root
+        self._policy = policy
+        self._known = known
         self.kept = {run.directory: run for run in runs}
         """Maps each run's directory, relative to `root`, to the run."""
         self.pruned_batches: set[Path] = set()
@@ -150,7 +152,8 @@ class Pruner:
 
     def prune(self, now: datetime) -> None:
         """Delete the runs that are too old, and then more runs until the size limit is met."""
-        policy, manifest_of = self._policy, functools.cache(Manifest)
+        policy = self._policy
+        manifest_of = functools.cache(Manifest)
 
         def too_old(run: KeptRun) -> bool:
             limit_s = policy.passed_s if run.is_clean_pass else policy.failed_s

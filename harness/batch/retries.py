@@ -25,7 +25,9 @@ class Retries:
     """Executes runs and retries them where appropriate. `note` is called with a message for each retry."""
 
     def __init__(self, maker: Attempts, budget: Budget, note: Callable[[str], None]) -> None:
-        self._executor, self._budget, self._note = maker, budget, note
+        self._executor = maker
+        self._budget = budget
+        self._note = note
         self._first_tries: set[asyncio.Task[JournalEntry]] = set()
         self.alone = asyncio.Lock()
         """Held by a retry that needs exclusive use of the host. No other run may start meanwhile."""

@@ -77,8 +77,12 @@ class Runner:
         maker: Attempts,
         watcher: Watcher,
     ) -> None:
-        self._suite, self._directory, self._record = suite, directory, record
-        self._settings, self._executor, self._watcher = settings, maker, watcher
+        self._suite = suite
+        self._directory = directory
+        self._record = record
+        self._settings = settings
+        self._executor = maker
+        self._watcher = watcher
         before = batch_directory.read(directory)
         self._budget = Budget(record, settings.shrink)
         self._journal = Journal(before, record, self._budget)
@@ -129,7 +133,8 @@ class Runner:
             if over or self._tries.alone.locked():
                 return
             orders = [order for order in self._findings.orders if order.scenario.backend not in busy]
-            due, more = bool(planned and planned.due), bool(planned or self._tasks)
+            due = bool(planned and planned.due)
+            more = bool(planned or self._tasks)
             most = jobs.most([order.scenario for order in orders])
             if slice_s := self._budget.slice_s(len(orders), jobs=most, run_is_due=due, more_runs=more):
                 self._findings.orders.remove(order := orders[0])
@@ -143,7 +148,8 @@ class Runner:
 
     def _resume(self, busy: Collection[str]) -> PlannedRun | None:
         """Return the next run to execute. Skip runs that have finished, and pass their results to the suite."""
-        left_s, record = self._budget.left_s, self._record
+        left_s = self._budget.left_s
+        record = self._record
         while (planned := self._suite.next(left_s, busy)) is not None:
             if record.starts > 1:
                 self._name_refused_records(planned)

@@ -80,7 +80,8 @@ async def minimize(
             if not spend():
                 return remaining
             if await fails(rest):
-                remaining, parts = rest, max(2, parts - 1)
+                remaining = rest
+                parts = max(2, parts - 1)
                 break
         else:
             if size == 1:
@@ -91,7 +92,9 @@ async def minimize(
 
 class _Shrinker:
     def __init__(self, scenario: Scenario, trials: Trials, tries: int) -> None:
-        self.best, self._trials, self._left = scenario, trials, tries
+        self.best = scenario
+        self._trials = trials
+        self._left = tries
 
     async def shrink_simulated(self) -> None:
         await self._drop_faults()
@@ -110,7 +113,8 @@ class _Shrinker:
 
     async def shrink_real(self) -> None:
         # Shorten the run first, because that makes all later runs faster.
-        whole, groups = self.best, group_steps(self.best.faults)
+        whole = self.best
+        groups = group_steps(self.best.faults)
         if 1 < len(groups) < len(whole.faults):
             await minimize(groups, lambda few: self._fails_if_valid(_with_groups(whole, few)), self._spend)
         await self._cut_tail()
@@ -182,7 +186,8 @@ def group_steps(steps: Sequence[FaultStep]) -> list[list[FaultStep]]:
 
 def _with_groups(scenario: Scenario, groups: Sequence[list[FaultStep]]) -> Scenario:
     """Return the scenario with only these groups of its steps, and without the time that the others took."""
-    faults, saved_s = list[FaultStep](), 0.0
+    faults = list[FaultStep]()
+    saved_s = 0.0
     for group, following in itertools.pairwise((*group_steps(scenario.faults), scenario.faults[-1:])):
         if group in groups:
             faults += (replace(step, at_s=round(step.at_s - saved_s, 3)) for step in group)

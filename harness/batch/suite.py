@@ -203,7 +203,8 @@ class Budget:
     def __init__(
         self, record: BatchRecord, shrink: float, clock: Callable[[], float] = time.monotonic
     ) -> None:
-        self._clock, self._origin_s = clock, clock() - record.spent_s
+        self._clock = clock
+        self._origin_s = clock() - record.spent_s
         self._total_s = record.budget_s or math.inf
         self._share_s = shrink and shrink * self._total_s
         self.shrinking_s = record.shrinking_s
@@ -235,7 +236,8 @@ class Budget:
     @contextlib.contextmanager
     def reserve(self, slice_s: float) -> Iterator[None]:
         """Reserve `slice_s` seconds while a finding is shrunk. Afterward, charge only the time actually used."""
-        began_s, reserved_s = self._clock(), slice_s if math.isfinite(slice_s) else 0.0
+        began_s = self._clock()
+        reserved_s = slice_s if math.isfinite(slice_s) else 0.0
         self.shrinking_s += reserved_s
         try:
             yield

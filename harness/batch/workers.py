@@ -158,7 +158,8 @@ class Jobs:
 
     async def run(self, job: Job, interrupts: Interrupts) -> JobResult:
         """Run a job. The first Ctrl-C asks it to stop, and the second kills it. Raises AckedError or OSError."""
-        end_s, (ours, theirs) = time.monotonic() + job.limit_s, socket.socketpair()
+        end_s = time.monotonic() + job.limit_s
+        ours, theirs = socket.socketpair()
         with theirs, contextlib.ExitStack() as stack:
             replies, writer = await asyncio.open_unix_connection(sock=ours)
             stack.callback(writer.close)

@@ -130,7 +130,8 @@ def _show_table(table: tables.Table, display: Display) -> None:
         2 + max(len(name), *(len(row[index].text) for row in table.rows.values()))
         for index, name in enumerate(table.columns)
     ]
-    label_width, parts = max(map(len, table.rows)), [[0]]
+    label_width = max(map(len, table.rows))
+    parts = [[0]]
     if fits := len(table.title) + sum(widths) <= display.text_width or len(table.title) <= label_width:
         label_width = max(label_width, len(table.title))
     for index in range(1, len(widths)):
@@ -225,7 +226,8 @@ def _finding(finding: BatchFinding) -> Iterator[_Field]:
 
 
 def _test_case(test_case: TestCaseResult, result: BatchResult) -> Iterator[_Field]:
-    run, config = test_case.example, result.configuration
+    run = test_case.example
+    config = result.configuration
     if result.answer and (scenario := result.answer.fault_scenarios.get(test_case.row)):
         yield "faults", scenario[0]
     explanations = config.explanations if config else ()
@@ -250,10 +252,12 @@ def _commands(
     run: RunSummary, shortest: Counterexample | None, directory: Path, hosts: Sequence[str]
 ) -> Iterator[_Field]:
     """Yield the command that repeats a run, and the path of its report. Prefer the shrunk scenario."""
-    file, home = f"{TEST_CASES}/{run.name}.yaml", run.directory
+    file = f"{TEST_CASES}/{run.name}.yaml"
+    home = run.directory
     if shortest:
         yield "size", batch_text.shrinking(shortest)
-        file, home = shortest.file, shortest.run or home
+        file = shortest.file
+        home = shortest.run or home
     if (directory / file).is_file():
         yield "repeat", steps.repeat_command(directory / file, run.backend, hosts)
     if home and (page := directory / home / REPORT_FILE).is_file():
@@ -324,7 +328,8 @@ def _not_run(result: BatchResult) -> Iterator[str]:
 
 
 def _totals(result: BatchResult) -> Iterator[str]:
-    runs, rows = overview.examples(result.test_cases), [case.row for case in result.test_cases]
+    runs = overview.examples(result.test_cases)
+    rows = [case.row for case in result.test_cases]
     if any(rows) and WITHOUT_FAULTS.issuperset(rows):
         yield "No fault scenario was run."
     if totals := overview.describe_totals(result):

@@ -173,7 +173,8 @@ def _inspect_deployment(scenario: Scenario, chosen: BatchOptions) -> tuple[Overr
 
 def _wait_reporter() -> Callable[[str], None]:
     """Return a function that prints why Acked waits. It repeats an unchanged reason every 15 seconds."""
-    began_s, printed_s = time.monotonic(), dict[str, float]()
+    began_s = time.monotonic()
+    printed_s = dict[str, float]()
 
     def report(reason: str) -> None:
         if (waited_s := time.monotonic() - began_s) >= printed_s.get(reason, -math.inf) + 15:
@@ -234,7 +235,8 @@ def save(result: BatchResult, *, ends_now: bool = True) -> BatchResult:
 
     `ends_now` is false if an earlier command finished the batch, so that its end time is kept.
     """
-    directory, saved = Path(result.directory), result
+    directory = Path(result.directory)
+    saved = result
 
     def write() -> None:
         nonlocal saved

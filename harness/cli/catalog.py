@@ -115,7 +115,8 @@ def _list_plugins(
     group: str, describe: Callable[[str, str], _Draft], name: str | None, *, extra: Collection[str] = ()
 ) -> list[CatalogEntry]:
     """Describe the plugins of a group. A broken plugin raises an error only if the user asked for it by name."""
-    what, names = plugins.GROUPS[group], sorted((*plugins.installed(group), *extra))
+    what = plugins.GROUPS[group]
+    names = sorted((*plugins.installed(group), *extra))
     drafts = []
     for plugin_name in (name,) if name and ".py" in name else _choose(what, name, names):
         try:
@@ -136,7 +137,8 @@ def _describe_plugin(group: str, name: str) -> _Draft:
 
 def _survey(make: Callable[[OptionSurvey], T]) -> tuple[T | None, list[OptionField]]:
     """Return a plugin built with default options (or None if an option is required), and a list of its options."""
-    survey, plugin = OptionSurvey(), None
+    survey = OptionSurvey()
+    plugin = None
     try:
         plugin = make(survey)
     except SettingError as error:
@@ -222,7 +224,8 @@ def _describe_fault_scenario(name: str) -> _Draft:
 
 
 def _describe_example(name: str, text: str) -> _Draft:
-    scenario, facts = scenario_file.parse(text, name), {"run it": f"`acked run {name}`"}
+    scenario = scenario_file.parse(text, name)
+    facts = {"run it": f"`acked run {name}`"}
     fields = list(_list_fields(scenario))
     return CatalogEntry(name=name, description=[scenario.description], facts=facts, fields=fields), scenario
 

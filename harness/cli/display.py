@@ -107,7 +107,8 @@ class Display:
     """
 
     def __init__(self, *, stderr: bool, quiet: bool = False) -> None:
-        self._stderr, self._quiet = stderr, quiet
+        self._stderr = stderr
+        self._quiet = quiet
         stream: TextIO | EscapingTextStream = sys.stderr if stderr else sys.stdout
         self._stream = stream.inner if isinstance(stream, EscapingTextStream) else stream
         self.is_terminal = self._stream.isatty()
@@ -231,11 +232,13 @@ class Display:
 
 
 def _log(view: Callable[[], LiveView], stop: threading.Event) -> None:
-    state, logged_s = None, time.monotonic()
+    state = None
+    logged_s = time.monotonic()
     while not stop.wait(_POLL_EVERY_S):
         now = view()
         if now.state != state or time.monotonic() - logged_s >= LOG_EVERY_S:
-            state, logged_s = now.state, time.monotonic()
+            state = now.state
+            logged_s = time.monotonic()
             for line in now.log:
                 say(line, err=True)
 
@@ -250,7 +253,8 @@ def _column_widths(texts: Mapping[str, Sequence[str]], width: int, spare: Sequen
     """Return column widths that fit into `width` without breaking a word, or {} if that is impossible."""
     from rich.cells import cell_len
 
-    wanted, widths = {}, {}
+    wanted = {}
+    widths = {}
     for name, row_texts in texts.items():
         wanted[name] = max(map(cell_len, (name, *row_texts)))
         widths[name] = max(cell_len(word) for text in (name, *row_texts) for word in text.split(" "))

@@ -52,7 +52,8 @@ def install(command: click.Command) -> click.Command:
 
 class _HelpContext(click.Context):
     def get_help(self) -> str:
-        command, formatter = self.command, self.make_formatter()
+        command = self.command
+        formatter = self.make_formatter()
         command.format_usage(self, formatter)
         command.format_help_text(self, formatter)
         if len(command.params) <= _FEW_OPTIONS:

@@ -55,8 +55,11 @@ class BatchProgress:
         verbose: bool,
         matrix: Mapping[str, tuple[str, str]] = {},
     ) -> None:
-        self.directory, self.record = directory, record
-        self._display, self._total, self._matrix = Display(stderr=True), total, matrix
+        self.directory = directory
+        self.record = record
+        self._display = Display(stderr=True)
+        self._total = total
+        self._matrix = matrix
         self._marks = dict.fromkeys(matrix, _WAITING)
         for entry in batch_directory.read(directory).runs if matrix and record.runs else ():
             self._marks[entry.test_case] = _mark(state_of([entry], record.known))
@@ -132,7 +135,8 @@ class BatchProgress:
         return f"; about {left_s / 60:.0f} min left" if left_s > 60 else ""
 
     def _count(self) -> str:
-        spent_s, budget_s = time.monotonic() - self._origin_s, self.record.budget_s
+        spent_s = time.monotonic() - self._origin_s
+        budget_s = self.record.budget_s
         done = share_of(self._done(), self._total, "run") if self._total else plural(self._done(), "run")
         states = ", ".join(tables.describe_counts(self._states.copy()).values())
         left = f"; at most {duration(budget_s - spent_s)} left" if budget_s else self._time_left()

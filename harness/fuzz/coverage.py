@@ -49,7 +49,8 @@ def read(directory: Path, entry: JournalEntry) -> tuple[str, ...]:
 
 
 def _role_changes(samples: Iterable[StatusSample], injections: Sequence[Injection]) -> Iterator[str]:
-    roles, before = dict[str, str](), ""
+    roles = dict[str, str]()
+    before = ""
     faults = sorted((fault for fault in injections if not fault.idle), key=lambda fault: -fault.from_ns)
     for at_ns, together in groupby(samples, key=lambda sample: sample.at_ns):
         roles |= {sample.node: sample.role or "silent" for sample in together}

@@ -55,7 +55,9 @@ class Fuzzing:
     def __init__(
         self, fuzz_target: FuzzTarget, *, first: int, limit: int | None, modes: Sequence[str] = ()
     ) -> None:
-        self._first, self._limit, self._modes = first, limit, modes
+        self._first = first
+        self._limit = limit
+        self._modes = modes
         self._runs = plan_runs(fuzz_target, first=first, limit=limit)
         self.scenarios = [scenarios.scenario(first, fuzz_target)]
         self._reached: set[str] = set()
@@ -129,5 +131,6 @@ def _reasons(runs: Sequence[JournalEntry], verdict: Verdict) -> Iterator[str]:
             key = re.sub(r"\d+", "", summary.headline)
         groups.setdefault(((summary.lost or 0) <= (summary.permitted or 0), key), []).append(run)
     for (harmless, _), group in sorted(groups.items(), key=lambda item: (item[0][0], -len(item[1]))):
-        first, lost = group[0].summary, "" if harmless else " that lost writes"
+        first = group[0].summary
+        lost = "" if harmless else " that lost writes"
         yield f"{plural(len(group), 'seed')}{lost}, such as {first.name}: {brief(first.headline)}"

@@ -99,7 +99,8 @@ def _call_value(operation: Operation) -> Any:
         return [_micro(step) for step in args[0]]
     if not _is_keyed(operation):
         return args[0] if len(args) == 1 else list(args)
-    key, rest = args[0], list(args[1:])
+    key = args[0]
+    rest = list(args[1:])
     return [key, None if not rest else rest[0] if len(rest) == 1 else rest]
 
 

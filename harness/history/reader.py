@@ -33,8 +33,11 @@ def read_recorded(path: Path) -> History:
 
 def _read_operations(lines: Iterable[bytes], path: Path) -> tuple[list[Operation], bool]:
     """Return the operations, and whether the last line was incomplete."""
-    decode, mask = msgspec.json.Decoder(Line).decode, functools.cache(Mask().text)
-    pending, returned, truncated = dict[int, Operation](), dict[int, Operation](), False
+    decode = msgspec.json.Decoder(Line).decode
+    mask = functools.cache(Mask().text)
+    pending = dict[int, Operation]()
+    returned = dict[int, Operation]()
+    truncated = False
     for number, text in enumerate(lines, 2):
         if truncated := not text.endswith(b"\n"):
             break

@@ -217,7 +217,9 @@ class Recorder:
     def call(self, invocation: Invocation, *, process: int, call_ns: int) -> int:
         """Record a call and return its id; ids count from 0, without gaps."""
         id_ = self._next_id
-        f, args, node = invocation.f, invocation.args, invocation.node
+        f = invocation.f
+        args = invocation.args
+        node = invocation.node
         self._write(Line(id=id_, process=process, f=f, args=args, node=node, call_ns=call_ns))
         self._next_id += 1
         return id_

@@ -47,7 +47,9 @@ def recall_and_prune(
     `nightly_runs` lists the earlier directories, then the current one. The results directory must be locked.
     """
     *before, current = nightly_runs
-    root, earlier, entries = current.parent, NightlyHistory(), {}
+    root = current.parent
+    earlier = NightlyHistory()
+    entries = {}
     cached = _load(root / FILE)
     for directory in before:
         stamp = _stamp(directory, plan)
@@ -67,13 +69,16 @@ def recall_and_prune(
 
 def recall_all(root: Path, plan: NightlyPlan) -> Iterator[tuple[Path, NightlyHistory, NightlyRunColumn]]:
     """Yield the directory, results and history-page column of each nightly run in `root`, oldest first."""
-    cached, earlier = _load(root / FILE), NightlyHistory()
+    cached = _load(root / FILE)
+    earlier = NightlyHistory()
     for directory in directories.nightly_runs_in(root):
         if entry := cached.get(_stamp(directory, plan)):
-            history, column = entry.history, entry.column
+            history = entry.history
+            column = entry.column
         else:
             nightly_run = batch_directory.read(directory)
-            history, column = history_of(nightly_run), history_page.column_of(nightly_run, earlier)
+            history = history_of(nightly_run)
+            column = history_page.column_of(nightly_run, earlier)
         yield directory, history, column
         earlier = earlier.then(history)
 
@@ -91,7 +96,8 @@ def _load(path: Path) -> dict[str, _Entry]:
 
 
 def _read(directory: Path, plan: NightlyPlan, earlier: NightlyHistory) -> _Entry:
-    nightly_run, pruner = batch_directory.read(directory), Pruner(directory.parent, plan.keep, plan.known)
+    nightly_run = batch_directory.read(directory)
+    pruner = Pruner(directory.parent, plan.keep, plan.known)
     if plan.made(nightly_run.record):
         pruner.add_batch(nightly_run)
     column = history_page.column_of(nightly_run, earlier)

@@ -74,7 +74,9 @@ class _Regression(NamedTuple):
 
 def column_of(nightly_run: Batch, earlier: NightlyHistory) -> NightlyRunColumn:
     """Return the column of a nightly run, which need not have finished."""
-    result, runs, cases = outcome.conclude(nightly_run, earlier), by_test_case(nightly_run.runs), {}
+    result = outcome.conclude(nightly_run, earlier)
+    runs = by_test_case(nightly_run.runs)
+    cases = {}
     for test_case in result.test_cases:
         known = nightly_run.record.known
         alike = [run for run in runs[test_case.name] if state_of([run], known) is test_case.state]
@@ -137,7 +139,9 @@ def _nightly_runs(
 ) -> Iterator[_NightlyRun]:
     so_far = NightlyHistory()
     for directory, history, column in recalled:
-        so_far, report, links = so_far.then(history), _link(directory), {}
+        so_far = so_far.then(history)
+        report = _link(directory)
+        links = {}
         for name, case in column.cases.items():
             of_runs = (_link(directory, TEST_CASES, run) for run in case.runs if link_runs)
             links[name] = next(filter(None, of_runs), report)

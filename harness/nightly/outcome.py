@@ -111,7 +111,8 @@ def conclude(nightly_run: Batch, before: NightlyHistory) -> NightlyResult:
     """Return the result of a nightly run. `before` is the combined history of the earlier nightly runs."""
     nightly_run = link_losses_to_probes(nightly_run)
     after = before.then(history_of(nightly_run))
-    record, runs = nightly_run.record, by_test_case(nightly_run.runs)
+    record = nightly_run.record
+    runs = by_test_case(nightly_run.runs)
     test_cases = [_test_case(case, runs[case.name], record, after) for case in record.test_cases]
     test_cases = list(_with_waiting(test_cases, before))
     gaps = (
@@ -172,7 +173,8 @@ def _with_matrix(result: NightlyResult, record: BatchRecord) -> NightlyResult:
 def _test_case(
     test_case: NightlyTestCase, runs: Sequence[JournalEntry], record: BatchRecord, after: NightlyHistory
 ) -> TestCaseOutcome:
-    name, seeds = test_case.name, {run.summary.seed for run in runs}
+    name = test_case.name
+    seeds = {run.summary.seed for run in runs}
     fixed = () if any(run.expects_violation for run in runs) else record.fixed_seeds.get(name, ())
     return TestCaseOutcome(
         **asdict(conclusion.conclude_test_case(name, runs, record.known, group=test_case.system)),
@@ -301,7 +303,8 @@ def _changes(
         if old and build and old != build:
             yield NightlyChange("version", subject, f"{old} is now {build}.")
     for test_case in test_cases:
-        name, state = test_case.name, test_case.state
+        name = test_case.name
+        state = test_case.state
         was = before.states.get(name, TestCaseState.WAITING if test_case.rotation else TestCaseState.NOT_RUN)
         only_its_turn = state is TestCaseState.WAITING or (
             was is TestCaseState.WAITING and state in (TestCaseState.PASSING, TestCaseState.INAPPLICABLE)

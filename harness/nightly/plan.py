@@ -318,7 +318,8 @@ def _test_cases(
     has_mode = configured or "mode" in (*assigned, *scenario_file.implied_fields(assigned))
     shared = (*_config(entry, validator), *_changes(entry["set"]))
     systems = [_system(node, validator) for node in entry["systems"].elements]
-    backends, replaced = entry["backend"].elements, {change.path for change in last}
+    backends = entry["backend"].elements
+    replaced = {change.path for change in last}
     systems = systems if systems and ("system",) not in replaced else [_System()]
     offers = [_available_scenarios((*shared, *system.changes, *last)) for system in systems]
     offered = _AvailableScenarios(
@@ -434,8 +435,10 @@ def _note(problems: Iterable[Problem], test_case: NightlyTestCase, validator: Va
 
 
 def _sources(entry: YamlNode, offered: _AvailableScenarios, validator: Validator) -> Iterator[_Source]:
-    scenarios, faults = entry["scenarios"].elements, entry["faults"].elements
-    generated, named = entry["generated"], [key for key in _SUITES if entry[key].elements]
+    scenarios = entry["scenarios"].elements
+    faults = entry["faults"].elements
+    generated = entry["generated"]
+    named = [key for key in _SUITES if entry[key].elements]
     if named[1:]:
         validator.reject(
             entry[named[1]], f"an entry cannot have both `{named[0]}` and `{named[1]}`; make two entries"
@@ -479,7 +482,8 @@ def _scenarios(node: YamlNode, offered: _AvailableScenarios, validator: Validato
 def _identity(source: _Source, changes: Sequence[Override], system: str) -> NightlyTestCase:
     """Name a test case without validating its scenario, so that `exclude` can drop invalid test cases."""
     if isinstance(source, Path):
-        title, document = source.stem, yaml_document.read(yaml_document.read_text(source), str(source))
+        title = source.stem
+        document = yaml_document.read(yaml_document.read_text(source), str(source))
     else:
         title = source.column.title if isinstance(source, _MatrixTestCase) else source.bug or "generated"
         document = YamlNode({}, title)
@@ -523,7 +527,8 @@ def _system(node: YamlNode, validator: Validator) -> _System:
     if isinstance(node.value, str):
         node = YamlNode({"system": node}, node.where, path=node.path)
     values = _table(node, _SYSTEM, validator)
-    changes, commit = (*_config(node, validator), *_changes(node["settings"], "settings.")), ""
+    changes = (*_config(node, validator), *_changes(node["settings"], "settings."))
+    commit = ""
     if "system" in values:
         rooted = YamlNode(plugins.resolve_path(values["system"], validator.base), node["system"].where)
         changes += (_change("system", rooted),)

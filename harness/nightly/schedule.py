@@ -76,7 +76,8 @@ def _in_order(test_cases: Sequence[PlannedTestCase], earlier: NightlyHistory) ->
 
     steady = sorted((case for case in test_cases if case.test_case.rotation is None), key=tested_at)
     rotating = [case for case in test_cases if case.test_case.rotation is not None]
-    urgent, queues = [], defaultdict(list)
+    urgent = []
+    queues = defaultdict(list)
     for case in sorted(rotating, key=lambda test_case: (tested_at(test_case), seed_of(0, test_case.name))):
         if earlier.may_wait(case.name):
             queues[case.test_case.rotation, case.test_case.mode].append(case)
@@ -93,7 +94,8 @@ class NightlySuite:
     """
 
     def __init__(self, plan: NightlyPlan, nightly_run: Batch, earlier: NightlyHistory) -> None:
-        self._plan, self._earlier = plan, earlier
+        self._plan = plan
+        self._earlier = earlier
         self.scenarios = [case.scenario for case in plan.test_cases]
         self._accounts = {
             case.name: _Usage(case, nightly_run.directory.name, earlier)

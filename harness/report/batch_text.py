@@ -223,7 +223,8 @@ def _finding(finding: BatchFinding, directory: Path, home: Path) -> Iterator[str
 
 
 def _test_cases_alike(test_cases: Sequence[TestCaseResult], directory: Path) -> str:
-    test_case, run = test_cases[0], test_cases[0].example
+    test_case = test_cases[0]
+    run = test_cases[0].example
     text = ". ".join(filter(None, (test_case.headline, test_case.why)))
     if run and run.first_attempt:
         text = ("" if run.flaky else f"{text.rstrip('.')}. ") + summary_text.first_attempt(run.first_attempt)

@@ -30,12 +30,14 @@ def from_runs(runs: Iterable[RunSummary]) -> Confidence:
     runs = tuple(runs)
     checked = [run for run in runs if run.lost or (run.looked_for and _has_verdict(run))]
     counted = _each_seed_once(checked)
-    writes, lost = sum(run.looked_for for run in counted), sum(run.lost or 0 for run in counted)
+    writes = sum(run.looked_for for run in counted)
+    lost = sum(run.lost or 0 for run in counted)
     failovers = sum(run.failovers for run in counted)
     tally = f"{lost:,} of {writes:,} writes lost" + f" over {plural(failovers, 'failover')}" * bool(failovers)
     lost_at_first = sum(run.first_attempt.lost or 0 for run in runs if run.first_attempt)
     clean = not lost and not lost_at_first and not any(run.verdict is Verdict.FAILED for run in runs)
-    sentence, weaknesses = None, []
+    sentence = None
+    weaknesses = []
     if clean and failovers >= FEWEST_FAILOVERS:
         sentence = (
             f"{tally}: if failovers like these are independent, "

@@ -41,7 +41,8 @@ def of_batch(result: BatchResult) -> bytes:
 
 
 def _of_test_case(test_case: TestCaseResult) -> ET.Element:
-    run, message = test_case.example, ". ".join(filter(None, (test_case.headline, test_case.why)))
+    run = test_case.example
+    message = ". ".join(filter(None, (test_case.headline, test_case.why)))
     skipped = test_case.state in (TestCaseState.SKIPPED, TestCaseState.KNOWN) or not test_case.state.counts
     if test_case.state is TestCaseState.INAPPLICABLE:
         message = f"{test_case.state}: {message}"

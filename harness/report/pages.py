@@ -97,7 +97,8 @@ def _script_hash(script: str) -> str:
 
 
 def _findings_of(cause: RootCause, checks: Sequence[CheckResult]) -> Mapping[str, list[Finding]]:
-    grouped, by_checker = set(cause.findings), {cause.checker: list[Finding]()}
+    grouped = set(cause.findings)
+    by_checker = {cause.checker: list[Finding]()}
     for number, check in enumerate(checks):
         by_checker[check.checker] = [
             finding for at, finding in enumerate(check.findings) if (number, at) in grouped

@@ -109,7 +109,8 @@ class RunPage(Struct, frozen=True, kw_only=True):
 
 def write_run(recording: Recording, result: RunResult | None = None) -> Path:
     """Write the reports of a run, and return the path of the page. `result` defaults to the recorded result."""
-    page, directory = load(recording, result), recording.directory
+    page = load(recording, result)
+    directory = recording.directory
     run = summary.summarize(page.result, directory=directory)
     files.write(directory / junit.FILE, junit.of_run(run))
     files.write(directory / markdown.FILE, markdown.of_run(run))
@@ -133,7 +134,8 @@ def render_run(page: RunPage) -> str:
 
 def load(recording: Recording, result: RunResult | None = None) -> RunPage:
     """Read the contents of a run's page; raises DamagedError for a damaged file."""
-    directory, info = recording.directory, recording.directory / "run.json"
+    directory = recording.directory
+    info = recording.directory / "run.json"
     result = result or json_lines.read_record(directory / RESULTS_FILE, RunResult)
     scenario = _available(lambda: recording.scenario)
     system = _available(lambda: recording.system)

@@ -109,7 +109,8 @@ def _response(operation: Operation, workload: Workload) -> str:
 
 def _value(operation: Operation, *, blind: bool) -> str:
     """Format the value of a response. For a transaction, show only what it read. For a plain write, return ""."""
-    value, asked = operation.value, operation.args[0] if operation.args else None
+    value = operation.value
+    asked = operation.args[0] if operation.args else None
     if value is None and blind:
         return ""
     if _is_transaction(asked) and _is_transaction(value) and len(asked) == len(value):
@@ -213,7 +214,8 @@ def build_chart(recording: Recording, causes: Iterable[RootCause]) -> Chart:
     violations = tuple(cause for cause in causes if cause.verdict is Verdict.FAILED)
     moments_ns = [step.at_ns for cause in violations[:1] for step in cause.steps if step.at_ns is not None]
     moments_ns += [cause.lost_ns for cause in violations[:1] if cause.lost_ns is not None]
-    operations, events = recording.history.operations, recording.reports.events
+    operations = recording.history.operations
+    events = recording.reports.events
     cited = recording.history.with_ids(_cited_operations(violations[0]) if violations else ())
     for operation in cited:
         end_ns = operation.return_ns or operation.call_ns
@@ -252,7 +254,8 @@ def _copied_ns(operation: Operation, events: Iterable[NodeEvent]) -> Iterator[in
 
 def _nearest(items: Sequence[T], time_of: Callable[[T], int], centres_ns: Sequence[int]) -> tuple[T, ...]:
     """Return the `MOST_ROWS` items before and after each of the given times, sorted by time."""
-    ordered, chosen = sorted(items, key=time_of), set[int]()
+    ordered = sorted(items, key=time_of)
+    chosen = set[int]()
     for centre_ns in centres_ns:
         place = bisect_left(ordered, centre_ns, key=time_of)
         chosen.update(range(max(0, place - MOST_ROWS), min(len(ordered), place + MOST_ROWS)))
@@ -261,7 +264,9 @@ def _nearest(items: Sequence[T], time_of: Callable[[T], int], centres_ns: Sequen
 
 def mark_cause(rows: Sequence[Row], cause: RootCause) -> list[Row]:
     """Mark the faults and operations involved in a violation, and insert a row for the event that caused it."""
-    rows, lost, broken_ns = list(rows), list(ranges(cause.lost)), None
+    rows = list(rows)
+    lost = list(ranges(cause.lost))
+    broken_ns = None
 
     def mark(index: int, text: str) -> None:
         rows[index] = replace(rows[index], marks=(*rows[index].marks, text))

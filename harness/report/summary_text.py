@@ -146,7 +146,8 @@ def losses(result: RunResult | RunSummary) -> str:
         return text
     if _only_unexpected(result):
         return f"{text} (none expected)"
-    permitted, forbidden = result.permitted or 0, result.forbidden or 0
+    permitted = result.permitted or 0
+    forbidden = result.forbidden or 0
     unproved = result.lost - permitted - forbidden
     more = f", {unproved:,} inconclusive" if unproved else ""
     return f"{text} ({permitted:,} permitted, {forbidden:,} forbidden{more})"
@@ -212,7 +213,8 @@ def outages(periods: Sequence[Outage], most: int | None = MOST_OUTAGES) -> Itera
     """Yield a line for each outage. Outages that never ended come first, followed by the longest."""
     listed = sorted(periods, key=lambda outage: (outage.ended, -outage.seconds))[:most]
     for outage in listed:
-        duration, faults = seconds(outage.seconds), "; ".join(outage.faults) or "no fault was active"
+        duration = seconds(outage.seconds)
+        faults = "; ".join(outage.faults) or "no fault was active"
         length = f"of {duration}" if outage.ended else f"without an end (over {duration})"
         yield f"outage {length} from {outage.from_ns / 1e9:.3f} s: {faults}"
     if more := len(periods) - len(listed):

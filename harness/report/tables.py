@@ -133,7 +133,8 @@ def _table(title: str, entries: Mapping[tuple[str, str], Entry]) -> Table:
 
 
 def _loss(test_case: TestCaseResult) -> Entry:
-    state, run = test_case.state, test_case.example
+    state = test_case.state
+    run = test_case.example
     lost = run.lost if run else None
     if not state.counts and not lost:
         return _ABSENT._replace(test_case=test_case)

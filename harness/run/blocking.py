@@ -55,7 +55,8 @@ class LoopWatchdog:
         with contextlib.ExitStack() as stack:
             if threading.current_thread() is threading.main_thread():
                 stack.callback(signal.signal, signal.SIGURG, signal.signal(signal.SIGURG, self._interrupt))
-                loop, done = asyncio.get_running_loop(), threading.Event()
+                loop = asyncio.get_running_loop()
+                done = threading.Event()
                 thread = threading.Thread(
                     target=self._sample, args=(loop, done, on_block, before_exit), daemon=True
                 )
@@ -71,7 +72,8 @@ class LoopWatchdog:
         on_block: Callable[[], object],
         before_exit: Callable[[], object],
     ) -> None:
-        main, previous = threading.main_thread().ident or 0, None
+        main = threading.main_thread().ident or 0
+        previous = None
         # Count samples instead of reading a clock, so that a frozen host does not look like a blocked call.
         while not done.wait(_TICK_S):
             if not (frames := _adapter_frames(sys._current_frames()[main])):

@@ -79,7 +79,8 @@ class ClientRunner:
         """Run all workers until they finish. If one raises an exception, stop the others and re-raise it."""
         loop = asyncio.get_running_loop()
         self._over = loop.create_future()
-        sessions, timeout_s = {}, self._run.scenario.operation_timeout_s
+        sessions = {}
+        timeout_s = self._run.scenario.operation_timeout_s
         for worker in range(self._workers):
             session = Session(self._run, itertools.count(worker, self._workers), timeout_s)
             sessions[asyncio.create_task(self._work(worker, session))] = session
@@ -128,7 +129,8 @@ class ClientRunner:
                 await asyncio.sleep(0)
 
     async def _perform_watched(self, session: Session, invocation: Invocation) -> CallResult:
-        run, traffic = self._run, self._run.traffic
+        run = self._run
+        traffic = self._run.traffic
         write = bool(run.workload.writes(invocation))
         alone = await traffic.begin(write=write)
         calm = alone and all(fault.healing_ns or not fault.injected_ns for fault in run.injections.injections)
@@ -257,14 +259,19 @@ class Usage(Struct, frozen=True, kw_only=True):
 
 async def watch(run: RunContext, runner: ClientRunner) -> None:
     """Keep the run's `saturation` up to date until cancelled."""
-    windows, seconds, calls, cpu_s = 0, 0.0, 0, 0.0
+    windows = 0
+    seconds = 0.0
+    calls = 0
+    cpu_s = 0.0
     now = _read(runner)
     while True:
         await asyncio.sleep(WINDOW_S)
         earlier, now = now, _read(runner)
         if (window := now.since(earlier)).is_saturated(run.scenario.rate):
-            windows, seconds = windows + 1, seconds + window.seconds
-            calls, cpu_s = calls + window.calls, cpu_s + window.cpu_s
+            windows = windows + 1
+            seconds = seconds + window.seconds
+            calls = calls + window.calls
+            cpu_s = cpu_s + window.cpu_s
             if windows >= LEAST_WINDOWS:
                 run.state.saturation = Saturation(
                     seconds=round(seconds, 1), rate=round(calls / seconds), cpu=round(cpu_s / seconds, 2)

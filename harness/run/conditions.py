@@ -59,7 +59,8 @@ async def _replicas_recovered(run: RunContext, targets: Targets) -> None:
 
 async def _new_primary(run: RunContext, targets: Targets) -> None:
     """Wait for a new primary. A node that still claims to be the primary of an older epoch does not count."""
-    former, epoch = targets.primary, targets.epoch
+    former = targets.primary
+    epoch = targets.epoch
     while True:
         for node, status in (await targets.statuses()).items():
             newer = node != former if epoch is None or epoch == status.epoch else status.epoch > epoch
@@ -74,7 +75,9 @@ async def _candidate(run: RunContext, targets: Targets) -> str:
 
     Some systems show no epoch during an election. Wait for their new primary instead.
     """
-    former, old_epoch, first = targets.primary, targets.epoch or 0, dict[int, str]()
+    former = targets.primary
+    old_epoch = targets.epoch or 0
+    first = dict[int, str]()
     while True:
         statuses = {node: status for node, status in (await targets.statuses()).items() if node != former}
         if primary := primary_of(statuses):
@@ -93,9 +96,11 @@ async def _catch_up(run: RunContext, targets: Targets, *, whole: bool) -> None:
 
     If `whole` is false, wait only until the node that is furthest behind has begun to catch up.
     """
-    goal, first = None, dict[str, int]()
+    goal = None
+    first = dict[str, int]()
     while True:
-        statuses, down = await targets.statuses(), await run.world.down()
+        statuses = await targets.statuses()
+        down = await run.world.down()
         if (primary := primary_of(statuses)) is not None:
             offsets = {node: _offset(statuses, node) for node in run.nodes if node not in down}
             goal = _offset(statuses, primary) if goal is None else goal

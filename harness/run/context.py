@@ -83,9 +83,12 @@ class RunContext:
         steering: socket.socket | None = None,
     ) -> None:
         self.recording = recording
-        self.scenario, self.directory = recording.scenario, recording.directory
-        self.system, self.workload = recording.system, recording.workload
-        self.interrupts, self.observer = interrupts, observer
+        self.scenario = recording.scenario
+        self.directory = recording.directory
+        self.system = recording.system
+        self.workload = recording.workload
+        self.interrupts = interrupts
+        self.observer = observer
         self.mask = recording.mask
         """Removes secrets. Apply it to all text from the system before recording that text."""
         self.plan = tuple(zip(self.scenario.faults, faults, strict=True))
@@ -198,7 +201,8 @@ class RunContext:
     @contextlib.contextmanager
     def phase(self, name: str) -> Iterator[None]:
         """Announce a phase to the observer, and measure its duration."""
-        loop, state = asyncio.get_running_loop(), self.state
+        loop = asyncio.get_running_loop()
+        state = self.state
         began = loop.time()
         self.observer.on_phase(name)
         try:
@@ -301,5 +305,6 @@ class RunContext:
             self.observer.on_warning(unexpected_exit.description)
 
     def _on_port_conflict(self, message: str) -> None:
-        self.state.error, self.state.port_conflict = self.mask.text(message), True
+        self.state.error = self.mask.text(message)
+        self.state.port_conflict = True
         self.aborted.set()

@@ -114,7 +114,9 @@ class Search:
     """Performs the rounds of one run. `schedule` is a template that is copied for each power cut."""
 
     def __init__(self, run: RunContext, schedule: FaultSchedule) -> None:
-        self._run, self._schedule, self._planner = run, schedule, Planner()
+        self._run = run
+        self._schedule = schedule
+        self._planner = Planner()
         self._now_s = asyncio.get_running_loop().time
         self._end_s = self._now_s() + run.scenario.crash_points_s
         contract = run.system.contract()
@@ -129,7 +131,8 @@ class Search:
 
     async def run(self) -> None:
         """Search until the time is up or no point is left. Nodes that are still down return with the last heal."""
-        run, nodes = self._run, tuple(self._run.traced)
+        run = self._run
+        nodes = tuple(self._run.traced)
         await self._cut(dict.fromkeys(nodes[self._size :]))
         # The first round lasts until a file is replaced or deleted, which shows how far apart snapshots are.
         began_s = self._now_s()
@@ -153,7 +156,8 @@ class Search:
 
     async def _round(self, trap: Trap, nodes: Sequence[str], wait_s: float) -> bool:
         """Start `nodes`, and cut their power at a crash point. Return whether it was one of the trap's moments."""
-        run, self._exits = self._run, len(self._run.state.unexpected_exits)
+        run = self._run
+        self._exits = len(self._run.state.unexpected_exits)
         run.writing.clear()
         try:
             frozen = await self._set(trap, nodes[1:2] or nodes if trap.after else nodes)
@@ -208,7 +212,8 @@ class Search:
 
     async def _cut(self, moments: dict[str, Moment | None]) -> None:
         """Cut the power of each node in an injection of its own, because the nodes return at different times."""
-        run, step = self._run, FaultStep(fault=POWER_CUT, at_s=0)
+        run = self._run
+        step = FaultStep(fault=POWER_CUT, at_s=0)
         for id_, (node, moment) in enumerate(moments.items(), run.next_injection_id()):
             # The node is frozen already, so the options only describe the moment in the record.
             described = replace(step, target=node, options=moment._asdict() if moment else {})

@@ -123,8 +123,10 @@ class FaultCoordinator:
         The adapter starts a server, because the node's role may have changed. Any other process gets its previous
         command, because `System.start` may change files that the running server uses.
         """
-        machine, kills = cast(NamedProcesses, self.machine(name)), self._kills[name].values()
-        before, server_stays_down = machine.supervised(), any(kill.server for kill in kills)
+        machine = cast(NamedProcesses, self.machine(name))
+        kills = self._kills[name].values()
+        before = machine.supervised()
+        server_stays_down = any(kill.server for kill in kills)
         missing = [process.name for process in before.values() if process in self._to_restart[name]]
         if not server_stays_down and await self._lacks_server(name, missing):
             running = [process.name for process in before.values() if process.returncode is None]

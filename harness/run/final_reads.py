@@ -96,7 +96,8 @@ async def read_promoted(run: RunContext, node: str) -> None:
 
 def _survey(history: History, workload: Workload) -> tuple[tuple[str, ...], bool]:
     """Return every key that may have been written, and whether any read has found data."""
-    keys, saw_data = dict[str, None](), False
+    keys = dict[str, None]()
+    saw_data = False
     for operation in history:
         if writes := workload.writes(operation):
             for key, _ in writes:
@@ -108,7 +109,8 @@ def _survey(history: History, workload: Workload) -> tuple[tuple[str, ...], bool
 
 async def _examine(run: RunContext, keys: tuple[str, ...], node: str, *, proven: bool) -> str | None:
     """Read all keys from a node, and have the system check its files. Return an error message, or None."""
-    system, state = run.system, run.state
+    system = run.system
+    state = run.state
     if node in looping_nodes(run):
         return f"{node} could not be read, because its server keeps exiting"
     try:
@@ -144,7 +146,8 @@ async def _read_node(run: RunContext, keys: tuple[str, ...], node: str, *, prove
 async def _read(invocation: Invocation, session: Session, *, nothing: Reply | None = None) -> CallResult:
     """Retry a read until the node returns data or replies that none exists. Return the last attempt's result."""
     loop = asyncio.get_running_loop()
-    end, attempts = loop.time() + PATIENCE_S, 1
+    end = loop.time() + PATIENCE_S
+    attempts = 1
     answer = await session.perform(invocation, nothing=nothing)
     while answer.outcome is not Outcome.OK and not answer.absent:
         if attempts >= ATTEMPTS and loop.time() >= end:

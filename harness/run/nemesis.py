@@ -99,7 +99,8 @@ class FaultSchedule:
 
     def start(self, start_ns: int) -> None:
         """Start all injections. The `at_s` of each step counts from `start_ns`."""
-        now_s, moments = (self.clock.now_ns() - start_ns) / 1e9, dict[Hashable, float]()
+        now_s = (self.clock.now_ns() - start_ns) / 1e9
+        moments = dict[Hashable, float]()
         for id_, (step, fault) in self._steps.items():
             if fault.trigger:
                 continue
@@ -328,7 +329,8 @@ class FaultSchedule:
     async def _heal(self, injection: Injection, fault: Fault) -> None:
         injection = replace(injection, healing_ns=self.clock.now_ns())
         self.log.record(injection)
-        targets, failure = injection.intended_targets, ""
+        targets = injection.intended_targets
+        failure = ""
         for attempt in range(HEAL_ATTEMPTS):
             if attempt:
                 await asyncio.sleep(HEAL_PAUSE_S)

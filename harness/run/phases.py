@@ -122,9 +122,11 @@ async def _start(run: RunContext) -> None:
 
 
 async def _first_write(run: RunContext, session: Session) -> str:
-    loop, ready_s = asyncio.get_running_loop(), run.scenario.ready_s
+    loop = asyncio.get_running_loop()
+    ready_s = run.scenario.ready_s
     end = loop.time() + ready_s
-    limit, formed = asyncio.timeout(ready_s), False
+    limit = asyncio.timeout(ready_s)
+    formed = False
     try:
         async with limit:
             await together(run.system.start(machine) for machine in run.cluster.machines.values())
@@ -144,7 +146,8 @@ async def _first_write(run: RunContext, session: Session) -> str:
 
 async def run_clients(run: RunContext, generator: Generator) -> None:
     """Run the clients and inject the faults, until the time limit."""
-    scenario, state = run.scenario, run.state
+    scenario = run.scenario
+    state = run.state
     with run.phase("run"):
         schedule = new_schedule(run)
         run.schedules.append(schedule)
@@ -158,7 +161,8 @@ async def run_clients(run: RunContext, generator: Generator) -> None:
         observers = {}
         if not run.simulated:
             observers["saturation-watch"] = asyncio.create_task(clients.watch(run, runner))
-        state.started_ns, state.cut_short = run.clock.now_ns(), True
+        state.started_ns = run.clock.now_ns()
+        state.cut_short = True
         run.started.set()
         schedule.start(state.started_ns)
         # Hung clients never check the time limit, so a separate task stops them.
@@ -171,7 +175,8 @@ async def run_clients(run: RunContext, generator: Generator) -> None:
         finally:
             for watcher in watchers:
                 watcher.cancel()
-            state.stopped_ns, state.interrupted = run.clock.now_ns(), run.interrupts.stop.is_set()
+            state.stopped_ns = run.clock.now_ns()
+            state.interrupted = run.interrupts.stop.is_set()
             await run.stop_observers(observers)
         if not plugins.implements(run.system, System.report) or run.evidence.cut:
             await run.with_grace(_find_last_primary(run))

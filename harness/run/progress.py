@@ -46,8 +46,12 @@ class ProgressLog(Observer):
     """Appends a `RunProgress` to a file four times a second, and whenever a phase or a fault begins or ends."""
 
     def __init__(self, run: Recording, file: LineFile, warn: Callable[[str], None]) -> None:
-        self._run, self._file, self._warn = run, file, warn
-        self._phase, self._phase_ns, self._written_s = "", 0, 0.0
+        self._run = run
+        self._file = file
+        self._warn = warn
+        self._phase = ""
+        self._phase_ns = 0
+        self._written_s = 0.0
         self._writes: Counter[Outcome] = Counter()
         self._done = 0
         self._done_at = deque([(0, 0)])
@@ -172,10 +176,12 @@ class LagMeter:
             )
 
     def _note(self, at_ns: int, primary: str, status: NodeStatus) -> int | None:
-        head, term = applied_offset(status), (primary, status.epoch)
+        head = applied_offset(status)
+        term = (primary, status.epoch)
         if head is not None:
             if term != self._term or head < self._reached[-1][0]:
-                self._term, self._reached = term, [(head, at_ns)]
+                self._term = term
+                self._reached = [(head, at_ns)]
             elif head > self._reached[-1][0]:
                 self._reached.append((head, at_ns))
         return head
@@ -193,9 +199,11 @@ class ReportedStatus:
     """Derives status samples from the events that nodes print. Simulations use this instead of polling."""
 
     def __init__(self, system: System, data_nodes: Collection[str]) -> None:
-        self._system, self._data_nodes = system, data_nodes
+        self._system = system
+        self._data_nodes = data_nodes
         self._statuses: dict[str, NodeStatus] = {}
-        self._meter, self._sampled_ns = LagMeter(), 0
+        self._meter = LagMeter()
+        self._sampled_ns = 0
 
     def take(self, node: str, line: bytes) -> None:
         """Process a line of a node's output. Malformed lines are ignored here, and reported by the analysis."""
@@ -228,7 +236,8 @@ class ReportedStatus:
 
 async def sample(run: RunContext, file: LineFile) -> None:
     """Poll each node's status and record it, from the time the clients start until this task is cancelled."""
-    meter, asked = LagMeter(), dict[str, asyncio.Task[NodeStatus | None]]()
+    meter = LagMeter()
+    asked = dict[str, asyncio.Task[NodeStatus | None]]()
     await run.started.wait()
     elections = _ElectionWatch(run, file)
     try:
@@ -267,7 +276,8 @@ class _ElectionWatch:
     """
 
     def __init__(self, run: RunContext, file: LineFile) -> None:
-        self._run, self._file = run, file
+        self._run = run
+        self._file = file
         self._shown: dict[str, tuple[Role, int]] = {}
         self._changed_ns: dict[str, int] = {}
         self._bounds_ns: dict[str, tuple[int, int]] = {}

@@ -48,19 +48,22 @@ class NodeProgress:
         """Record the statuses from one round of polling."""
         longest = max((status.flushed or 0 for status in self._statuses.values()), default=0)
         self._goal = self._applied(primary_of(self._statuses)) or longest
-        self._statuses, self._now_s = statuses, now_s
+        self._statuses = statuses
+        self._now_s = now_s
         named = (node for status in statuses.values() for node in status.joining)
         self._joining = {node for node in named if self._applied(node) is None}
         self._advanced_s |= dict.fromkeys(sorted(self._joining), now_s)
         for node in statuses:
             applied = self._applied(node)
             if applied is not None and applied > self._highest.setdefault(node, applied):
-                self._highest[node], self._advanced_s[node] = applied, now_s
+                self._highest[node] = applied
+                self._advanced_s[node] = now_s
         apart = self.out_of_step()
         for node in self._contract.nodes:
             if node not in apart or node not in self._in_step_s:
                 self._in_step_s[node] = now_s
-        primary, present = primary_of(statuses), statuses.keys() & self._contract.nodes
+        primary = primary_of(statuses)
+        present = statuses.keys() & self._contract.nodes
         if primary is not None and not self._contract.enough(primary=primary, on_disk=present):
             primary = None
         if primary != self._able[0]:
@@ -297,8 +300,10 @@ async def settle(
     system reports no offsets, the wait ends as soon as every node answers. The nodes that `given_up` returns
     are ignored.
     """
-    loop, contract = asyncio.get_running_loop(), system.contract()
-    progress, began_s = NodeProgress(contract), loop.time()
+    loop = asyncio.get_running_loop()
+    contract = system.contract()
+    progress = NodeProgress(contract)
+    began_s = loop.time()
     while True:
         nodes = tuple(node for node in nodes if node not in given_up())
         statuses = await ask(system, nodes)

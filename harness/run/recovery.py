@@ -169,7 +169,8 @@ async def check_adapter_health(run: RunContext) -> None:
 
 
 async def _recover(run: RunContext) -> None:
-    loop, state = asyncio.get_running_loop(), run.state
+    loop = asyncio.get_running_loop()
+    state = run.state
     async with harness_session(run) as session:
         try:
             if plugins.implements(run.system, System.primary_lags):
@@ -186,10 +187,8 @@ async def _recover(run: RunContext) -> None:
             state.unsettled, state.settled, state.catching_up = settling
             state.recovered = True  # set last, so that an interrupted wait leaves the outcome unknown
         except NodeError as error:
-            state.recovered, state.final_primary = (
-                False,
-                error.node if isinstance(error, DataMissingError) else None,
-            )
+            state.recovered = False
+            state.final_primary = error.node if isinstance(error, DataMissingError) else None
             run.mark_inconclusive(str(error))
     if state.unsettled and not run.simulated:  # in a simulation, an extra request would change the history
         run.mark_inconclusive((await describe_status_errors(run.system, run.nodes)).removeprefix("; "))
@@ -234,10 +233,12 @@ async def _recover_primary(run: RunContext, session: Session) -> None:
         state.final_primary = await write_until_acknowledged(run, session, run.last_writes, REACH_S)
     if deployments.is_watched(run):
         await deployments.wait_for_replicas(run, present)
-    began_ns, catches_up = run.clock.now_ns(), partial(_catches_up, run.system, state.final_primary)
+    began_ns = run.clock.now_ns()
+    catches_up = partial(_catches_up, run.system, state.final_primary)
     if not await catches_up(wait_s) and (extra_s := _grant_extra_time(run, began_ns)):
         await catches_up(extra_s)  # the writes that have not arrived by then are lost
-    state.recovered, state.settled = True, None
+    state.recovered = True
+    state.settled = None
 
 
 async def _catches_up(system: System, primary: str, wait_s: float) -> bool:
@@ -253,8 +254,10 @@ async def _write_again(
     run: RunContext, session: Session, *, rescued: bool = False, extra_s: float = 0
 ) -> tuple[str, float]:
     """Return the primary that acknowledged a write, and the loop time at which recovery must be complete."""
-    wait_s, began_ns = extra_s or run.scenario.recovery_s, run.clock.now_ns()
-    end, progress = asyncio.get_running_loop().time() + wait_s, NodeProgress(run.system.contract())
+    wait_s = extra_s or run.scenario.recovery_s
+    began_ns = run.clock.now_ns()
+    end = asyncio.get_running_loop().time() + wait_s
+    progress = NodeProgress(run.system.contract())
     writes = run.last_writes if extra_s else run.recovery_writes  # the first wait may have used all of these
     try:
         return await write_until_acknowledged(run, session, writes, wait_s, progress=progress), end
@@ -300,10 +303,8 @@ async def _settle(run: RunContext, session: Session, wait_s: float) -> Settling:
     """
     dead = await dead_nodes(run)
     alive = tuple(node for node in run.nodes if node not in dead)
-    began_ns, wait = (
-        run.clock.now_ns(),
-        partial(settle, run.system, alive, given_up=partial(looping_nodes, run)),
-    )
+    began_ns = run.clock.now_ns()
+    wait = partial(settle, run.system, alive, given_up=partial(looping_nodes, run))
     settling = await wait(deadline_s=wait_s)
     if settling.settled is False and (extra_s := _grant_extra_time(run, began_ns)):
         settling = await wait(deadline_s=extra_s)
@@ -320,7 +321,8 @@ async def _settle(run: RunContext, session: Session, wait_s: float) -> Settling:
 
 async def _rescue(run: RunContext) -> bool:
     """Promote a node if the cluster cannot recover without help. Return whether a promotion was attempted."""
-    system, machines = run.system, tuple(run.cluster.machines)
+    system = run.system
+    machines = tuple(run.cluster.machines)
     statuses = await ask(system, machines)
     counted = run.state.counted = tuple(node for node, status in statuses.items() if status.counts)
     possible = plugins.implements(system, System.promote) and plugins.implements(system, System.compare)
@@ -346,7 +348,8 @@ async def _promote_most_advanced(run: RunContext, nodes: tuple[str, ...], detail
 
     Raises NodeError if the nodes cannot be compared, or if a node has become the primary in the meantime.
     """
-    from_ns, members = run.clock.now_ns(), run.system.contract().copies.required_nodes
+    from_ns = run.clock.now_ns()
+    members = run.system.contract().copies.required_nodes
     reached = await _reach(run, nodes)
     if (primary := primary_of(reached)) is not None:
         raise NodeError(f"{primary} became the primary in the meantime")

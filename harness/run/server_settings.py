@@ -63,7 +63,8 @@ def ask(scenario: Scenario, hosts: Hosts | None, directory: Path) -> Configurati
     Raises UsageError if the server rejects the configuration, and another AckedError if the server cannot start.
     """
     assert scenario.config is not None, "the scenario must have a configuration"
-    reply, mask = _call_child(_Request(scenario, hosts, str(directory))), Mask(scenario)
+    reply = _call_child(_Request(scenario, hosts, str(directory)))
+    mask = Mask(scenario)
     if not reply.error:
         return replace(scenario.config, answers=reply.answers)
     if reply.kind in _ERRORS:
@@ -104,7 +105,8 @@ def describe_refusal(config: Configuration, pattern: str, output: str) -> str | 
 
 
 def _call_child(request: _Request, on_wait: Callable[[str], None] = lambda reason: None) -> _Reply:
-    argv, pipe = ("setpriv", "--pdeathsig=KILL", *interpreter.command("-m", __name__)), subprocess.PIPE
+    argv = ("setpriv", "--pdeathsig=KILL", *interpreter.command("-m", __name__))
+    pipe = subprocess.PIPE
     with (
         tempfile.TemporaryFile() as log,
         subprocess.Popen(argv, stdin=pipe, stdout=pipe, stderr=log, start_new_session=True) as child,
@@ -144,7 +146,8 @@ async def _report_waits(describe: Callable[[], Awaitable[str]]) -> None:
 
 
 async def _start_and_discover(scenario: Scenario, backend: Backend, directory: Path) -> _Reply:
-    system, cluster = assembly.system(scenario), backend.cluster(ClusterConfig(names=(), directory=directory))
+    system = assembly.system(scenario)
+    cluster = backend.cluster(ClusterConfig(names=(), directory=directory))
     assert isinstance(system, DeployedSystem), "only a deployment is discovered"
     progress = asyncio.create_task(_report_waits(lambda: asyncio.sleep(0, "the images are being loaded")))
     try:
@@ -161,8 +164,10 @@ async def _start_and_discover(scenario: Scenario, backend: Backend, directory: P
 
 
 async def _start_and_ask(scenario: Scenario, backend: Backend, directory: Path) -> _Reply:
-    system, unexpected_exits = assembly.system(scenario), list[UnexpectedExit]()
-    (node,), reason = node_names(1), "no answer"
+    system = assembly.system(scenario)
+    unexpected_exits = list[UnexpectedExit]()
+    (node,) = node_names(1)
+    reason = "no answer"
     cluster = backend.cluster(
         ClusterConfig(
             names=(node,),

@@ -60,7 +60,10 @@ class Session:
         the caller is cancelled or the session is abandoned, the call stays in the history without a return.
         Raises UsageError if the client class has a bug, and DirectoryError if the history cannot be written.
         """
-        run, reply, error, absent = self._run, None, None, False
+        run = self._run
+        reply = None
+        error = None
+        absent = False
         call_ns = run.clock.now_ns()
         id_ = run.recorder.call(invocation, process=self.process, call_ns=call_ns)
         if run.has_preconditions and self.process >= 0 and run.workload.writes(invocation):
@@ -72,16 +75,19 @@ class Session:
             reply = await self.call(invocation)
             outcome = Outcome.OK
         except OperationFailed as failure:
-            outcome, error = Outcome.FAIL, run.mask.text(str(failure))
+            outcome = Outcome.FAIL
+            error = run.mask.text(str(failure))
             absent = isinstance(failure, DoesNotExist)
             if absent and nothing is not None:
-                outcome, reply = Outcome.OK, nothing
+                outcome = Outcome.OK
+                reply = nothing
         except (UsageError, HarnessError):
             raise
         except asyncio.CancelledError:
             if is_being_cancelled():
                 raise
-            outcome, error = Outcome.INFO, "CancelledError: the client cancelled its own call"
+            outcome = Outcome.INFO
+            error = "CancelledError: the client cancelled its own call"
         except Exception as failure:
             outcome = Outcome.INFO
             error = (
@@ -125,7 +131,8 @@ class Session:
 
     async def call(self, invocation: Invocation) -> Reply:
         """Make a call without recording it. Raises what the client raises, or TimeoutError."""
-        node, system = invocation.node, self._run.system
+        node = invocation.node
+        system = self._run.system
         with self._timer:
             if node not in self._clients:
                 self._clients[node] = (
@@ -198,15 +205,18 @@ class CallTimer:
 
     def __init__(self, timeout_s: float, *, reuse: bool) -> None:
         self.expired = False
-        self._timeout_s, self._reuse = timeout_s, reuse
+        self._timeout_s = timeout_s
+        self._reuse = reuse
         self._task: asyncio.Task[Any] | None = None
         self._timer: asyncio.TimerHandle | None = None
-        self._until_s, self._cancelling = 0.0, 0
+        self._until_s = 0.0
+        self._cancelling = 0
 
     def __enter__(self) -> None:
         task = self._task = asyncio.current_task()
         assert task is not None, "only a task can be cancelled"
-        self.expired, self._cancelling = False, task.cancelling()
+        self.expired = False
+        self._cancelling = task.cancelling()
         self._until_s = task.get_loop().time() + self._timeout_s
         if self._timer is None:
             self._set()

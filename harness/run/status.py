@@ -39,7 +39,9 @@ async def ask(
     """
     loop = asyncio.get_running_loop()
     asked = [asyncio.create_task(_after_sample(system, node)) for node in nodes]
-    pending, statuses, end = set(asked), dict[str, NodeStatus](), loop.time() + within_s
+    pending = set(asked)
+    statuses = dict[str, NodeStatus]()
+    end = loop.time() + within_s
     try:
         while pending and (left_s := end - loop.time()) > 0:
             done, pending = await asyncio.wait(pending, timeout=left_s, return_when=asyncio.FIRST_COMPLETED)

@@ -72,7 +72,8 @@ class Steering:
     """Serves the requests of one run. `schedule` is a template that is copied for each requested fault."""
 
     def __init__(self, run: RunContext, schedule: FaultSchedule) -> None:
-        self._run, self._schedule = run, schedule
+        self._run = run
+        self._schedule = schedule
         self._started_ns = run.clock.now_ns()
         self._steps: list[FaultStep] = []
         self._schedules: list[FaultSchedule] = []
@@ -88,7 +89,8 @@ class Steering:
                 raise error
 
     async def _serve(self, channel: socket.socket) -> None:
-        loop, simulated = asyncio.get_running_loop(), self._run.simulated
+        loop = asyncio.get_running_loop()
+        simulated = self._run.simulated
         channel.setblocking(simulated)
         try:
             with contextlib.suppress(TimeoutError):
@@ -120,7 +122,8 @@ class Steering:
                 return SteeringReply(statuses=await status.ask(self._run.system, self._run.nodes))
 
     async def _inject(self, step: FaultStep) -> SteeringReply:
-        run, id_ = self._run, len(self._steps)
+        run = self._run
+        id_ = len(self._steps)
         plan = [(step, assembly.fault(step, run.system))]
         if lacking := capabilities.lacking(plan, cluster=run.cluster, system=run.system):
             return SteeringReply(lacking=lacking)

@@ -99,11 +99,13 @@ class Targets:
         within_s = STATUS_S if self.primary is None else self.silent_s
         statuses = await ask(self.system, self.nodes, silent_s=self.silent_s, within_s=within_s)
         if (primary := primary_of(statuses)) is not None:
-            self.primary, self.epoch = primary, statuses[primary].epoch
+            self.primary = primary
+            self.epoch = statuses[primary].epoch
             return statuses
         known = {node: status for node, status in self.sampled() if status} | statuses
         if (primary := primary_of(known)) is not None and known[primary].epoch >= (self.epoch or 0):
-            self.primary, self.epoch = primary, known[primary].epoch
+            self.primary = primary
+            self.epoch = known[primary].epoch
         return statuses
 
     async def resolve(self, target: str | None, draws: Draws, suits: Suits = _anyone) -> ResolvedTargets:
@@ -167,7 +169,8 @@ class Targets:
 
     async def _unnamed(self) -> tuple[str, ...]:
         """Return the data nodes that no step has bound. The synchronous replicas come first."""
-        contract, statuses = self.system.contract(), await self.statuses()
+        contract = self.system.contract()
+        statuses = await self.statuses()
         reported = (node for status in statuses.values() for node in status.awaited)
         awaited = {*contract.copies.required_nodes, *reported}
         left = [node for node in contract.nodes if not any(node in bound for bound in self._bound.values())]
@@ -261,7 +264,8 @@ class Targets:
 
         Raises NodeError unless enough logs are intact to guarantee that they contain every acknowledged write.
         """
-        contract, absent = self.system.contract(), {self.primary, *await self.down()}
+        contract = self.system.contract()
+        absent = {self.primary, *await self.down()}
         statuses = await ask(self.system, tuple(node for node in contract.nodes if node not in absent))
         whole = {
             node: status

@@ -25,7 +25,9 @@ class Traffic:
     """
 
     def __init__(self) -> None:
-        self._open, self._silent, self._wrote = asyncio.Event(), asyncio.Event(), asyncio.Event()
+        self._open = asyncio.Event()
+        self._silent = asyncio.Event()
+        self._wrote = asyncio.Event()
         self._silent.set()
         self._calls = self._rests = 0
         self._latencies_ns: deque[int] = deque(maxlen=100)

@@ -55,7 +55,8 @@ def backend(scenario: Scenario, hosts: Hosts | None = None) -> Backend:
 
 def require_compatible(system: str, backend: str) -> None:
     """Raise UsageError if a system can never run on a backend."""
-    only, no_shell = plugins.load(System, system).only_backend, plugins.load(Backend, backend).no_shell
+    only = plugins.load(System, system).only_backend
+    no_shell = plugins.load(Backend, backend).no_shell
     # An adapter from another package may only connect to servers, and then needs no shell.
     group = System.entry_point_group
     built_in = system in plugins.installed(group) and system not in plugins.third_party(group)

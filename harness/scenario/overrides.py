@@ -62,7 +62,9 @@ def applied(root: YamlNode, overrides: Sequence[Override]) -> YamlNode:
 def _replaced(node: YamlNode, path: Sequence[str], override: Override) -> YamlNode:
     if not path:
         return override.node
-    key, rest, value = path[0], path[1:], node.value
+    key = path[0]
+    rest = path[1:]
+    value = node.value
     if isinstance(value, list):
         if not key.isdecimal() or int(key) >= len(value):
             allowed = f"allowed: 0 to {len(value) - 1}" if value else "the list is empty"

@@ -370,7 +370,8 @@ def read(
     if not isinstance(plan.value, list | None):
         validator.reject(plan, f"{plan} is not a list of faults")
         return ()
-    steps, recurring = [], []
+    steps = []
+    recurring = []
     limit_s = scenario.time_limit_s
     for node in plan.elements:
         if (step := _read_step(node, validator, system)) is None:

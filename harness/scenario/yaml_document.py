@@ -257,7 +257,8 @@ class _Composer:
 
 
 def _syntax_problem(error: yaml.MarkedYAMLError, text: str, composer: _Composer) -> Problem:
-    mark, message = error.problem_mark, f"not valid YAML: {error.problem}"
+    mark = error.problem_mark
+    message = f"not valid YAML: {error.problem}"
     assert mark is not None, "the scanner and the parser always say where they are"
     if not composer.lines:  # do not quote a command-line value, because it might be a secret
         return Problem(composer.source, "", message)

@@ -56,7 +56,8 @@ def acked(request: pytest.FixtureRequest) -> Iterator["Acked"]:
         pytest.fail(error, pytrace=False)
     from harness.testing.runs import Acked
 
-    option, home = request.config.option, request.config.invocation_params.dir
+    option = request.config.option
+    home = request.config.invocation_params.dir
     marked: dict[str, Any] = {}
     for marker in reversed(list(request.node.iter_markers("acked"))):
         if len(marker.args) > 1:

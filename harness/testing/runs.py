@@ -85,7 +85,8 @@ class _Child:
         self.scenario = scenario
         self.directory: Path | None = None
         self.channel, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
-        self._scratch, self._message = Scratch(), ""
+        self._scratch = Scratch()
+        self._message = ""
         path, self._stdout, self._stderr = (
             self._scratch.path / name for name in ("scenario.yaml", "out", "err")
         )
@@ -136,7 +137,8 @@ class LiveCluster:
     """A running cluster into which a test injects faults. Its clients keep working until `finish` is called."""
 
     def __init__(self, child: _Child, base: Path) -> None:
-        self._child, self._base = child, base
+        self._child = child
+        self._base = base
         self._injections: list[Injection] = []
         self.finished = False
 

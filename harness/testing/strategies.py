@@ -17,7 +17,8 @@ from harness.testing.runs import FaultPlan
 
 _TICKS = 100
 """All times in a plan are multiples of the time limit divided by this number."""
-_FIRST_TICK, _LAST_TICK = 10, 80
+_FIRST_TICK = 10
+_LAST_TICK = 80
 """Faults begin in this range, so that the clients work both before and after them."""
 
 

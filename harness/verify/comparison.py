@@ -26,7 +26,8 @@ MODES = (Mode.ASYNC, Mode.SEMI_SYNC_MEMORY, Mode.SEMI_SYNC, Mode.SYNC)
 FEWEST_WRITES = 5
 """The minimum number of attempted writes for which a median latency is reported."""
 
-_PRIMARY_DESTROYED, _POWER_TOO = "primary-destroyed", "flush-pending"
+_PRIMARY_DESTROYED = "primary-destroyed"
+_POWER_TOO = "flush-pending"
 _TEST_CASE = "latency"
 # If any step has a `when` condition, all steps run strictly in order, even on a slow host.
 _NEAR = FaultStep(

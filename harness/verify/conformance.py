@@ -65,7 +65,8 @@ async def check_adapter(
         cause = await alarms.get()
         raise _Alarm("not tried", cause) if isinstance(cause, str) else _Alarm("wrong", cause.description)
 
-    subject, blocked = SystemUnderTest(scenario, system, cluster), None
+    subject = SystemUnderTest(scenario, system, cluster)
+    blocked = None
     for name, step, vital in _STEPS:
         if blocked:
             yield StepResult(name, "not tried", f"not run, because the check {blocked} must work first")
@@ -79,16 +80,20 @@ async def check_adapter(
                 finally:
                     await subject.watchdog.require_ended()
         except PluginError as error:
-            result, blocked = StepResult(name, "wrong", str(error)), name
+            result = StepResult(name, "wrong", str(error))
+            blocked = name
         except _Alarm as error:
-            result, blocked = StepResult(name, *error.args), name
+            result = StepResult(name, *error.args)
+            blocked = name
         except _Missing as error:
             result = StepResult(name, "missing", str(error))
         except api.MissingError as error:
-            result, blocked = StepResult(name, "not tried", str(error)), name if vital else None
+            result = StepResult(name, "not tried", str(error))
+            blocked = name if vital else None
         except Exception as error:
             detail = describe(error) + _place(error, system)
-            result, blocked = StepResult(name, "wrong", detail), name if vital else None
+            result = StepResult(name, "wrong", detail)
+            blocked = name if vital else None
         yield result
     try:
         await subject.unless_blocked(phases.disconnect(system))
@@ -199,8 +204,10 @@ async def _waiting(subject: SystemUnderTest) -> str:
     if contract.copies.count == 1 or contract.reads.visibility is api.Visibility.ON_APPLY:
         return "the contract lets reads show a write before it is replicated"
     await subject.settle()
-    primary, element = subject.primary, next(subject.numbers)
-    replicas, running = [node for node in subject.nodes if node != primary], contract.copies.count - 2
+    primary = subject.primary
+    element = next(subject.numbers)
+    replicas = [node for node in subject.nodes if node != primary]
+    running = contract.copies.count - 2
     fixes = {("get", primary): "`visibility` to `on_apply`"}
     if not contract.reads.peek_shows_pending_writes:
         fixes["peek", primary] = "`peek_shows_pending_writes` (in YAML: `eager_peek`)"
@@ -291,7 +298,8 @@ async def _kill(subject: SystemUnderTest) -> str:
 
 
 async def _compare(subject: SystemUnderTest) -> str:
-    system, others = subject.system, [node for node in subject.nodes if node != subject.killed]
+    system = subject.system
+    others = [node for node in subject.nodes if node != subject.killed]
     if not plugins.implements(system, System.compare):
         if system.contract().failover.kind is not Failover.MANUAL:
             return "`compare` is optional, because the system chooses its own primary"
@@ -310,7 +318,8 @@ async def _compare(subject: SystemUnderTest) -> str:
 
 
 async def _fail_over(subject: SystemUnderTest) -> str:
-    system, others = subject.system, [node for node in subject.nodes if node != subject.killed]
+    system = subject.system
+    others = [node for node in subject.nodes if node != subject.killed]
     contract = system.contract()
     if not others or (contract.failover.kind is Failover.AUTOMATIC and not contract.elects(others)):
         raise _Missing("the other nodes are too few for a failover")
@@ -402,7 +411,8 @@ async def _time_failover(subject: SystemUnderTest) -> float:
     loop = asyncio.get_running_loop()
     others = tuple(node for node in subject.nodes if node != subject.primary)
     async with subject.paused([subject.primary]):
-        began_s, took_s = loop.time(), 0.0
+        began_s = loop.time()
+        took_s = 0.0
         while primary_of(await ask(subject.system, others)) is None:
             await asyncio.sleep(BRIEF_S / 2)
             if (took_s := loop.time() - began_s) > subject.failover_s + subject.scenario.recovery_s:
@@ -422,7 +432,8 @@ async def _time_failover(subject: SystemUnderTest) -> float:
 
 async def _order(subject: SystemUnderTest) -> str:
     """Check that `compare` ranks a replica lower if it missed a write, so that Acked does not promote it."""
-    system, cluster = subject.system, subject.cluster
+    system = subject.system
+    cluster = subject.cluster
     manual = system.contract().failover.kind is Failover.MANUAL
     replicas = sorted((node for node in subject.nodes if node != subject.primary), key=subject.is_needed)
     if not (manual and plugins.implements(system, System.compare)) or len(replicas) < 2:

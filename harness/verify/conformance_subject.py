@@ -41,9 +41,12 @@ class SystemUnderTest:
     """A running cluster, with methods that invoke its adapter and validate the responses."""
 
     def __init__(self, scenario: Scenario, system: System, cluster: Cluster) -> None:
-        self.scenario, self.system, self.cluster = scenario, system, cluster
+        self.scenario = scenario
+        self.system = system
+        self.cluster = cluster
         self.nodes = system.contract().nodes
-        self.numbers, self._processes = itertools.count(1), itertools.count()
+        self.numbers = itertools.count(1)
+        self._processes = itertools.count()
         self.primary = self.killed = ""
         self.written = 0
         self.longest_timeout_s = timeouts.longest_s(scenario)
@@ -57,7 +60,8 @@ class SystemUnderTest:
         """Await `work`. Raises PluginError if the adapter blocks the event loop."""
         if isinstance(self.cluster, api.HasSimulatedTime):
             return await work
-        blocked, earlier = asyncio.Event(), self.loop_watchdog.error
+        blocked = asyncio.Event()
+        earlier = self.loop_watchdog.error
         try:
             with self.loop_watchdog.watch(blocked.set), refuse_stray_cancellation("the adapter"):
                 return await unless(blocked.wait(), work)

@@ -34,7 +34,8 @@ FIX = "fix-"
 """The name prefix of a run that repeats a fault scenario with the proposed fix."""
 
 _LONGEST_QUOTE = 300
-_TRIED, _ALL = "fix", "fix-all"
+_TRIED = "fix"
+_ALL = "fix-all"
 
 
 class Explainer:
@@ -43,7 +44,9 @@ class Explainer:
     def __init__(self, cluster: Scenario) -> None:
         system = _system(cluster)
         assert cluster.config is not None, "only a configuration can be explained"
-        self._cluster, self._system, self._contract = cluster, system, system.contract()
+        self._cluster = cluster
+        self._system = system
+        self._contract = system.contract()
         self._config: Configuration = cluster.config
         self._with_hidden = tuple(find_risks(cluster))
         self._deployment = system.deployment()
@@ -112,7 +115,8 @@ class Explainer:
     ) -> tuple[Snippet | None, Snippet | None]:
         """Return two configuration files. One fixes the observed losses, and the other fixes all risks."""
         caveats = [text for run in runs if (text := _caveat(run, tried.get(FIX + run.name)))]
-        everything, full = merge(self._risks), None
+        everything = merge(self._risks)
+        full = None
         if more := describe({path: value for path, value in everything.items() if path not in fix}):
             full = snippet(self._cluster, everything, _ALL, (*caveats, f"No run has tested {more}."))
             caveats.append(f"Other settings can still lose writes. {full.file} also sets {more}.")
@@ -139,7 +143,8 @@ class Explainer:
         self, run: RunSummary, what: str, fix: Fix, tried: RunSummary | None, directory: Path
     ) -> Explanation:
         lines = list(_log_lines(directory / run.directory)) if run.directory else []
-        behind, causes = self._explaining_risks(run), []
+        behind = self._explaining_risks(run)
+        causes = []
         for risk, hidden in self._with_hidden:
             quote = next((line for line in lines if risk.log and re.search(risk.log, line)), "")
             if risk in behind or (quote and not risk.routine):
@@ -240,7 +245,8 @@ def _trial(before: RunSummary, after: RunSummary) -> str:
     if after.measurement and not after.lost:  # a probe's latency mostly reflects the length of its stalls
         return f"the server {after.measurement.conclusion}"
     p50, was = (summary_text.milliseconds(run.latency.p50) for run in (after, before))
-    stop, stopped = summary_text.stop(after), summary_text.stop(before).removeprefix("writes stopped for ")
+    stop = summary_text.stop(after)
+    stopped = summary_text.stop(before).removeprefix("writes stopped for ")
     cost = f"median latency {p50} (before: {was}); {stop} (before: {stopped})"
     return f"{'still ' * bool(after.lost)}{_lost(after)}; {cost}"
 

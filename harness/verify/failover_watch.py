@@ -42,7 +42,8 @@ class FailoverWatch:
         """Record the result of a run, and return the result to report."""
         if run.name != self._running:
             return run
-        self._running, first = "", run.first_attempt
+        self._running = ""
+        first = run.first_attempt
         replaced = [fact.met for fact in run.preconditions if fact.that in _FAILOVER and fact.applies]
         if self.advice:
             return replace(run, skipped=None, headline=self.advice)
@@ -57,7 +58,8 @@ class FailoverWatch:
 
 
 def _needs_manager(run: VerifyRun) -> bool:
-    scenario, kind = run.scenario, FAULT_SCENARIOS.get(run.fault or "")
+    scenario = run.scenario
+    kind = FAULT_SCENARIOS.get(run.fault or "")
     if not (kind and kind.failover and assembly.is_deployment(scenario.system)) or scenario.does_not_apply:
         return False
     return assembly.system(scenario).contract().failover.kind is Failover.AUTOMATIC

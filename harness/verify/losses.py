@@ -104,7 +104,9 @@ def _describe(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResult]
         if (run := by_name[test.test_case].example) and not run.applies and not run.lost
     ]
     planned = [test for test in planned if test not in inapplicable]
-    losing, broken, unchecked = {}, [], []
+    losing = {}
+    broken = []
+    unchecked = []
     for name, test_case in ((str(test.fault), by_name[test.test_case]) for test in planned):
         run = test_case.example
         if run and run.lost:
@@ -116,7 +118,8 @@ def _describe(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResult]
                 broken.append(name)
         elif not run or run.lost is None or test_case.state.verdict is not Verdict.PASSED:
             unchecked.append(name)
-    names, mentioned = {run.fault for run in planned}, set(losing)
+    names = {run.fault for run in planned}
+    mentioned = set(losing)
     harmless = names - {*losing, *broken, *unchecked}
     if losing:
         share = f"{len(losing)} of {plural(len(names - WITHOUT_FAULTS | mentioned), 'scenario')}"

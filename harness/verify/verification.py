@@ -67,7 +67,9 @@ class Verification(ListedRuns[VerifyRun]):
         self._ended: dict[str, RunSummary] = {}
         self._trials: ListedRuns[VerifyRun] | None = None
         _require_plugins(plan)
-        self._plan, self._changes, columns = plan, changes, matrix.columns(plan)
+        self._plan = plan
+        self._changes = changes
+        columns = matrix.columns(plan)
         self._rejections: list[ScenarioError] = []
         self._not_applicable: dict[str, str] = {}
         self._settings: dict[Mode, Mapping[str, Any]] = {}
@@ -111,8 +113,10 @@ class Verification(ListedRuns[VerifyRun]):
 
     def protocol_runs(self, *, any_size: bool, shrink: bool) -> list[PlannedRun]:
         """Return a run of the protocol simulator for each mode. With `any_size`, it varies the number of nodes."""
-        plan, modes = self._plan, tuple(self._settings)
-        nodes, settings = None if any_size else plan.nodes, next(iter(self._settings.values()), {})
+        plan = self._plan
+        modes = tuple(self._settings)
+        nodes = None if any_size else plan.nodes
+        settings = next(iter(self._settings.values()), {})
         first = plan.seed * len(modes)
         runs = protocol.searches(
             plan.system, modes, settings, nodes, first, shrink=shrink, expect_no_loss=plan.expect_no_loss
@@ -143,7 +147,8 @@ class Verification(ListedRuns[VerifyRun]):
             batch, {run.test_case: (run.fault, run.scenario.backend) for run in self._tests}
         )
         batch = link_losses_to_probes(batch)
-        plan, summaries = self._plan, {run.summary.name: run.summary for run in batch.runs}
+        plan = self._plan
+        summaries = {run.summary.name: run.summary for run in batch.runs}
         done = [(run, summaries[run.name]) for run in self.runs if run.name in summaries]
         only_probes = all(run.fault == PROBE for run in self.runs)
         alone = all(run.scenario.nodes == 1 for run in self.runs)
@@ -238,7 +243,8 @@ class Verification(ListedRuns[VerifyRun]):
             for test_case in (run for run in self.runs if run in test_cases or run.fault == PROBE):
                 # The duration of a fault depends on the server's timeouts, and a fix may remove a timeout. Keep
                 # the original duration, so that the run cannot pass merely because the fault is shorter.
-                column, before_s = MatrixColumn(str(test_case.fault)), timeouts.longest_s(test_case.scenario)
+                column = MatrixColumn(str(test_case.fault))
+                before_s = timeouts.longest_s(test_case.scenario)
                 scenario = matrix.scenario(fixed, column, self._plan.seed, outlast_s=before_s)
                 yield explanation.plan_trial(test_case, scenario)
 

@@ -17,7 +17,9 @@ from harness import interpreter
 from harness.interpreter import Imports
 from nodes.agent.bootstrap import write_packets
 
-SOCKET, LOCK, LOG = "agent.sock", "agent.lock", "agent.log"
+SOCKET = "agent.sock"
+LOCK = "agent.lock"
+LOG = "agent.log"
 
 _START_S = 60.0
 _END_S = 30.0

@@ -91,7 +91,10 @@ _CPU_SHARE = 0.02
 """The largest fraction of a CPU that `PortWatch` may use. On a slow host, it polls less often."""
 
 # See sock_diag(7). Reading /proc/net/tcp would be slower, because that file also lists every connection.
-_NETLINK_SOCK_DIAG, _SOCK_DIAG_BY_FAMILY, _DUMP_REQUEST, _LISTENING = 4, 20, 0x301, 1 << 10
+_NETLINK_SOCK_DIAG = 4
+_SOCK_DIAG_BY_FAMILY = 20
+_DUMP_REQUEST = 0x301
+_LISTENING = 1 << 10
 _REQUEST = struct.Struct("=IHH8xBB2xI48x")
 _HEADER = struct.Struct("=IH10xi")
 _SOCKET = struct.Struct("=20x2s2x16s40xII")

@@ -89,7 +89,8 @@ class AgentServer:
     async def _converse(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Read the addresses that the SSH connection uses, then the harness's hello message, and then requests."""
         paths = [ManagementPath(*path) for path in json.loads(await reader.readline())]
-        decoder, greeted = FrameDecoder(), False
+        decoder = FrameDecoder()
+        greeted = False
         while chunk := await reader.read(READ_BYTES):
             for frame in decoder.feed(chunk):
                 if not greeted:
@@ -117,7 +118,8 @@ class AgentServer:
             return False
         for path in paths:
             await self._service.firewall.spare(path)
-        self._token, self._patience_s = hello["token"], hello["patience_s"]
+        self._token = hello["token"]
+        self._patience_s = hello["patience_s"]
         previous, self._writer = self._writer, writer
         if previous is not None:
             previous.close()

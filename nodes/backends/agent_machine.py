@@ -208,7 +208,8 @@ class AgentMachine:
         async def stall() -> None:
             async with self._changing_stalls:
                 if not self._disk_users and (caveat := await self.service.stall_flushes()) is not None:
-                    self._stalling, self._caveat = True, caveat
+                    self._stalling = True
+                    self._caveat = caveat
                 else:
                     self._stalls.end(key)
 

@@ -38,7 +38,8 @@ class PacketLink:
         self.dropped = self.held = 0
         self._counts = Counter[str]()
         self._faults: PacketFaults | None = None
-        self._base_ns, self._spread_ns = base_ns, spread_ns
+        self._base_ns = base_ns
+        self._spread_ns = spread_ns
         self.free_ns = 0
         """The time at which a throttled link will have sent its backlog."""
         self._random = draws.random

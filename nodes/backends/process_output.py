@@ -62,13 +62,15 @@ class LineBuffer:
         """Return the bytes to log now, and the lines that `chunk` completes, without their newlines."""
         data = self._held + chunk
         end = data.rfind(b"\n") + 1
-        block, self._held = data[:end], data[end:]
+        block = data[:end]
+        self._held = data[end:]
         lines = block.split(b"\n")[:-1]
         if lines and self._inside_long_line:
             del lines[0]
             self._inside_long_line = False
         if len(self._held) > LONGEST_LINE_BYTES:
-            block, self._held = block + self._held, b""
+            block = block + self._held
+            self._held = b""
             self._inside_long_line = True
         return block, lines
 
@@ -121,7 +123,8 @@ class LogStream:
             text = (earlier or b"\n") + chunk
             dropped = len(text) - _TAIL_BYTES
             panic = _GO_PANIC.search(text, 0, dropped + _SHOWN_CHARACTERS) if dropped > 0 else None
-            self._tail, self._tail_ns = (panic[0] + b" " if panic else b"") + text[-_TAIL_BYTES:], at_ns
+            self._tail = (panic[0] + b" " if panic else b"") + text[-_TAIL_BYTES:]
+            self._tail_ns = at_ns
         block, lines = self._buffer.feed(chunk)
         if self._recorded and lines:
             block = block.replace(b"\n".join((*lines, b"")), b"", 1)
@@ -147,7 +150,8 @@ class LogStream:
         """Append to the log. If that fails, warn once and discard all further output."""
         if self._log is None or not block:
             return
-        limit, limit_text = self._limit_mb << 20, f"its limit of {self._limit_mb} MB"
+        limit = self._limit_mb << 20
+        limit_text = f"its limit of {self._limit_mb} MB"
         try:
             size = os.fstat(self._log).st_size
             if size + len(block) > limit:
@@ -205,7 +209,8 @@ class ProcessHandle:
         """How many callers have waited for or requested the exit. If this is nonzero, the exit is expected."""
         self.successor: ProcessHandle | None = None
         """The process that a heal started in place of this one. This handle then acts on the successor."""
-        self._supervisor, self._record = supervisor, record
+        self._supervisor = supervisor
+        self._record = record
         self._status: asyncio.Future[int] = asyncio.get_running_loop().create_future()
 
     @property
@@ -260,7 +265,8 @@ class ProcessTable:
 
     def add(self, name: str, supervisor: Supervisor, on_line: OnLine | None) -> ProcessHandle:
         """Open the log of a process that is about to start; raises NodeError if its name is already in use."""
-        config, log = self._config, self._directory / self._log(name)
+        config = self._config
+        log = self._directory / self._log(name)
         if any(process.name == name and process.returncode is None for process in self._processes):
             raise NodeError(f"{self.machine}: {name} is running already; see {log}")
         recorder = None if config.on_line is None else partial(config.on_line, self.machine)

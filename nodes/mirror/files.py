@@ -24,7 +24,9 @@ BLOCK = 1 << 16
 HASH_BYTES = 16
 
 _PATH_MAX = 4096
-_OPENAT2, _AT_FDCWD, _RESOLVE_NO_SYMLINKS = 437, -100, 4
+_OPENAT2 = 437
+_AT_FDCWD = -100
+_RESOLVE_NO_SYMLINKS = 4
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
@@ -157,7 +159,8 @@ class MirroredDirectory:
 
     def entries(self, top: str = "/") -> dict[str, Entry]:
         """Return the metadata of `top` and everything below it. Each directory precedes its contents."""
-        by_path, todo = {}, [top]
+        by_path = {}
+        todo = [top]
         while todo:
             path = todo.pop()
             status = self.status(path)

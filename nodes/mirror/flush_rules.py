@@ -100,7 +100,8 @@ class PrimaryTerm:
 
     def go_alone(self) -> None:
         """Stop waiting for the peer until the next marker. The witness must have recorded this decision."""
-        self.alone, self._marker = True, None
+        self.alone = True
+        self._marker = None
         if self._goal is not None:
             self._goal = max(self._goal, *self._waiting, 0)
         if self._rules.mode is MirrorMode.ASYNC:
@@ -120,7 +121,8 @@ class PrimaryTerm:
 
     def mark(self, position: int) -> None:
         """Note that the marker has been queued for sending."""
-        self.alone, self._marker = False, position
+        self.alone = False
+        self._marker = position
 
     def confirm(self, position: int) -> None:
         """Note that the peer has confirmed all changes up to `position`."""
@@ -135,4 +137,6 @@ class PrimaryTerm:
 
     def disconnect(self) -> None:
         """Note that the connection to the peer has broken."""
-        self._confirmed, self._goal, self._marker = -1, None, None
+        self._confirmed = -1
+        self._goal = None
+        self._marker = None

@@ -24,7 +24,8 @@ from nodes.mirror.primary import MirrorPrimary
 _ASYNC_DIO = 1 << 15  # FUSE_CAP_ASYNC_DIO
 _DETACH = 2  # MNT_DETACH
 _NOREPLACE = 1  # RENAME_NOREPLACE, which the kernel enforces by itself
-_UTIME_NOW, _UTIME_OMIT = (1 << 30) - 1, (1 << 30) - 2
+_UTIME_NOW = (1 << 30) - 1
+_UTIME_OMIT = (1 << 30) - 2
 _THREADS = 1000
 """The thread limit is high because each waiting flush occupies a thread, and reads must still be served."""
 _END_S = 5.0
@@ -128,7 +129,8 @@ class FileCalls:
 
     def utimens(self, path: str, times: tuple[int, int]) -> None:
         """Set a file's timestamps. They are not mirrored."""
-        status, now_ns = self._directory().status(path), time.time_ns()
+        status = self._directory().status(path)
+        now_ns = time.time_ns()
         accessed, modified = (
             {_UTIME_NOW: now_ns, _UTIME_OMIT: old}.get(new, new)
             for old, new in zip((status.st_atime_ns, status.st_mtime_ns), times, strict=True)
@@ -153,7 +155,8 @@ class FileCalls:
     def _create(self, path: str, mode: int) -> None:
         uid, gid, _ = mfusepy.fuse_get_context()
         if (parent := self._directory().status(str(Path(path).parent))).st_mode & stat.S_ISGID:
-            gid, mode = parent.st_gid, mode | (stat.S_ISGID if stat.S_ISDIR(mode) else 0)
+            gid = parent.st_gid
+            mode = mode | (stat.S_ISGID if stat.S_ISDIR(mode) else 0)
         self._change("create", path, mode, uid, gid)
 
     def _change(self, call: str, path: str | None, *arguments: int | str) -> None:
@@ -190,7 +193,8 @@ def unmount(point: Path) -> None:
 def mounted(primary: MirrorPrimary, point: Path) -> Iterator[None]:
     """Mount the primary's directory for all users, with permissions checked by the kernel. Raises OSError."""
     os.close(open_without_links(point, os.O_PATH))  # Reject symbolic links, which libfuse would follow.
-    calls, ended = FileCalls(primary), threading.Event()
+    calls = FileCalls(primary)
+    ended = threading.Event()
 
     def run() -> None:
         options: dict[str, int] = dict.fromkeys(

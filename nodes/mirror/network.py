@@ -78,7 +78,8 @@ class Connection:
     ) -> "Connection":
         """Connect within `silence_s`, and perform the client's part of the handshake."""
         connected = socket.create_connection(address, silence_s, (source, 0) if source else None)
-        self, nonce = cls(connected, address[0], silence_s), secrets.token_hex(16)
+        self = cls(connected, address[0], silence_s)
+        nonce = secrets.token_hex(16)
         try:
             ours, theirs = auth_proofs(secret, address, nonce, self.ask({"nonce": nonce}).get("nonce"))
             require_proof(self.ask({"evidence": ours}), theirs)
@@ -90,7 +91,8 @@ class Connection:
     def admit(self, address: tuple[str, int], secret: str) -> None:
         """Perform the server's part of the handshake. `address` is the address on which the server listens."""
         self._allowed_bytes = _HANDSHAKE_BYTES
-        (request, _), nonce = self.receive(), secrets.token_hex(16)
+        request, _ = self.receive()
+        nonce = secrets.token_hex(16)
         theirs, ours = auth_proofs(secret, address, request.get("nonce"), nonce)
         self.reply(request, {"nonce": nonce})
         request, _ = self.receive()

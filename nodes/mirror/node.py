@@ -57,7 +57,8 @@ class MirrorNode:
         """The sequence number of the last change applied to the files, or None during resynchronization."""
         self.alone_s = time.monotonic()
         """The last time that a flush returned without waiting for the other side. Initially the start time."""
-        self._file, self._boot = StateFile(settings.data), boot_token()
+        self._file = StateFile(settings.data)
+        self._boot = boot_token()
         files = self._file.directory / "files"
         if files.is_symlink():
             raise OSError(f"{settings.data}/files must be a directory, not a link")
@@ -69,7 +70,8 @@ class MirrorNode:
 
     def connect(self, name: str, silence_s: float) -> contextlib.closing[Connection]:
         """Connect to another machine, and return the connection as a context manager. Raises OSError."""
-        address, secret = (name, self.settings.port), self.settings.secret
+        address = (name, self.settings.port)
+        secret = self.settings.secret
         return contextlib.closing(Connection.open(address, secret, silence_s, source=self.side.name))
 
     def receive_mark(self, mark: int) -> None:
@@ -94,7 +96,8 @@ class MirrorNode:
         while True:
             with self.lock:
                 self.changed.wait_for(lambda: side.durable != side.desired)
-                state, side.durable = side.desired, None
+                state = side.desired
+                side.durable = None
             try:
                 self._file.write([*state, self._boot])
             except OSError as error:

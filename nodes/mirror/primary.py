@@ -45,7 +45,9 @@ class MirrorPrimary:
 
     def __init__(self, node: MirrorNode, term: PrimaryTerm) -> None:
         self.directory = node.directory
-        self._node, self._term, self._rules = node, term, node.settings.rules
+        self._node = node
+        self._term = term
+        self._rules = node.settings.rules
         self._order = threading.Lock()
         """Held while a change is applied and queued, so that both servers see changes in the same order."""
         self._filled, self._drained, self._confirmed = (threading.Condition(node.lock) for _ in range(3))
@@ -73,7 +75,8 @@ class MirrorPrimary:
 
     def flush(self, path: str, file: int, *, data_only: bool) -> None:
         """Flush a file on both servers, and wait for the peer if the mode requires it. Raises OSError."""
-        node, term = self._node, self._term
+        node = self._node
+        term = self._term
         with self._order, node.lock:
             position = self._add({"op": "flush", "path": path, "data_only": data_only}, urgent=True)
             term.begin_flush(position, time.monotonic())
@@ -139,7 +142,8 @@ class MirrorPrimary:
         node.log.write("stream", "connected")
         link = self._link = _Link(connection)
         spawn(self._send, link)
-        entries, hashes = dict[str, Entry](), dict[str, list[bytes]]()
+        entries = dict[str, Entry]()
+        hashes = dict[str, list[bytes]]()
         try:
             while self.is_active():
                 message, data = connection.receive()
@@ -300,7 +304,8 @@ class Repairs:
         if change.call == "unlink":
             self._pending.pop(change.path, None)
         elif change.call == "rename" and change.arguments != (change.path,):
-            old, (new,) = change.path, change.arguments
+            old = change.path
+            (new,) = change.arguments
             self._pending.pop(new, None)
             for path in [path for path in self._pending if path == old or path.startswith(f"{old}/")]:
                 self._pending[new + path.removeprefix(old)] = self._pending.pop(path)

@@ -28,7 +28,9 @@ class Secondary:
     """Applies one stream from the primary. The caller must hold the lock `MirrorNode.role`."""
 
     def __init__(self, node: MirrorNode, stream: Stream, connection: Connection) -> None:
-        self._node, self._stream, self._connection = node, stream, connection
+        self._node = node
+        self._stream = stream
+        self._connection = connection
         self._position = self._confirmed = -1
         self._repairing = False
         self._heard_s = self._busy_s = 0.0

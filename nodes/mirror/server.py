@@ -30,8 +30,10 @@ class WitnessServer:
     """Answers the sides' requests. Before each reply, it flushes its record of which side is the primary."""
 
     def __init__(self, settings: Settings) -> None:
-        self._settings, self._file = settings, StateFile(settings.data)
-        self._lock, self._log = threading.Lock(), LineLog()
+        self._settings = settings
+        self._file = StateFile(settings.data)
+        self._lock = threading.Lock()
+        self._log = LineLog()
         self._saved: WitnessRecord | None = None
         try:
             record = record_of(self._file.read())
@@ -54,7 +56,9 @@ class WitnessServer:
         if message["op"] != "request" or connection.source not in self._settings.sides:
             return {"refused": "this is the witness, which accepts requests only from the two file servers"}
         records = {name: record_of(message[name]) for name in ("acted", "expected", "proposal")}
-        leads, nonce, force = message["leads"], message["nonce"], message["force"]
+        leads = message["leads"]
+        nonce = message["nonce"]
+        force = message["force"]
         request = WitnessRequest(side=connection.source, leads=leads, nonce=nonce, force=force, **records)
         with self._lock:
             reply = self._witness.answer(request, time.monotonic())
@@ -70,7 +74,8 @@ class SideServer:
 
     def __init__(self, settings: Settings, name: str) -> None:
         self._node = node = MirrorNode(settings, name)
-        self._settings, self._side = settings, node.side
+        self._settings = settings
+        self._side = node.side
         self._followed: Connection | None = None
 
     def run(self) -> None:
@@ -78,7 +83,8 @@ class SideServer:
         os.environ.setdefault("FUSE_LIBRARY_NAME", "fuse3")  # otherwise mfusepy prefers libfuse 2
         from nodes.mirror import mount  # it loads libfuse, which the witness does not need
 
-        node, point = self._node, self._settings.mount
+        node = self._node
+        point = self._settings.mount
         mount.unmount(point)
         point.mkdir(parents=True, exist_ok=True)
         spawn(_serve, self._settings, self._side.name, self._answer)
@@ -110,7 +116,8 @@ class SideServer:
         return primary.is_active()
 
     def _keep_asking(self) -> None:
-        settings, rules = self._settings, self._settings.rules
+        settings = self._settings
+        rules = self._settings.rules
         while True:
             try:
                 with self._node.connect(settings.witness, rules.lease_s) as line:
@@ -122,7 +129,8 @@ class SideServer:
             time.sleep(rules.heartbeat_s)
 
     def _ask(self, witness: Connection) -> None:
-        node, asked_s = self._node, time.monotonic()
+        node = self._node
+        asked_s = time.monotonic()
         with node.lock:
             request = self._side.request(asked_s)
         answer = witness.ask({"op": "request", **request._asdict(), "rules": self._settings.rules})
@@ -149,10 +157,12 @@ class SideServer:
         return {"refused": "only the peer may replicate to this server"}
 
     def _status(self) -> Message:
-        node, side = self._node, self._side
+        node = self._node
+        side = self._side
         with node.lock:
             now_s = time.monotonic()
-            (state, takeover_obstacle), term = side.state(now_s), side.term(now_s)
+            state, takeover_obstacle = side.state(now_s)
+            term = side.term(now_s)
             note = takeover_obstacle
             if term:
                 note = "" if term.in_sync else "its peer is unreachable or resynchronizing"
@@ -168,7 +178,8 @@ class SideServer:
             }
 
     def _force(self, *, erase_peer: bool) -> Message:
-        node, side = self._node, self._side
+        node = self._node
+        side = self._side
         with node.lock:
             side.force(time.monotonic(), erase_peer=erase_peer)
             node.changed.wait_for(lambda: not side.forced, FORCE_S)
@@ -180,7 +191,8 @@ class SideServer:
         return self._status()
 
     def _follow(self, record: WitnessRecord | None, mark: int, connection: Connection) -> Message:
-        node, side = self._node, self._side
+        node = self._node
+        side = self._side
         with node.lock:
             if side.is_ahead_of(mark) and not side.term(time.monotonic()):
                 node.log.write("stream", "refused, because the peer's copy is older")
@@ -211,7 +223,8 @@ def _serve(settings: Settings, name: str, answer: Callable[[Message, Connection]
             return {"refused": "mode, lease_ms and alone_after_ms must be equal on all machines"}
         return answer(message, connection)
 
-    address, machines = (name, settings.port), (*settings.sides, settings.witness)
+    address = (name, settings.port)
+    machines = (*settings.sides, settings.witness)
     network.serve(address, checked, settings.rules.takeover_s, secret=settings.secret, machines=machines)
 
 
@@ -236,7 +249,8 @@ def keep_running(node: MirrorNode, primary: MirrorPrimary, is_mounted: Callable[
 
     The mirror's own process must never access the mount, because it would deadlock on its own FUSE request.
     """
-    settings, pause_s = node.settings, node.settings.rules.heartbeat_s / 2
+    settings = node.settings
+    pause_s = node.settings.rules.heartbeat_s / 2
     argv = (*CONFINED, "sh", "-c", _IF_MOUNTED, str(settings.mount), *settings.application)
     while primary.is_active() and is_mounted():
         again_s = time.monotonic() + RESTART_S

@@ -86,7 +86,9 @@ _DEFAULTS = {
 
 def require_private(file: int, path: Path) -> None:
     """Raise PermissionError unless the open file or directory at `path` is accessible only to the current user."""
-    status, user, name = os.fstat(file), os.geteuid(), shlex.quote(str(path))
+    status = os.fstat(file)
+    user = os.geteuid()
+    name = shlex.quote(str(path))
     if status.st_uid != user or status.st_mode & 0o077:
         raise PermissionError(
             f"other users have access to {name}. Run: chown {user} {name} && chmod go= {name}"
@@ -105,7 +107,8 @@ def read(path: Path) -> Settings:
             raise ValueError(f"{name} must be {allowed}")
     if len({*given["sides"], given["witness"]}) != 3:
         raise ValueError("sides and witness must be three different addresses")
-    data, mount = Path(given["data"]), Path(given["mount"])
+    data = Path(given["data"])
+    mount = Path(given["mount"])
     if data.is_relative_to(mount) or mount.is_relative_to(data):
         raise ValueError("data and mount must not contain each other")
     return Settings(

@@ -177,7 +177,8 @@ class Side:
 
     def request(self, now_s: float) -> WitnessRequest:
         """Return the next request for the witness. The caller must then discard replies to earlier requests."""
-        known, term = self._reply.record, self.term(now_s)
+        known = self._reply.record
+        term = self.term(now_s)
         proposal = None
         if term is None and self._may_lead(known, now_s):
             last = known or self.desired.acted or WitnessRecord(0, 0, self.name, False)
@@ -188,7 +189,8 @@ class Side:
                 proposal = known._replace(version=known.version + 1, in_sync=False)
             elif term.in_sync and not known.in_sync:
                 proposal = known._replace(version=known.version + 1, in_sync=True)
-        acted, nonce = self.desired.acted, self._reply.nonce
+        acted = self.desired.acted
+        nonce = self._reply.nonce
         return WitnessRequest(self.name, term is not None, acted, nonce, known, proposal, self.forced)
 
     def handle_reply(
@@ -213,7 +215,8 @@ class Side:
             self._term = PrimaryTerm(self._rules, record.generation, asked_s=asked_s)
             mark = max(self.desired.mark, record.generation * _MARKS_PER_GENERATION if self.forced else 0)
             self.desired = self.desired._replace(acted=record, mark=mark)
-            self.forced, self._alone = False, None
+            self.forced = False
+            self._alone = None
         elif self.refusal():  # The reply revealed a reason to refuse a pending `force`.
             self.forced = False
 
@@ -221,7 +224,8 @@ class Side:
         """Become primary at an operator's request, even with a stale copy. See `refusal` for exceptions."""
         self._may_erase = erase_peer
         if not self.refusal():
-            self.forced, self.stream = self.term(now_s) is None, None
+            self.forced = self.term(now_s) is None
+            self.stream = None
 
     def refusal(self) -> str | None:
         """Return why the last `force` cannot make this side the primary, or None."""
@@ -241,11 +245,13 @@ class Side:
             if self._term:
                 self._term.end()
         if mark >= self.desired.mark and (now_s >= self._mark_due_s or not self.term(now_s)):
-            self.desired, self._mark_due_s = self.desired._replace(mark=mark + 1), now_s + MARK_S
+            self.desired = self.desired._replace(mark=mark + 1)
+            self._mark_due_s = now_s + MARK_S
 
     def saved(self, state: SavedState) -> None:
         """Note that a state is on the disk."""
-        self.durable, self.saved_mark = state, state.mark
+        self.durable = state
+        self.saved_mark = state.mark
         if self._term and self._alone and state.acted == self._alone:
             self._term.go_alone()
             self._alone = None
@@ -258,7 +264,8 @@ class Side:
     def flush_failed(self) -> None:
         """Abandon the current role, because the page cache may now contain data that is not on disk."""
         self.desired = self.desired._replace(copy=CopyState.INCONSISTENT)
-        self.stream, self.forced = None, False
+        self.stream = None
+        self.forced = False
         if self._term:
             self._term.end()
 
@@ -267,7 +274,8 @@ class Side:
         known = self._reply.record or self.desired.acted
         if self.term(now_s) or self.forced or (known and record.generation < known.generation):
             return None
-        self.desired, self.stream = self.desired._replace(acted=record), Stream(record.generation)
+        self.desired = self.desired._replace(acted=record)
+        self.stream = Stream(record.generation)
         self.attempts += 1
         return self.stream
 
@@ -285,7 +293,8 @@ class Side:
     def end_repairs(self) -> None:
         """Note that the copy is resynchronized and flushed. Tell the primary only after the state is saved."""
         assert self.stream is not None, "resynchronization can end only while a primary is connected"
-        self.stream.marked, self.attempts = True, 0
+        self.stream.marked = True
+        self.attempts = 0
         self.desired = self.desired._replace(
             copy=CopyState.WHOLE, volatile=self._rules.mode is MirrorMode.SEMI_SYNC_MEMORY
         )

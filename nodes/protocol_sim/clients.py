@@ -29,7 +29,8 @@ class Clients:
     """The clients of one cluster. A wrong answer raises Violation from `Cluster.run`."""
 
     def __init__(self, cluster: Cluster) -> None:
-        self._cluster, self._invariants = cluster, cluster.invariants
+        self._cluster = cluster
+        self._invariants = cluster.invariants
         self._rng = cluster.streams.stream("clients")
         self._numbers = itertools.count(1)
         self._sequence = [0] * SESSIONS
@@ -39,7 +40,8 @@ class Clients:
 
     def write(self, name: str) -> None:
         """Send a new write to a node, or retry an earlier one."""
-        rng, number = self._rng, next(self._numbers)
+        rng = self._rng
+        number = next(self._numbers)
         body: Json = {"op": "append", "key": rng.choice(KEYS), "element": number}
         if rng.random() < 0.2:
             abort = [["cas", "missing", 1, 2]] * (rng.random() < 0.3)
@@ -64,11 +66,13 @@ class Clients:
         self._cluster.ask(name, body, partial(self._read, name, body, self._cluster.now))
 
     def _written(self, name: str, body: Json, answer: Json) -> None:
-        invariants, element = self._invariants, body["element"]
+        invariants = self._invariants
+        element = body["element"]
         if not answer["ok"] and not answer["sure"]:
             return
         if "offset" in answer:
-            place, degraded = (answer["epoch"], answer["offset"]), answer.get("degraded", False)
+            place = (answer["epoch"], answer["offset"])
+            degraded = answer.get("degraded", False)
             entry = invariants.entries.get(place)
             applied = entry is not None and element in entry.values.get(body["key"], ())
             # Some answers are treated as lost, so that writes which succeeded are retried too.

@@ -115,7 +115,9 @@ class Cluster:
 
     def run(self, for_ns: int) -> None:
         """Advance the time. Raises Violation."""
-        until, heap, outer = self.now + for_ns, self._heap, asyncio._get_running_loop()
+        until = self.now + for_ns
+        heap = self._heap
+        outer = asyncio._get_running_loop()
         asyncio._set_running_loop(cast(Any, self))
         try:
             while heap and heap[0][0] <= until:
@@ -169,7 +171,8 @@ class Cluster:
         """Kill a node's process. Its unflushed writes stay in the page cache."""
         machine = self.machines[name]
         if machine.process:
-            machine.process.exited, machine.process = True, None
+            machine.process.exited = True
+            machine.process = None
             machine.disk.release(name)
             self.disconnect([name], self.names, 0)
 
@@ -186,13 +189,15 @@ class Cluster:
         self.kill(name)
         machine = self.machines[name]
         machine.disk.wipe()
-        machine.facts, machine.damaged = DiskFacts(name, machine.disk), False
+        machine.facts = DiskFacts(name, machine.disk)
+        machine.damaged = False
 
     def bit_rot(self, name: str) -> None:
         """Kill a node, and flip a bit in one of its files. If the node then refuses to start, it is wiped."""
         self.kill(name)
         machine = self.machines[name]
-        disk, machine.damaged = machine.disk, True
+        disk = machine.disk
+        machine.damaged = True
         if (hint := disk.names.existing(_HINT)).unflushed:
             hint.flush(len(hint.unflushed))
         paths = [path for path in disk.durable_paths() if disk.durable_tail(str(path), 0)]
@@ -242,7 +247,8 @@ class Cluster:
             until, delay_ns = self._delays.get((name, to), (0, 0))
             takes_ns = delay_ns if self.now < until else self.machines[name].latency_ns(self.slow_messages)
             when = max(self._arrival[name, to], self.now + takes_ns)
-            self._arrival[name, to], receiver = when, connection.ends[to]
+            self._arrival[name, to] = when
+            receiver = connection.ends[to]
             self.at(when, receiver, handler, receiver, name, connection, *args)
 
     def ask(self, name: str, body: Json, then: Callable[[Json], None] = lambda _: None) -> None:
@@ -260,7 +266,8 @@ class Cluster:
         """Return what the node would answer to the request `status`. The result is empty if it is down."""
         if (process := self.running(name)) is None:
             return {}
-        node, now = process.node, process.machine.clock_ns(self.now)
+        node = process.node
+        now = process.machine.clock_ns(self.now)
         return cast(Json, self.load("requests").status(node.core, node.role, now))
 
     def primary(self) -> str | None:
@@ -293,8 +300,11 @@ class Process:
     """One process of a node. To the store's `Server`, it acts as the `StoreHost` and as the `PeerLinks`."""
 
     def __init__(self, cluster: Cluster, machine: Machine) -> None:
-        self._cluster, self.machine, self.name = cluster, machine, machine.name
-        self.rng, self.markers = random.Random(machine.rng.random()), machine.markers
+        self._cluster = cluster
+        self.machine = machine
+        self.name = machine.name
+        self.rng = random.Random(machine.rng.random())
+        self.markers = machine.markers
         self.files = machine.disk.view(self.name, step=self._disk_call)
         self.server: Any = None
         self.node: Any = None
@@ -307,7 +317,8 @@ class Process:
 
     def recover(self) -> None:
         """Read the disk and start the server. This replaces `run_node`, which needs sockets."""
-        cluster, machine = self._cluster, self.machine
+        cluster = self._cluster
+        machine = self.machine
         try:
             storage = cluster.load("storage").Storage(
                 DIRECTORY, machine.settings, files=self.files, identity=machine.disk.identity
@@ -317,8 +328,10 @@ class Process:
             self.set_exception(error)
             return
         node = self.node = server._node
-        server._loop, server._ended = cluster, self
-        server.links.send, server.links.flush = (lambda *sent: self._outbox.append(sent)), self._send_all
+        server._loop = cluster
+        server._ended = self
+        server.links.send = lambda *sent: self._outbox.append(sent)
+        server.links.flush = self._send_all
         server._carry_out = partial(self._batch, server._carry_out)
         server._answer = partial(self._perform, "send-reply", None, server._answer)
         server._disk.carry_out = partial(self._perform_for, server._disk.carry_out)
@@ -347,7 +360,9 @@ class Process:
             self._step("before", _disk_step(call, path.name if path else ""))
 
     def _batch(self, carry_out: Callable[[list[Any]], None], effects: list[Any]) -> None:
-        invariants, facts, core = self._cluster.invariants, self.machine.facts, self.node.core
+        invariants = self._cluster.invariants
+        facts = self.machine.facts
+        core = self.node.core
         invariants.before_effects(facts, core, effects)
         carry_out(effects)
         invariants.after_effects(facts, core)
@@ -448,7 +463,9 @@ class Process:
 
     def set_exception(self, error: BaseException) -> None:
         """Restart the node if an injected disk fault explains the error. Otherwise raise Violation."""
-        cluster, machine, kind = self._cluster, self.machine, type(error).__name__
+        cluster = self._cluster
+        machine = self.machine
+        kind = type(error).__name__
         place = traceback.extract_tb(error.__traceback__)[-1]
         if Path(place.filename).parent == Path(__file__).parent:
             raise error  # this is a bug in the simulator, not in the store

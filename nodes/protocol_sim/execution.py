@@ -59,7 +59,8 @@ class Execution:
     """Runs a schedule on the store in the directory `code`, until its end or the first `violation`."""
 
     def __init__(self, schedule: Schedule, code: str, *, expect_no_loss: bool = False) -> None:
-        self.schedule, self._code = schedule, code
+        self.schedule = schedule
+        self._code = code
         self.cluster = Cluster(schedule.seed, schedule.nodes, schedule.settings, code)
         self.cluster.invariants.expect_no_loss = expect_no_loss
         self.clients = Clients(self.cluster)
@@ -103,7 +104,8 @@ class Execution:
         cluster = self.cluster
         cluster.bootstrap()
         cluster.on_step = self._on_step
-        cluster.slow_messages, cluster.slow_flushes = self.schedule.slow_messages, self.schedule.slow_flushes
+        cluster.slow_messages = self.schedule.slow_messages
+        cluster.slow_flushes = self.schedule.slow_flushes
         for fault in self.schedule.faults:
             cluster.at(max(cluster.now, fault.at_ms * MS), None, self._arm, fault)
         self._send_requests()
@@ -120,7 +122,8 @@ class Execution:
         cluster = self.cluster
         for machine in cluster.machines.values():
             machine.disk.faults.sync_error = False
-        deadline, acknowledged = cluster.now + RECOVERY_NS, len(self.clients.acks)
+        deadline = cluster.now + RECOVERY_NS
+        acknowledged = len(self.clients.acks)
         while not (len(self.clients.acks) > acknowledged and cluster.recovered()):
             if cluster.now > deadline:
                 raise Violation(
@@ -154,7 +157,8 @@ class Execution:
 
     def _check_waiting(self) -> None:
         """Check that the nodes of a cluster without a primary tell the operator what they are waiting for."""
-        cluster, silent = self.cluster, set(self.cluster.names)
+        cluster = self.cluster
+        silent = set(self.cluster.names)
 
         def explained() -> bool:
             statuses = list(map(cluster.status, cluster.names))
@@ -165,7 +169,8 @@ class Execution:
             raise Violation("liveness", f"There is no primary, and {min(silent)} does not report why.")
 
     def _send_requests(self) -> None:
-        cluster, rng = self.cluster, self._rng
+        cluster = self.cluster
+        rng = self._rng
         for name in cluster.names:
             if (process := cluster.running(name)) and type(process.node.role).__name__ == "Primary":
                 if cluster.now >= self._quiet_until:
@@ -194,8 +199,10 @@ class Execution:
                     self._inject(fault, peer)
 
     def _inject(self, fault: Fault, peer: str | None = None) -> None:
-        cluster, me = self.cluster, self._last_triggered
-        names, primary = cluster.names, cluster.settings.primary_of(cluster.invariants.newest or 1)
+        cluster = self.cluster
+        me = self._last_triggered
+        names = cluster.names
+        primary = cluster.settings.primary_of(cluster.invariants.newest or 1)
         peer = peer or primary
         roles = {"primary": [primary], "self": [me], "peer": [peer], "all": names}
         roles["replicas"], roles["others"] = ([n for n in names if n != one] for one in (primary, me))
@@ -219,8 +226,11 @@ class Execution:
             self._apply(fault, name, primary, peer, rest or names)
 
     def _apply(self, fault: Fault, name: str, primary: str, peer: str, rest: list[str]) -> None:
-        cluster, action, for_ns = self.cluster, fault.action, fault.for_ms * MS
-        machine, until = cluster.machines[name], cluster.now + for_ns
+        cluster = self.cluster
+        action = fault.action
+        for_ns = fault.for_ms * MS
+        machine = cluster.machines[name]
+        until = cluster.now + for_ns
         match action:
             case Action.KILL | Action.POWER_CUT | Action.STOP | Action.WIPE | Action.BIT_ROT:
                 getattr(cluster, action.name.lower())(name)

@@ -49,7 +49,8 @@ class DiskFacts:
     """What one disk has ever stored, and what its node must therefore still know after a restart."""
 
     def __init__(self, name: str, disk: SimulatedDisk) -> None:
-        self.name, self.identity = name, disk.identity
+        self.name = name
+        self.identity = disk.identity
         self.durable: set[Place] = {(0, 0)}
         self.cached: set[Place] = set()
         self.flushed = self.written = self.epoch = 0
@@ -80,7 +81,9 @@ class Invariants:
     def __init__(
         self, settings: NodeSettings, status: Callable[[str], Json], clock: Callable[[str], int]
     ) -> None:
-        self._settings, self._status, self._clock = settings, status, clock
+        self._settings = settings
+        self._status = status
+        self._clock = clock
         self.disks: dict[str, DiskFacts] = {}
         self.entries: dict[Place, Entry] = {(0, 0): Entry(b"", (0, 0), {}, {})}
         self.logged: set[int] = set()
@@ -141,7 +144,8 @@ class Invariants:
                 self.overridden |= event["cause"] == "operator"
                 gave_up = event["gave_up_on"] and self._settings.give_up_after_ns
                 if self.overridden or (gave_up and not self.expect_no_loss):
-                    self._committed, self.rolled_back = {}, True
+                    self._committed = {}
+                    self.rolled_back = True
             elif kind == "Report" and event["event"] == "restored" and self._degraded:
                 latest = event["epoch"] == self.newest and not self.rolled_back
                 if latest and self._has(self.newest, self._degraded):
@@ -152,8 +156,10 @@ class Invariants:
         if core.reloading:
             return
         self._check_length(core, disk.flushed)
-        disk.flushed, disk.written = core.flushed, core.written
-        place, settings = _place(core, core.applied), self._settings
+        disk.flushed = core.flushed
+        disk.written = core.written
+        place = _place(core, core.applied)
+        settings = self._settings
         if disk.checked == (place, core.state):
             return
         disk.checked = place, core.state
@@ -202,7 +208,9 @@ class Invariants:
 
     def elected(self, core: NodeCore, event: Json) -> None:
         """Check that a new primary is the only one, and has every write whose loss the mode does not permit."""
-        epoch, settings, previous = event["epoch"], self._settings, self.newest
+        epoch = event["epoch"]
+        settings = self._settings
+        previous = self.newest
         if epoch in self._inherited:
             raise Violation("epoch", f"{core.name} became the primary of epoch {epoch} for a second time.")
         log = self._inherited[epoch] = {epoch: last for epoch, _, last in core.log.ranges()}
@@ -221,7 +229,8 @@ class Invariants:
                         "lost-write",
                         f"{core.name} was elected without entry {last} of epoch {earlier}. {self._votes(epoch)}",
                     )
-                self._committed[earlier], self.rolled_back = log.get(earlier, 0), True
+                self._committed[earlier] = log.get(earlier, 0)
+                self.rolled_back = True
         if event["cause"] == "election":
             voters = {core.name, *self._leases[epoch]}
             # In `semi_sync_memory`, the last primary's vote can stand in for the others.
@@ -236,13 +245,15 @@ class Invariants:
 
     def check_lease(self, name: str, epoch: int) -> None:
         """Check that a primary that serves clients has a lease from a majority."""
-        settings, grantors = self._settings, self._grantors(epoch)
+        settings = self._settings
+        grantors = self._grantors(epoch)
         if settings.leased and not self.overridden and 2 * len(grantors) <= len(settings.names):
             raise Violation("lease", f"{name} served clients with a lease from only {_list(grantors)}.")
 
     def acknowledged(self, name: str, place: Place, *, degraded: bool) -> None:
         """Check the copies of a write at the moment when the primary `name` acknowledges it."""
-        settings, (epoch, index) = self._settings, place
+        settings = self._settings
+        epoch, index = place
         if degraded and settings.degrade_after_ns:
             self._degraded, holders = place, self._holders(place, name)
             quorum = len(settings.names) // 2 + 1 if settings.leased and not self.overridden else 1
@@ -336,7 +347,8 @@ class Invariants:
         """Check Raft's log matching property. A primary's new entries extend `entries`."""
         for frame in frames:
             index, epoch = position(frame)
-            place, previous = (epoch, index), _place(core, index - 1)
+            place = (epoch, index)
+            previous = _place(core, index - 1)
             disk.cached.add(place)
             if _place(core, index) != place:
                 continue  # the entry was truncated in the same batch

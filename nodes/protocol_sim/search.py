@@ -48,7 +48,10 @@ class StoreSimulator(ProtocolSimulator):
     def search(self, request: ProtocolSearch) -> ProtocolOutcome:
         """Run schedules until one violates an invariant."""
         missed: list[str] = []
-        elections, acknowledged, states, violation = 0, 0, set[State](), None
+        elections = 0
+        acknowledged = 0
+        states = set[State]()
+        violation = None
         for run in _runs(request):
             elections += sum(event.get("cause") == "election" for event in run.cluster.events)
             acknowledged += len(run.clients.acks)
@@ -76,7 +79,8 @@ class StoreSimulator(ProtocolSimulator):
 
 
 def _runs(request: ProtocolSearch) -> Iterable[Execution]:
-    code, given = store_code(request.settings), {"mode": request.mode.value, **request.settings}
+    code = store_code(request.settings)
+    given = {"mode": request.mode.value, **request.settings}
     if request.replay is not None:
         schedule = msgspec.convert(request.replay, Schedule)
         check_names(schedule, given)
@@ -130,7 +134,8 @@ def shrink(run: Execution, given: Mapping[str, Any], limit: int = SHRINK_RUNS) -
     would make a replay on corrected code inconclusive.
     """
     assert run.violation, "only a violation can be shrunk"
-    invariant, tried = run.violation.invariant, list[Schedule]()
+    invariant = run.violation.invariant
+    tried = list[Schedule]()
     while len(tried) < limit:
         schedule = next((simpler for simpler in _simpler(run, given) if simpler not in tried), None)
         if schedule is None:
@@ -143,7 +148,8 @@ def shrink(run: Execution, given: Mapping[str, Any], limit: int = SHRINK_RUNS) -
 
 
 def _simpler(run: Execution, given: Mapping[str, Any]) -> Iterator[Schedule]:
-    schedule, faults = run.schedule, run.schedule.faults
+    schedule = run.schedule
+    faults = run.schedule.faults
     yield replace(schedule, faults=tuple(fault for fault in faults if fault in run.injected))
     size = len(faults)
     while size:

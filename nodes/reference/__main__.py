@@ -57,7 +57,8 @@ def _event_logger(name: str) -> Callable[[bytes], None]:
     def log_events(lines: bytes) -> None:
         for line in lines.splitlines():
             event = json.loads(line)
-            kind, _ = event.pop("event"), event.pop("at")
+            kind = event.pop("event")
+            _ = event.pop("at")
             if kind not in ("stored", "applied"):
                 details = ", ".join(f"{key} {value}" for key, value in event.items())
                 sys.stderr.write(f"{name}: {kind}: {details}\n")

@@ -143,7 +143,8 @@ class StoreClient:
             answer = await self.ask(body, retry=True)
         except (RefusedError, UnknownError, asyncio.CancelledError):
             # Start a new session: even a refused operation may have used up its sequence number.
-            self._generation, self._seq = self._generation + 1, 0
+            self._generation = self._generation + 1
+            self._seq = 0
             raise
         self._seq += 1
         return answer

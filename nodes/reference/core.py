@@ -234,8 +234,10 @@ class Snapshots:
 
     def begin(self, log: Log, state: KeyValueState, index: int) -> None:
         """Begin a snapshot of `state`, which holds the entries up to `index`."""
-        self._in_progress, self._rows = index, state.freeze()
-        self.busy, self.wanted = True, False
+        self._in_progress = index
+        self._rows = state.freeze()
+        self.busy = True
+        self.wanted = False
         self._out.append(fx.SnapshotBegin(index, tuple(log.ranges_between(1, index))))
 
     def write_rows(self, state: KeyValueState) -> None:
@@ -254,8 +256,10 @@ class Snapshots:
         """
         if self._in_progress != index:
             return
-        self.current, self._in_progress = index, None
-        size_bytes, upto = 0, log.last
+        self.current = index
+        self._in_progress = None
+        size_bytes = 0
+        upto = log.last
         while upto > log.base and (size_bytes < self._settings.retain_bytes or upto > min(index, applied)):
             size_bytes += len(log.frame(upto))
             upto -= 1
@@ -265,11 +269,14 @@ class Snapshots:
 
     def failed(self, now: int) -> None:
         """Schedule a retry of a snapshot that failed, for example on a full disk. The log is not compacted."""
-        self._in_progress, self._retry_ns = None, now + RETRY_NS
+        self._in_progress = None
+        self._retry_ns = now + RETRY_NS
 
     def replaced(self, index: int) -> None:
         """Switch to the snapshot that was received from the primary, and discard any snapshot in progress."""
-        self.current, self.busy, self._in_progress = index, False, None
+        self.current = index
+        self.busy = False
+        self._in_progress = None
 
 
 @dataclass(frozen=True, slots=True)

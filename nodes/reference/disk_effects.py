@@ -34,7 +34,9 @@ class DiskEffects:
 
     def carry_out(self, effect: fx.Effect) -> None:
         """Carry out an effect, or start it in the background."""
-        node, storage, host = self._node, self._storage, self._host
+        node = self._node
+        storage = self._storage
+        host = self._host
         match effect:
             case fx.WriteLog(frames):
                 storage.wal.write(frames)

@@ -34,7 +34,9 @@ class Candidate(NodeRole):
         """Start a round of voting. The only node of a cluster wins at once."""
         core = self._core
         own = Ballot(identity=core.meta.identity, vouches=core.vouches, record=core.record)
-        self._asked_ns, self._granted, self._refused = now, {core.name: own}, {}
+        self._asked_ns = now
+        self._granted = {core.name: own}
+        self._refused = {}
         for peer in core.settings.peers:
             self.connected(peer, now)
         return self._count(now)

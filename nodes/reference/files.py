@@ -79,14 +79,16 @@ class HostFiles:
         parts = []
         while size and (part := os.pread(descriptor, size, offset)):
             parts.append(part)
-            size, offset = size - len(part), offset + len(part)
+            size = size - len(part)
+            offset = offset + len(part)
         return b"".join(parts)
 
     def write(self, descriptor: int, data: bytes, offset: int) -> None:
         view = memoryview(data)
         while view:
             count = os.pwrite(descriptor, view, offset)
-            view, offset = view[count:], offset + count
+            view = view[count:]
+            offset = offset + count
 
     def size(self, descriptor: int) -> int:
         return os.fstat(descriptor).st_size

@@ -51,7 +51,8 @@ class Node:
 
     def drain(self, now: int) -> list[fx.Effect]:
         """Finish a batch of events and return the effects to carry out, in order."""
-        core, snapshots = self.core, self.core.snapshots
+        core = self.core
+        snapshots = self.core.snapshots
         self.role.end_batch(now)
         if isinstance(self.role, Primary) and (change := self.role.end_handover(now)):
             self.change_role(change, now)
@@ -159,7 +160,9 @@ class Node:
             self._advance_epoch(epoch, f"{peer} is primary of epoch {epoch}", now)
         if not isinstance(self.role, Replica) or self.role.primary != peer or self.role.epoch != epoch:
             self.change_role(BecomeReplica(peer), now)
-        core.heard_ns, core.heard_of, core.led_ns = now, peer, now
+        core.heard_ns = now
+        core.heard_of = peer
+        core.led_ns = now
         assert isinstance(self.role, Replica), "a node that follows a primary is a replica"
         return self.role
 
@@ -171,7 +174,8 @@ class Node:
             core.saw_epoch(message.epoch)
             if refusal is None:
                 self._advance_epoch(message.epoch, f"voted for {peer} in epoch {message.epoch}", now)
-                core.heard_ns, core.heard_of = now, peer
+                core.heard_ns = now
+                core.heard_of = peer
                 self.change_role(BecomeReplica(), now)
         core.send(peer, vote_reply(core, message, refusal))
 

@@ -53,12 +53,14 @@ class Primary(NodeRole):
         self._lease_lost_ns: int | None = None
         self.handover: Handover | None = None
         self.start = _open_epoch(core, term, now)
-        self._batch_end, self._batch_ns = self.start, now + core.settings.ship_every_ns
+        self._batch_end = self.start
+        self._batch_ns = now + core.settings.ship_every_ns
         self.protection = Protection(core, self.feeds, term, self.start, now)
 
     def write(self, request: int, command: Command, now: int) -> None:
         """Append a validated command to the log, unless it is too large. The reply is sent once it commits."""
-        core, payload = self._core, to_json_fast(command)
+        core = self._core
+        payload = to_json_fast(command)
         if len(payload) > MAX_PAYLOAD:
             error = f"the operation has {len(payload)} bytes; at most {MAX_PAYLOAD} are allowed"
             core.reply(request, {"ok": False, "sure": True, "error": error})
@@ -88,7 +90,8 @@ class Primary(NodeRole):
 
     def lease_until(self, now: int) -> int:
         """Return when the lease expires. Return 0 if failover is manual, because no lease is needed then."""
-        core, electorate = self._core, self.protection.electorate
+        core = self._core
+        electorate = self.protection.electorate
         if not core.settings.leased:
             return 0
         heard = [feed.lease_ns for peer, feed in self.feeds.items() if electorate.get(peer) == feed.identity]
@@ -146,7 +149,8 @@ class Primary(NodeRole):
         """Do the periodic work, such as sending heartbeats. Step down if the lease has been lost for too long."""
         core = self._core
         if core.settings.ship_every_ns and now >= self._batch_ns:
-            self._batch_end, self._batch_ns = core.log.last, now + core.settings.ship_every_ns
+            self._batch_end = core.log.last
+            self._batch_ns = now + core.settings.ship_every_ns
         if now < self._heartbeat_ns:
             return None
         self._heartbeat_ns = now + core.settings.heartbeat_ns
@@ -164,14 +168,17 @@ class Primary(NodeRole):
 
     def _overdue(self, now: int) -> int | None:
         """Return the first uncommitted index if that entry has waited for at least `degrade_after_ns`, or None."""
-        first, since_ns = self.start, self._since_ns
+        first = self.start
+        since_ns = self._since_ns
         if self._core.commit >= self.start and self._pending:
-            first, since_ns = self._pending[0].index, self._pending[0].since_ns
+            first = self._pending[0].index
+            since_ns = self._pending[0].since_ns
         late = now - since_ns >= self._core.settings.degrade_after_ns
         return first if late and first > self._core.commit else None
 
     def _send_heartbeat(self, peer: str, now: int, *, current: bool) -> None:
-        feed, record = self.feeds[peer], self.protection.record
+        feed = self.feeds[peer]
+        record = self.protection.record
         heartbeat = ms.Heartbeat(
             epoch=self.epoch,
             at=now,

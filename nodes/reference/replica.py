@@ -41,7 +41,8 @@ class Replica(NodeRole):
             core.report("waiting", now, epoch=self.epoch, reason=waits_for)
 
     def wake_at(self) -> int:
-        core, due = self._core, self._election_ns
+        core = self._core
+        due = self._election_ns
         if self._lazy_flush and core.flushed < core.written:
             due = min(due, self._flush_ns)
         return min(due, core.delayed[0][0]) if core.delayed else due
@@ -122,7 +123,8 @@ class Replica(NodeRole):
                 self._vouch_at = commit
 
     def _store_record(self, peer: str, message: ms.Propose) -> None:
-        core, record = self._core, ms.record_from_json(message.record)
+        core = self._core
+        record = ms.record_from_json(message.record)
         if record is None:
             raise ProtocolError("a Propose message has no membership record")
         if core.record is None or record.version > core.record.version:
@@ -194,7 +196,8 @@ class _Stream:
 
     def received(self, message: ms.FromPrimary, blob: bytes, now: int) -> None:
         """Handle the primary's answer to the request for entries, or a part of a snapshot."""
-        core, offer = self._core, self._offer
+        core = self._core
+        offer = self._offer
         match message:
             case ms.Accept() if not self.accepted:
                 if not core.snapshots.floor <= message.common <= core.log.last:
@@ -205,7 +208,8 @@ class _Stream:
                     core.truncate(message.common, now)
                 self.accepted = True
             case ms.Install():
-                self._offer, self._rest = message, None
+                self._offer = message
+                self._rest = None
                 self._ask_part(message.index, 0, now)
             case ms.Part() if offer and message.index == offer.index:
                 core.out.append(fx.WritePart(message.offset, blob))

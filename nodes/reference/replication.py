@@ -59,7 +59,8 @@ class Feed:
     def identify(self, identity: str) -> None:
         """Record the identity of the member's disk. A new disk invalidates the stream and the lease."""
         if self.identity != identity:
-            self.identity, self.lease_ns = identity, LONG_AGO_NS
+            self.identity = identity
+            self.lease_ns = LONG_AGO_NS
             self.stop()
 
     def sending(self, upto: int, size_bytes: int) -> None:
@@ -86,7 +87,8 @@ class LogSender:
 
     def open_stream(self, peer: str, message: ms.Follow) -> None:
         """Start a stream where the replica's log diverges. If that point has been compacted, offer a snapshot."""
-        core, feed = self.core, self.feeds[peer]
+        core = self.core
+        feed = self.feeds[peer]
         feed.identify(message.identity)
         feed.stop()
         common = feed.common = core.log.common(ms.ranges_of(message.ranges))
@@ -103,15 +105,18 @@ class LogSender:
 
         `current` is true if the primary is certain that its commit index is up to date.
         """
-        core, feed = self.core, self.feeds[peer]
+        core = self.core
+        feed = self.feeds[peer]
         limit = min(upto, core.commit) if core.settings.third_site(peer) else upto
         if feed.sent < core.log.base:  # the next entry is compacted away, so the replica needs the snapshot
             feed.stop()
         while feed.stream and feed.in_flight_bytes < core.settings.window_bytes and feed.sent < limit:
             frames = core.log.slice(feed.sent + 1, limit, core.settings.batch_bytes)
-            prev, epoch = feed.sent, core.log.epoch_at(feed.sent)
+            prev = feed.sent
+            epoch = core.log.epoch_at(feed.sent)
             assert epoch is not None, "the log knows the epoch of every entry"
-            blob, echo = b"".join(frames), feed.clock if current else 0
+            blob = b"".join(frames)
+            echo = feed.clock if current else 0
             feed.sending(prev + len(frames), len(blob))
             append = ms.Append(
                 epoch=self.epoch,
@@ -125,12 +130,15 @@ class LogSender:
 
     def send_part(self, asked: fx.ReadPart, data: bytes, end: bool) -> None:
         """Send a part of the snapshot. After the last part, also send the later entries up to `Feed.common`."""
-        core, peer, index = self.core, asked.to, asked.index
+        core = self.core
+        peer = asked.to
+        index = asked.index
         if core.log.base > index:
             return  # a newer snapshot has replaced this one, and the entries between them are gone
         part = ms.Part(epoch=self.epoch, stream=asked.stream, index=index, offset=asked.offset, end=end)
         core.send(peer, part, data)
-        sent, common = index, self.feeds[peer].common
+        sent = index
+        common = self.feeds[peer].common
         while end and sent < common:
             frames = core.log.slice(sent + 1, common, core.settings.batch_bytes)
             sent += len(frames)
@@ -199,12 +207,14 @@ class Protection:
         if not self.stable:
             return
         self._epoch_recorded = True
-        core, in_sync = self._core, self.record.in_sync
+        core = self._core
+        in_sync = self.record.in_sync
         if in_sync is not None and core.name in in_sync and self._degraded != in_sync:
             self._degraded = in_sync
             core.report("degraded", now, epoch=self.record.epoch, in_sync=list(in_sync))
         elif in_sync is None and self._degraded is not None:
-            self._degraded, self._catch_up_until = None, 0
+            self._degraded = None
+            self._catch_up_until = 0
             core.report("restored", now, epoch=self.record.epoch)
         if self.record.joining in self._holders:  # a new member needs a copy of the record before it can vote
             self.propose(now, joining=None, need=majority(len(self.record.members)))
@@ -213,7 +223,8 @@ class Protection:
         """Add a node with a new disk to the members once it has caught up. Nodes are added one at a time."""
         if not self.stable:
             return
-        core, record = self._core, self.record
+        core = self._core
+        record = self.record
         for peer, feed in self._feeds.items():
             if record.joining not in (None, peer) or feed.identity in ("", record.members.get(peer)):
                 continue
@@ -224,7 +235,8 @@ class Protection:
 
     def confirmed(self) -> dict[str, int]:
         """Return the last index that each replica has confirmed. Omit replicas that are not yet members."""
-        record, memory = self.record, self._core.settings.mode is Mode.SEMI_SYNC_MEMORY
+        record = self.record
+        memory = self._core.settings.mode is Mode.SEMI_SYNC_MEMORY
         return {
             peer: feed.written if memory else feed.flushed
             for peer, feed in self._feeds.items()
@@ -242,7 +254,8 @@ class Protection:
         """Return the last index that may be acknowledged. `full` is the result of `fully_copied`."""
         if not self._epoch_recorded:
             return 0
-        core, in_sync = self._core, self._degraded
+        core = self._core
+        in_sync = self._degraded
         if in_sync is None or in_sync != self.record.in_sync or not self.stable or self._catch_up_until:
             return full
         return max(full, degraded_index(in_sync, core.name, core.flushed, confirmed))
@@ -283,4 +296,5 @@ class Protection:
             self._postpone_catch_up(now)
 
     def _postpone_catch_up(self, now: int) -> None:
-        self._catch_up_until, self._next_catch_up_ns = 0, now + CATCH_UP_NS
+        self._catch_up_until = 0
+        self._next_catch_up_ns = now + CATCH_UP_NS

@@ -112,7 +112,8 @@ def _write(core: NodeCore, role: Primary, number: int, body: dict[str, Any], now
 
 
 def _get(core: NodeCore, role: NodeRole, number: int, body: dict[str, Any], now: int) -> None:
-    key, bound = body.get("key"), body.get("max_lag_ms")
+    key = body.get("key")
+    bound = body.get("max_lag_ms")
     if not isinstance(key, str) or not isinstance(bound, int | float | None):
         raise _Refusal("get needs a key, and max_lag_ms must be a number")
     if isinstance(role, Primary):

@@ -190,7 +190,8 @@ _MICRO_ARGUMENTS = {"get": 0, "put": 1, "cas": 2, "add": 1, "append": 1, "increm
 def command_error(command: Command) -> str | None:
     """Return what is wrong with a client's command, or None if every node can apply it."""
     op = command.get("op")
-    session, seq = command.get("session"), command.get("seq")
+    session = command.get("session")
+    seq = command.get("seq")
     if session is not None and not (isinstance(session, str) and isinstance(seq, int) and seq >= 1):
         return "session must be a string and seq a positive integer"
     if op == "txn":

@@ -29,7 +29,9 @@ from nodes.reference.log import FRAME, HEAD, DamageError, encode, frame_at, posi
 
 MAGIC = b"ackedlog"
 HEADER = struct.Struct(">8sQ")
-FLUSHED, CUT, BASE = 1, 2, 3
+FLUSHED = 1
+CUT = 2
+BASE = 3
 VALUE = struct.Struct(">Q")
 MARK_BYTES = FRAME.size + HEAD.size + VALUE.size
 
@@ -81,14 +83,16 @@ def read_segments(files: Files, paths: Sequence[Path], *, flushed: int) -> Recov
                 f"{path.name} begins at entry {first}, but the log before it ends at {log.last}"
             )
         log.segments.append((path, first))
-        offset, damage = HEADER.size, ""
+        offset = HEADER.size
+        damage = ""
         try:
             while (frame := frame_at(data, offset)) is not None:
                 offset += len(frame)
                 _replay(frame, log, path)
         except DamageError as error:
             damage = str(error)
-        log.end_offset, log.torn_bytes = offset, max(0, len(data.rstrip(b"\0")) - offset)
+        log.end_offset = offset
+        log.torn_bytes = max(0, len(data.rstrip(b"\0")) - offset)
         if path == paths[-1]:
             _check_tail(
                 data, log, flushed, f"{path.name}: {damage or 'the log stops'} after entry {log.last}"
@@ -184,7 +188,8 @@ class Wal:
             if self._offset + size + len(frame) > self._size:
                 self._put(b"".join(chunk))
                 self._rotate(position(frame)[0])
-                chunk, size = [mark(FLUSHED, self._flushed)], MARK_BYTES
+                chunk = [mark(FLUSHED, self._flushed)]
+                size = MARK_BYTES
             chunk.append(frame)
             size += len(frame)
         self._put(b"".join(chunk))
@@ -321,7 +326,8 @@ class Wal:
                 del paths[: len(replaced)]
         hint = files.read(self._hint, VALUE.size, 0)
         log = read_segments(files, paths, flushed=VALUE.unpack(hint)[0] if len(hint) == VALUE.size else 0)
-        self._segments, self._offset = log.segments, log.end_offset
+        self._segments = log.segments
+        self._offset = log.end_offset
         self._open(paths[-1])
         # Erase the torn tail. Also rewrite the intact part, because after a failed flush the page cache may
         # contain bytes that never reach the disk.
@@ -352,7 +358,8 @@ class SpareSegment:
         with self._lock:
             if self.ready and least_bytes <= self._size:
                 return
-            files, temporary = self._files, self.path.with_suffix(".new")
+            files = self._files
+            temporary = self.path.with_suffix(".new")
             with opened(files, temporary, new=True) as descriptor:
                 try:
                     files.allocate(descriptor, max(self._size, least_bytes))

@@ -46,7 +46,8 @@ class FrameSplitter:
             pending += data
         buffer = pending or data
         frames: list[tuple[dict[str, Any], bytes]] = []
-        start, length = 0, len(buffer)
+        start = 0
+        length = len(buffer)
         while length - start >= _SIZES_BYTES:
             size, header_size = _SIZES.unpack_from(buffer, start)
             if not 4 + header_size <= size <= MAX_FRAME:
@@ -101,7 +102,8 @@ try:
 except ImportError:
     pass
 else:
-    _fast_decode, _fast_encode = Decoder().decode, Encoder().encode
+    _fast_decode = Decoder().decode
+    _fast_encode = Encoder().encode
 
 
 def to_json(value: Any) -> bytes:

@@ -162,8 +162,12 @@ class Dialect(Struct, frozen=True, kw_only=True):
 
     def read_in_order(self, files: Sequence[Path]) -> Configuration:
         """Read exactly these files and their includes, in this order."""
-        taken, others, from_host, warnings = [], [], [], []
-        opened, copies = list[Path](), dict[Path, Path]()
+        taken = []
+        others = []
+        from_host = []
+        warnings = []
+        opened = list[Path]()
+        copies = dict[Path, Path]()
         lines = [line for file in files for line in self._lines(file, str(file), opened, copies, file.parent)]
         for line in lines:
             if isinstance(line, str):
@@ -189,7 +193,8 @@ class Dialect(Struct, frozen=True, kw_only=True):
 
     def _follows(self, line: ConfigLine) -> bool:
         """Return whether the test servers behave as an omitted line says."""
-        own, value = self.needed.get(line.name), self.booleans[1] if line.value is None else line.value
+        own = self.needed.get(line.name)
+        value = self.booleans[1] if line.value is None else line.value
         spellings = () if own is None else (form for form in (re.escape(own), ON, OFF) if _matches(form, own))
         return line.name in self.followed or any(_matches(spelling, value) for spelling in spellings)
 
@@ -242,7 +247,8 @@ class Dialect(Struct, frozen=True, kw_only=True):
 
     def _is_harmless(self, line: ConfigLine) -> bool:
         """Return whether a line is safe to copy. Raises UsageError if a `durable` option has an invalid value."""
-        name, value = line.name, line.value
+        name = line.name
+        value = line.value
         pattern = next((values for names, values in self.texts.items() if _matches(names, name)), None)
         if name in self.durable:
             if value is None or _matches(pattern or f"{WORD}|{_PLAIN}", value):
@@ -319,7 +325,8 @@ class Parameters:
 
     def deployment(self, cluster: Iterable[str], warnings: Iterable[str]) -> Deployment:
         """Combine the adapter's `cluster` description and `warnings` with Acked's notes on the user's files."""
-        files, rules = self._files or Configuration(files=()), self._dialect.rules
+        files = self._files or Configuration(files=())
+        rules = self._dialect.rules
         read = (
             f"Acked also read {path}, which is next to your file and overrides it." for path in files.beside
         )
@@ -352,7 +359,8 @@ class Parameters:
 
     def _match_rules(self, config: SystemConfig, given: Collection[str]) -> dict[str, str]:
         """Return `matched_rules`, ignoring the options in `given`. Raises SettingError to reject a file."""
-        watched, met = config.configuration.watched if config.configuration else (), {}
+        watched = config.configuration.watched if config.configuration else ()
+        met = {}
         last = {line.name: line for line in watched}
         harmless = {name for name, line in last.items() if line.value is None}
         for line in watched:
@@ -366,8 +374,10 @@ class Parameters:
         return met
 
     def _parse_parameter(self, spelled: str, values: object) -> list[ConfigLine]:
-        dialect, lines = self._dialect, []
-        name, loose = dialect.canonical(spelled), spelled.lower().startswith(("loose-", "loose_"))
+        dialect = self._dialect
+        lines = []
+        name = dialect.canonical(spelled)
+        loose = spelled.lower().startswith(("loose-", "loose_"))
         for value in values if isinstance(values, list | tuple) else [values]:
             check_parameter(name, "" if value is None else value, dialect.reserved)
             text = (

@@ -58,7 +58,8 @@ class EtcdClient:
 
     async def peek(self, keys: Sequence[str]) -> api.Reply:
         """Read the member's local state, without consulting the leader. All lists are read at one revision."""
-        lists, revision = [], 0
+        lists = []
+        revision = 0
         for key in keys:
             answer = await self.call("kv/range", **_range(key), serializable=True, revision=revision)
             revision = revision or int(answer["header"]["revision"])
@@ -182,7 +183,8 @@ class EtcdSystem(SystemWithBuild):
         raise api.NodeError("no member is the leader")
 
     async def _replace_member(self, machine: api.Machine) -> bool:
-        leader, urls = await self._leader(), [_url(machine, self.ports["peer"])]
+        leader = await self._leader()
+        urls = [_url(machine, self.ports["peer"])]
         for member in (await self._ask(leader, "cluster/member/list"))["members"]:
             if member["peerURLs"] == urls:
                 await self._ask(leader, "cluster/member/remove", ID=member["ID"])

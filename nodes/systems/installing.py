@@ -39,7 +39,8 @@ def install(system: str, version: str, *, third_party: bool = False, sha256: str
         raise UsageError(f"Acked cannot install {system!r}; it installs {', '.join(INSTALLABLE)}")
     if not releases.VERSION.fullmatch(version):
         raise UsageError(f"a version looks like 2.12.1 or 16.4, not like {version!r}")
-    source, name = SOURCES[system], f"{system} {version}"
+    source = SOURCES[system]
+    name = f"{system} {version}"
     if sha256 is not None and not re.fullmatch(r"[0-9a-fA-F]{64}", sha256):
         raise UsageError(f"a SHA-256 is 64 hexadecimal digits, not {sha256!r}")
     if sha256 is not None and not (third_party and source.wheel):
@@ -104,7 +105,8 @@ async def _from_conda_forge(source: ServerSource, version: str, staged: Path, di
         raise MissingError(
             f"releases from {CHANNEL} need py-rattler: run `{pip_command('rattler')}`"
         ) from error
-    wanted, cache = f"{source.conda}=={version}", staged.with_name("cache")
+    wanted = f"{source.conda}=={version}"
+    cache = staged.with_name("cache")
     try:
         async with asyncio.timeout(_FETCH_S):
             config = rattler.Config.load_from_default_locations("acked")

@@ -82,7 +82,8 @@ class LitestreamSystem(SystemWithBuild):
 
     async def start(self, machine: api.Machine) -> None:
         """Restore the database if it is missing, then replicate it."""
-        path, database = f"{machine.directory}/litestream.yml", _database(machine)
+        path = f"{machine.directory}/litestream.yml"
+        database = _database(machine)
         entry = {"path": database, "replica": {"path": self._replica}, **self._parameters}
         await write_file(machine, path, json.dumps({"dbs": [entry]}))
         self._program = self._build.current(machine, "litestream")

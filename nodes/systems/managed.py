@@ -104,7 +104,8 @@ class ManagedSystem(api.System):
         super().__init__(config)
         self.ports = {}
         read = _Options.read(config.settings)
-        self._url, self._variable = read.url, read.url_env
+        self._url = read.url
+        self._variable = read.url_env
         if bool(self._url) == bool(self._variable):
             raise SettingError("url", "set either url or url_env")
         if self._url and _dialect_of(self._url) is None:

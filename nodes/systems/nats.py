@@ -103,7 +103,8 @@ class NatsClient:
     async def _connected(self) -> Connection:
         if self._connection is None or not self._connection.is_connected:
             await self.close()
-            self._connection, self._error = Connection(), None
+            self._connection = Connection()
+            self._error = None
             try:
                 await self._connection.connect(
                     f"nats://{endpoint(self._machine, self._port)}",
@@ -127,7 +128,8 @@ class NatsClient:
         connection = await self._connected()
         inbox = await connection.subscribe(connection.new_inbox())
         elements: list[int] = []
-        sequence, ask = 1, True
+        sequence = 1
+        ask = True
         try:
             while True:
                 if ask:
@@ -139,7 +141,8 @@ class NatsClient:
                 match headers.get("Status"):
                     case None:
                         elements.append(int(message.data))
-                        sequence, ask = int(headers["Nats-Sequence"]) + 1, "Nats-Num-Pending" not in headers
+                        sequence = int(headers["Nats-Sequence"]) + 1
+                        ask = "Nats-Num-Pending" not in headers
                     case "204":  # the end of a batch
                         ask = True
                     case "404":  # no further message
@@ -265,7 +268,8 @@ class NatsSystem(SystemWithBuild):
         if not stream:
             leads = len(self.machines) == 1 or report.get("meta_cluster", {}).get("leader") == node
             return api.NodeStatus(role=api.Role.PRIMARY if leads else api.Role.UNKNOWN, note="has no stream")
-        group, last = stream["cluster"], stream["state"]["last_seq"]
+        group = stream["cluster"]
+        last = stream["state"]["last_seq"]
         if len(self.machines) > 1 and group.get("leader") == node and not group.get("replicas"):
             return api.NodeStatus(
                 role=api.Role.UNKNOWN, applied=last, note="its replica belongs to no Raft group"
@@ -341,7 +345,8 @@ class NatsSystem(SystemWithBuild):
         if not lines:
             raise api.OperationFailed(f"no file matches {files}")
         size, name = max((line.split(" ", 1) for line in lines), key=lambda pair: int(pair[0]))
-        path, (offset, bit) = f"{machine.directory}/{name}", divmod(self._draws.below(8 * int(size)), 8)
+        path = f"{machine.directory}/{name}"
+        offset, bit = divmod(self._draws.below(8 * int(size)), 8)
         dd = partial(output_of, machine, "dd", "bs=1", "count=1")
         old = await dd(f"if={path}", f"skip={offset}")
         await dd(f"of={path}", f"seek={offset}", "conv=notrunc,fsync", stdin=bytes([old[0] ^ 1 << bit]))

@@ -90,11 +90,9 @@ class ProgramSystem(api.System):
         optional |= {"stop": self._stop, "switch_over": self._switch_over}
         _refuse_unknown("modes", options.modes, *api.Mode)
         _refuse_unknown("requests", options.requests, "rejoin", *optional)
-        self.name, self.modes, self.disk_mb = (
-            options.name,
-            tuple(map(api.Mode, options.modes)),
-            options.disk_mb,
-        )
+        self.name = options.name
+        self.modes = tuple(map(api.Mode, options.modes))
+        self.disk_mb = options.disk_mb
         self.key_bytes = options.key_bytes
         self.intended_exits = options.intended_exits
         super().__init__(config)
@@ -108,7 +106,9 @@ class ProgramSystem(api.System):
         _refuse_unknown("start", _placeholders(" ".join(self._start_argv)), *known, "members", "primary")
         _refuse_unknown("repair", _placeholders(" ".join(self._repair_argv)), *known, "members", "primary")
         self._program = api.ClientProgram([self._path(str(word)) for word in options.client])
-        self._formed, self._last_error, self._primary = False, "", config.nodes[0]
+        self._formed = False
+        self._last_error = ""
+        self._primary = config.nodes[0]
         self._replaced: set[str] = set()
 
     def contract(self) -> api.Contract:

@@ -232,7 +232,8 @@ class ReferenceSystem(api.System):
         self.ports = options.chosen_ports(store=7400)
         self.timeouts = self._timeouts()
         self.name += f" with the planted bug {options.bug}" if options.bug else ""
-        self._failover, self._timeout_s = options.failover, options.timeout_ms / 1000
+        self._failover = options.failover
+        self._timeout_s = options.timeout_ms / 1000
         self._data = config.nodes[:-1] if self._failover is Failover.WITNESS else config.nodes
         self._addresses: dict[str, Address] = {}
         self._connections = ConnectionPool()

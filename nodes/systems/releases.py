@@ -82,7 +82,8 @@ class Build:
     """
 
     def __init__(self, system: str, settings: Mapping[str, Any]) -> None:
-        version, directory = settings.get("version"), settings.get("build")
+        version = settings.get("version")
+        directory = settings.get("build")
         if version is not None and directory is not None:
             raise SettingError("build", "set either version or build, not both")
         self.upgrade_to: str | None = settings.get("upgrade_to")
@@ -289,7 +290,8 @@ def roots() -> tuple[Path, ...]:
 
 def require_trusted_permissions(directory: Path) -> None:
     """Raise DirectoryError if anyone except root and the current user could modify or replace a release."""
-    owners, above = {os.geteuid(), Path("/").stat().st_uid}, directory.parents[1:]
+    owners = {os.geteuid(), Path("/").stat().st_uid}
+    above = directory.parents[1:]
     for path in filter(os.path.lexists, (*reversed(directory.parents), directory, *directory.rglob("*"))):
         status = path.lstat()
         harmless = stat.S_ISLNK(status.st_mode) or (path in above and status.st_mode & stat.S_ISVTX)
@@ -376,7 +378,8 @@ def _pack(directory: Path, archive: str, remote: str) -> None:
             data = path.read_bytes() if member.isfile() else b""
             if from_conda:
                 data = _relocate(data, bytes(directory), os.fsencode(remote))
-            member.mode, member.size = public_mode(member.mode), len(data)
+            member.mode = public_mode(member.mode)
+            member.size = len(data)
             tar.addfile(member, io.BytesIO(data))
 
 

@@ -78,7 +78,8 @@ class ZooKeeperClient:
         return [int(name.partition("_")[0]) for name in sorted(children, key=lambda name: name[-10:])]
 
     async def _call(self, method: str, path: str, **options: bool) -> Any:
-        loop, done = asyncio.get_running_loop(), asyncio.Event()
+        loop = asyncio.get_running_loop()
+        done = asyncio.Event()
         end = loop.time() + _CONNECT_S
         while not self._driver.connected:
             if loop.time() > end:

@@ -38,7 +38,8 @@ _MEASURE_S = 0.3
 )
 @options.as_json
 def command(*, results: Path, as_json: bool) -> int:
-    display, checks = Display(stderr=False), []
+    display = Display(stderr=False)
+    checks = []
     for check in examine(results):
         checks.append(check)
         if not as_json:
@@ -100,7 +101,8 @@ def _trial(results: Path) -> Iterator[Check]:
         scratch = Scratch()
     with scratch as directory:
         yield from local.probe_host(directory)
-        rate, free = _flushes_per_second(directory), shutil.disk_usage(directory).free
+        rate = _flushes_per_second(directory)
+        free = shutil.disk_usage(directory).free
     advice = (
         "verdicts stay correct, but latency measurements are unreliable; use a faster disk or fewer --jobs"
     )
@@ -116,7 +118,8 @@ def _check(what: str, ok: bool, detail: str, advice: str) -> Check:
 
 def _flushes_per_second(directory: Path) -> float:
     with tempfile.TemporaryFile(dir=directory, buffering=0) as file:
-        began, flushes = time.monotonic(), 0
+        began = time.monotonic()
+        flushes = 0
         while (elapsed_s := time.monotonic() - began) < _MEASURE_S:
             file.write(bytes(4096))
             os.fdatasync(file.fileno())

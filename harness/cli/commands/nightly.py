@@ -76,7 +76,8 @@ def command(*, batch: BatchOptions, path: Path, name: str | None, only_list: boo
             raise UsageError(
                 f"--resume {batch.resume}: not a nightly run; to start one there, use --results and --name"
             )
-        root, name = batch.resume.resolve().parent, batch.resume.resolve().name
+        root = batch.resume.resolve().parent
+        name = batch.resume.resolve().name
     with batch_directory.lock(root) as mine:
         if not mine:
             error = f"a nightly run is already running in {root}, so this command does nothing"

@@ -163,7 +163,9 @@ def _run_here(
     steered: int | None,
 ) -> int:
     """Perform a single run in this process. Each run of a batch also uses this function, in a child process."""
-    (scenario, system, workload), text, as_json = built, source.content, batch.as_json
+    scenario, system, workload = built
+    text = source.content
+    as_json = batch.as_json
     on_hosts = batch.hosts.hosts if batch.hosts else None
     backend = assembly.backend(scenario, on_hosts)
     backend.refuse_directory(directory or batch.results)

@@ -44,7 +44,8 @@ def new(*, name: str) -> None:
             f"{name!r}: a name starts with a letter, and has up to 40 letters, digits, - and _. "
             "It is a name, not a path: the adapter is created in the current directory"
         )
-    directory, title = Path(name), "".join(map(str.capitalize, re.split("[_-]", name)))
+    directory = Path(name)
+    title = "".join(map(str.capitalize, re.split("[_-]", name)))
     with files.explain_write_errors(directory):
         files.make_directory(directory, exist_ok=False)
     for template in (resources.files("harness.cli") / "new_system").iterdir():

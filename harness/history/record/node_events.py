@@ -101,13 +101,17 @@ class EvidenceRecorder:
         """Create one file per node. The size limit applies only if `limited` is true. Raises DirectoryError."""
         self._sizes = dict.fromkeys(nodes, 0)
         self._origin_ns = origin.monotonic_ns
-        self._exact, self._limited = exact, limited
+        self._exact = exact
+        self._limited = limited
         self._files = {node: spool.open(directory / DIRECTORY / f"{node}.jsonl") for node in nodes}
-        self._spool, self._directory = spool, directory / DIRECTORY
+        self._spool = spool
+        self._directory = directory / DIRECTORY
 
     def close(self) -> None:
         """Stop recording."""
-        self._files, self._clocks, self._spool = {}, {}, None
+        self._files = {}
+        self._clocks = {}
+        self._spool = None
 
     def take(self, node: str, monotonic_ns: int, line: bytes) -> None:
         """Record a line that arrived at `monotonic_ns`."""
@@ -126,7 +130,8 @@ class EvidenceRecorder:
             self.error = self.error or error
 
     def _has_room(self, node: str, size: int) -> bool:
-        limit, before = self._limit_mb << 20, self._sizes[node]
+        limit = self._limit_mb << 20
+        before = self._sizes[node]
         after = self._sizes[node] = before + size
         if after > limit:
             self._warn(
@@ -174,11 +179,13 @@ def read(directory: Path, nodes: tuple[str, ...], system: System, origin: Origin
 
 
 def _of_node(directory: Path, node: str, system: System, origin: Origin) -> RecordedEvents:
-    path, clock = directory / DIRECTORY / f"{node}.jsonl", directory / DIRECTORY / f"{node}{_CLOCK}"
+    path = directory / DIRECTORY / f"{node}.jsonl"
+    clock = directory / DIRECTORY / f"{node}{_CLOCK}"
     samples = [sample for _, sample in json_lines.read(clock, ClockSample)] if clock.exists() else []
     alignment = Alignments(samples) if samples else None
     events: list[NodeEvent] = []
-    last_ns, worst_ns = -1 << 62, 0
+    last_ns = -1 << 62
+    worst_ns = 0
     for number, heard in json_lines.read(path, NodeOutputLine):
         if heard.cut:
             return RecordedEvents(tuple(events), worst_ns, cut_ns=heard.recv)
@@ -231,7 +238,8 @@ class Alignment:
 
     def _contradiction(self, index: int) -> int:
         """Return the change of offset from sample `index - 1` to `index`, or 0 if drift can explain it."""
-        before, after = self._samples[index - 1], self._samples[index]
+        before = self._samples[index - 1]
+        after = self._samples[index]
         differ_ns = abs(after.ahead_ns - before.ahead_ns)
         allowed_ns = before.error_ns + after.error_ns + _drift_ns(after.at_ns - before.at_ns)
         return differ_ns if differ_ns > allowed_ns else 0

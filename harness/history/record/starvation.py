@@ -58,7 +58,8 @@ class CpuPressure:
             waited_s = int(_PRESSURE.read_text().partition("total=")[2].split()[0]) / 1e6
         except (OSError, ValueError, IndexError):
             return float(_running() > (os.cpu_count() or 1))
-        share, self._waited_s = (waited_s - self._waited_s) / seconds, waited_s
+        share = (waited_s - self._waited_s) / seconds
+        self._waited_s = waited_s
         return min(1.0, share)
 
 
@@ -79,7 +80,8 @@ async def watch(clock: Clock, file: LineFile) -> None:
             while until_ns - from_ns < WINDOW_S * 1e9:
                 await asyncio.sleep(EVERY_S)
                 woken_ns = clock.now_ns()
-                late_s, until_ns = max(late_s, (woken_ns - until_ns) / 1e9 - EVERY_S), woken_ns
+                late_s = max(late_s, (woken_ns - until_ns) / 1e9 - EVERY_S)
+                until_ns = woken_ns
             waiting = waits.share((until_ns - from_ns) / 1e9)
             if late_s >= LATE_S or waiting >= WAITING:
                 starved = StarvationPeriod(

@@ -82,7 +82,8 @@ class Timeline(Struct, frozen=True, kw_only=True):
 
 def of_run(recording: Recording, result: RunResult, system: System | None) -> Timeline | None:
     """Return the timeline of a run, or None if it is empty. If `system` is None, node events are ignored."""
-    history, state = recording.history, recording.state
+    history = recording.history
+    state = recording.state
     axis = _axis(history, result.injections, result.causes, state.started_ns if state else None)
     if axis is None:
         return None
@@ -119,7 +120,8 @@ def _axis(
         *(injection.until_ns or injection.from_ns for injection in injections),
         *(step.at_ns for cause in causes for step in cause.steps if step.at_ns is not None),
     ]
-    start_ns, end_ns = min(times_ns), max(times_ns)
+    start_ns = min(times_ns)
+    end_ns = max(times_ns)
     if not 0 <= start_ns <= end_ns < _LATEST_NS:
         return None
     margin_ns = max(5, (end_ns - start_ns) // 100)
@@ -128,7 +130,8 @@ def _axis(
 
 
 def _timeline(history: History, axis: TimeAxis, result: RunResult, facts: NodeFacts) -> Timeline:
-    injections, causes = result.injections, result.causes
+    injections = result.injections
+    causes = result.causes
     violations = _rows(history, (cause.lost for cause in causes if cause.verdict is Verdict.FAILED))
     plotted = PlottedOperations.of(history, _rows(history, (cause.lost for cause in causes)), violations)
     of_nodes = {node: lanes.of_node(node, facts, injections, axis.end_ns) for node in facts.names}
@@ -256,18 +259,23 @@ class _Logs:
                 self._applied[event.node] = event.offset
             case events.Started():
                 self._applied.pop(event.node, None)
-                role, epoch, degraded = follower, event.log_epoch, False
+                role = follower
+                epoch = event.log_epoch
+                degraded = False
                 self._reach(event, event.log_epoch, event.log_offset)
             case events.Truncated():
                 epoch = event.follows or epoch
                 self._reach(event, event.epoch, event.first - 1)
             case events.Elected():
-                role, epoch = Role.PRIMARY, event.epoch
-                self._epoch, self._inherited = event.epoch, event.log_offset
+                role = Role.PRIMARY
+                epoch = event.epoch
+                self._epoch = event.epoch
+                self._inherited = event.log_offset
                 self._ends = {node: min(end, event.log_offset) for node, end in self._ends.items()}
                 del self._written[self._after(event.log_offset) :]
             case events.SteppedDown():
-                role, degraded = follower, False
+                role = follower
+                degraded = False
             case events.Degraded() | events.Restored():
                 degraded = isinstance(event, events.Degraded)
         self.states[event.node] = (role, epoch, degraded)
@@ -278,12 +286,15 @@ class _Logs:
 
         An entry that the node has stored but not applied counts as missing once another node has applied it.
         """
-        (role, epoch, degraded), lag_s = self.states[node], None
+        role, epoch, degraded = self.states[node]
+        lag_s = None
         if role is Role.REPLICA:
-            end, furthest = self._ends[node], max(self._applied.values(), default=0)
+            end = self._ends[node]
+            furthest = max(self._applied.values(), default=0)
             if (applied := self._applied.get(node, furthest)) < furthest:
                 end = min(end, applied)
-            written, lacking = self._written, self._after(end)
+            written = self._written
+            lacking = self._after(end)
             lag_s = (written[-1][1] - written[lacking][1]) / 1e9 if lacking < len(written) else 0.0
         return StatusSample(at_ns=at_ns, node=node, role=role, epoch=epoch, lag_s=lag_s, degraded=degraded)
 

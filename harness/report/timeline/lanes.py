@@ -233,7 +233,8 @@ def _moment(at_ns: int, text: str, *, severe: bool) -> TrackSpan:
 def _overlaid(periods: Sequence[TrackSpan], end_ns: int) -> list[TrackSpan]:
     """Flatten overlapping periods into one sequence that shows the most severe condition at each time."""
     edges = sorted((at_ns, number) for number, p in enumerate(periods) for at_ns in (p.from_ns, p.until_ns))
-    active, states = set[int](), []
+    active = set[int]()
+    states = []
     for at_ns, together in groupby(edges, key=lambda edge: edge[0]):
         for _, number in together:
             active ^= {number}
@@ -272,17 +273,20 @@ def lag_lines(
     times = times[:: -1 - len(times) // MOST_TIMES][::-1]
     highest: dict[str, dict[int, float]] = {node: {} for node in lanes}
     for sample in measured:
-        place, peaks = bisect_left(times, sample.at_ns), highest[sample.node]
+        place = bisect_left(times, sample.at_ns)
+        peaks = highest[sample.node]
         peaks[place] = max(peaks.get(place, -1), -1 if sample.lag_s is None else sample.lag_s)
     lines = {}
     for node, peaks in highest.items():
-        lag_s, line = -1.0, list[int | None]()
+        lag_s = -1.0
+        line = list[int | None]()
         for place in range(len(times)):
             lag_s = peaks.get(place, lag_s)
             line.append(round(lag_s * 1e4) * 100_000 if 0 <= lag_s < 1e9 else None)
         for period in lanes[node].periods:
             if period.look == DOWN:
-                first, end = bisect_left(times, period.from_ns), bisect_left(times, period.until_ns)
+                first = bisect_left(times, period.from_ns)
+                end = bisect_left(times, period.until_ns)
                 line[first:end] = [None] * (end - first)
         if any(lag is not None for lag in line):
             lines[lanes[node].name] = line

@@ -44,7 +44,8 @@ MOST_NAMES = 12
 LEVELS_A_DECADE = 40
 """The number of latency buckets (levels) per power of ten. The rounding error is at most 3%."""
 
-_LEVEL_BITS, _SERIES_BITS = 10, 7
+_LEVEL_BITS = 10
+_SERIES_BITS = 7
 
 
 class PlottedOperations(Struct, frozen=True, kw_only=True):
@@ -107,7 +108,8 @@ def select_detailed(
     Until a size limit is reached, operations are taken in turn from these groups: those that a violation refers to
     (`named`), those nearest to a violation or a fault, those that were not acknowledged, and the slowest.
     """
-    nearest, slowest = _by_distance(plotted, faults_ns), np.argsort(-plotted.took_ns, kind="stable")
+    nearest = _by_distance(plotted, faults_ns)
+    slowest = np.argsort(-plotted.took_ns, kind="stable")
     rank = np.full(len(history), np.iinfo(np.int64).max)
     for rows, stride in (
         (named, 1),
@@ -128,7 +130,8 @@ def select_detailed(
 
 def _by_distance(plotted: PlottedOperations, moments_ns: Sequence[int]) -> Ints:
     """Sort the operation indices by how many operations lie between each one and the nearest given time."""
-    by_time, places = np.argsort(plotted.at_ns, kind="stable"), np.arange(len(plotted.at_ns))
+    by_time = np.argsort(plotted.at_ns, kind="stable")
+    places = np.arange(len(plotted.at_ns))
     moments = np.unique(np.searchsorted(plotted.at_ns[by_time], moments_ns or [0]))
     after = np.searchsorted(moments, places)
     distance: Ints = np.minimum(*(abs(moments.take(after - back, mode="clip") - places) for back in (0, 1)))

@@ -53,7 +53,8 @@ def _voter_crashes(timing: ScenarioTiming) -> Iterator[FaultStep]:
     counted_s = 2 * (STEP_GAP_S + delay_ms / 1000)  # by then, the votes have reached the candidate
     old_back_s = counted_s + 3 * STEP_GAP_S
     voters_back_s = old_back_s + 0.3 * _timeout_s(timing)
-    end_s, rejoined = voters_back_s + STEP_GAP_S, tuple[Precondition, ...]()
+    end_s = voters_back_s + STEP_GAP_S
+    rejoined = tuple[Precondition, ...]()
     for number in range(_attempts(timing, 6)):
         old, voters, winner = (f"{role}-{number + 1}" for role in ("old", "voters", "winner"))
         steps = (
@@ -80,7 +81,8 @@ def _voter_crashes(timing: ScenarioTiming) -> Iterator[FaultStep]:
 
 def _majority_restarts(timing: ScenarioTiming) -> Iterator[FaultStep]:
     """Raise the epoch by two elections before all nodes restart. Only kills are used, so no flush is tested."""
-    turn_s, rejoined = 2 * STEP_GAP_S, tuple[Precondition, ...]()
+    turn_s = 2 * STEP_GAP_S
+    rejoined = tuple[Precondition, ...]()
     for number, name in enumerate(("old-1", "old-2")):
         replaced = writes_acknowledged(since=name)
         at_s = number * turn_s
@@ -94,9 +96,13 @@ def _majority_restarts(timing: ScenarioTiming) -> Iterator[FaultStep]:
 def _longer_log_returns(timing: ScenarioTiming) -> Iterator[FaultStep]:
     """Kill the successor of an isolated primary at its first write, so that an election needs the old one."""
     healed_s = 2 * STEP_GAP_S
-    end_s, attempts, rejoined = healed_s + STEP_GAP_S, _attempts(timing, 3), tuple[Precondition, ...]()
+    end_s = healed_s + STEP_GAP_S
+    attempts = _attempts(timing, 3)
+    rejoined = tuple[Precondition, ...]()
     for number in range(attempts):
-        old, new, at_s = f"old-{number + 1}", f"new-{number + 1}", number * (end_s + STEP_GAP_S)
+        old = f"old-{number + 1}"
+        new = f"new-{number + 1}"
+        at_s = number * (end_s + STEP_GAP_S)
         longer = Precondition(PreconditionKind.LONGER_LOG, seconds=round(_timeout_s(timing) / 2, 3))
         yield _isolate("primary", at_s, at_s + healed_s, bind=old, before=rejoined, during=(longer,))
         yield _step(
@@ -121,10 +127,13 @@ def _change_majorities(
     Each majority includes the nodes that missed the last writes. They must not win with their old logs, and the
     next majority depends on what they store when they catch up. Once, they miss enough to need a snapshot.
     """
-    turn_s, still_down = BRIEF_S + STEP_GAP_S, ""
+    turn_s = BRIEF_S + STEP_GAP_S
+    still_down = ""
     crash = partial(_step, fault, otherwise=None if fault == "kill" else "kill")
     for number in range(1, times + 1):
-        absent, majority, last = f"absent-{number}", f"majority-{number}", number == times
+        absent = f"absent-{number}"
+        majority = f"majority-{number}"
+        last = number == times
         yield _step(
             "kill",
             _minority(timing, "primary"),
@@ -138,7 +147,8 @@ def _change_majorities(
         many = replace(writes_attempted(None, 4 * timing.calm_s), after=majority, count=_SNAPSHOT_WRITES)
         written = writes_acknowledged(after=majority)
         before = (written, many) if number == times - 2 else (written,)
-        at_s, still_down = at_s + turn_s, f" - ${absent}"
+        at_s = at_s + turn_s
+        still_down = f" - ${absent}"
 
 
 def _step(fault: str, target: str, at_s: float, until_s: float, **fields: Any) -> FaultStep:

@@ -100,7 +100,8 @@ def usual(offered: Iterable[str]) -> tuple[str, ...]:
 
 
 def _steps(fault_scenario: CustomFaultScenario, timing: ScenarioTiming) -> Iterator[FaultStep]:
-    end_s, last = destroyed_at_s(timing.calm_s), None
+    end_s = destroyed_at_s(timing.calm_s)
+    last = None
     for faults, at_s, for_s in (
         (fault_scenario.before, 0.0, end_s),
         (fault_scenario.after, end_s, STEP_GAP_S),
@@ -224,7 +225,8 @@ def _replica_lags(timing: ScenarioTiming) -> Iterator[FaultStep]:
 
 
 def _flush_pending(timing: ScenarioTiming) -> Iterator[FaultStep]:
-    slow_s, cut_s = BRIEF_S, 2 * BRIEF_S
+    slow_s = BRIEF_S
+    cut_s = 2 * BRIEF_S
     end_s = destroyed_at_s(cut_s + 2 * STEP_GAP_S)
     waits = timing.contract.copies.count > 1
     # The reference store gets a shorter flush delay, because its client times out within 1 s.
@@ -264,10 +266,8 @@ def _primary_paused(timing: ScenarioTiming) -> Iterator[FaultStep]:
 
 
 def _logs_diverge(timing: ScenarioTiming) -> Iterator[FaultStep]:
-    replaced, heal_s = (
-        Precondition(PreconditionKind.SUCCESSOR, of="old", count=SOME_WRITES),
-        LAG_S + BRIEF_S + STEP_GAP_S,
-    )
+    replaced = Precondition(PreconditionKind.SUCCESSOR, of="old", count=SOME_WRITES)
+    heal_s = LAG_S + BRIEF_S + STEP_GAP_S
     yield pin(heal_s + BRIEF_S, *_back(timing, "alone"))
     yield _isolate_primary(heal_s, replace(replaced, after="restart"))
     if timing.manual:

@@ -58,7 +58,8 @@ def _switchover(timing: ScenarioTiming) -> Iterator[FaultStep]:
 
 def _rolling_restart(timing: ScenarioTiming) -> Iterator[FaultStep]:
     """Restart the nodes one by one, waiting for each to catch up. Stop the primary last, with writes in flight."""
-    replicas, back = len(timing.contract.nodes) - 1, tuple[Precondition, ...]()
+    replicas = len(timing.contract.nodes) - 1
+    back = tuple[Precondition, ...]()
     for number in range(replicas):
         name = f"turn-{number + 1}"
         yield replace(_stop(number * _TURN_S, BRIEF_S, name), before=back, wait_s=timing.start_s)
@@ -122,7 +123,8 @@ def _stale_node_returns(timing: ScenarioTiming) -> Iterator[FaultStep]:
 
 def _replica_rebuilt(timing: ScenarioTiming) -> Iterator[FaultStep]:
     """Kill the primary during a replica's rebuild. Restart it after a failover, or once all timeouts expire."""
-    dead_s, away_s = 3 * STEP_GAP_S, LAG_S
+    dead_s = 3 * STEP_GAP_S
+    away_s = LAG_S
     # How long a replica may be unresponsive before it is assumed to be copying data.
     silent_s = 3 * timing.calm_s if timing.real else timing.start_s
     if timing.manual or (timing.operated and timing.contract.failover.kind is Failover.AUTOMATIC):

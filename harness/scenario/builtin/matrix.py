@@ -231,8 +231,10 @@ def lacks(cluster: Scenario, column: MatrixColumn) -> str | None:
     """Return why a cluster cannot run a column, or None if it can."""
     if column.variant:
         return None
-    fault_scenario, system = fault_scenarios.of_system(cluster.system)[column.name], assembly.system(cluster)
-    contract, operated = system.contract(), system.switchover_by == ReplicaGroup.OPERATOR
+    fault_scenario = fault_scenarios.of_system(cluster.system)[column.name]
+    system = assembly.system(cluster)
+    contract = system.contract()
+    operated = system.switchover_by == ReplicaGroup.OPERATOR
     elects = Mode.QUORUM in system.modes and contract.failover.kind is Failover.AUTOMATIC and not operated
     if fault_scenario.group is Group.ELECTIONS and not elects:
         return NO_ELECTIONS
@@ -285,14 +287,13 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: f
     """
     seed = seed_of(seed, column.title)
     if column.variant:
-        steps, what = (_single(column.name, column.variant, cluster.time_limit_s, seed),), column.title
+        steps = (_single(column.name, column.variant, cluster.time_limit_s, seed),)
+        what = column.title
         return replace(
             cluster, seed=seed, faults=steps, description=f"Mode {cluster.mode_name} under {what}."
         )
-    fault_scenario, cluster = (
-        fault_scenarios.of_system(cluster.system)[column.name],
-        timeouts.shorten(cluster),
-    )
+    fault_scenario = fault_scenarios.of_system(cluster.system)[column.name]
+    cluster = timeouts.shorten(cluster)
     if why := assembly.system(cluster).why_not_applicable(column.name, fault_scenario.nodes):
         return replace(cluster, seed=seed, does_not_apply=why)
     if column.name == probe.PROBE:
@@ -355,21 +356,18 @@ def _place(steps: Sequence[FaultStep], timing: ScenarioTiming, cluster: Scenario
     enough = min(ENOUGH_WRITES, math.ceil(cluster.rate * timing.calm_s / 4) or ENOUGH_WRITES)
     first_fault_s = min((step.at_s for step in steps if step.at_s >= 0), default=0)
     for step in steps:
-        before, when, more_s = (
-            step.before,
-            step.when,
-            0.0 if timing.failover_timeout_s else timing.start_s / 4,
-        )
+        before = step.before
+        when = step.when
+        more_s = 0.0 if timing.failover_timeout_s else timing.start_s / 4
         if step.at_s == first_fault_s:
             writing = Precondition(
                 PreconditionKind.WRITING, seconds=max(timing.calm_s, cluster.operation_timeout_s)
             )
-            before, when = (writing, *before), when or Condition.ACKNOWLEDGED
+            before = (writing, *before)
+            when = when or Condition.ACKNOWLEDGED
         if step.at_s == steps[0].at_s:
-            before, more_s = (
-                (Precondition(PreconditionKind.ACKNOWLEDGED, count=enough), *before),
-                timing.start_s,
-            )
+            before = (Precondition(PreconditionKind.ACKNOWLEDGED, count=enough), *before)
+            more_s = timing.start_s
         # An unmet precondition makes the run inconclusive, so a step with preconditions gets extra time.
         wait_s = timing.bound_s + (more_s if before or step.during else 0)
         waiting = replace(step, before=before, when=when)

@@ -46,12 +46,14 @@ CLIENTS = 4
 SHORT_STALLS = 100
 """The number of short stalls of a critical set. They detect a miss rate of 1 in 20 in over 99% of all runs."""
 
-_LATER_FLUSHES, _LATER_STALLS = (2, 3, 4), 4
+_LATER_FLUSHES = (2, 3, 4)
+_LATER_STALLS = 4
 """A commit may take several flushes, and only the end of the last one acknowledges writes. So each of these
 flushes is released too, in this many further stalls of a critical set."""
 
 _SHORT_STALL_S = 0.02
-_SAMPLING_S, _SLOW_SAMPLING_S = 45.0, 5.0
+_SAMPLING_S = 45.0
+_SLOW_SAMPLING_S = 5.0
 """The time limit for the short stalls of the primary, normally and on a slow backend. Replicas get twice that."""
 
 _MOST_SETS = 15
@@ -59,7 +61,8 @@ _MOST_SETS = 15
 
 _RATE = 50.0
 _ROUNDS = 3
-_SHORTEST_S, _LONGEST_S = 0.05, 0.3
+_SHORTEST_S = 0.05
+_LONGEST_S = 0.3
 _FLOW_S = 0.1
 _RESEND_S = 0.2
 
@@ -85,7 +88,8 @@ def notes(cluster: Scenario) -> Iterator[str]:
 
 def steps(timing: ScenarioTiming) -> Iterator[FaultStep]:
     """Yield the long stalls, the partitions, and then the short stalls. Times are relative to the first stall."""
-    contract, copies = timing.contract, timing.contract.copies
+    contract = timing.contract
+    copies = timing.contract.copies
     for_s = min(max(timing.shortest_timeout_s / 8, _SHORTEST_S), _LONGEST_S)
     stall = FaultStep(
         fault="flush-stall",

@@ -65,13 +65,16 @@ class Planner:
     """Generates fault plans."""
 
     def __init__(self, steps: StepGenerator) -> None:
-        self._steps, self._draws, kinds = steps, steps.draws, steps.kinds
+        self._steps = steps
+        self._draws = steps.draws
+        kinds = steps.kinds
         self._chains = Chains(steps)
         self._between = {kind: options for kind in kinds if (options := in_fuzzing()[kind].between)}
 
     def plan(self, *, long: bool) -> tuple[FaultStep, ...]:
         """Generate a plan. A `long` plan fills the whole run."""
-        draws, end_s = self._draws, self._steps.end_s
+        draws = self._draws
+        end_s = self._steps.end_s
         at_s = 0.2 + draws.unit() * min(GAP_S, end_s / 2)
         if self._allows_lease_race() and draws.chance(LEASE_RACE):
             steps = list(self._lease_race())
@@ -91,7 +94,8 @@ class Planner:
 
     def enrich(self, plan: Sequence[FaultStep]) -> tuple[FaultStep, ...]:
         """Add rare faults, a period in degraded mode, and faults with a trigger to some nonempty plans."""
-        draws, steps = self._draws, _stretched(plan, 1 / self._steps.scale, digits=9)
+        draws = self._draws
+        steps = _stretched(plan, 1 / self._steps.scale, digits=9)
         for kind in filter(is_built_in, possible(self._steps.lacking)):
             if draws.chance(in_fuzzing()[kind].extra):
                 at_s = min(0.2 + draws.unit() * self._moment_s(steps), self._steps.end_s)
@@ -156,7 +160,8 @@ class Planner:
 
     def _timed(self, at_s: float, earlier: Sequence[FaultStep]) -> list[FaultStep]:
         """Add up to six random steps that begin at `at_s` or later. If failover is manual, add promotions too."""
-        draws, steps = self._draws, list(earlier)
+        draws = self._draws
+        steps = list(earlier)
         for _ in range(1 + draws.below(6)):
             if at_s >= self._steps.end_s:
                 break
@@ -202,7 +207,8 @@ class Planner:
 
     def _lease_race(self) -> Iterator[FaultStep]:
         """Yield the partition for a lease race, and then a brief crash of a node that can reach both sides."""
-        draws, quiet_s = self._draws, self._steps.quiet_s
+        draws = self._draws
+        quiet_s = self._steps.quiet_s
         fault, options = next(iter(self._between.items()))
         yield FaultStep(
             fault=fault,

@@ -89,15 +89,21 @@ class StepGenerator:
     def __init__(
         self, draws: Draws, kinds: Sequence[str], scenario: Scenario, timing: Timing, last_s: float
     ) -> None:
-        self.draws, self.kinds, self.lacking = draws, kinds, timing.lacking
-        self.manual, self.careful, self.scale = timing.manual, timing.careful, timing.scale
+        self.draws = draws
+        self.kinds = kinds
+        self.lacking = timing.lacking
+        self.manual = timing.manual
+        self.careful = timing.careful
+        self.scale = timing.scale
         self.isolating = {kind: cut for kind in kinds if (cut := in_fuzzing()[kind].isolating)}
         self.removing = [
             kind for kind in kinds if kind in self.isolating or effects(kind) & {Effect.KILLED, Effect.PAUSED}
         ]
         self.timeouts_s = [timeout_s / self.scale for timeout_s in timing.timeouts_s]
-        self.degrades, self.triggers = timing.degrades, timing.triggers
-        self.nodes, self.names = scenario.nodes, scenario.machine_names
+        self.degrades = timing.degrades
+        self.triggers = timing.triggers
+        self.nodes = scenario.nodes
+        self.names = scenario.machine_names
         span_s = scenario.time_limit_s / self.scale
         self.end_s = max(span_s - last_s, span_s / 4)
         self.quiet_s = scenario.quiet_s / self.scale
@@ -154,11 +160,13 @@ class Chains:
     """Generates chains of steps. At least one of the faults must be able to make a node unavailable."""
 
     def __init__(self, steps: StepGenerator) -> None:
-        self._steps, self._numbers = steps, itertools.count()
+        self._steps = steps
+        self._numbers = itertools.count()
 
     def draw(self, at_s: float) -> list[FaultStep]:
         """Generate one or two chains. The second begins when the first has ended."""
-        draws, steps = self._steps.draws, list[FaultStep]()
+        draws = self._steps.draws
+        steps = list[FaultStep]()
         for _ in range(1 + draws.below(2)):
             chain = draws.choice((self._successions, self._successions, self._catch_up, self._last_holders))
             steps += chain(at_s, f"c{next(self._numbers)}")

@@ -42,7 +42,9 @@ class Rounds:
     """
 
     def __init__(self, steps: StepGenerator, *, named: bool) -> None:
-        self._steps, self._draws, self._timeout_s = steps, steps.draws, max(steps.timeouts_s)
+        self._steps = steps
+        self._draws = steps.draws
+        self._timeout_s = max(steps.timeouts_s)
         self._erasing = [kind for kind in steps.kinds if Effect.DISK_LOST in effects(kind) and not named]
         kinds = [kind for kind in steps.kinds if kind not in self._erasing]
         self._removing = [kind for kind in steps.removing if kind in kinds]
@@ -150,16 +152,19 @@ class Rounds:
 
     def _crash(self, target: str, *, at_point: float, when: Condition | None = None) -> int:
         """Crash `target` at a crash point with the probability `at_point`, and otherwise when `when` is true."""
-        draws, lacking = self._draws, self._steps.lacking
+        draws = self._draws
+        lacking = self._steps.lacking
         kind = draws.choice(self._crashing)
         if CrashPoints.__name__ in lacking or not (in_fuzzing()[kind].crash and draws.chance(at_point)):
             return self._remove(target, [kind], when=when)
-        frequent, rare = draws.choice(_FREQUENT).value, draws.choice(_RARE)
+        frequent = draws.choice(_FREQUENT).value
+        rare = draws.choice(_RARE)
         points = [{"at": frequent}]
         if TracesFiles.__name__ not in lacking:
             done = FILE_OPERATIONS[rare].value
             points += ({"at": rare.value}, {"at": done}, {"at": frequent, "after": done})
-        count, within_s = 1 + draws.below(draws.choice((1, 2, 2, 5))), min(20.0, 2 + self._timeout_s)
+        count = 1 + draws.below(draws.choice((1, 2, 2, 5)))
+        within_s = min(20.0, 2 + self._timeout_s)
         return self._begin(kind, target, {**draws.choice(points), "count": count, "within_s": within_s})
 
     def _remove(self, target: str, kinds: Sequence[str] = (), *, when: Condition | None = None) -> int:

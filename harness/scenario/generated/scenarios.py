@@ -105,7 +105,8 @@ class FuzzTarget(Struct, frozen=True, kw_only=True):
 
 def scenario(seed: int, fuzz_target: FuzzTarget) -> Scenario:
     """Generate the scenario for a seed."""
-    draws, simulated = Draws(derive(seed, "scenario")), assembly.is_simulator(fuzz_target.backend)
+    draws = Draws(derive(seed, "scenario"))
+    simulated = assembly.is_simulator(fuzz_target.backend)
     mode = draws.choice(fuzz_target.modes or tuple(Mode))
     kinds = fuzz_target.faults or _few_kinds(draws, mode, usual(fuzz_target.lacking))
     may_be_long = simulated and fuzz_target.span_s >= SPAN_S and "time_limit_s" not in fuzz_target.assigned
@@ -224,7 +225,8 @@ def _setup(draws: Draws, seed: int, mode: Mode, kinds: Sequence[str], fuzz_targe
         setup = Setup(nodes=fuzz_target.nodes or NODES, settings=fuzz_target.settings, workload=workload)
         if assembly.is_simulator(fuzz_target.backend):
             return setup
-        (pace, clients, quiet_s), timeout_s = draws.choice(REAL_LOADS), draws.choice(REAL_TIMEOUTS_S)
+        pace, clients, quiet_s = draws.choice(REAL_LOADS)
+        timeout_s = draws.choice(REAL_TIMEOUTS_S)
         return replace(setup, pace=pace, clients=clients, quiet_s=quiet_s, operation_timeout_s=timeout_s)
     wanted = SetupConstraints(
         seed=seed,

@@ -82,7 +82,8 @@ def fuzz_target(
 
 def _accepted(wanted: Sequence[Mode], changes: Sequence[Override]) -> list[Scenario]:
     """Return a valid scenario for each `wanted` mode. If `wanted` is empty, use every supported mode."""
-    accepted, refusals = [], []
+    accepted = []
+    refusals = []
     for mode in wanted or Mode:
         try:
             chosen = overrides.of_option("--mode", "mode", mode.value)

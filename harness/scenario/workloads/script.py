@@ -144,7 +144,8 @@ class _Listed(Struct, frozen=True, kw_only=True):
     def next(self, context: Context) -> tuple[Step, Generator]:
         start_ns = context.now_ns if self.start_ns is None else self.start_ns
         begun = self if self.start_ns is not None else replace(self, start_ns=start_ns)
-        line, place = self.lines.get(context.worker, ()), self.places.get(context.worker, 0)
+        line = self.lines.get(context.worker, ())
+        place = self.places.get(context.worker, 0)
         if place < len(line):
             call = line[place]
             if context.now_ns < start_ns + call.at_ns:

@@ -81,7 +81,8 @@ class StandardWorkload(Workload):
 
     def malformed(self, operation: Operation) -> str | None:
         """Return a message if the operation's arguments or result have the wrong form, and otherwise None."""
-        f, args = operation.f, operation.args
+        f = operation.f
+        args = operation.args
         if f in ARGUMENTS and not takes(f, args):
             return f"{f} takes {ARGUMENTS[f][0]}, not {args!r:.100}"
         answered = _ANSWERED.get(f) if operation.outcome is Outcome.OK else None
@@ -190,7 +191,9 @@ class mixed(_RandomWorkload[_MixedOptions]):  # noqa: N801 - named as in scenari
         return super().final_reads((*keys, *(f"{COUNTER}{i}" for i in range(self._options.counters))), node)
 
     def _draw(self, state: WriteState, draws: Draws) -> tuple[Invocation, WriteState]:
-        value, generation, long = state.value, state.value // self._options.length, self._options.key_bytes
+        value = state.value
+        generation = state.value // self._options.length
+        long = self._options.key_bytes
         match draws.choice(self._kinds):
             case "put":
                 key = padded(f"put-{value}", long)

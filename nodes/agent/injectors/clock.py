@@ -23,7 +23,8 @@ MAX_PPM = 100_000
 SAVED = "clocks"
 """The name of the file with the original state."""
 
-_ADJ_FREQUENCY, _ADJ_TICK = 0x0002, 0x4000
+_ADJ_FREQUENCY = 0x0002
+_ADJ_TICK = 0x4000
 _TIMEX = struct.Struct("=I12xq64xq112x")
 """The modes, the frequency and the tick in struct timex, on 64-bit machines."""
 

@@ -37,7 +37,8 @@ class VolatileCache:
 
     def begin(self, sectors: int) -> None:
         """Atomically put the cache in front of the disk."""
-        writes, log = self._writes.make(), self._log.make()
+        writes = self._writes.make()
+        log = self._log.make()
         mapper.create(mapper.lying(self._device, sectors, writes), BASE)
         mapper.exchange(mapper.logged(str(mapper.path_of(BASE)), sectors, log))
 
@@ -66,7 +67,10 @@ _SUPER = struct.Struct("<QQQL")
 _ENTRY = struct.Struct("<QQQQ")
 _MAGIC = 0x6A_7366_7773_6872
 _VERSION = 1
-_FLUSH, _FUA, _DISCARD, _MARK = 0x1, 0x2, 0x4, 0x8
+_FLUSH = 0x1
+_FUA = 0x2
+_DISCARD = 0x4
+_MARK = 0x8
 
 
 class LoggedWrite(NamedTuple):
@@ -100,10 +104,12 @@ def replay(log: Path, disk: BlockDevice) -> None:
     done = list(entries(log))
     last = max((number for number, entry in enumerate(done, start=1) if entry.durable), default=0)
     for entry in done[:last]:
-        at, data = entry.physical, memoryview(entry.data)
+        at = entry.physical
+        data = memoryview(entry.data)
         while data:  # a direct write may cover only some sectors of a block
             skip = at % BLOCK
-            part, data = data[: BLOCK - skip], data[BLOCK - skip :]
+            part = data[: BLOCK - skip]
+            data = data[BLOCK - skip :]
             old = disk.read(at - skip) if len(part) < BLOCK else b""
             disk.write(at - skip, old[:skip] + part + old[skip + len(part) :])
             at += len(part)

@@ -314,8 +314,10 @@ async def run_command(
     NodeError if the command cannot start, if the machine loses power, or if `timeout_s` expires. A timeout kills
     the command and its children.
     """
-    stdout, stderr = bytearray(), bytearray()
-    out, err = OutputPipe(stdout.extend), OutputPipe(stderr.extend)
+    stdout = bytearray()
+    stderr = bytearray()
+    out = OutputPipe(stdout.extend)
+    err = OutputPipe(stderr.extend)
     try:
         child = await spawn(boot, argv, env, stdin, (out, err), supervised=False)
         try:

@@ -34,16 +34,25 @@ from nodes.agent.linux import kernel, procfs
 from nodes.agent.linux.file_operations import FileOperations, Key, pattern_of
 from nodes.agent.linux.init import is_system_process
 
-_CONTINUE, _SYSCALL, _SEIZE, _INTERRUPT, _LISTEN, _GET_SYSCALL_INFO = 7, 24, 0x4206, 0x4207, 0x4208, 0x420E
+_CONTINUE = 7
+_SYSCALL = 24
+_SEIZE = 0x4206
+_INTERRUPT = 0x4207
+_LISTEN = 0x4208
+_GET_SYSCALL_INFO = 0x420E
 _OPTIONS = 0x1 | 0x2 | 0x4 | 0x8  # PTRACE_O_TRACESYSGOOD, TRACEFORK, TRACEVFORK, TRACECLONE
 _FILTER_OPTIONS = 0x80 | 0x10_0000  # PTRACE_O_TRACESECCOMP, EXITKILL
 _MARKED_TRAP = signal.SIGTRAP | 0x80
-_EVENT_SECCOMP, _EVENT_STOP = 7, 128
+_EVENT_SECCOMP = 7
+_EVENT_STOP = 128
 _WALL = 0x4000_0000
-_EXIT, _SECCOMP = 2, 3
+_EXIT = 2
+_SECCOMP = 3
 _INFO = struct.Struct("=B23xq6Q")
 """The kind of stop, the call's number or result, and its arguments, from struct ptrace_syscall_info."""
-_AT_FDCWD, _AT_STATX_DONT_SYNC, _STATX_TYPE_AND_INO = -100, 0x4000, 0x101
+_AT_FDCWD = -100
+_AT_STATX_DONT_SYNC = 0x4000
+_STATX_TYPE_AND_INO = 0x101
 _STATX = struct.Struct("=28xH2xQ216x")
 _PATH_MAX = 4096
 
@@ -92,8 +101,12 @@ def why_unavailable() -> str | None:
 
 def file_filter() -> bytes:
     """Return a seccomp program that stops at file operations. Without a tracer, those calls would fail."""
-    load, if_equal, if_any_bit, give = 0x20, 0x15, 0x45, 0x06
-    allow, trace = (give, 0, 0, 0x7FFF_0000), (give, 0, 0, 0x7FF0_0000)
+    load = 0x20
+    if_equal = 0x15
+    if_any_bit = 0x45
+    give = 0x06
+    allow = (give, 0, 0, 0x7FFF_0000)
+    trace = (give, 0, 0, 0x7FF0_0000)
     program = [(load, 0, 0, 4), (if_equal, 1, 0, _AUDIT_ARCH), allow, (load, 0, 0, 0)]
     for number, (action, form) in _CALLS.items():
         if action == "open":
@@ -144,7 +157,8 @@ class CrashTracer:
         self._operations = FileOperations()
         self._tested: dict[Key, list[str]] = {}
         self._threads: set[int] = set()
-        self._init, self._role = 0, ""
+        self._init = 0
+        self._role = ""
         self._held: dict[int, int] = {}
         """The wait status of each frozen thread."""
         self.set_trap(0, [], 0, None, every_call=False)
@@ -154,9 +168,11 @@ class CrashTracer:
 
         The kernel then kills the machine if the tracer exits, so that the server never sees a call fail.
         """
-        self._init, self._frozen = init, False
+        self._init = init
+        self._frozen = False
         self._operations.forget_files()
-        seen, refused = set[int](), set[int]()
+        seen = set[int]()
+        refused = set[int]()
         while fresh := {thread for pid in pids for thread in procfs.threads(pid)} - seen:
             for thread in fresh:
                 try:
@@ -180,13 +196,18 @@ class CrashTracer:
         The file and the role of a point are shell patterns. With `after`, only the first point that follows each
         occurrence of `after` counts. Without `every_call`, only the calls of `file_filter` are seen.
         """
-        self._trap, self._points, self._remaining = number, points, count
-        self._after, self._enabled, self._every_call = after, not after, every_call
+        self._trap = number
+        self._points = points
+        self._remaining = count
+        self._after = after
+        self._enabled = not after
+        self._every_call = every_call
         names = {point[0] for point in (*points, after) if point}
         self._sockets: dict[int, str | None] | None = {} if names & {"send", "sent", "reply", "any"} else None
         self._entered: dict[int, _Step | None] = {}
         """The threads that will stop again when their current call returns."""
-        self._frozen, self._hit = False, (0, "", ("", "", ""))
+        self._frozen = False
+        self._hit = (0, "", ("", "", ""))
         while self._held:
             self._resume(*self._held.popitem())
         if self._every_call:
@@ -229,7 +250,8 @@ class CrashTracer:
                 _ptrace(_INTERRUPT, thread)
 
     def _resume(self, thread: int, status: int) -> None:
-        number, event = os.WSTOPSIG(status), status >> 16
+        number = os.WSTOPSIG(status)
+        event = status >> 16
         if event == _EVENT_STOP and number != signal.SIGTRAP:
             _ptrace(_LISTEN, thread)  # a paused thread stays paused until SIGCONT
         else:
@@ -242,7 +264,8 @@ class CrashTracer:
             return
         stop, number, *arguments = _INFO.unpack(info.raw)
         if stop == _EXIT:
-            step, failed = self._entered.pop(thread, None), number < 0
+            step = self._entered.pop(thread, None)
+            failed = number < 0
             if step and step.operation in _AFTER and (not failed or step.operation == "flush"):
                 self._reach(thread, _AFTER[step.operation], step)
             return
@@ -393,7 +416,8 @@ def _print(**message: object) -> None:
 
 def main(*arguments: str) -> None:
     """Trace, and answer requests, until standard input ends."""
-    tracer, pending = CrashTracer(*arguments), b""
+    tracer = CrashTracer(*arguments)
+    pending = b""
     # Input raises SIGUSR1, so that one call can wait for both requests and traced threads.
     signal.pthread_sigmask(signal.SIG_BLOCK, awaited := (signal.SIGUSR1, signal.SIGCHLD))
     fcntl.fcntl(0, fcntl.F_SETOWN, os.getpid())

@@ -206,7 +206,8 @@ def mount_ext4(device: Path, directory: Path, options: str, *, fix: str = "") ->
     The commands also remove the `FILLER` file, because a power cut ends all disk faults, including a full disk. If
     the mount fails, they print one line with the error of mount(8) and the advice `fix`.
     """
-    source, target = shlex.quote(str(device)), shlex.quote(str(directory))
+    source = shlex.quote(str(device))
+    target = shlex.quote(str(directory))
     return (
         f"why=$(mount -t ext4 -o {options},noinit_itable {source} {target} 2>&1) ||"
         f' {{ echo "$(echo "$why" | head -n 1)" {shlex.quote(fix and f"({fix})")} >&2; exit 1; }}\n'
@@ -269,7 +270,8 @@ class Sector(NamedTuple):
 
 def unflushed(directory: Path, disk: BlockDevice) -> list[list[Sector]]:
     """Return the unflushed sectors of each file below a directory, ordered by their offset in the file."""
-    recent, by_file = time.time() - RECENT_S, []
+    recent = time.time() - RECENT_S
+    by_file = []
     for path in extents.files(directory):
         with suppress(FileNotFoundError):  # an unlink was under way
             if path.stat().st_mtime >= recent and (sectors := _of_file(path, disk)):

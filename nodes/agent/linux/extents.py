@@ -71,7 +71,8 @@ def files(directory: Path) -> list[Path]:
 
     Mount points are skipped without being accessed, because a paused FUSE server would never answer.
     """
-    paths, todo = [], [directory]
+    paths = []
+    todo = [directory]
     while todo:
         with suppress(FileNotFoundError), os.scandir(todo.pop()) as entries:
             for entry in entries:
@@ -105,7 +106,8 @@ def allocated(directory: Path) -> list[tuple[int, int, int]]:
 
 
 def _extents(file: int, without: int) -> Iterator[tuple[int, int, int]]:
-    begin, over = 0, False
+    begin = 0
+    over = False
     while not over:
         request = bytearray(_HEAD.pack(begin, (1 << 64) - 1 - begin, 0, 0, _MAX_EXTENTS, 0))
         request += bytes(_EXTENT.size * _MAX_EXTENTS)
@@ -116,7 +118,8 @@ def _extents(file: int, without: int) -> Iterator[tuple[int, int, int]]:
         for logical, physical, length, flags in _EXTENT.iter_unpack(entries):
             if not flags & without:
                 yield logical, physical, length
-            begin, over = logical + length, bool(flags & _LAST)
+            begin = logical + length
+            over = bool(flags & _LAST)
 
 
 _ATTEMPTS = 50
@@ -164,7 +167,8 @@ def _pieces(path: Path, disk: BlockDevice) -> list[_Piece]:
 
 def _flip(pieces: list[_Piece], disk: BlockDevice, below: Callable[[int], int]) -> bool:
     """Flip a random bit, and return whether the flip is visible in a file. If not, the disk is left unchanged."""
-    at, bit = below(sum(piece.used for piece in pieces)), 1 << below(8)
+    at = below(sum(piece.used for piece in pieces))
+    bit = 1 << below(8)
     for piece in pieces:
         if at < piece.used:
             break

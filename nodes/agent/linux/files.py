@@ -80,7 +80,8 @@ class MachineFiles:
 
 
 def _put(root: Path, remote: str, source: str) -> None:
-    existing, missing = Path(remote).parent, [Path(remote).name]
+    existing = Path(remote).parent
+    missing = [Path(remote).name]
     with ExitStack() as stack:
         while True:
             try:

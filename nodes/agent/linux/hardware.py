@@ -151,7 +151,9 @@ class Hardware:
             self._on_loss("" if line.startswith("unshare: ") else line)
 
     async def _switch_off(self) -> None:
-        boot, cable, failure = self._boot, self._cable, None
+        boot = self._boot
+        cable = self._cable
+        failure = None
         if boot is None:
             return
         self._on = False

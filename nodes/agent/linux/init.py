@@ -59,7 +59,8 @@ class Init:
     """Serves the control socket, and remembers which request started each child."""
 
     def __init__(self, control: socket.socket, fork: Fork | None) -> None:
-        self._control, self._fork = control, fork
+        self._control = control
+        self._fork = fork
         self._children: dict[int, int] = {}
         self._spared: Sequence[int] = ()
         """The process groups of commands that the last fault has stopped and then continued."""
@@ -152,7 +153,9 @@ def _install_filter(program: bytes) -> None:
     import ctypes
     import struct
 
-    code, set_seccomp, filter_mode = ctypes.create_string_buffer(program), 22, ctypes.c_ulong(2)
+    code = ctypes.create_string_buffer(program)
+    set_seccomp = 22
+    filter_mode = ctypes.c_ulong(2)
     header = struct.pack("HP", len(program) // 8, ctypes.addressof(code))
     if ctypes.CDLL(None, use_errno=True).prctl(set_seccomp, filter_mode, header):
         raise OSError(ctypes.get_errno(), "the seccomp filter was refused")
@@ -219,7 +222,8 @@ def _signal(to: int, number: int) -> list[int]:
 
     The signal goes to whole groups where possible, to include children that are being forked.
     """
-    signals, spared = {}, []
+    signals = {}
+    spared = []
     if to == SYSTEM:
         if number in (signal.SIGKILL, signal.SIGSTOP):
             _signal(-1, signal.SIGSTOP)  # this is atomic, so no process can react to what happens to another

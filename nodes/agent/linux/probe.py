@@ -33,7 +33,8 @@ async def _connect(address: str, port: int, timeout_s: float, netns: int | None)
 
 
 async def _becomes_writable(probe: socket.socket, timeout_s: float) -> bool:
-    loop, writable = asyncio.get_running_loop(), asyncio.Event()
+    loop = asyncio.get_running_loop()
+    writable = asyncio.Event()
     loop.add_writer(probe, writable.set)
     try:
         with suppress(TimeoutError):

@@ -227,7 +227,8 @@ class Supervisor:
     def _named(self, boot: Boot, name: str) -> dict[int, int]:
         """Return the processes that match `name`, as a mapping from the host's pids to the machine's pids."""
         depth = len(procfs.identity(boot.pid)[0]) - 1
-        started, pids = self._by_name.get(name), {}
+        started = self._by_name.get(name)
+        pids = {}
         for pid in self._states():
             ids, command = procfs.identity(pid)
             if ids and (ids[depth] == started.pid and started.boot is boot if started else name in command):

@@ -126,12 +126,14 @@ class ComposeBackend(Backend):
 class ComposeCluster(AddressSwitch):
     """A deployment. `up` creates its containers, and `start_containers` starts them."""
 
-    backend, exposed = COMPOSE, ""
+    backend = COMPOSE
+    exposed = ""
     patience_s = 10.0
 
     def __init__(self, config: ClusterConfig, inputs: _Inputs | None) -> None:
         super().__init__((*config.names, CLIENTS))
-        self._config, self._given = config, inputs
+        self._config = config
+        self._given = inputs
         self._undo = contextlib.AsyncExitStack()
         self.machines = {name: ContainerMachine(name, config, self) for name in config.names}
         self.missing = {FaultyDisk.__name__: why} if (why := why_no_fuse()) else {}
@@ -145,7 +147,8 @@ class ComposeCluster(AddressSwitch):
     async def up(self) -> None:
         """Start the engine, and create the disks and the containers. Raises an AckedError."""
         inputs = self._inputs
-        engine, services = inputs.engine, inputs.project.services
+        engine = inputs.engine
+        services = inputs.project.services
         self._undo.callback(shutil.rmtree, engine.directory, ignore_errors=True)
         self.containers = {name: Container(service, engine) for name, service in services.items()}
         proxies = [container for name in inputs.deployment.proxies for container in self.resolve(name)]
@@ -286,7 +289,8 @@ class ComposeCluster(AddressSwitch):
             )
 
     async def _install(self, machine: ContainerMachine) -> None:
-        engine, needs = self._inputs.engine, self._config.needs
+        engine = self._inputs.engine
+        needs = self._config.needs
         faulty = not self.missing and (needs is None or FaultyDisk in needs)
         disk = (FuseDisk if faulty else Ext4Disk)(
             engine.directory / "machines" / machine.name, self._config.disk_mb
@@ -296,7 +300,9 @@ class ComposeCluster(AddressSwitch):
         await machine.install(sorted(members, key=lambda member: member.name != host), engine, disk)
 
     async def _write_project(self) -> None:
-        engine, document, volumes = self._inputs.engine, self._inputs.project.document, {}
+        engine = self._inputs.engine
+        document = self._inputs.project.document
+        volumes = {}
         for name, service in document["services"].items():
             image = await engine.inspect("image", service["image"])
             self.containers[name].image = f"{service['image']} {image['Id']}"

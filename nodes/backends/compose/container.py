@@ -19,7 +19,9 @@ class Container:
     """The container of a service. All pids are those of the harness's PID namespace."""
 
     def __init__(self, service: Service, engine: Engine) -> None:
-        self.service, self.name, self._engine = service, service.name, engine
+        self.service = service
+        self.name = service.name
+        self._engine = engine
         self.address = next(iter(service.addresses.values()), "")
         self.image = ""
         """The name and the ID of the image."""

@@ -36,7 +36,8 @@ class Engine:
     """An engine that keeps its files in `directory`. `owner` is the pid of the run's process on the host."""
 
     def __init__(self, directory: Path, owner: int) -> None:
-        self.directory, self._owner = directory, owner
+        self.directory = directory
+        self._owner = owner
         self._daemons: list[subprocess.Popen[bytes]] = []
         self._resolver: asyncio.BaseTransport | None = None
         inherited = masking.read_original().items()

@@ -33,9 +33,12 @@ class ContainerMachine(ExternalMachine, FuseFaults):
 
     def __init__(self, name: str, config: ClusterConfig, switch: AddressSwitch) -> None:
         super().__init__(name)
-        self._switch, self._on_action = switch, config.on_action
+        self._switch = switch
+        self._on_action = config.on_action
         self._changing = asyncio.Lock()
-        self._powered, self._mounted, self._paused = True, False, False
+        self._powered = True
+        self._mounted = False
+        self._paused = False
         self._watched_pid = 0
         self._shared_data = ""
         self.erased = False
@@ -45,7 +48,9 @@ class ContainerMachine(ExternalMachine, FuseFaults):
 
     async def install(self, containers: Sequence[Container], engine: Engine, disk: Ext4Disk) -> None:
         """Format and mount the disk. The first of the `containers` owns the network namespace."""
-        self.containers, self._engine, self.disk = containers, engine, disk
+        self.containers = containers
+        self._engine = engine
+        self.disk = disk
         self._blank = disk.directory.with_name("blank")
         await asyncio.to_thread(disk.format)
         await self._mount()
@@ -104,7 +109,8 @@ class ContainerMachine(ExternalMachine, FuseFaults):
 
     async def pause(self) -> None:
         # `docker pause` fails during a slow flush, and with cgroup v1 its processes would survive a killed run.
-        self._paused, attempts = True, itertools.count(1)
+        self._paused = True
+        attempts = itertools.count(1)
         while (pids := await self.alive()) and not await self.stopped():
             # A parent that is blocked in vfork cannot stop while its child is stopped, so resume them sometimes.
             resumes = self._powered and next(attempts) % _STOPS_PER_RESUME == 0
@@ -144,7 +150,8 @@ class ContainerMachine(ExternalMachine, FuseFaults):
             self.had_disk_error = True
         if fault is not DiskFault.VOLATILE and (pids := await self.alive()) and pids[0] != self._watched_pid:
             # The disk counts flushes as they begin and end, so none may be in progress when the count starts.
-            was_paused, self._watched_pid = self._paused, pids[0]
+            was_paused = self._paused
+            self._watched_pid = pids[0]
             try:
                 await self.pause()
                 threads = [thread for pid in await self.alive() for thread in procfs.threads(pid)]

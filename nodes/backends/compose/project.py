@@ -175,7 +175,8 @@ def rewrite(config: Document) -> Project:
     attached = [item for service in services.values() for item in service.get("networks", {}).items()]
     members = {name: [member for network, member in attached if network == name] for name in used}
     fixed = {name: {member["ipv4_address"] for member in members[name]} - {None} for name in used}
-    networks, gateways = {}, {}
+    networks = {}
+    gateways = {}
     for name, subnet in _choose_subnets(pools, fixed).items():
         gateways[name] = pools[name].get("gateway") or next(_free_addresses(subnet, fixed[name]))
         networks[name] = {"ipam": {"config": [{"subnet": str(subnet), "gateway": gateways[name]}]}}
@@ -288,7 +289,8 @@ def _free_addresses(subnet: IPv4Network, taken: Collection[str]) -> Iterator[str
 
 
 def _describe(name: str, services: Mapping[str, Document]) -> Service:
-    service, host = services[name], name
+    service = services[name]
+    host = name
     while (mode := services[host].get("network_mode", "")).startswith("service:"):
         host = mode.removeprefix("service:")
     networks = services[host].get("networks", {})

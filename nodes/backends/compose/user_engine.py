@@ -113,7 +113,8 @@ def export_images(
 
     Each archive comes with the tag that its image needs, or with "" for an archive that the user has supplied.
     """
-    docker, done = find("docker"), {tag for path in deployment.images for tag in _tags_in(path)}
+    docker = find("docker")
+    done = {tag for path in deployment.images for tag in _tags_in(path)}
     yield from ((Path(path), "") for path in deployment.images)
     # A service may use the image that another service builds.
     for name, service in sorted(config["services"].items(), key=lambda item: "build" not in item[1]):
@@ -215,7 +216,8 @@ def _tags_in(archive: str) -> Iterator[str]:
 
 def _compose(program: str, deployment: Compose, *arguments: str) -> subprocess.CompletedProcess[bytes]:
     """Run Compose on the user's files. In a single directory, it finds the files and each `.env` by itself."""
-    first, files = Path(deployment.files[0]), list(map(str, find_files(deployment)))
+    first = Path(deployment.files[0])
+    files = list(map(str, find_files(deployment)))
     if not first.is_dir():
         return _call(program, "--ansi=never", *(f"--file={file}" for file in files), *arguments)
     # With --file, Compose would ignore the directory's `.env` if the first file is in another directory.

@@ -86,7 +86,8 @@ class LocalCluster(BridgeShaper):
     """
 
     backend = "local"
-    exposed, patience_s = "", 0.0
+    exposed = ""
+    patience_s = 0.0
 
     def __init__(self, config: ClusterConfig) -> None:
         if not namespaces.entered():
@@ -120,7 +121,8 @@ class LocalCluster(BridgeShaper):
             self.machines[name] = LocalMachine(name, config, disk, self)
 
     async def up(self) -> None:
-        versions, machines = network.ip_versions(), self.machines.values()
+        versions = network.ip_versions()
+        machines = self.machines.values()
         if self._ip not in versions:
             raise MissingError("this kernel has IPv6 switched off (ipv6.disable): use ip: 4, or enable IPv6")
         self._undo.callback(self._remove_disks_directory)

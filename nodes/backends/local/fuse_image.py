@@ -30,7 +30,11 @@ from typing import NamedTuple, NoReturn
 from nodes.agent.linux import kernel, procfs
 from nodes.agent.linux.extents import BLOCK
 
-_ERROR, _FULL, _LYING, _SLOW, _VOLATILE = "flush error", "full", "lying flush", "slow", "write cache"
+_ERROR = "flush error"
+_FULL = "full"
+_LYING = "lying flush"
+_SLOW = "slow"
+_VOLATILE = "write cache"
 """The values of `harness.api.capabilities.DiskFault`, repeated here because importing that module is slow."""
 STALLED = "stalled"
 
@@ -218,7 +222,8 @@ class FaultyImage:
         if fault == _ERROR:
             self._flush_error.arm(time.monotonic())
         if fault == STALLED:
-            self._released, self._free_flushes = False, 0
+            self._released = False
+            self._free_flushes = 0
         self._active[key] = fault, amount
 
     def release_earlier(self, more: int) -> int:
@@ -227,7 +232,8 @@ class FaultyImage:
         Return the time of the last write, from `time.monotonic_ns`. One fsync may need two flushes, between which
         ext4 writes a commit block. That block does not count as a write, because it holds no data or metadata.
         """
-        self._released, self._free_flushes = True, more
+        self._released = True
+        self._free_flushes = more
         self.lock.notify_all()
         return self._written_ns
 
@@ -264,7 +270,8 @@ class FaultyImage:
         if not stalled and not self._powered_off and not self.amounts(_VOLATILE):
             self._old_blocks.clear()
         self._active.clear()
-        self._powered_off, self._flush_error = True, FlushError()
+        self._powered_off = True
+        self._flush_error = FlushError()
         self.lock.notify_all()
         return stalled
 
@@ -277,7 +284,9 @@ class FaultyImage:
         for offset, block in self._old_blocks.items():
             os.pwrite(self._image, block, offset)
         refused = list(self._refused)
-        self._old_blocks, self._refused, self._powered_off = {}, set(), False
+        self._old_blocks = {}
+        self._refused = set()
+        self._powered_off = False
         return refused
 
     # Called for the loop device
@@ -290,7 +299,8 @@ class FaultyImage:
         if self._must_fail(data[:BLOCK], offset):
             self._refuse(blocks)
         if not (offset in self._journal and len(data) == BLOCK and data.startswith(_COMMIT_HEADER)):
-            self._written_ns, self._released = time.monotonic_ns(), False
+            self._written_ns = time.monotonic_ns()
+            self._released = False
         self._refused.difference_update(blocks)
         self._old_blocks |= {at: self.read(BLOCK, at) for at in blocks if at not in self._old_blocks}
         return os.pwrite(self._image, data, offset)
@@ -314,7 +324,8 @@ class FaultyImage:
 
     def _count(self) -> None:
         """Attribute new system calls to the active faults. A flush error ends once a process has received EIO."""
-        before, now = self._calls, self._counter.read() if self._counter else Calls()
+        before = self._calls
+        now = self._counter.read() if self._counter else Calls()
         self._calls = now
         for fault in {fault for fault, _ in self._active.values()} - {_ERROR}:
             self._effect_counts[fault] += (
@@ -396,7 +407,10 @@ class FaultyImage:
 _TRACEFS = Path("/sys/kernel/tracing")
 _PERF_EVENT_OPEN = {"x86_64": 298, "aarch64": 241}
 _ATTRIBUTES = struct.Struct("=IIQ24xQ16x")  # type, size, config and flags of struct perf_event_attr
-_TYPE_TRACEPOINT, _INHERIT, _FD_CLOEXEC, _SET_FILTER = 2, 0x2, 0x8, 0x4008_2406
+_TYPE_TRACEPOINT = 2
+_INHERIT = 0x2
+_FD_CLOEXEC = 0x8
+_SET_FILTER = 0x4008_2406
 
 
 class Calls(NamedTuple):

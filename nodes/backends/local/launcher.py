@@ -49,7 +49,9 @@ def connection() -> int:
 
 async def launch(name: str, control: int, log: int) -> Callable[[], Awaitable[object]]:
     """Start a machine's PID 1. This function is a `Launch`."""
-    ended, loop, (read_end, write_end) = asyncio.Event(), asyncio.get_running_loop(), os.pipe()
+    ended = asyncio.Event()
+    loop = asyncio.get_running_loop()
+    read_end, write_end = os.pipe()
 
     def on_end() -> None:
         loop.remove_reader(read_end)

@@ -36,11 +36,14 @@ class LocalMachine(AgentMachine, FuseFaults):
     seal = "an image file that belongs to the run and is mounted only inside the machine"
 
     def __init__(self, name: str, config: ClusterConfig, disk: DataDisk, network: BridgeShaper):
-        table, cable, ports = ProcessTable(name, config), network.cable(name), network.ports
+        table = ProcessTable(name, config)
+        cable = network.cable(name)
+        ports = network.ports
         service = MachineService(name, disk, cable, table.on_event, launch=launch)
         super().__init__(config, service, table)
         self.address = ports[name].address(config.ip)
-        self.disk, self.directory = disk, str(disk.directory)
+        self.disk = disk
+        self.directory = str(disk.directory)
         nodes = ",".join(ports[node].address(config.ip) for node in config.names)
         self.tracer = TracerProcess(
             self.directory, files.MOUNT_POINT, nodes, ports[CLIENTS].address(config.ip)

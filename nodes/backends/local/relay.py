@@ -27,7 +27,10 @@ from harness.randomness import derive
 from nodes.backends.links import PacketLink, PacketNetwork
 from nodes.backends.local.network import PROBE_PORT, BridgePort
 
-_ETH_P_ALL, _SOL_PACKET, _PACKET_VNET_HDR, _SO_RCVBUFFORCE = 3, 263, 15, 33
+_ETH_P_ALL = 3
+_SOL_PACKET = 263
+_PACKET_VNET_HDR = 15
+_SO_RCVBUFFORCE = 33
 _HEADER = 10
 """The length of the virtio header before each frame. It tells the kernel which checksum remains to be computed."""
 _BUFFER_BYTES = 16 << 20
@@ -93,7 +96,8 @@ class Relay:
 
     def _release_healed(self) -> None:
         """Deliver the queued frames of healed links now, so that delays end when the fault does."""
-        waiting, self._waiting = sorted(self._waiting), []
+        waiting = sorted(self._waiting)
+        self._waiting = []
         for at_ns, order, link, data, probe in waiting:
             if link.shapes:
                 self._waiting.append((at_ns, order, link, data, probe))

@@ -23,7 +23,8 @@ from nodes.backends.links import PacketNetwork
 from nodes.backends.local import network
 from nodes.backends.local.network import BRIDGE, BridgeCable, BridgePort, BridgeSwitch
 
-_PORT, _INTERFACE = "relay-port", "relay"
+_PORT = "relay-port"
+_INTERFACE = "relay"
 _NO_RULES = ("table netdev relay", "delete table netdev relay")  # create it first, in case it is missing
 
 _CABLE = f"""\
@@ -109,7 +110,8 @@ class BridgeShaper(BridgeSwitch):
         await feed(_CABLE, "ip", "-batch", "-")
         await nft(_NO_FLOODS)
         await feed(f"link set {_PORT} up\nlink set {_INTERFACE} up", "ip", "-batch", "-")
-        pipe, argv = subprocess.PIPE, interpreter.command("-m", "nodes.backends.local.relay")
+        pipe = subprocess.PIPE
+        argv = interpreter.command("-m", "nodes.backends.local.relay")
         self._relay = await asyncio.to_thread(subprocess.Popen, argv, stdin=pipe, stdout=pipe, stderr=pipe)
         await asyncio.to_thread(self._exchange, (_INTERFACE, self.ports, self._seed))
         await network.wait_until_open("the relay", lambda: network.forwards(_PORT))

@@ -45,7 +45,8 @@ class SimulatedCluster(PacketNetwork):
 
     backend = "sim"
     missing: Mapping[str, str] = {}
-    exposed, patience_s = "", 0.0
+    exposed = ""
+    patience_s = 0.0
 
     def __init__(self, config: ClusterConfig) -> None:
         self.machines: dict[str, SimulatedMachine] = {}
@@ -79,9 +80,12 @@ class SimulatedCluster(PacketNetwork):
             await machine.kill()
 
     async def reach(self, source: str, target: str, *, timeout_s: float = 0.5) -> bool:
-        scheduler, answer = self._loop.scheduler, self._loop.create_future()
-        there, back = self.between(source, target), self.between(target, source)
-        here, beyond = self._stations[source], self._stations[target]
+        scheduler = self._loop.scheduler
+        answer = self._loop.create_future()
+        there = self.between(source, target)
+        back = self.between(target, source)
+        here = self._stations[source]
+        beyond = self._stations[target]
 
         def finish() -> None:
             if not answer.done():

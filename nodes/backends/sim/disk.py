@@ -238,7 +238,8 @@ class DiskView:
 
     def write(self, descriptor: int, data: bytes, offset: int) -> None:
         file = self._file(descriptor, "write")
-        disk, end = self._disk, offset + len(data)
+        disk = self._disk
+        end = offset + len(data)
         disk.faults.writes += 1
         if end > file.size:
             if not data:

@@ -41,7 +41,8 @@ class SimulatedDiskFaults:
         """End one injection. Return False if another injection of the same fault is still active."""
         if key not in self._active:
             return True
-        (fault, _), faults = self._active.pop(key), self.disk.faults
+        fault, _ = self._active.pop(key)
+        faults = self.disk.faults
         self._set_lasting()
         if self._amounts(fault):
             return False

@@ -243,7 +243,8 @@ class DirectoryTree:
         """Rename a file, and return the file that it replaces."""
         self.expect_directory(_parent(old))
         self.expect_directory(_parent(new))
-        file, replaced = self.existing(old), self.file(new)
+        file = self.existing(old)
+        replaced = self.file(new)
         if replaced is not None:
             replaced.path = None
         file.path = new

@@ -144,7 +144,10 @@ class Scheduler:
 
     def run(self) -> None:
         """Run events, and advance the time whenever none is ready, until `stopping` is set."""
-        ready, times, due, signalled = self.ready, self._times, self._due, self.signalled
+        ready = self.ready
+        times = self._times
+        due = self._due
+        signalled = self.signalled
         left = BUSY_LOOP_CALLBACKS
         while not self.stopping:
             if signalled:

@@ -141,7 +141,8 @@ class SimulatedMachine(SimulatedDiskFaults):
         after: Point | None = None,
     ) -> Collection[int]:
         assert file == "*" and after is None, "these arguments need TracesFiles"
-        victims, crashed = list[int](), asyncio.Event()
+        victims = list[int]()
+        crashed = asyncio.Event()
 
         def crash(kernel: SimulatedKernel) -> None:
             victims.extend(kernel.running)
@@ -203,7 +204,8 @@ class SimulatedMachine(SimulatedDiskFaults):
         self._kernel.clock.jump(by_ns)
 
     async def read_clocks(self) -> ClockReading:
-        clock, now_ns = self._kernel.clock, self._loop.time_ns()
+        clock = self._kernel.clock
+        now_ns = self._loop.time_ns()
         return ClockReading(monotonic_ns=clock.read_ns(now_ns), wall_ns=clock.wall_ns(now_ns), raw_ns=now_ns)
 
 

@@ -315,8 +315,10 @@ class TcpNetwork:
     def _handshake(self, source: Owner | None, address: tuple[str, int]) -> "asyncio.Future[Endpoint | None]":
         """Send SYNs until one is answered. The result is the client's endpoint, or None if the port is closed."""
         outcome = self.loop.create_future()
-        here, there = self._station_of(source), self.stations[address[0]]
-        scheduler, link = self.loop.scheduler, self._links.between
+        here = self._station_of(source)
+        there = self.stations[address[0]]
+        scheduler = self.loop.scheduler
+        link = self._links.between
 
         def wanted() -> bool:
             return not outcome.done() and not (source and source.dead)
@@ -342,7 +344,8 @@ class TcpNetwork:
         return outcome
 
     def _establish(self, source: Owner | None, listener: ListeningSocket) -> Endpoint:
-        here, there = self._station_of(source), self.stations[listener.address[0]]
+        here = self._station_of(source)
+        there = self.stations[listener.address[0]]
         number = next(self._numbers)
         client = Endpoint(self, here, source, listener.address, number)
         server = Endpoint(self, there, listener.owner, (here.name, 0), number)

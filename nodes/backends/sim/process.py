@@ -121,7 +121,8 @@ class SimulatedProcess(Owner):
     # nodes.reference.host.StoreHost
 
     def now_ns(self) -> int:
-        true_ns, ahead_ns = self._scheduler.now_ns + self.spent_ns, self._clock.ahead_ns
+        true_ns = self._scheduler.now_ns + self.spent_ns
+        ahead_ns = self._clock.ahead_ns
         return self._clock.read_ns(true_ns) if ahead_ns is None else true_ns + ahead_ns
 
     def wall_ns(self) -> int:
@@ -382,7 +383,8 @@ class MachineClock:
     def set_drift(self, ppm: int, true_ns: int) -> None:
         """Make the clock run `ppm` parts per million too fast from now on, or too slow if `ppm` is negative."""
         assert ppm > -MILLION, "a clock does not run backwards"
-        self._base_ns, self._since_ns = self.read_ns(true_ns), true_ns
+        self._base_ns = self.read_ns(true_ns)
+        self._since_ns = true_ns
         self._drift_ppm = ppm
         self.ahead_ns = None if ppm else self._base_ns - self._since_ns
 

@@ -36,7 +36,8 @@ def _attach(process: SimulatedProcess, server: object) -> None:
 
 
 def _watch_log(process: SimulatedProcess) -> None:
-    disk, time_ns = process.kernel.disk, process.kernel.loop.time_ns
+    disk = process.kernel.disk
+    time_ns = process.kernel.loop.time_ns
     watch = LogWatch(disk, lambda entries: process.print(line(entries, time_ns())))
     process.suppress = watch.replaces
 
@@ -93,7 +94,8 @@ class LogWatch:
         begin = self._read.get(key, HEADER.size)
         if changed_from < begin:  # data that was already parsed has been overwritten, for example by recovery
             begin = HEADER.size
-        content, offset = self._disk.durable_tail(path, begin), 0
+        content = self._disk.durable_tail(path, begin)
+        offset = 0
         ranges: list[Range] = []
         while (frame := intact_frame(content, offset)) is not None:
             index, epoch = position(frame)

@@ -24,7 +24,8 @@ class StepTracer:
     """Wraps the methods through which `server`, a `Server` from any copy of the store, performs its steps."""
 
     def __init__(self, process: SimulatedProcess, server: Any) -> None:
-        self._process, self._server = process, server
+        self._process = process
+        self._server = server
         self._queue: deque[tuple[Action, OnError]] = deque()
         self._suspended = False
         self._unsent: list[fx.Send] = []

@@ -117,7 +117,8 @@ class SshTransport:
             self._connection.close()
 
     def _read(self, on_frame: Callable[[int, Frame], None], on_end: Callable[[str], None]) -> None:
-        decoder, why = FrameDecoder(), "the agent closed the connection"
+        decoder = FrameDecoder()
+        why = "the agent closed the connection"
         try:
             while chunk := self._channel.recv(_READ_BYTES):
                 at_ns = time.monotonic_ns()
@@ -201,7 +202,8 @@ class _Handshake:
             if self._password is None or self._password_sent:
                 raise NodeError(f"sudo rejected the password in {SUDO_PASSWORD}")
             self._channel.sendall(self._password.encode() + b"\n")
-            self._password_sent, self._err = True, b""
+            self._password_sent = True
+            self._err = b""
 
     def _read(self) -> None:
         """Read some output, or wait briefly if there is none.
@@ -334,7 +336,9 @@ class AgentChannel:
         self._connect = connect
         self._threads = threads
         self._patience_s = patience_s
-        self._on_event, self._on_clock, self._on_gone = on_event, on_clock, on_gone
+        self._on_event = on_event
+        self._on_clock = on_clock
+        self._on_gone = on_gone
         self._token = secrets.token_hex(16)
         self._stream = ReliableStream()
         self._ids = itertools.count(1)
@@ -358,7 +362,8 @@ class AgentChannel:
         await self._stop_tasks()
         self._fail_calls("has no power")
         await self._disconnect()
-        self._stream, self._instance = ReliableStream(), None
+        self._stream = ReliableStream()
+        self._instance = None
 
     async def close(self) -> None:
         """Make the agent heal all faults and exit, and then disconnect. Idempotent; raises NodeError."""
@@ -430,7 +435,8 @@ class AgentChannel:
             await self._disconnect()
             raise
         if self._instance in (None, greeting["instance"]):
-            self._instance, self._in_sync = greeting["instance"], True
+            self._instance = greeting["instance"]
+            self._in_sync = True
             self._send(self._stream.resend(greeting["received"]))
         else:
             self._lose(
@@ -504,7 +510,8 @@ class _Proxy:
 
 def clock_sample(monotonic_ns: int, boot_id: str, *, sent_ns: int, received_ns: int) -> ClockSample:
     """Return the offset of a remote clock that was read between the local times `sent_ns` and `received_ns`."""
-    middle_ns, error_ns = (sent_ns + received_ns) // 2, (received_ns - sent_ns + 1) // 2
+    middle_ns = (sent_ns + received_ns) // 2
+    error_ns = (received_ns - sent_ns + 1) // 2
     return ClockSample(at_ns=middle_ns, ahead_ns=monotonic_ns - middle_ns, error_ns=error_ns, start=boot_id)
 
 

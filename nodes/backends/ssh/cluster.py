@@ -56,7 +56,9 @@ class SshMachine(AgentMachine):
 
     async def create(self, spec: MachineSpec, *, blank: bool = True) -> MachineFacts:
         facts = await self.host.create(spec, blank=blank)
-        self.address, self.directory, self.software = spec["address"], facts["directory"], facts["software"]
+        self.address = spec["address"]
+        self.directory = facts["directory"]
+        self.software = facts["software"]
         return facts
 
     async def _before_start(self) -> None:
@@ -122,7 +124,8 @@ class SshCluster(HostNetwork):
             )
         self._ports = dict(config.ports)
         self.missing = {capability.__name__: why for capability, why in _ELSEWHERE.items()}
-        self.exposed, self.patience_s = "", 0.0
+        self.exposed = ""
+        self.patience_s = 0.0
         self._config = config
         self._hosts = hosts
         self._threads = ThreadPoolExecutor(MAX_LOGINS, "ssh login")
@@ -135,7 +138,8 @@ class SshCluster(HostNetwork):
 
     async def up(self) -> None:
         """Start the agents, choose addresses that all hosts can reach, and boot the machines; raises NodeError."""
-        machines, port = self.machines, self._hosts.probe_port
+        machines = self.machines
+        port = self._hosts.probe_port
         await together(map(self._open, machines.values()))
         facts = await together(machine.host.facts(port) for machine in machines.values())
         hints = await together(map(_address_hint, self._logins.values()))
@@ -178,7 +182,9 @@ class SshCluster(HostNetwork):
         await machine.channel.close()
 
     def _make_machine(self, name: str, make: MakeMachine) -> SshMachine:
-        config, login, processes = self._config, self._logins[name], ProcessTable(name, self._config)
+        config = self._config
+        login = self._logins[name]
+        processes = ProcessTable(name, self._config)
 
         def on_gone(why: str) -> None:
             processes.abandon()
@@ -212,7 +218,8 @@ class SshCluster(HostNetwork):
 
     async def _refuse_forwarded(self, name: str, setting: str) -> None:
         """Raise NodeError if a port accepts connections before the run has started any server on it."""
-        address, port = self.machines[name].address, self._ports[setting]
+        address = self.machines[name].address
+        port = self._ports[setting]
         if await accepts(address, port, timeout_s=_ANSWER_S):
             raise NodeError(
                 f"{name} ({address}): port {port} is forwarded to a server that is not part of this run, such "
@@ -266,7 +273,9 @@ async def evict(hosts: Hosts) -> Mapping[str, str]:
 
 async def _evict(login: Login, threads: Executor) -> str:
     """Stop any agent of an earlier run, and reconnect until a new agent reports what that run left behind."""
-    loop, name, leftovers = asyncio.get_running_loop(), login.host.destination, None
+    loop = asyncio.get_running_loop()
+    name = login.host.destination
+    leftovers = None
     try:
         async with asyncio.timeout(_END_S):
             while leftovers is None:

@@ -103,7 +103,8 @@ class Login:
         """Return an unopened connection to a host, with its jump hosts as a chain of gateways."""
         if jumps > _MAX_JUMPS:
             raise UsageError(f"{self.label}: the ProxyJump settings in ssh_config form a loop")
-        settings, gateway = self._evaluate_config(destination, options), None
+        settings = self._evaluate_config(destination, options)
+        gateway = None
         if jump_hosts := dict(settings).get("proxyjump"):
             earlier, _, last = jump_hosts.rpartition(",")
             url = urlsplit(f"//{last}")
@@ -169,7 +170,9 @@ class _Proxy(paramiko.ProxyCommand):
     """A ProxyCommand that runs with the environment in which Acked was started."""
 
     def __init__(self, command: str) -> None:
-        self.cmd, self.timeout, pipe = shlex.split(command), None, subprocess.PIPE
+        self.cmd = shlex.split(command)
+        self.timeout = None
+        pipe = subprocess.PIPE
         self.process = subprocess.Popen(
             self.cmd, stdin=pipe, stdout=pipe, stderr=pipe, bufsize=0, env=masking.read_original()
         )

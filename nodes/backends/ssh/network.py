@@ -89,7 +89,8 @@ async def choose_addresses(
     links = list(itertools.permutations(names, 2) if few else itertools.pairwise([*names, names[0]]))
     links += [(CLIENTS, name) for name in names]
     locators = {CLIENTS: locate} | {name: agent.locate for name, agent in agents.items()}
-    unreachable, lacking = [], []
+    unreachable = []
+    lacking = []
     for version in (4, 6) if ip == 4 else (6,):
         candidates = {
             name: [address for address in host.candidates if ipaddress.ip_address(address).version == version]
@@ -168,7 +169,8 @@ class HostNetwork(KeyedSwitch):
         async with self._changing, self._shaping:
             self._online.discard(name)
             self._dropped_before_outage |= {link: self._dropped.get(link, 0) for link in self._cut_at[name]}
-            self._cut_at[name], self._shaped_at[name] = set(), {}
+            self._cut_at[name] = set()
+            self._shaped_at[name] = {}
 
     async def host_up(self, name: str) -> None:
         """Apply the current faults on a host that has booted again."""

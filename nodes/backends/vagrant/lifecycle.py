@@ -77,10 +77,12 @@ class VirtualMachines:
     """Machines of the `.vagrant` directory `dotfiles`."""
 
     def __init__(self, dotfiles: Path, machines: Sequence[MachineRecord]) -> None:
-        self._dotfiles, directory = dotfiles, working_directory()
+        self._dotfiles = dotfiles
+        directory = working_directory()
         self.machines = {machine.name: machine for machine in machines}
         self.private = _private_hypervisor() if dotfiles.parent == directory else None
-        self.ssh_config, self.known_hosts = directory / "ssh-config", directory / "known_hosts"
+        self.ssh_config = directory / "ssh-config"
+        self.known_hosts = directory / "known_hosts"
 
     def hosts(self, disk_mb: int = _DATA_DISK_MB) -> Hosts:
         """Return the machines as SSH hosts. Those without a data disk of the given size use a loop device."""
@@ -100,7 +102,8 @@ class VirtualMachines:
         )
 
     def power(self, name: str) -> Power:
-        machine, owner = self.machines[name], self._dotfiles.stat().st_uid
+        machine = self.machines[name]
+        owner = self._dotfiles.stat().st_uid
         # Temporary machines end with the command, and so does the working directory.
         notes = working_directory() if self.private else cache()
         note = PowerCutNote(notes / f"{machine.id}.off", records.last_up(self._dotfiles, name))
@@ -117,7 +120,8 @@ class VirtualMachines:
 
         A machine that a killed command has left switched off is started again.
         """
-        where, names = self._dotfiles.parent, [f"n{number}" for number in range(1, nodes + 1)]
+        where = self._dotfiles.parent
+        names = [f"n{number}" for number in range(1, nodes + 1)]
         if missing := [name for name in names if name not in self.machines]:
             raise UsageError(f"{missing[0]} is not set up: run `ACKED_NODES={nodes} vagrant up` in {where}")
         within_s = _TRY_S
@@ -148,7 +152,8 @@ class VirtualMachines:
 
         This also flushes its file systems, so that a power cut does not lose the user's own files.
         """
-        deadline, vagrant_id = time.monotonic() + within_s, self.machines[name].id
+        deadline = time.monotonic() + within_s
+        vagrant_id = self.machines[name].id
         ssh = [*self._inside(), "ssh", "-F", str(self.ssh_config), "-o", "BatchMode=yes", name]
         check_id = f"grep -qxF {vagrant_id} /etc/acked-machine || exit {_OTHER_MACHINE}"
         while True:
@@ -156,7 +161,8 @@ class VirtualMachines:
             try:
                 status, _, why = await command.run([*ssh, script], silence_s=_TRY_S)
             except NodeError as error:
-                status, why = 1, str(error)
+                status = 1
+                why = str(error)
             if status == 0:
                 return
             if status == _OTHER_MACHINE:
@@ -250,7 +256,8 @@ def _create(nodes: int, say: Say) -> Path:
     """Start temporary machines in the working directory, and return their `.vagrant` directory."""
     if os.geteuid() != 0:
         raise UsageError(f"{NO_MACHINES}, or run this command as root, which creates temporary machines")
-    began_s, directory = time.monotonic(), working_directory()
+    began_s = time.monotonic()
+    directory = working_directory()
     _require_programs()
     say(_probe_kvm().why)
     environment = _QUIET | {

@@ -111,7 +111,9 @@ class Power:
         return abandoned
 
     async def _call(self, template: str) -> str:
-        program, name = self._commands.program.split(), self._machine.name
+        program = self._commands.program.split()
+        name = self._machine.name
         arguments = [self._machine.id if word == "ID" else word for word in template.split()]
-        argv, label = [*self._prefix, *program, *arguments], f"{name}: {program[0]} {arguments[0]}"
+        argv = [*self._prefix, *program, *arguments]
+        label = f"{name}: {program[0]} {arguments[0]}"
         return await command.check(argv, label=label, silence_s=_CALL_S, env={"LC_ALL": "C"})

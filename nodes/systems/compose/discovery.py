@@ -57,7 +57,8 @@ class Deployment:
     """Connects to the servers of a deployment. Raises UsageError if the URL or an option names no service."""
 
     def __init__(self, options: Compose, cluster: ComposeCluster) -> None:
-        self._options, self._cluster = options, cluster
+        self._options = options
+        self._cluster = cluster
         self.url = Url(options.read_url(), options.primary_query)
         self._hosts = [
             endpoint for address in self.url.hosts for endpoint in cluster.resolve_endpoint(*address)
@@ -66,7 +67,8 @@ class Deployment:
         self.ports: dict[str, int] = {}
         """The server's port on each node that has been found."""
         self._problems: dict[str, str] = {}
-        self._marker, self._marked_server = "", ""
+        self._marker = ""
+        self._marked_server = ""
         self._waiting_for = "its containers did not start"
         self.first_start_s = 0.0
         """How long the first start took, until a write had reached every node."""
@@ -217,21 +219,24 @@ class Deployment:
     def redirect(self, node: str) -> None:
         """Make the URL lead straight to a node that Acked has promoted."""
         container = self._cluster.containers[node]
-        self._hosts, self.url.promoted_address = [(container, self.ports[node])], container.address
+        self._hosts = [(container, self.ports[node])]
+        self.url.promoted_address = container.address
 
     async def wait_until_settled(self) -> bool:
         """Wait until replication has not changed for `settle_s`. Return False after five times as long.
 
         A manager may refuse to fail over until it has seen a healthy replica for some seconds.
         """
-        settle_s, before = self._options.settle_s, None
+        settle_s = self._options.settle_s
+        before = None
         began_s = changed_s = time.monotonic()
         while len(self.ports) > 1 and time.monotonic() < changed_s + settle_s:
             if time.monotonic() > began_s + 5 * settle_s:
                 return False
             await asyncio.sleep(_POLL_S)
             if (now := await together(map(self._describe_replication, self.ports))) != before or None in now:
-                before, changed_s = now, time.monotonic()
+                before = now
+                changed_s = time.monotonic()
         return True
 
     async def describe_wait(self) -> str:
@@ -264,7 +269,8 @@ class Deployment:
     async def is_node(self, name: str) -> bool:
         """Return whether a container's own server has returned the marker."""
         if name not in self.ports:
-            container, usual = self._cluster.containers[name], self.url.database.port
+            container = self._cluster.containers[name]
+            usual = self.url.database.port
             ports = listening_ports(await self.servers(name))
             if port := await self._find_marker(container, [usual] if usual in ports else ports):
                 self.ports[name] = port
@@ -298,7 +304,8 @@ class Deployment:
 
     async def _write_marker(self) -> None:
         """Repeat the set-up command until it succeeds, and then repeat a write until it is acknowledged."""
-        needs_setup, refused_since_s = bool(self._options.setup), None
+        needs_setup = bool(self._options.setup)
+        refused_since_s = None
         while True:
             try:
                 if needs_setup:
@@ -333,7 +340,8 @@ class Deployment:
             marker = f"acked-marker-{time.monotonic_ns()}"
             await connection.create_table()
             await connection.append(marker, 1)
-        self._marker, self._marked_server = marker, state.identity
+        self._marker = marker
+        self._marked_server = state.identity
         self.ports.clear()
 
     async def _refresh_marker(self) -> None:
@@ -396,7 +404,8 @@ class Deployment:
             for name in () if self._named else self._cluster.containers.keys() - self.ports.keys():
                 pids = await self._cluster.containers[name].processes()
                 if any(program_of(pid)[0] in CLONE_PROGRAMS for pid in pids):
-                    active_s, self._waiting_for = time.monotonic(), f"{name} is copying the data"
+                    active_s = time.monotonic()
+                    self._waiting_for = f"{name} is copying the data"
                 if active_s > started_s + clone_s:
                     raise await self._cluster.explain(
                         f"{name} was still copying data after {clone_s:g} s (--set ready_s=N). "

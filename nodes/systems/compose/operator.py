@@ -39,7 +39,9 @@ class Operator:
     def __init__(
         self, deployment: Deployment, cluster: ComposeCluster, keys: Collection[str], patience_s: float
     ) -> None:
-        self._deployment, self._cluster, self._patience_s = deployment, cluster, patience_s
+        self._deployment = deployment
+        self._cluster = cluster
+        self._patience_s = patience_s
         self._servers = {
             node: _SERVERS[deployment.url.database](deployment, node, keys) for node in deployment.ports
         }
@@ -92,7 +94,8 @@ class Operator:
             raise OperationFailed("Acked's operator promotes only a replica, and only one in each run")
         await self._servers[node].promote()
         self._deployment.redirect(node)
-        address, port = self._cluster.containers[node].address, self._deployment.ports[node]
+        address = self._cluster.containers[node].address
+        port = self._deployment.ports[node]
         await together(self._servers[other].follow(address, port) for other in self._replicas())
 
     async def restore_role(self, node: str) -> None:
@@ -109,7 +112,8 @@ class Operator:
         await asyncio.sleep(self._patience_s)
         self._refuse_usurper()
         await self.close()  # a replica may have restarted since these connections were opened
-        old, places = self.primary, {*self._cluster.machines, CLIENTS} - {self.primary}
+        old = self.primary
+        places = {*self._cluster.machines, CLIENTS} - {self.primary}
         await self._cluster.cut(_FENCE, [link for place in places for link in ((old, place), (place, old))])
         try:
             for other in self._replicas() - {successor}:
@@ -118,7 +122,8 @@ class Operator:
         except NodeError as error:
             await self._cluster.restore_links(_FENCE)
             raise OperationFailed(f"{successor} may not be the most advanced replica: {error}") from error
-        self.fenced, self.primary = old, successor
+        self.fenced = old
+        self.primary = successor
 
     def _replicas(self) -> set[str]:
         return self._servers.keys() - {self.primary, self.fenced}
@@ -135,7 +140,9 @@ class _Server(abc.ABC):
     """The administrative commands of one node. They raise NodeError."""
 
     def __init__(self, deployment: Deployment, node: str, keys: Collection[str]) -> None:
-        self._connect, self._node, self._keys = partial(deployment.connect_directly, node), node, keys
+        self._connect = partial(deployment.connect_directly, node)
+        self._node = node
+        self._keys = keys
         self.admin = AdminPool(node, lambda: cast(SqlClient, self._connect()), Exception)
 
     @abc.abstractmethod
@@ -205,7 +212,8 @@ class _MySQL(_Server):
         return bool(await self._link())
 
     async def check_privileges(self) -> None:
-        needs_process, needs_reload = "SHOW ENGINE INNODB STATUS", "FLUSH LOCAL ERROR LOGS"
+        needs_process = "SHOW ENGINE INNODB STATUS"
+        needs_reload = "FLUSH LOCAL ERROR LOGS"
         await self._execute(
             "START REPLICA SQL_THREAD", "SET GLOBAL read_only = @@read_only", needs_process, needs_reload
         )

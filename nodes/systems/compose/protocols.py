@@ -120,7 +120,8 @@ class Url:
         self.sentinel = "sentinel" in f"{parts['scheme']}{parts['driver']}"
         if parts["master"] and not self.sentinel:
             raise UsageError(_MALFORMED)
-        self.primary_query, self.path = primary_query.strip().rstrip(";"), unquote(parts["path"] or "")
+        self.primary_query = primary_query.strip().rstrip(";")
+        self.path = unquote(parts["path"] or "")
         pairs = [pair.partition("=")[::2] for pair in (parts["query"] or "").split("&") if pair]
         self.parameters = {
             name: unquote(value) if name == "password" else unquote_plus(value) for name, value in pairs
@@ -140,7 +141,8 @@ class Url:
             )
         self.promoted_address = ""
         """The address of a replica that Acked has promoted. `primary_query` may never be true there."""
-        self.master, self.schema = parts["master"] or "", ""
+        self.master = parts["master"] or ""
+        self.schema = ""
         self.arguments = self.database.read_parameters(self)
 
     def take(self, *names: str, allowed: str = ".*") -> str:
@@ -192,7 +194,8 @@ def _postgresql_arguments(url: Url) -> dict[str, Any]:
 
 
 def _mysql_arguments(url: Url) -> dict[str, Any]:
-    variables, authority = url.take("sessionVariables"), url.take("ssl-ca", "ssl_ca")
+    variables = url.take("sessionVariables")
+    authority = url.take("ssl-ca", "ssl_ca")
     try:
         context = ssl.create_default_context(cafile=authority) if authority else None
     except OSError as error:
@@ -240,7 +243,8 @@ class _PostgresConnection(postgresql.PostgresClient):
             psycopg.conninfo.make_conninfo(**url.arguments, host=address, port=port),
             table=".".join(filter(None, (self._schema, postgresql.TABLE))),
         )
-        self._url, self._address = url, address
+        self._url = url
+        self._address = address
 
     async def describe(self) -> ServerState:
         writable = self._url.query_for(self._address) or self._WRITABLE
@@ -285,7 +289,8 @@ class _MySQLConnection(mysql.GaleraClient):
 
     def __init__(self, url: Url, address: str, port: int) -> None:
         super().__init__(url.arguments | {"host": address, "port": port})
-        self._url, self._address = url, address
+        self._url = url
+        self._address = address
 
     async def describe_replication(self) -> object:
         return await self.execute(

@@ -100,7 +100,10 @@ class UrlClient:
         node: str | None,
         lifetime_s: float,
     ) -> None:
-        self._system, self._connect, self._node, self._lifetime_s = system, connect, node, lifetime_s
+        self._system = system
+        self._connect = connect
+        self._node = node
+        self._lifetime_s = lifetime_s
         self._connection: Connection | None = None
         self._expires_s = 0.0
 
@@ -140,12 +143,14 @@ class ComposeSystem(api.DeployedSystem):
     """The PostgreSQL, MySQL, MariaDB or Redis deployment in your own Compose file. Select it with `--compose`."""
 
     name = title = "Compose deployment"
-    modes, knows_mode = (api.Mode.ASYNC,), False
+    modes = (api.Mode.ASYNC,)
+    knows_mode = False
     only_backend = "compose"
     client_class = UrlClient
     disk_mb = 2048
     key_bytes = 1000
-    fault_scenarios, operations = _FAULT_SCENARIOS, _OPERATIONS
+    fault_scenarios = _FAULT_SCENARIOS
+    operations = _OPERATIONS
 
     def __init__(self, config: api.SystemConfig) -> None:
         super().__init__(config)
@@ -154,7 +159,8 @@ class ComposeSystem(api.DeployedSystem):
             raise api.UsageError(
                 "this system needs a Compose file: use --compose, or the scenario field `compose`"
             )
-        self._options, self.ports = config.compose, {}
+        self._options = config.compose
+        self.ports = {}
         self.failover_deadline_s = self._options.failover_timeout_s
         self.undiscovered = Path(self._options.files[0]) if self._options.others is None else None
         # Fuzzing scales its faults to this estimate. The fault scenarios wait for the failover itself.
@@ -199,7 +205,8 @@ class ComposeSystem(api.DeployedSystem):
         }
 
     def export_secrets(self) -> Mapping[str, api.Compose]:
-        url, name = self._options.url, self._options.url_env
+        url = self._options.url
+        name = self._options.url_env
         if url:  # another deployment of the same command may already use the variable
             names = itertools.chain([name], map(f"{name}_{{}}".format, itertools.count(2)))
             name = next(variable for variable in names if os.environ.setdefault(variable, url) == url)
@@ -292,7 +299,8 @@ class ComposeSystem(api.DeployedSystem):
 
     async def recreate(self, _: str) -> tuple[api.Evidence, ...]:
         """Replace all containers, whichever node is the target. The evidence names data that is left behind."""
-        machines, storage = self._cluster.machines, self._cluster.storage
+        machines = self._cluster.machines
+        storage = self._cluster.storage
         pids = {name: set(await machine.alive()) for name, machine in machines.items()}
         remarks = {}
         for node in self._options.nodes:
@@ -445,5 +453,6 @@ class ComposeSystem(api.DeployedSystem):
             self._primaries.writable.pop(node, None)
             raise
         self._direct[node].append(connection)
-        self.identities[state.identity], self._primaries.writable[node] = node, state.writable
+        self.identities[state.identity] = node
+        self._primaries.writable[node] = state.writable
         return state

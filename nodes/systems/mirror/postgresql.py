@@ -23,7 +23,8 @@ class Postgres:
     """PostgreSQL as an `Application` of the mirror. Its data directory is `pg` in the mirrored directory."""
 
     def __init__(self, port: int) -> None:
-        self._port, self._password = port, secrets.token_hex(16)
+        self._port = port
+        self._password = secrets.token_hex(16)
         self._accounts: dict[str, ServiceAccount] = {}
         self._programs: dict[str, str] = {}
 
@@ -38,7 +39,8 @@ class Postgres:
         return account.home
 
     async def initialize(self, machine: Machine, directory: str) -> None:
-        account, programs = self._accounts[machine.name], self._programs[machine.name]
+        account = self._accounts[machine.name]
+        programs = self._programs[machine.name]
         schema = (
             CREATE_TABLE.format(table=TABLE),
             "CREATE EXTENSION amcheck",

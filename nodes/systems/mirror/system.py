@@ -85,7 +85,9 @@ class MirrorSystem(api.System):
         self._options = options = _Options.read(config.settings)
         _check(options, config)
         self.name += f" with the planted bug {options.bug}" if options.bug else ""
-        self._mode, self._sides, self._witness = config.mode, config.nodes[:2], config.nodes[2]
+        self._mode = config.mode
+        self._sides = config.nodes[:2]
+        self._witness = config.nodes[2]
         server = sqlite.PORT if options.application == "sqlite" else 5432
         self.ports = options.chosen_ports(mirror=settings.PORT, application=server)
         lease = api.Timeout("lease_ms", options.lease_ms / 1000, 0.001)
@@ -112,7 +114,8 @@ class MirrorSystem(api.System):
 
     async def setup(self, cluster: api.Cluster) -> None:
         self._secret = secrets.token_hex(16)
-        bug, port = self._options.bug, self.ports["application"]
+        bug = self._options.bug
+        port = self.ports["application"]
         self._code = planting.source_with_bug(bug) if bug else OWN_CODE
         self._application: Application = sqlite.Sqlite(self._options, port, self._code)
         if self._options.application == "postgresql":
@@ -160,7 +163,8 @@ class MirrorSystem(api.System):
     async def status(self, node: str) -> api.NodeStatus:
         """Return a node's status. Its log position is the number of file changes in the current generation."""
         answer = await self._ask(node)
-        state, position = answer["state"], answer.get("position")
+        state = answer["state"]
+        position = answer.get("position")
         return api.NodeStatus(
             role=_ROLES[state],
             epoch=WitnessRecord(*answer["record"]).generation if answer["record"] else 0,
@@ -249,7 +253,8 @@ class MirrorSystem(api.System):
         self._connections.close()
 
     async def _exchange_proofs(self, connection: NodeConnection, address: Address) -> None:
-        ask, nonce = partial(connection.ask, deadline=math.inf), secrets.token_hex(16)
+        ask = partial(connection.ask, deadline=math.inf)
+        nonce = secrets.token_hex(16)
         their_nonce = (await ask({"nonce": nonce})).get("nonce")
         ours, theirs = network.auth_proofs(self._secret, address, nonce, their_nonce)
         network.require_proof(await ask({"evidence": ours}), theirs)
@@ -268,8 +273,11 @@ class _CountingClient:
     """A client that marks a write as degraded (under-replicated) if it may have been flushed on one side only."""
 
     def __init__(self, client: Any, status: Callable[[str], Awaitable[dict[str, Any]]]) -> None:
-        self._client, self._status = client, status
-        self.get, self.peek, self.close = client.get, client.peek, client.close
+        self._client = client
+        self._status = status
+        self.get = client.get
+        self.peek = client.peek
+        self.close = client.close
 
     async def append(self, key: str, element: int) -> api.Reply:
         called_s = time.monotonic()

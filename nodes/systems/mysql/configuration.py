@@ -282,7 +282,8 @@ def _parse(groups: str, renamed: bool, file: Path, text: str) -> Iterator[Config
             values = (match[part] for part in ("double", "single", "bare"))
             value = next((value.strip() for value in values if value is not None), None)
             origin += f" in [{group}]" if read[1] else ""
-            name, loose = _canonical(renamed, match["name"]), bool(match["loose"])
+            name = _canonical(renamed, match["name"])
+            loose = bool(match["loose"])
             if loose and name in (_ONLY_MARIADB if renamed else _ONLY_MYSQL):
                 yield f"{origin}: {name} was ignored, because only {'MariaDB' if renamed else 'MySQL'} has it."
             else:
@@ -335,7 +336,8 @@ def _parse_persisted(file: Path, text: str) -> Iterator[ConfigLine]:
 
 def _normalize(line: ConfigLine) -> Iterator[ConfigLine]:
     prefix, _, rest = line.name.partition("_")
-    switches, on = prefix in ("skip", "disable", "enable"), (prefix == "enable") == (line.value != "0")
+    switches = prefix in ("skip", "disable", "enable")
+    on = (prefix == "enable") == (line.value != "0")
     if switches and rest == "log_bin":
         yield replace(line, name=rest, value=None if on else _SKIPPED)
     elif switches and (rest in _DURABLE or re.match("rpl_semi_sync_|wsrep_on|log_.*_updates", rest)):

@@ -226,7 +226,8 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
 
     def start(self, *, bootstraps: bool) -> None:
         """Start the server in the background, unless a fault keeps the node down."""
-        self.bootstraps, self._process = bootstraps, None
+        self.bootstraps = bootstraps
+        self._process = None
         self._unit = asyncio.create_task(self._keep_running())
 
     async def leave(self, position: int) -> None:
@@ -248,7 +249,8 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
                 raise
             return {}
         shown = {row["Variable_name"].removeprefix("wsrep_"): row["Value"] for row in rows}
-        self._has_answered, self.bootstraps = True, False
+        self._has_answered = True
+        self.bootstraps = False
         if 0 <= (committed := int(shown.get("last_committed", -1))) < 2**63:
             self.position = committed
         return shown
@@ -278,7 +280,8 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
         if self._marker.returncode is not None:
             return 0
         process = await self.account.start(self.programs[0], "BASH_ENV=$HOME/bash-env", *command)
-        self._process, self._has_answered = process, False
+        self._process = process
+        self._has_answered = False
         if self._marker.returncode is not None:
             await process.stop(grace_s=0)
         # Poll, because Acked does not report the crash of a process on which `wait` was called.
@@ -340,10 +343,13 @@ class GaleraSystem(SqlSystem[GaleraServer]):
         self.timeouts = self._settings.timeouts
         self._views: dict[str, set[str]] = {}
         """The members that each node listed in its last answer. The set is empty if the node refuses queries."""
-        self._writer, self._epoch, self._formed = config.nodes[0], 1, False
+        self._writer = config.nodes[0]
+        self._epoch = 1
+        self._formed = False
 
     async def setup(self, cluster: api.Cluster) -> None:
-        password, empty = shared_password(), DataDirectoryCache()
+        password = shared_password()
+        empty = DataDirectoryCache()
         for name, machine in cluster.machines.items():
             server = GaleraServer(machine, self._settings, password, empty, self.report_repair)
             self._servers[name] = server
@@ -429,7 +435,8 @@ class GaleraSystem(SqlSystem[GaleraServer]):
                 server.start(bootstraps=name == bootstrap_node)
 
     async def compare(self, one: str, other: str) -> int | None:
-        first, second = (await self.status(one)).flushed, (await self.status(other)).flushed
+        first = (await self.status(one)).flushed
+        second = (await self.status(other)).flushed
         return None if first is None or second is None else first - second
 
     async def settings(self, node: str) -> Sequence[api.ServerSetting]:

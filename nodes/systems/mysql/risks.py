@@ -23,7 +23,8 @@ from nodes.systems.configuration import (
 from nodes.systems.mysql.configuration import GALERA, MYSQL
 from nodes.systems.mysql.settings import NEVER_MS, BaseSettings, BinlogSettings
 
-LATE_RESTART, LATE_POWER = "late-replicas-restart", "late-replicas-lose-power"
+LATE_RESTART = "late-replicas-restart"
+LATE_POWER = "late-replicas-lose-power"
 
 _DAY_S = 86_400
 
@@ -88,7 +89,8 @@ def flush_risks(settings: BaseSettings) -> Iterator[Risk]:
         yield _risk(settings, "sync_binlog", "binlog", effect, *POWER_CUTS, safe_value=1, log=ahead)
     if (level := values[name := "innodb_flush_log_at_trx_commit"]) in ("0", "2"):
         effect = f"A commit returns before InnoDB has {'written' if level == '0' else 'flushed'} its log."
-        fault_scenarios, stopped = RESTARTS if level == "0" else POWER_CUTS, "Error_code: (MY-00)?(1032|1062)"
+        fault_scenarios = RESTARTS if level == "0" else POWER_CUTS
+        stopped = "Error_code: (MY-00)?(1032|1062)"
         yield _risk(settings, name, "innodb", effect, *fault_scenarios, safe_value=1, log=stopped)
     if values[name := "innodb_flush_method"].lower() in ("nosync", "littlesync"):
         yield _risk(settings, name, "innodb", "InnoDB skips flushes.", *POWER_CUTS, safe_value="fsync")
@@ -96,7 +98,8 @@ def flush_risks(settings: BaseSettings) -> Iterator[Risk]:
         yield _risk(settings, name, "innodb", "The server skips flushes.", *POWER_CUTS, safe_value=0)
     if settings.has_binlog and values.get(name := "binlog_error_action", "").upper() == "IGNORE_ERROR":
         effect = "After a disk error the primary stops logging, so no replica receives its later commits."
-        fault_scenarios, log = ("flush-fails", "disk-fills"), "turning logging off"
+        fault_scenarios = ("flush-fails", "disk-fills")
+        log = "turning logging off"
         yield _risk(settings, name, "binlog", effect, *fault_scenarios, safe_value="ABORT_SERVER", log=log)
     if values[name := "innodb_doublewrite"].upper() in ("OFF", "FALSE", "0", "DETECT_ONLY"):
         effect = "Recovery cannot repair a page that a power cut left half-written. Acked does not test this."
@@ -104,7 +107,8 @@ def flush_risks(settings: BaseSettings) -> Iterator[Risk]:
 
 
 def _semi_sync_risks(settings: BinlogSettings) -> Iterator[Risk]:
-    values, timeout = settings.parameters.values, settings.of_source("timeout")
+    values = settings.parameters.values
+    timeout = settings.of_source("timeout")
     sides = (f"{settings.source}_enabled", f"{settings.replica}_enabled")
     gave_up = "Timeout waiting for reply of binlog"
     if off := next((name for name in sides if not is_on(values[name])), None):
@@ -155,7 +159,9 @@ def _relay_log_risks(settings: BinlogSettings) -> Iterator[Risk]:
 
 
 def _untested_risks(settings: BinlogSettings) -> Iterator[Risk]:
-    values, replica, is_mysql = settings.parameters.values, settings.flavor.replica, settings.flavor is MYSQL
+    values = settings.parameters.values
+    replica = settings.flavor.replica
+    is_mysql = settings.flavor is MYSQL
     if settings.semi_sync and values[name := settings.of_source("wait_point")].upper() == "AFTER_COMMIT":
         effect = "Other clients can read a commit before a replica has it. A failover can lose what they saw."
         known_issue = "11c-mysql-after-commit" if is_mysql else "11a-mariadb-after-commit"
@@ -207,7 +213,8 @@ def procedure(settings: BaseSettings, fix: Fix) -> Procedure:
     """Return the steps that apply `fix`, a set of safer settings, to running servers."""
     values = parameters_of(fix)
     shared = {name: value for name, value in values.items() if not name.startswith("rpl_semi_sync_")}
-    by_role, restarts = shared != values, values.keys() & _NEED_RESTART
+    by_role = shared != values
+    restarts = values.keys() & _NEED_RESTART
     commands = _set({name: value for name, value in shared.items() if name not in _ONLY_IN_FILE})
     steps: list[tuple[str, ...]] = [("On every node, run in SQL:", *commands)] if commands else []
     if by_role and isinstance(settings, BinlogSettings):
@@ -243,10 +250,12 @@ def procedure(settings: BaseSettings, fix: Fix) -> Procedure:
 
 def _semi_sync_steps(settings: BinlogSettings, values: Mapping[str, object]) -> Iterator[tuple[str, ...]]:
     """Yield the steps that enable semi-sync. Replicas are changed first, so that they can confirm commits."""
-    source, replica = settings.source, settings.replica
+    source = settings.source
+    replica = settings.replica
     enabled = f"{source}_enabled"
     waits = {name: value for name, value in values.items() if name.startswith(source) and name != enabled}
-    on_replica, on_primary = {enabled: "OFF", f"{replica}_enabled": "ON", **waits}, {**waits, enabled: "ON"}
+    on_replica = {enabled: "OFF", f"{replica}_enabled": "ON", **waits}
+    on_primary = {**waits, enabled: "ON"}
     loaded = " ".join(str(line.value) for line in settings.parameters.lines if "plugin_load" in line.name)
     libraries = {side: side.replace("rpl_semi_sync", "semisync") for side in (source, replica)}
     installs = [

@@ -85,7 +85,8 @@ class BaseServer(abc.ABC, Generic[SettingsT]):
     async def _check_options(self, files: Configuration, version: str) -> None:
         """Raise NodeError if the server rejects an option. For options that are not copied, check only names."""
         # Without an explicit --datadir, MariaDB would open the host's own data directory.
-        server, directories = self.programs[0], self._directories("")
+        server = self.programs[0]
+        directories = self._directories("")
         await self._run(server, *directories, *self._parameters(), *self.dry_run)
         listing = await self._run(server, *directories, "--help", "--verbose")
         names = unlisted_options(self._settings.flavor, files, listing, version)

@@ -109,7 +109,8 @@ class BinlogSettings(BaseSettings):
         self._check_persisted()
         self.source = self._choose_side(flavor.source, "master")
         self.replica = self._choose_side(flavor.replica, "slave")
-        values, replicas = self.parameters.values, len(config.nodes) - 1
+        values = self.parameters.values
+        replicas = len(config.nodes) - 1
         self.semi_sync = self.has_binlog and is_on(values[f"{self.source}_enabled"])
         mode = Mode.SEMI_SYNC if values["sync_relay_log"] == "1" else Mode.SEMI_SYNC_MEMORY
         mode = mode if self.semi_sync else Mode.ASYNC
@@ -131,7 +132,8 @@ class BinlogSettings(BaseSettings):
             advice = f"If your replicas have it on, add --set settings.parameters.{side}=ON"
             raise self.parameters.refusal(f"{self.source}_enabled", f"{why}. {advice}")
         self.ports = options.chosen_ports(server=3306)
-        visibility, failover = _WAIT_POINTS.get(point, Visibility.ON_ACK), Failover(options.failover)
+        visibility = _WAIT_POINTS.get(point, Visibility.ON_ACK)
+        failover = Failover(options.failover)
         reconnect_s = CONNECT_RETRY_S + sum(timeout_s(values, name) for name in flavor.reconnecting)
         contract = contract_for(mode, config.nodes, k=k, visibility=visibility, failover=failover)
         self.contract = contract.with_failover(reconnect_s=reconnect_s).with_reads(
@@ -176,7 +178,8 @@ class BinlogSettings(BaseSettings):
         yield from super()._warnings()
 
     def _check_persisted(self) -> None:
-        name, file = "persisted_globals_load", self.flavor.dialect.persisted
+        name = "persisted_globals_load"
+        file = self.flavor.dialect.persisted
         was_read = file and self.files and any(path.endswith(file) for path in self.files.files)
         if was_read and not is_on(self.parameters.values.get(name, "1")):
             why = f"is off, so the server ignores {file}. Test a copy of your other files without {file}"
@@ -190,7 +193,8 @@ class BinlogSettings(BaseSettings):
         semi-sync option without the prefix `loose` proves that its plugin is installed, because the user's server
         would otherwise reject the option.
         """
-        lines, words = self.parameters.lines, (word, old_word) if self.flavor is MYSQL else ()
+        lines = self.parameters.lines
+        words = (word, old_word) if self.flavor is MYSQL else ()
         loaded = " ".join(str(line.value) for line in lines if line.name.startswith("plugin_load"))
         for side in words:
             if f"semisync_{side}" in loaded:
@@ -215,7 +219,8 @@ def _has_binlog(flavor: Flavor, config: SystemConfig) -> bool:
 
 def _presets(flavor: Flavor, mode: Mode) -> dict[str, str]:
     """Return Acked's default options for a replication mode. They are more durable than the servers' defaults."""
-    source, waits = f"rpl_semi_sync_{flavor.source}", str(int(mode is not Mode.ASYNC))
+    source = f"rpl_semi_sync_{flavor.source}"
+    waits = str(int(mode is not Mode.ASYNC))
     return {
         f"{source}_enabled": waits,
         f"rpl_semi_sync_{flavor.replica}_enabled": waits,

@@ -26,7 +26,8 @@ class PostgresConnection:
     """Runs one statement at a time. If `execute` is interrupted before the server answers, call `close`."""
 
     def __init__(self, opened: psycopg.AsyncConnection[Any]) -> None:
-        self._opened, self._libpq = opened, opened.pgconn
+        self._opened = opened
+        self._libpq = opened.pgconn
         self._types = Transformer(opened)
 
     async def execute(self, statement: str, arguments: Sequence[Any], cancel_after_s: float | None) -> Rows:
@@ -53,7 +54,8 @@ class PostgresConnection:
         self._libpq.finish()
 
     def _send(self, statement: str, arguments: Sequence[Any]) -> None:
-        types, encoded = self._types, _encode(statement, len(arguments), self._types.encoding)
+        types = self._types
+        encoded = _encode(statement, len(arguments), self._types.encoding)
         if arguments:
             values = types.dump_sequence(arguments, [PyFormat.AUTO] * len(arguments))
             self._libpq.send_query_params(encoded, values, types.types, types.formats)
@@ -93,7 +95,8 @@ class PostgresConnection:
 async def _wait_for_input(socket: int) -> None:
     # The reader is registered anew for each wait, because any libpq call may close the socket, and because uvloop
     # stops watching a socket after an error.
-    loop, readable = asyncio.get_running_loop(), asyncio.Event()
+    loop = asyncio.get_running_loop()
+    readable = asyncio.Event()
     loop.add_reader(socket, readable.set)
     try:
         await readable.wait()

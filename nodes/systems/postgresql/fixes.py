@@ -14,7 +14,8 @@ from nodes.systems.postgresql.settings import PostgresSettings
 
 _NEED_RESTART = {"data_sync_retry", "ignore_invalid_pages"}
 _COUNT = "SELECT count(*) FROM pg_stat_replication WHERE "
-_STREAMS, _CONFIRMS = "state = 'streaming';", "sync_state IN ('sync', 'quorum');"
+_STREAMS = "state = 'streaming';"
+_CONFIRMS = "sync_state IN ('sync', 'quorum');"
 _BLOCKS = "Commits block while too few synchronous standbys answer."
 _AFTERWARDS = {
     **dict.fromkeys(("fsync", LEVEL), "Each commit waits for the disk."),

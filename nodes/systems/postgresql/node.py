@@ -17,7 +17,10 @@ INITDB_OPTIONS = ("data-checksums", "wal-segsize=1", "locale=C", "encoding=UTF8"
 HBA = ("host all all all scram-sha-256", "host replication all all scram-sha-256")
 VERSION = "SELECT split_part(current_setting('server_version'), ' ', 1)"
 
-_SEGMENT, _SEGMENT_HEADER, _PAGE, _PAGE_HEADER = 2**20, 40, 8192, 24
+_SEGMENT = 2**20
+_SEGMENT_HEADER = 40
+_PAGE = 8192
+_PAGE_HEADER = 24
 """The sizes in bytes of a WAL segment, a WAL page, and their headers."""
 
 _STATUS = """
@@ -109,7 +112,8 @@ class PostgresNode:
         contract = self._settings.contract
         nodes = {name: node for node, name in self._settings.standbys.current.items()}
         (row,) = await self.admin.execute(_STATUS, list(nodes))
-        applied, epoch = row["applied"], row["timeline"] or 0
+        applied = row["applied"]
+        epoch = row["timeline"] or 0
         if row["standby"]:
             flushed = None if row["received"] is None else max(row["received"], applied)
             return NodeStatus(role=Role.REPLICA, epoch=epoch, applied=applied, flushed=flushed)

@@ -30,7 +30,8 @@ _GET_PATRONI_4 = (
 )
 _COPIERS = ("bin/pg_basebackup", "bin/pg_rewind")
 _POLL_S = 0.25
-_SWITCHOVER_ATTEMPTS, _RECORD_S = 4, 3.0
+_SWITCHOVER_ATTEMPTS = 4
+_RECORD_S = 3.0
 """Patroni refuses a switchover until it has recorded the target standby in etcd, so Acked waits and retries."""
 _REPLAYED_TIMELINE = """
 SELECT greatest(timeline_id, min_recovery_end_timeline) FROM pg_control_checkpoint(), pg_control_recovery()
@@ -66,7 +67,8 @@ class PatroniSystem(SqlSystem[PostgresNode]):
 
     def __init__(self, config: api.SystemConfig) -> None:
         super().__init__(config)
-        options, files = _Options.read(config.settings), config.configuration
+        options = _Options.read(config.settings)
+        files = config.configuration
         self._alone = len(config.nodes) == 1
         self._etcd_v2 = options.etcd_api == "v2"
         self._own = patroni_configuration.own_settings(config, options.patroni, options.k, options.parameters)
@@ -108,7 +110,8 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         one. Without a watchdog, a former primary is fenced only if its Patroni process is working. A switchover
         loses no writes, because the primary sends all of its WAL to the standbys when it shuts down.
         """
-        contract, least = self._settings.contract, 2 if self._dynamic["synchronous_mode_strict"] else 1
+        contract = self._settings.contract
+        least = 2 if self._dynamic["synchronous_mode_strict"] else 1
         degrades_silently = self._chooses and contract.copies.count > least
         # Patroni does not promote a standby that lags by more than `maximum_lag_on_failover`. This limit matters
         # only if commits can succeed without waiting for the standby.
@@ -239,8 +242,10 @@ class PatroniSystem(SqlSystem[PostgresNode]):
 
     def _describe_cluster(self) -> Iterator[str]:
         """Describe the cluster for the report. Raises SettingError if too few standbys can be synchronous."""
-        names, contract = self._settings.standbys, self._settings.contract
-        nodes, k = contract.nodes, contract.copies.count - 1
+        names = self._settings.standbys
+        contract = self._settings.contract
+        nodes = contract.nodes
+        k = contract.copies.count - 1
         yield f"Cluster: {', '.join(nodes)}. Patroni elects the primary."
         if k and self._chooses:
             yield f"A commit waits for {k} of the standbys, which Patroni chooses."

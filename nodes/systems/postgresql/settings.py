@@ -75,7 +75,8 @@ class PostgresSettings(SqlSettings):
         **ports: int,
     ) -> None:
         self.ports = options.chosen_ports(server=5432, **ports)
-        mode, standbys = config.mode, len(config.nodes) - 1
+        mode = config.mode
+        standbys = len(config.nodes) - 1
         fixed = {Mode.ASYNC: 0, Mode.QUORUM: len(config.nodes) // 2, Mode.SYNC: standbys}
         k = fixed.get(mode, options.k or 1)
         presets = {**_PRESETS, LEVEL: "remote_write" if mode is Mode.SEMI_SYNC_MEMORY else "on"}
@@ -102,7 +103,8 @@ class PostgresSettings(SqlSettings):
         self.build = Build("postgresql", config.settings)
         self.ignore_warnings = options.warnings == "ignore"
         self.cancel_after_s = options.cancel_after_ms / 1000 or None
-        timeout, degrades = partial(timeout_s, values, unit_s=0.001), k > 0 and not self.ignore_warnings
+        timeout = partial(timeout_s, values, unit_s=0.001)
+        degrades = k > 0 and not self.ignore_warnings
         delay_s = timeout(DELAY)
         if level == "off":
             delay_s += 3 * timeout("wal_writer_delay") + _IDLE_FLUSH_S
@@ -116,7 +118,8 @@ class PostgresSettings(SqlSettings):
 
     def _fit_files(self, k: int, standbys: int) -> Iterator[str]:
         """Adapt the user's files to the test cluster, and yield warnings. Raises SettingError if that fails."""
-        parameters, values = self.parameters, self.parameters.values
+        parameters = self.parameters
+        values = self.parameters.values
         parameters.require_replicas(NAMES, k, standbys)
         if not standbys:
             return
@@ -162,7 +165,8 @@ class StandbyNames:
     """
 
     def __init__(self, setting: str, nodes: Sequence[str]) -> None:
-        self._setting, self._nodes = setting.strip(), list(nodes)
+        self._setting = setting.strip()
+        self._nodes = list(nodes)
         counted = _COUNTED.fullmatch(self._setting)
         self.count = int(counted[1]) if counted else int(bool(self._setting))
         self._list = counted[2] if counted else self._setting

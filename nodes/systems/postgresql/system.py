@@ -253,8 +253,10 @@ class PostgresSystem(BackedUpSystem[PostgresServer]):
 
     def _name_standbys(self) -> Iterator[str]:
         """Describe the initial roles and standby names. Raises SettingError if commits would block forever."""
-        names, contract = self._settings.standbys, self._settings.contract
-        (primary, *standbys), k = contract.nodes, contract.copies.count - 1
+        names = self._settings.standbys
+        contract = self._settings.contract
+        primary, *standbys = contract.nodes
+        k = contract.copies.count - 1
         given = names.assign(primary)
         confirming = [node for node in standbys if names.may_confirm(given[node])]
         if len(confirming) < k:

@@ -100,7 +100,8 @@ class RedisConnection:
     """Sends each command once. If a command gets no complete answer, the connection is closed permanently."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self._reader, self._writer = reader, writer
+        self._reader = reader
+        self._writer = writer
         self._parser = hiredis.Reader(replyError=ErrorReply, encoding="utf-8", notEnoughData=_INCOMPLETE)
         self.closed = False
 

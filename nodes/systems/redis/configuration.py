@@ -195,7 +195,8 @@ def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator
     effect = "The primary acknowledges writes before replicating them, even with min-replicas-to-write."
     fault_scenarios: tuple[str, ...] = FAILOVERS
     if waits:
-        effect, fault_scenarios = "WAIT counts replicas that have not flushed the write.", ("flush-pending",)
+        effect = "WAIT counts replicas that have not flushed the write."
+        fault_scenarios = ("flush-pending",)
     yield Risk(
         effect=effect,
         fault_scenarios=fault_scenarios,

@@ -138,7 +138,8 @@ class SentinelGroup:
     async def start(self, node: str) -> None:
         """Start the server and its Sentinel. A node with an empty disk follows the most recent known primary."""
         server = self._servers[node]
-        machine, file = server.machine, f"{server.directory}/sentinel.conf"
+        machine = server.machine
+        file = f"{server.directory}/sentinel.conf"
         sentinel_runs = isinstance(machine, NamedProcesses) and await machine.find_processes("sentinel")
         if await machine.exists(file):
             await server.restart()
@@ -163,7 +164,8 @@ class SentinelGroup:
         """Wait until each Sentinel knows all replicas and all other Sentinels."""
 
         async def complete() -> bool:
-            states, others = [await self._state(node) for node in self._servers], str(len(self._servers) - 1)
+            states = [await self._state(node) for node in self._servers]
+            others = str(len(self._servers) - 1)
             return all(state["num-slaves"] == state["num-other-sentinels"] == others for state in states)
 
         await until("the Sentinels to find each other", complete, timeout_s=None)

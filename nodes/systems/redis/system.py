@@ -57,7 +57,8 @@ class RedisSystem(SystemWithBuild, api.ConfigurableSystem):
         values = self._parameters.values
         self._failover = options.failover
         if self._failover == "sentinel":
-            self.failover_by, self.switchover_by = "Sentinel", "SENTINEL FAILOVER"
+            self.failover_by = "Sentinel"
+            self.switchover_by = "SENTINEL FAILOVER"
             self.database_processes = (PROCESS,)
         sentinel_port = {"sentinel": 26379} if self._failover == "sentinel" else {}
         self.ports = options.chosen_ports(server=6379, **sentinel_port)
@@ -99,7 +100,8 @@ class RedisSystem(SystemWithBuild, api.ConfigurableSystem):
         return contract.with_failover(reconnect_s=self._reconnect_s)
 
     async def setup(self, cluster: api.Cluster) -> None:
-        name, servers = f"{self.name}-server", {}
+        name = f"{self.name}-server"
+        servers = {}
         for node, machine in cluster.machines.items():
             program = await self._build.program(machine, name)
             servers[node] = RedisServer(machine, program, self.ports["server"], self._parameters)
@@ -155,7 +157,8 @@ class RedisSystem(SystemWithBuild, api.ConfigurableSystem):
 
     async def settings(self, node: str) -> Sequence[api.ServerSetting]:
         """Return a server's settings. Raises UsageError if the user's files have an unknown directive."""
-        server, files = self._servers[node], self.config.configuration
+        server = self._servers[node]
+        files = self.config.configuration
         for name, origin in files.left_out.items() if files else ():
             if configuration.is_parameter(name) and not await server.ask("CONFIG", "GET", name):
                 raise api.UsageError(f"{origin}: the server has no directive {name}")
@@ -163,8 +166,10 @@ class RedisSystem(SystemWithBuild, api.ConfigurableSystem):
         return self._parameters.describe(dict(zip(shown[::2], shown[1::2], strict=True)))
 
     def deployment(self) -> api.Deployment:
-        nodes, files = self.config.nodes, self.config.configuration
-        cluster, warnings = [roles(nodes)], []
+        nodes = self.config.nodes
+        files = self.config.configuration
+        cluster = [roles(nodes)]
+        warnings = []
         if self._failover == "sentinel":
             cluster.append(f"Each node runs a Sentinel, with a quorum of {len(nodes) // 2 + 1}.")
         left_out = files.left_out if files else {}
@@ -176,7 +181,8 @@ class RedisSystem(SystemWithBuild, api.ConfigurableSystem):
         return self._parameters.deployment(cluster, warnings)
 
     def risks(self) -> Iterator[api.Risk]:
-        waits, sentinel = self._mode is not Mode.ASYNC, self._failover == "sentinel"
+        waits = self._mode is not Mode.ASYNC
+        sentinel = self._failover == "sentinel"
         return configuration.risks(self._parameters.values, waits=waits, sentinel=sentinel)
 
     def procedure(self, fix: api.Fix) -> api.Procedure:
@@ -209,7 +215,8 @@ class RedisSystem(SystemWithBuild, api.ConfigurableSystem):
 
     def _check_files(self, replicas: int) -> None:
         """Raise SettingError if this cluster would reject all writes, or would never fail over."""
-        parameters, values = self._parameters, self._parameters.values
+        parameters = self._parameters
+        values = self._parameters.values
         if values[name := "min-replicas-to-write"].isdecimal() and values["min-replicas-max-lag"] != "0":
             parameters.require_replicas(name, int(values[name]), replicas)
         if self._failover == "sentinel" and (name := "replica-priority") in parameters.matched_rules:

@@ -92,7 +92,9 @@ class SqlSystem(SystemWithBuild, api.ConfigurableSystem, Generic[NodeT]):
     key_bytes = 1500
 
     def _configure(self, settings: SqlSettings, isolation: api.IsolationLevel) -> None:
-        self._contract, self.ports, self._build = settings.contract, settings.ports, settings.build
+        self._contract = settings.contract
+        self.ports = settings.ports
+        self._build = settings.build
         self._isolation = isolation
         self._servers: dict[str, NodeT] = {}
 
@@ -141,7 +143,8 @@ class OperatedSystem(SqlSystem[ServerT]):
     async def status(self, node: str) -> api.NodeStatus:
         """Return a server's status, plus the epoch and the replication state that `ReplicaGroup` tracks."""
         status = await self._servers[node].status()
-        counts, epoch = self._group.caught_up(node), self._group.epoch_of(node)
+        counts = self._group.caught_up(node)
+        epoch = self._group.epoch_of(node)
         note = self._group.problems() if status.role is api.Role.PRIMARY else status.note
         return replace(status, epoch=epoch, counts=counts, joining=self._group.joining(), note=note)
 
@@ -190,7 +193,8 @@ class BackedUpSystem(OperatedSystem[BackedUpT]):
 
     async def reclone(self, node: str) -> str:
         """Replace the data of a replica by a fresh copy of the primary's data."""
-        server, primary = self._servers[node], self._servers[self._group.primary]
+        server = self._servers[node]
+        primary = self._servers[self._group.primary]
         if server is primary:
             raise api.OperationFailed("the primary cannot be cloned from itself")
 

@@ -41,7 +41,8 @@ class SqliteClient:
     """A client of one server. An operation definitely fails if the client cannot connect or the server refuses."""
 
     def __init__(self, machine: api.Machine, port: int) -> None:
-        self._node, self._address = machine.name, (machine.address, port)
+        self._node = machine.name
+        self._address = (machine.address, port)
         self._connection: NodeConnection | None = None
 
     async def append(self, key: str, element: int) -> api.Reply:
@@ -78,7 +79,9 @@ class Sqlite:
     """
 
     def __init__(self, options: SqliteOptions, port: int, code: str = OWN_CODE) -> None:
-        self._options, self._port, self._code = options, port, code
+        self._options = options
+        self._port = port
+        self._code = code
 
     async def home(self, machine: api.Machine) -> str:
         return machine.directory

@@ -104,37 +104,17 @@ class RunContext:
         """Set when a process exits without having been killed by a fault."""
         self.aborted = asyncio.Event()
         """Set when an unrelated server takes one of the system's ports, or the adapter blocks the event loop."""
-        self.cluster = make_cluster(
-            ClusterConfig(
-                names=self.scenario.machine_names,
-                directory=self.directory,
-                ip=self.scenario.ip,
-                seed=self.scenario.seed,
-                log_limit_mb=self.scenario.log_limit_mb,
-                disk_mb=assembly.disk_mb(self.scenario, self.system),
-                needs=None if steering else self._needs(),
-                ports=self.system.ports,
-                on_port_conflict=self._on_port_conflict,
-                on_line=self._on_line if plugins.implements(self.system, System.report) else None,
-                on_unexpected_exit=self._on_unexpected_exit,
-                on_action=self._on_action,
-                on_log_time=self._on_log_time,
-                on_clock=self.evidence.take_clock,
-            )
-        )
+        self.steering = steering
+        """The socket through which another process controls the run, if any. See `harness.run.steering`."""
+        self.cluster = make_cluster(self._cluster_config())
         self.simulated = isinstance(self.cluster, HasSimulatedTime)
         self.patience_s = self.cluster.patience_s
-        self.watchdog = Watchdog(self.patience_s)
-        if not self.simulated:  # in a simulation, extra tasks would change the run's history
-            self.watchdog.guard(self.system)
-        time = self.cluster.time if isinstance(self.cluster, HasSimulatedTime) else HOST_TIME
-        self.clock = Clock(Origin.now(time), time)
+        self.watchdog = self._guard_system()
+        self.clock = self._start_clock()
         observer.on_start(self.clock, simulated=self.simulated)
         self.world = FaultCoordinator(cluster=self.cluster, system=self.system)
         self.schedules: list[FaultSchedule] = []
         """The fault schedules that have been started and not yet healed."""
-        self.steering = steering
-        """The socket through which another process controls the run, if any. See `harness.run.steering`."""
         self.own_processes = itertools.count(-1, -1)
         """The harness makes its own calls under negative process ids."""
         self.first_writes: deque[Invocation] = deque()
@@ -270,6 +250,34 @@ class RunContext:
                 file.write(text.encode(errors="backslashreplace"))
         except OSError as failure:
             self.warn(f"{ERROR_FILE}: {failure.strerror or failure}")
+
+    def _cluster_config(self) -> ClusterConfig:
+        return ClusterConfig(
+            names=self.scenario.machine_names,
+            directory=self.directory,
+            ip=self.scenario.ip,
+            seed=self.scenario.seed,
+            log_limit_mb=self.scenario.log_limit_mb,
+            disk_mb=assembly.disk_mb(self.scenario, self.system),
+            needs=None if self.steering else self._needs(),
+            ports=self.system.ports,
+            on_port_conflict=self._on_port_conflict,
+            on_line=self._on_line if plugins.implements(self.system, System.report) else None,
+            on_unexpected_exit=self._on_unexpected_exit,
+            on_action=self._on_action,
+            on_log_time=self._on_log_time,
+            on_clock=self.evidence.take_clock,
+        )
+
+    def _guard_system(self) -> Watchdog:
+        watchdog = Watchdog(self.patience_s)
+        if not self.simulated:  # in a simulation, extra tasks would change the run's history
+            watchdog.guard(self.system)
+        return watchdog
+
+    def _start_clock(self) -> Clock:
+        time = self.cluster.time if isinstance(self.cluster, HasSimulatedTime) else HOST_TIME
+        return Clock(Origin.now(time), time)
 
     def _needs(self) -> frozenset[Capability]:
         needs = capabilities.needed(self.plan + self.final_plan, self.system)

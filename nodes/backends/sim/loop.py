@@ -148,7 +148,7 @@ class Scheduler:
         times = self._times
         due = self._due
         signalled = self.signalled
-        left = BUSY_LOOP_CALLBACKS
+        callbacks_left = BUSY_LOOP_CALLBACKS
         while not self.stopping:
             if signalled:
                 ready.append(signalled.popleft())
@@ -159,7 +159,7 @@ class Scheduler:
                 ready.extend(due.pop(due_ns))
                 if due_ns > self.now_ns:
                     self.now_ns = due_ns
-                    left = BUSY_LOOP_CALLBACKS
+                    callbacks_left = BUSY_LOOP_CALLBACKS
             event = ready.popleft()
             _, callback, args, context, owner = event
             if callback is None:
@@ -171,8 +171,8 @@ class Scheduler:
                     owner.waiting.append(event)
                     continue
                 context = context or owner.context
-            left -= 1
-            if not left:
+            callbacks_left -= 1
+            if not callbacks_left:
                 raise HarnessError(
                     f"the simulation is in a busy loop at {self.now_ns / 1e9:.3f} s: {callback}"
                 )
@@ -192,9 +192,13 @@ class Scheduler:
             finally:
                 self.owner = None
                 if owner is not None and owner.spent_ns:
-                    owner.busy_until_ns = self.now_ns + owner.spent_ns
-                    owner.spent_ns = 0
-                    self.at_ns(owner.busy_until_ns, self._resume, owner)
+                    self._keep_busy(owner)
+
+    def _keep_busy(self, owner: Owner) -> None:
+        """Postpone a process's events for as long as its last callback has taken."""
+        owner.busy_until_ns = self.now_ns + owner.spent_ns
+        owner.spent_ns = 0
+        self.at_ns(owner.busy_until_ns, self._resume, owner)
 
 
 def _close(task: "asyncio.Task[Any]") -> None:
@@ -350,7 +354,9 @@ class VirtualLoop(asyncio.AbstractEventLoop):
         """Call the handler. Without one, end the simulation, because an uncaught exception indicates a bug."""
         if self._handler is not None:
             self._handler(self, context)
-        elif not isinstance(error := context.get("exception"), ProcessExited):
+            return
+        error = context.get("exception")
+        if not isinstance(error, ProcessExited):
             raise HarnessError(f"{context.get('message')}: {error!r}") from error
 
     async def create_connection(  # type: ignore[override]

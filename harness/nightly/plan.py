@@ -308,54 +308,21 @@ def _test_cases(
     *,
     ask: Ask,
 ) -> Iterator[PlannedTestCase]:
-    """Yield a test case for each combination of scenario, system, mode and backend in an entry of `matrix`."""
+    """Yield the test cases of an entry of `matrix`. The overrides in `last` are applied after the entry's own."""
     values = _table(entry, _ENTRY, validator)
     seeds = {**seeds, **_table(entry["seeds"], _SEEDS, validator)}
     if seeds == {"fixed_seeds": (), "new_seeds": 0}:
         validator.reject(entry["seeds"], "selects no seeds; give a fixed seed, or allow new seeds")
-    configured = any("config" in node.keys for node in (entry, entry["set"], *entry["systems"].elements))
-    assigned = [key.partition(".")[0] for key in entry["set"].keys]
-    has_mode = configured or "mode" in (*assigned, *scenario_file.implied_fields(assigned))
-    shared = (*_config(entry, validator), *_changes(entry["set"]))
-    systems = [_system(node, validator) for node in entry["systems"].elements]
-    backends = entry["backend"].elements
-    replaced = {change.path for change in last}
-    systems = systems if systems and ("system",) not in replaced else [_System()]
-    offers = [_available_scenarios((*shared, *system.changes, *last)) for system in systems]
-    offered = _AvailableScenarios(
-        dict.fromkeys(name for offer in offers for name in offer.fault_scenarios),
-        dict.fromkeys(path for offer in offers for path in offer.examples),
-    )
     named = [node.value for node in entry["scenarios"].elements]
-
-    def modes_of(source: _Source, system: _System) -> Sequence[YamlNode]:
-        if entry["modes"].elements or has_mode or not isinstance(source, _MatrixTestCase):
-            return entry["modes"].elements
-        modes = _supported_modes((*shared, *system.changes, *last), validator.base)
-        return [YamlNode(mode.value, entry.where) for mode in modes]
-
-    combinations = (
-        (source, system, offer, *rest)
-        for source in dict.fromkeys(_sources(entry, offered, validator))
-        for system, offer in zip(systems, offers, strict=True)
-        for rest in itertools.product(
-            [[_change("mode", node)] for node in modes_of(source, system)] or [[]],
-            [[_change("backend", node)] for node in backends if ("backend",) not in replaced] or [[]],
-        )
-    )
-    for source, system, offer, mode, backend in combinations:
-        changes = (*shared, *system.changes, *mode, *backend, *last)
-        column = source.column if isinstance(source, _MatrixTestCase) else None
-        if column and not column.variant and column.name not in offer.fault_scenarios:
-            continue  # this fault scenario is specific to another system in the entry
-        if "all" in named and source in offered.examples and not _suits(source, offer, changes):
-            continue
+    for source, system, entry_changes in _combinations(entry, last, validator):
+        changes = entry_changes
         test_case = _identity(source, changes, system.name)
         test_case = replace(test_case, rotation=number if values.get("rotate") else None)
         if any(fnmatch.fnmatchcase(test_case.name, pattern) for pattern in values.get("exclude", ())):
             continue
         try:
-            if (scenario := _build(source, changes, named)).supplied:
+            scenario = _build(source, changes, named)
+            if scenario.supplied:
                 changes = (*changes, *ask(scenario))
                 scenario = _build(source, changes, named)
             assembly.require_compatible(scenario.system, scenario.backend)
@@ -382,6 +349,54 @@ def _test_cases(
         elif isinstance(source, _MatrixTestCase):
             planned = replace(planned, known_bad_for=matrix.known_bad_scenario(scenario, source.column))
         yield planned
+
+
+def _combinations(
+    entry: YamlNode, last: Sequence[Override], validator: Validator
+) -> Iterator[tuple[_Source, _System, tuple[Override, ...]]]:
+    """Yield each combination of scenario, system, mode and backend in an entry, with the overrides for it."""
+    shared = (*_config(entry, validator), *_changes(entry["set"]))
+    systems = [_system(node, validator) for node in entry["systems"].elements]
+    backends = [[_change("backend", node)] for node in entry["backend"].elements]
+    replaced = {change.path for change in last}
+    if not systems or ("system",) in replaced:
+        systems = [_System()]
+    if not backends or ("backend",) in replaced:
+        backends = [[]]
+    offers = [_available_scenarios((*shared, *system.changes, *last)) for system in systems]
+    offered = _AvailableScenarios(
+        dict.fromkeys(name for offer in offers for name in offer.fault_scenarios),
+        dict.fromkeys(path for offer in offers for path in offer.examples),
+    )
+    selects_all = any(node.value == "all" for node in entry["scenarios"].elements)
+    for source in dict.fromkeys(_sources(entry, offered, validator)):
+        for system, offer in zip(systems, offers, strict=True):
+            if _belongs_to_another_system(source, offer):
+                continue
+            mode_nodes = _modes(entry, source, (*shared, *system.changes, *last), validator.base)
+            modes = [[_change("mode", node)] for node in mode_nodes] or [[]]
+            for mode, backend in itertools.product(modes, backends):
+                changes = (*shared, *system.changes, *mode, *backend, *last)
+                if selects_all and source in offered.examples and not _suits(source, offer, changes):
+                    continue
+                yield source, system, changes
+
+
+def _belongs_to_another_system(source: _Source, offer: _AvailableScenarios) -> bool:
+    """Return whether the source is a fault scenario that only another system of the same entry has."""
+    if not isinstance(source, _MatrixTestCase) or source.column.variant:
+        return False
+    return source.column.name not in offer.fault_scenarios
+
+
+def _modes(entry: YamlNode, source: _Source, changes: Sequence[Override], base: Path) -> Sequence[YamlNode]:
+    """Return the modes that an entry lists. A fault scenario runs in all supported modes if nothing sets one."""
+    configured = any("config" in node.keys for node in (entry, entry["set"], *entry["systems"].elements))
+    assigned = [key.partition(".")[0] for key in entry["set"].keys]
+    has_mode = configured or "mode" in (*assigned, *scenario_file.implied_fields(assigned))
+    if entry["modes"].elements or has_mode or not isinstance(source, _MatrixTestCase):
+        return entry["modes"].elements
+    return [YamlNode(mode.value, entry.where) for mode in _supported_modes(changes, base)]
 
 
 def _build(source: _Source, changes: Sequence[Override], named: Collection[object]) -> Scenario:

@@ -6,17 +6,21 @@ logs in to. They contain no secrets, because passwords come from environment var
 """
 
 from abc import abstractmethod
-from asyncio import AbstractEventLoop
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
+from typing import Any, ClassVar, TypeVar
 
 from msgspec import Struct
 
 from harness.api.machine import Check, Cluster, ClusterConfig
 from harness.api.planning import DefaultMatrix
 from harness.api.system import SystemConfig
-from harness.plugins import Plugin
+from harness.errors import UsageError
+from harness.plugins import Plugin, implements
+from harness.tasks import run_and_close
+
+T = TypeVar("T")
 
 
 class Host(Struct, frozen=True, kw_only=True):
@@ -62,16 +66,35 @@ class Hosts(Struct, frozen=True, kw_only=True):
 
 
 class Backend(Plugin):
-    """Creates the cluster for each run. Acked calls the constructor without arguments."""
+    """Creates the cluster for each run. Acked calls the constructor without arguments.
+
+    A subclass declares its properties as class attributes. Defining the class raises UsageError if they contradict
+    each other or the methods that it overrides.
+    """
 
     entry_point_group = "acked.backends"
 
+    simulated: ClassVar[bool] = False
+    """Whether the seed determines the whole run, in virtual time. Such a backend overrides `run_event_loop`, and
+    its cluster implements `HasSimulatedTime`."""
+    exclusive: ClassVar[bool] = False
+    """Whether only one run may be in progress at a time, because all runs use the same machines or servers."""
+    remote: ClassVar[bool] = False
+    """Whether the machines are the user's hosts, or are created by `provision`. Acked then starts no machines
+    merely to find out what the backend supports. A remote backend must be `exclusive`."""
+    needs_hosts: ClassVar[bool] = False
+    """Whether the user must name the hosts. Such a backend overrides `on_hosts`, and must be `remote`."""
     no_shell: str = ""
     """If the backend cannot run programs on the nodes, this is an error message that explains why."""
     needs_environment: bool = False
     """Whether the user's environment variables stay set during a run. By default, Acked hides them."""
     unsaved_options: tuple[str, ...] = ()
     """The options, with placeholders, that a saved scenario lacks because their values are secret."""
+
+    def __init_subclass__(cls) -> None:
+        super().__init_subclass__()
+        if contradiction := _find_contradiction(cls):
+            raise UsageError(f"the backend {cls.__name__} {contradiction}")
 
     @abstractmethod
     def cluster(self, config: ClusterConfig) -> Cluster:
@@ -115,9 +138,13 @@ class Backend(Plugin):
         """
         return nullcontext()
 
-    def new_event_loop(self) -> AbstractEventLoop:
-        """Return a deterministic event loop, so that a seed reproduces a run. Only a simulator implements this."""
-        raise NotImplementedError
+    def run_event_loop(self, main: Coroutine[Any, Any, T]) -> T:
+        """Run a coroutine on a new event loop, and return its result. Only a simulator overrides this."""
+        try:
+            import uvloop
+        except ImportError:
+            return run_and_close(main)
+        return run_and_close(main, uvloop.new_event_loop)
 
     def on_hosts(self, hosts: Hosts) -> "Backend":
         """Return a backend that runs on these hosts. A cluster of n nodes uses the first n hosts."""
@@ -130,3 +157,22 @@ class Backend(Plugin):
     async def clean_up(self) -> Mapping[str, str]:
         """Remove what earlier runs left on the hosts. Return an error message for each host, or "" on success."""
         raise NotImplementedError
+
+
+def _find_contradiction(backend: type[Backend]) -> str | None:
+    """Return an error message if the properties that a backend declares are inconsistent, and otherwise None."""
+    for name in ("simulated", "exclusive", "remote", "needs_hosts"):
+        if not isinstance(getattr(backend, name), bool):
+            return f"must set `{name}` to True or False in its class"
+    for name, method in (("simulated", Backend.run_event_loop), ("needs_hosts", Backend.on_hosts)):
+        if getattr(backend, name) and not implements(backend, method):
+            return f"sets `{name}`, so it must override `{method.__name__}`"
+        if implements(backend, method) and not getattr(backend, name):
+            return f"overrides `{method.__name__}`, so it must set `{name} = True`"
+    if implements(backend, Backend.provision) and not backend.remote:
+        return "overrides `provision`, so it must set `remote = True`"
+    if backend.needs_hosts and not backend.remote:
+        return "sets `needs_hosts`, so it must set `remote = True`"
+    if backend.remote and not backend.exclusive:
+        return "sets `remote`, so it must set `exclusive = True`"
+    return None

@@ -6,7 +6,6 @@ A backend provides the machines for a run. Each backend is checked in a child pr
 permanently change a process's Linux namespaces. The checks never contact the user's hosts or virtual machines.
 """
 
-import asyncio
 import contextlib
 import multiprocessing
 import os
@@ -112,9 +111,7 @@ def _answer(
         with plugins.translate_errors(f"the backend {name}"):
             trial = _MachineTrial(name, directory, start=start)
             trial.backend.enter()
-            own_loop = plugins.implements(trial.backend, Backend.new_event_loop)
-            with asyncio.Runner(loop_factory=trial.backend.new_event_loop if own_loop else None) as runner:
-                answers = {key: runner.run(trial.check(subject)) for key, subject in subjects.items()}
+            answers = trial.backend.run_event_loop(trial.check_all(subjects))
     except AckedError as error:
         answers = dict.fromkeys(subjects, BackendSupport(False, " ".join(str(error).split())))
     parent.send(answers)
@@ -133,25 +130,28 @@ class _MachineTrial:
     def __init__(self, name: str, directory: Path, *, start: bool) -> None:
         backend = plugins.make(Backend, name)
         unnamed = Hosts(hosts=(Host(host="127.0.0.1"),) * MOST_NODES)
-        self.backend = backend.on_hosts(unnamed) if plugins.implements(backend, Backend.on_hosts) else backend
-        self._remote = assembly.is_remote(name)
+        self.backend = backend.on_hosts(unnamed) if backend.needs_hosts else backend
         self._directory = directory
         self._may_start = start
         self._clusters: dict[int, Cluster] = {}
         self._refusals: dict[object, str | None] = {}
 
-    async def check(self, subject: Subject) -> BackendSupport:
+    async def check_all(self, subjects: Mapping[str, Subject]) -> dict[str, BackendSupport]:
+        """Return the support for each subject, under the subject's key."""
+        return {key: await self._check(subject) for key, subject in subjects.items()}
+
+    async def _check(self, subject: Subject) -> BackendSupport:
         """Return whether the backend can run the given scenario, or has the given capabilities."""
         scenario = subject if isinstance(subject, Scenario) else None
         build = scenario and (scenario.system, *map(scenario.settings.get, ("version", "build")))
         if scenario and assembly.is_endpoints(scenario.backend):  # a check would write to a user's database
             return BackendSupport(None, "the scenario needs a database of your own")
-        no_programs = self.backend.no_shell or plugins.implements(self.backend, Backend.new_event_loop)
+        no_programs = self.backend.no_shell or self.backend.simulated
         if scenario and no_programs and not assembly.can_simulate(scenario.system):
             return BackendSupport(False, f"{scenario.system} cannot be simulated")
         if scenario and self.backend.no_shell:
             return BackendSupport(False, self.backend.no_shell)
-        if not (self._remote or self.backend.no_shell) and build not in self._refusals:
+        if not (self.backend.remote or self.backend.no_shell) and build not in self._refusals:
             self._refusals[build] = (
                 await self._start(scenario) if self._may_start else _find_missing_servers(scenario)
             )
@@ -161,7 +161,7 @@ class _MachineTrial:
             why = str(error)
         if why:
             return BackendSupport(False, why)
-        if self._remote:
+        if self.backend.remote:
             return BackendSupport(
                 None, "depends on what the hosts permit, which is checked when a run starts"
             )

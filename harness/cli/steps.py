@@ -170,7 +170,7 @@ def report_line(directory: Path) -> str:
 def repeat_command(scenario: Path, backend: str, hosts: Sequence[str]) -> str:
     """Return the command that runs a saved scenario. `hosts` has the options that selected the hosts, if known."""
     installed = plugins.load_installed(Backend, backend)
-    if plugins.implements(installed, Backend.on_hosts) or (hosts and assembly.runs_on_hosts(backend)):
+    if installed.needs_hosts or (hosts and assembly.runs_on_hosts(backend)):
         hosts = (*(hosts or ("--nodes-file", "FILE")), "--backend", backend)
     else:
         hosts = installed.unsaved_options

@@ -71,10 +71,7 @@ def commands(directory: Path, scenario: Scenario | None) -> Iterator[tuple[str, 
     yield "Run the scenario again", shlex.join(again)
     yield "Check the recording again", check_command(directory, scenario)
     # Suggest --times only for the backend that runs local processes.
-    others = (Backend.new_event_loop, Backend.on_hosts, Backend.provision)
-    if not (
-        backend is Backend or backend.no_shell or any(plugins.implements(backend, hook) for hook in others)
-    ):
+    if not (backend is Backend or backend.no_shell or backend.simulated or backend.remote):
         yield "Run it ten times, and count the violations", shlex.join((*again, "--times", "10"))
 
 

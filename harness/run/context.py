@@ -19,6 +19,7 @@ from harness.api import (
     Capability,
     Cluster,
     ClusterConfig,
+    DeployedSystem,
     Fault,
     HasSimulatedTime,
     Invocation,
@@ -42,7 +43,7 @@ from harness.history.record.run_directory import (
     LOG_TIMES_FILE,
 )
 from harness.history.record.run_state import RunState
-from harness.history.recorder import Recorder, Spool
+from harness.history.recorder import LineFile, Recorder, Spool
 from harness.run import capabilities
 from harness.run.blocking import LoopWatchdog
 from harness.run.fault_coordinator import FaultCoordinator
@@ -71,6 +72,10 @@ class RunContext:
 
     last_own_write: Invocation | None = None
     """The last write with which Acked itself tested the system, and that the primary acknowledged."""
+    rejoined_late = False
+    """Whether a node was still down when the clients stopped."""
+    _actions: LineFile | None = None
+    _log_times: LineFile | None = None
 
     def __init__(
         self,
@@ -107,10 +112,13 @@ class RunContext:
         self.steering = steering
         """The socket through which another process controls the run, if any. See `harness.run.steering`."""
         self.cluster = make_cluster(self._cluster_config())
-        self.simulated = isinstance(self.cluster, HasSimulatedTime)
+        time = self.cluster.time if isinstance(self.cluster, HasSimulatedTime) else HOST_TIME
+        self.simulated = time is not HOST_TIME
+        """Whether the run is a simulation. Acked then omits its background tasks and most of its status requests,
+        because each of them would change the history that a seed produces."""
         self.patience_s = self.cluster.patience_s
         self.watchdog = self._guard_system()
-        self.clock = self._start_clock()
+        self.clock = Clock(Origin.now(time), time)
         observer.on_start(self.clock, simulated=self.simulated)
         self.world = FaultCoordinator(cluster=self.cluster, system=self.system)
         self.schedules: list[FaultSchedule] = []
@@ -130,8 +138,6 @@ class RunContext:
         """All status samples. `samples` and `writes` are filled only if a fault has preconditions."""
         self.readable: set[str] = set()
         """The nodes that have answered all final reads."""
-        self.rejoined_late = False
-        """Whether a node was still down when the clients stopped."""
 
     @cached_property
     def final_plan(self) -> tuple[tuple[FaultStep, Fault], ...]:
@@ -155,9 +161,11 @@ class RunContext:
         return {name: machine for name, machine in machines if isinstance(machine, TracesFiles)}
 
     @property
-    def observed(self) -> bool:
-        """Whether the harness polls the nodes. It does not in a simulation, where polling would alter the run."""
-        return not self.simulated
+    def supervises_servers(self) -> bool:
+        """Whether Acked restarts and watches the servers during recovery. A user's deployment does that itself."""
+        return self.scenario.recovery_expected and not (
+            self.simulated or isinstance(self.system, DeployedSystem)
+        )
 
     def next_injection_id(self) -> int:
         """Return an unused id for an injection that is not a step of the plan."""
@@ -166,16 +174,18 @@ class RunContext:
 
     def open_files(self, spool: Spool) -> None:
         """Start recording. Raises DirectoryError if a file cannot be created."""
-        self.spool, origin = spool, self.clock.origin
-        # Limit the size of the nodes' event logs only if the checkers can use status samples instead.
+        self.spool = spool
+        origin = self.clock.origin
         machines = tuple(self.cluster.machines)
+        # Limit the size of the nodes' event logs only if the checkers can use status samples instead.
         self.evidence.start(
-            spool, self.directory, machines, origin, exact=self.simulated, limited=self.observed
+            spool, self.directory, machines, origin, exact=self.simulated, limited=not self.simulated
         )
         self.history_file = spool.open(self.directory / HISTORY_FILE)
         self.injections = InjectionLog(spool.open(self.directory / INJECTIONS_FILE), self.observer, self.mask)
-        self._actions = None if self.simulated else spool.open(self.directory / ACTIONS_FILE)
-        self._log_times = None if self.simulated else spool.open(self.directory / LOG_TIMES_FILE)
+        if not self.simulated:
+            self._actions = spool.open(self.directory / ACTIONS_FILE)
+            self._log_times = spool.open(self.directory / LOG_TIMES_FILE)
         self.recorder = Recorder(self.history_file, origin)
 
     @contextlib.contextmanager
@@ -274,10 +284,6 @@ class RunContext:
         if not self.simulated:  # in a simulation, extra tasks would change the run's history
             watchdog.guard(self.system)
         return watchdog
-
-    def _start_clock(self) -> Clock:
-        time = self.cluster.time if isinstance(self.cluster, HasSimulatedTime) else HOST_TIME
-        return Clock(Origin.now(time), time)
 
     def _needs(self) -> frozenset[Capability]:
         needs = capabilities.needed(self.plan + self.final_plan, self.system)

@@ -12,9 +12,8 @@ ports, or if the adapter blocks the event loop.
 import asyncio
 import contextlib
 import socket
-from collections.abc import AsyncIterator, Coroutine, Iterator
+from collections.abc import AsyncIterator, Iterator
 from functools import partial
-from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
@@ -33,10 +32,8 @@ from harness.run import capabilities, crash_points, final_reads, phases, progres
 from harness.run.context import RunContext
 from harness.run.interrupts import Interrupted, Interrupts, unless
 from harness.scenario import assembly
-from harness.tasks import refuse_stray_cancellation, run_and_close, run_to_completion
+from harness.tasks import refuse_stray_cancellation, run_to_completion
 from harness.verdict import Verdict, merge
-
-T = TypeVar("T")
 
 
 def perform(
@@ -70,19 +67,7 @@ def perform(
         )
         return await execute(run)
 
-    return on_loop_of(backend, main())
-
-
-def on_loop_of(backend: Backend, main: Coroutine[Any, Any, T]) -> T:
-    """Run a coroutine on a new event loop. If the backend provides its own type of loop, use that type."""
-    if plugins.implements(backend, Backend.new_event_loop):
-        with asyncio.Runner(loop_factory=backend.new_event_loop) as runner:
-            return runner.run(main)
-    try:
-        import uvloop
-    except ImportError:
-        return run_and_close(main)
-    return run_and_close(main, uvloop.new_event_loop)
+    return backend.run_event_loop(main())
 
 
 async def execute(run: RunContext) -> RunResult:
@@ -216,7 +201,7 @@ async def _until_clients_stop(run: RunContext, stack: contextlib.ExitStack) -> N
     """
     generator = phases.reserve_writes(run)
     await phases.up(run)
-    if not (run.simulated or plugins.load_installed(Backend, run.scenario.backend).needs_environment):
+    if not plugins.load_installed(Backend, run.scenario.backend).needs_environment:
         stack.enter_context(masking.withhold())
     if phases.check_capabilities(run):  # some backends know their capabilities only after `up`
         await phases.start(run)
@@ -245,7 +230,7 @@ def _recording_errors(run: RunContext) -> Iterator[None]:
 async def _watching(run: RunContext, spool: Spool) -> AsyncIterator[None]:
     """Run background tasks that sample node status, detect CPU starvation, and simulate an on-call operator."""
     preconditions = (condition for step in run.scenario.faults for condition in (*step.before, *step.during))
-    if not (run.observed or any(condition.sampled for condition in preconditions)):
+    if run.simulated and not any(condition.sampled for condition in preconditions):
         yield
         return
     samples = progress.sample(run, spool.open(run.directory / STATUS_FILE))

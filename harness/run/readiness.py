@@ -16,7 +16,7 @@ from harness import plugins
 from harness.api import Contract, server_failures
 from harness.api.capabilities import NamedProcesses
 from harness.api.contract import Failover
-from harness.api.system import STATUS_S, DeployedSystem, NodeStatus, Role, System, primary_of
+from harness.api.system import STATUS_S, NodeStatus, Role, System, primary_of
 from harness.api.workload import Element
 from harness.errors import HarnessError, NodeError, UsageError
 from harness.history.history import Invocation, Operation, Outcome
@@ -208,9 +208,7 @@ async def dead_nodes(run: RunContext) -> tuple[str, ...]:
 
 def restarts_servers(run: RunContext) -> bool:
     """Return whether Acked restarts the servers that have exited, to find out whether they keep exiting."""
-    # A user's deployment has its own restart policy.
-    applies = run.scenario.recovery_expected and not (run.simulated or isinstance(run.system, DeployedSystem))
-    return applies and bool(run.state.unexpected_exits)
+    return run.supervises_servers and bool(run.state.unexpected_exits)
 
 
 def looping_nodes(run: RunContext) -> tuple[str, ...]:

@@ -19,7 +19,7 @@ from harness import plugins
 from harness.api import Effect, Injection, NodeError, NodeStatus, Role, System, runbook
 from harness.api.fault import effects_of
 from harness.api.server_failures import AbsenceKind
-from harness.api.system import MOST_ADVANCED, DeployedSystem, primary_of
+from harness.api.system import MOST_ADVANCED, primary_of
 from harness.errors import PluginError
 from harness.history.history import Invocation
 from harness.history.record import node_events, starvation
@@ -55,18 +55,14 @@ async def recover(run: RunContext) -> None:
     """Wait for the system to recover, and record how far it got."""
     run.history_file.check()
     with run.phase("recover"):
-        if run.simulated:  # an extra task would change the history
-            await run.with_grace(_recover(run))
-        else:
+        if run.supervises_servers:
             await _recover_and_watch(run)
+        else:
+            await run.with_grace(_recover(run))
 
 
 async def _recover_and_watch(run: RunContext) -> None:
     """Wait for recovery while restarting servers that exit, and then record the servers that are absent."""
-    # A user's deployment has its own restart policy, and reports its own absences.
-    if isinstance(run.system, DeployedSystem) or not run.scenario.recovery_expected:
-        await run.with_grace(_recover(run))
-        return
     watch = RecoveryWatch(run)
     tasks = {
         "server-restarts": asyncio.create_task(restart_crashed_servers(run)),

@@ -37,12 +37,12 @@ def backend(scenario: Scenario, hosts: Hosts | None = None) -> Backend:
     if ".py:" in scenario.system or plugins.is_yaml(scenario.system):
         chosen.refuse_directory(Path(scenario.system).parent)
     if hosts is None:
-        if plugins.implements(chosen, Backend.on_hosts):
+        if chosen.needs_hosts:
             raise UsageError(
                 f"backend: {scenario.backend} runs on hosts; name them with --nodes-file or --node"
             )
         return chosen.for_system(scenario.system_config(scenario.settings))
-    if not plugins.implements(chosen, Backend.on_hosts):
+    if not chosen.needs_hosts:
         raise UsageError(
             f"backend: {scenario.backend} does not run on hosts; leave out --nodes-file and --node"
         )
@@ -72,7 +72,7 @@ def require_compatible(system: str, backend: str) -> None:
 
 def is_simulator(backend: str) -> bool:
     """Return whether a backend is simulated."""
-    return plugins.implements(plugins.load_installed(Backend, backend), Backend.new_event_loop)
+    return plugins.load_installed(Backend, backend).simulated
 
 
 def is_endpoints(backend: str) -> bool:
@@ -94,18 +94,17 @@ def for_retry(scenario: Scenario) -> Scenario:
 
 def runs_on_hosts(backend: str) -> bool:
     """Return whether a backend runs on hosts that the user names."""
-    return plugins.implements(plugins.make(Backend, backend), Backend.on_hosts)
+    return plugins.load(Backend, backend).needs_hosts
 
 
 def is_exclusive(backend: str) -> bool:
     """Return whether a backend allows only one run at a time, because its runs would use the same servers."""
-    isolated = plugins.implements(plugins.load(Backend, backend), Backend.enter)
-    return is_remote(backend) or (is_endpoints(backend) and not isolated)
+    return plugins.load(Backend, backend).exclusive
 
 
 def is_remote(backend: str) -> bool:
     """Return whether a backend's machines are the user's hosts, or are created once for all runs."""
-    return runs_on_hosts(backend) or plugins.implements(plugins.load(Backend, backend), Backend.provision)
+    return plugins.load(Backend, backend).remote
 
 
 def can_simulate(system: str) -> bool:

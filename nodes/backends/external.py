@@ -36,6 +36,7 @@ class ExternalBackend(Backend):
     """The backend for servers that somebody else operates."""
 
     no_shell = ExternalMachine.no_shell
+    exclusive = True
     needs_environment = True  # the clients may take their credentials from it
 
     @override

@@ -30,7 +30,7 @@ def clean(*, name: str, hosts: batch_options.HostOptions | None, as_json: bool) 
     if hosts is None:
         raise UsageError(batch_options.NO_HOSTS)
     backend = plugins.make(Backend, name)
-    if plugins.implements(backend, Backend.on_hosts):
+    if backend.needs_hosts:
         backend = backend.on_hosts(hosts.hosts)
     if not plugins.implements(backend, Backend.clean_up):
         raise UsageError(f"the backend {name} does not use remote hosts, so there is nothing to clean up")

@@ -16,7 +16,6 @@ from harness.api import Backend, ClusterConfig, System, UnexpectedExit
 from harness.cli import batch_options, options, steps
 from harness.cli.display import Colored, Display, print_result, say
 from harness.errors import UsageError
-from harness.run import lifecycle
 from harness.scenario import assembly, overrides, scenario_file
 from harness.scenario.scenario import DEFAULT_BACKEND, HOSTS_BACKEND, Scenario
 from harness.scenario.yaml_document import ScenarioError
@@ -109,7 +108,7 @@ def check(
     sys.stdout.flush()
     steps.provision([(scenario.backend, scenario.nodes)])
     backend.enter()
-    checked = lifecycle.on_loop_of(backend, _run_steps(scenario, system, backend, directory, display))
+    checked = backend.run_event_loop(_run_steps(scenario, system, backend, directory, display))
     steps.record_end(directory)
     verdict = merge(_VERDICTS.get(step.state, Verdict.PASSED) for step in checked)
     result = {"verdict": verdict, "steps": [step._asdict() for step in checked], "directory": str(directory)}

@@ -3,8 +3,9 @@
 import asyncio
 import contextlib
 import datetime
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Coroutine, Mapping
 from functools import partial
+from typing import Any, TypeVar
 
 from harness.api.backend import Backend
 from harness.api.capabilities import Trigger
@@ -16,6 +17,8 @@ from nodes.backends.sim.machine import SimulatedMachine
 from nodes.backends.sim.network import NetworkHost, TcpNetwork, send_packet
 from nodes.backends.sim.process import SUSPENDED_NS, Breakpoint, SimulatedKernel, SimulatedProcess
 from nodes.backends.sim.random_streams import RandomStreams
+
+T = TypeVar("T")
 
 _BEGIN = datetime.datetime(2000, 1, 1, tzinfo=datetime.UTC)
 
@@ -33,8 +36,12 @@ class SimulatedTime:
 class SimulatedBackend(Backend):
     """Runs simulated machines in one process and in virtual time. The seed determines the whole run."""
 
-    def new_event_loop(self) -> VirtualLoop:
-        return VirtualLoop()  # type: ignore[abstract]  # implements only what a simulation calls
+    simulated = True
+    needs_environment = True  # a simulation starts no program from which the variables must be hidden
+
+    def run_event_loop(self, main: Coroutine[Any, Any, T]) -> T:
+        with asyncio.Runner(loop_factory=VirtualLoop) as runner:
+            return runner.run(main)
 
     def cluster(self, config: ClusterConfig) -> Cluster:
         return SimulatedCluster(config)

@@ -18,6 +18,10 @@ _FAULT_SCENARIOS = (
 class SshBackend(Backend):
     """Runs clusters on the user's hosts over SSH. paramiko is imported only when it is needed."""
 
+    exclusive = True
+    remote = True
+    needs_hosts = True
+
     def __init__(self, hosts: Hosts | None = None) -> None:
         self._hosts = hosts
 

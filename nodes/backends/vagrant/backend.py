@@ -38,6 +38,9 @@ _EMULATED_PATIENCE_S = 240.0
 class VagrantBackend(Backend):
     """Runs clusters on virtual machines."""
 
+    exclusive = True
+    remote = True
+
     @property
     def patience_s(self) -> float:
         return _EMULATED_PATIENCE_S if lifecycle.is_emulated() else _PATIENCE_S

@@ -99,6 +99,19 @@ class Absence(Struct, frozen=True, kw_only=True):
     """Any other observation that may explain it, as the end of the sentence "The cause may be ..."."""
 
 
+def with_exit(exits: Sequence[UnexpectedExit], ending: UnexpectedExit) -> tuple[UnexpectedExit, ...]:
+    """Return `exits` followed by `ending`, which replaces an earlier record of the same crash.
+
+    A backend attributes a crash report to a child if the process that it has started does not exit at once.
+    """
+    own = [other for other in exits if (other.node, other.process) == (ending.node, ending.process)]
+    if own and own[-1].child and not ending.child:
+        report = own[-1]
+        if (report.crashed_by, report.last_line) == (ending.crashed_by, ending.last_line):
+            exits = [other for other in exits if other is not report]
+    return (*exits, ending)
+
+
 def crash_loops(exits: Sequence[UnexpectedExit], *, since_ns: int, recovery_s: float) -> tuple[str, ...]:
     """Return the nodes whose server has exited `EXITS` times, and still exited after half of `recovery_s`.
 

@@ -30,6 +30,7 @@ from harness.api import (
 )
 from harness.api.machine import LogTime
 from harness.api.observer import Observer, StatusSample
+from harness.api.server_failures import with_exit
 from harness.api.system import NodeStatus, Repair
 from harness.errors import AckedError, DirectoryError
 from harness.history.history import HOST_TIME, Clock, Origin
@@ -312,7 +313,7 @@ class RunContext:
         if unexpected_exit.crashed_by.startswith("SIG") and unexpected_exit.crashed_by != "SIGABRT":
             intended = False  # no server does this on purpose, so the line only happens to precede the crash
         unexpected_exit = replace(unexpected_exit, at_ns=at_ns, last_line=last_line, intended=intended)
-        self.state.unexpected_exits += (unexpected_exit,)
+        self.state.unexpected_exits = with_exit(self.state.unexpected_exits, unexpected_exit)
         self.died.set()
         # An exit during startup is reported as an error, and a crash loop warns only once.
         if self.started.is_set() and not (self.simulated or unexpected_exit.node in self.state.restarted):

@@ -25,8 +25,9 @@ FATAL_SIGNALS = {
 }
 """The signals that a process causes itself, by number."""
 
-_PANIC_STATUSES = (2, 101)
-"""The exit statuses of a Go program and of a Rust program after a panic."""
+_GO_PANIC_STATUS = 2
+_RUST_PANIC_STATUS = 101
+_PANIC_STATUSES = (_GO_PANIC_STATUS, _RUST_PANIC_STATUS)
 
 _ASSERTION = re.compile(
     r"[Aa]ssertion\b.* fail|\bAssertionError\b|==> .* is not true|\bTRAP: (failed Assert|FailedAssertion)"
@@ -80,6 +81,24 @@ _CHILD_CRASH = re.compile(
     re.MULTILINE,
 )
 """The words with which PostgreSQL, supervisord and shells report that a fatal signal has ended their child."""
+
+REPORT_LINES = 40
+"""How many lines of a crash report `find_reported_status` needs."""
+
+NEARBY_LINES = 20
+"""How many lines before an exit or a crash report may explain it."""
+
+_ABORT_REPORT = re.compile(
+    r"^\S+: \S+:\d+: .*Assertion .* failed\.$|^Assertion failed: .*: \d+\)$"
+    r"|^terminate called |^Fatal Python error: "
+)
+"""The lines that glibc, musl, libstdc++ and Python print immediately before they abort."""
+_RUST_REPORT = re.compile(r"^thread 'main'( \(\d+\))? panicked at ")
+"""A Rust program may survive the panic of any other thread."""
+_GO_REPORT = re.compile(r"^(panic|fatal error): ")
+_GO_STACK = re.compile(r"goroutine \d+ .*\]:$|runtime stack:$")
+_GO_HANDLER_LINES = 12
+"""How many lines of a stack trace may belong to a function that has recovered from a panic."""
 
 
 def find_exit_reason(lines: Sequence[str], *, may_have_crashed: bool = True) -> str:
@@ -139,6 +158,36 @@ def find_child_crash_reason(lines: Sequence[str]) -> str:
     return next((line for line in reversed(lines) if find_child_crash(line.encode())), "")
 
 
+def may_begin_crash_report(line: str) -> bool:
+    """Return whether `find_reported_status` should examine the output that begins with this line."""
+    return any(pattern.search(line) for pattern in (_HANDLED_SIGNAL, _ABORT_REPORT, _RUST_REPORT, _GO_REPORT))
+
+
+def find_reported_status(lines: Sequence[str]) -> int | None:
+    """Return the exit status of a process whose own crash report begins with `lines[0]`, or None if none does.
+
+    This shows a crash even if a wrapper starts the server again and says nothing. Only those reports count that a
+    runtime or a signal handler prints as the process ends. A negative status is the number of a signal.
+    """
+    if match := _HANDLED_SIGNAL.search(lines[0]):
+        return -signal.Signals[match[1]] if match[1] else -int(match[2])
+    if _ABORT_REPORT.search(lines[0]):
+        return -signal.SIGABRT
+    if _RUST_REPORT.search(lines[0]):
+        return _RUST_PANIC_STATUS
+    if _GO_REPORT.search(lines[0]) and _is_fatal_go_panic(lines):
+        return _GO_PANIC_STATUS
+    return None
+
+
+def explain_crash_report(before: Sequence[str], report: Sequence[str], status: int) -> tuple[str, str]:
+    """Return `UnexpectedExit.crashed_by` and the line to quote for a crash report that follows `before`."""
+    crashed_by = find_crash([*before, report[0]], status)
+    if crashed_by in FATAL_SIGNALS.values() and find_child_crash(report[0].encode()):
+        return crashed_by, report[0]  # earlier errors may be those of other children
+    return crashed_by, find_exit_reason([*before, *report[:2]])
+
+
 def without_timestamps(line: str) -> str:
     """Remove dates and times from a line, so that a server that only repeats itself shows no progress."""
     return _TIMESTAMP.sub("", line)
@@ -152,6 +201,21 @@ def _candidates(lines: Sequence[str]) -> list[str]:
         if not (line.startswith(" ") or details_a_warning or _is_routine(line) or _CONSEQUENCE.search(line)):
             candidates.append(line)
     return candidates
+
+
+def _is_fatal_go_panic(lines: Sequence[str]) -> bool:
+    """Return whether Go's runtime printed these lines, and not a function that recovered from the panic."""
+    message = list(itertools.takewhile(lambda line: not _GO_STACK.match(line), lines))
+    frames = lines[len(message) + 1 :][:_GO_HANDLER_LINES]
+    if not frames:
+        return False
+    # The runtime indents the message of a second panic that began while the first was being handled.
+    if "[recovered" in message[0] or any(
+        line.lstrip().startswith("panic: ") for line in message[1:] if line[:1].isspace()
+    ):
+        return True
+    # The stack of a function that has recovered shows that `panic` called it.
+    return not any(frame.startswith("panic(") for frame in frames[1:])
 
 
 def _was_survived(panic: str, candidates: Sequence[str]) -> bool:

@@ -22,6 +22,7 @@ from harness.api.machine import LOG_CUT, MACHINE, ClusterConfig, LogTime, OnLine
 from harness.errors import DirectoryError, NodeError
 from nodes.agent.linux.boot import KILLED
 from nodes.agent.linux.processes import Supervisor
+from nodes.backends.crash_reports import CrashReportWatch
 from nodes.backends.exit_reasons import (
     find_child_crash,
     find_child_crash_reason,
@@ -110,14 +111,14 @@ class LogStream:
     def lines(self) -> list[str]:
         """The last non-blank lines of the log, complete or not, with unprintable characters replaced."""
         text = self._tail.decode(errors="replace")
-        lines = (line.expandtabs(1).rstrip()[:_SHOWN_CHARACTERS] for line in text.splitlines())
-        return ["".join(letter if letter.isprintable() else "?" for letter in line) for line in lines if line]
+        return [_printable(line) for line in text.splitlines() if line.strip()]
 
     @property
     def last_line(self) -> str:
         return "".join(self.lines[-1:])
 
-    def take(self, at_ns: int, chunk: bytes) -> None:
+    def take(self, at_ns: int, chunk: bytes) -> list[bytes]:
+        """Handle a chunk of output that arrived at `at_ns`, and return the lines that it completes in the log."""
         if not self._recorded:
             earlier = self._tail if at_ns - self._tail_ns < _PAUSE_NS else b""
             text = (earlier or b"\n") + chunk
@@ -134,6 +135,7 @@ class LogStream:
         for line in lines:
             for listener in self._listeners:
                 listener(at_ns, line)
+        return [] if self._recorded else lines
 
     def end(self) -> None:
         if rest := self._buffer.rest():
@@ -262,6 +264,8 @@ class ProcessTable:
         self._config = config
         self._directory = config.directory.absolute()
         self._processes: list[ProcessHandle] = []
+        self._crash_watches: list[CrashReportWatch] = []
+        """One for each of `_processes`."""
 
     def add(self, name: str, supervisor: Supervisor, on_line: OnLine | None) -> ProcessHandle:
         """Open the log of a process that is about to start; raises NodeError if its name is already in use."""
@@ -274,8 +278,10 @@ class ProcessTable:
         for stream in streams:
             stream.on_write = partial(self._report_log_time, self._log(name))
         record = partial(config.on_action, self.machine)
-        self._processes.append(ProcessHandle(name, len(self._processes), supervisor, streams, record))
-        return self._processes[-1]
+        process = ProcessHandle(name, len(self._processes), supervisor, streams, record)
+        self._processes.append(process)
+        self._crash_watches.append(CrashReportWatch(self.machine, name, self._log(name), self._report))
+        return process
 
     def on_event(self, event: Mapping[str, Any], at_ns: int | None = None) -> None:
         """Handle an event that the machine sent. `at_ns` is its arrival time, and defaults to now."""
@@ -283,20 +289,18 @@ class ProcessTable:
             case {"event": "output", "process": number, "stream": stream, "data": b""}:
                 self._processes[number].streams[stream].end()
             case {"event": "output", "process": number, "stream": stream, "data": data}:
-                process = self._processes[number]
-                process.streams[stream].take(at_ns or time.monotonic_ns(), data)
-                if fatal_signal := find_child_crash(data):
-                    ending = self._describe_exit(process, -fatal_signal, {"ports": (), **event}, child=True)
-                    self._report(replace(ending, last_line=find_child_crash_reason(process.lines)))
+                self._on_output(self._processes[number], stream, data, event, at_ns or time.monotonic_ns())
             case {"event": "exit", "process": number, "status": status, "unexpected": unexpected}:
                 process = self._processes[number]
                 process.on_exit(status)
                 ending = self._describe_exit(process, status, event)
+                self._crash_watches[number].decide(has_crashed=_is_crash(ending))
                 if (unexpected and not process.watchers) or _is_crash(ending):
                     self._report(ending)
             case {"event": "orphan", "process": number, "status": status}:
                 ending = self._describe_exit(self._processes[number], status, event, child=True)
                 if _is_crash(ending):
+                    self._crash_watches[number].decide(has_crashed=True)
                     self._report(ending)
             case {"event": "lost", "text": text}:
                 now_ns = time.monotonic_ns()
@@ -312,6 +316,8 @@ class ProcessTable:
         """Mark all processes as killed. Call this when the machine's host is unreachable or has lost power."""
         for process in self._processes:
             process.abandon()
+        for watch in self._crash_watches:
+            watch.decide(has_crashed=False)
 
     def last_lines(self) -> str:
         """Return the last stderr line of each process, formatted for appending to an error message."""
@@ -322,6 +328,20 @@ class ProcessTable:
         """Return the last output of the latest process of each name."""
         latest = {process.name: process for process in self._processes}
         return [line for process in latest.values() for line in process.lines]
+
+    def _on_output(
+        self, process: ProcessHandle, stream: int, data: bytes, event: Mapping[str, Any], at_ns: int
+    ) -> None:
+        lines = process.streams[stream].take(at_ns, data)
+        if event.get("losing_power"):  # a crash at this moment is Acked's doing
+            return
+        watch = self._crash_watches[process.number]
+        for line in lines:
+            watch.take(_printable(line.decode(errors="replace")), at_ns, event.get("shortage", ""))
+        if fatal_signal := find_child_crash(data):
+            watch.decide(has_crashed=True)
+            ending = self._describe_exit(process, -fatal_signal, {"ports": (), **event}, child=True)
+            self._report(replace(ending, last_line=find_child_crash_reason(process.lines)))
 
     def _log(self, process: str) -> str:
         return f"logs/{self.machine}/{process}.log"
@@ -356,6 +376,14 @@ class ProcessTable:
     def _report(self, ending: UnexpectedExit) -> None:
         if self._config.on_unexpected_exit is not None:
             self._config.on_unexpected_exit(ending)
+
+
+def _printable(line: str) -> str:
+    """Shorten a line of a log, and replace its unprintable characters."""
+    line = line.expandtabs(1).rstrip()[:_SHOWN_CHARACTERS]
+    if line.isprintable():
+        return line
+    return "".join(letter if letter.isprintable() else "?" for letter in line)
 
 
 def _describe_port_conflict(lines: Sequence[str], taken: Set[int]) -> str:

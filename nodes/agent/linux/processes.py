@@ -9,9 +9,11 @@ three kinds of events about it:
 
 If the process may have failed by itself, an exit or orphan event also has the keys `shortage`, which describes a
 lack of memory or disk space that was measured at that moment, and `ports`, which lists the TCP ports in use.
+Output that may announce a crash also has `shortage`, and output during a power cut has `losing_power`.
 """
 
 import asyncio
+import re
 import signal
 import time
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
@@ -32,6 +34,11 @@ Emit = Callable[[dict[str, Any]], None]
 _SETTLE_S = 20.0
 """How long processes may take to exit or to stop. They may have to finish a flush first."""
 _PAUSE_ROUND_S = 0.5
+
+_ABOUT_A_CRASH = re.compile(
+    rb"(by|got) signal|panic|[Ff]atal (Python )?error|Assertion|terminate called|SIG[A-Z]{3}"
+)
+"""Matches output that may announce the crash of a child process, whose exit Acked does not see."""
 
 
 @dataclass(slots=True)
@@ -252,7 +259,9 @@ class Supervisor:
 
     def _on_output(self, number: int, stream: int, data: bytes) -> None:
         event = {"event": "output", "process": number, "stream": stream, "data": data}
-        if b"terminated by signal" in data and number in self._running:  # a child of the server has ended
+        if self._losing_power:
+            event["losing_power"] = True
+        elif _ABOUT_A_CRASH.search(data) and number in self._running:
             event["shortage"] = self._find_shortage(self._running[number], was_killed=False)
         self._emit(event)
 

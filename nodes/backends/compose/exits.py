@@ -24,19 +24,24 @@ from harness.tasks import cancel_and_wait
 from nodes.agent.linux import shortages
 from nodes.backends.compose.container import Container
 from nodes.backends.compose.engine import Engine
-from nodes.backends.exit_reasons import FATAL_SIGNALS, find_child_crash, find_crash, find_exit_reason
+from nodes.backends.exit_reasons import (
+    FATAL_SIGNALS,
+    NEARBY_LINES,
+    REPORT_LINES,
+    explain_crash_report,
+    find_child_crash,
+    find_crash,
+    find_exit_reason,
+    find_reported_status,
+)
 
 _RECENT_LINES = 300
 """How many lines are searched for the reason of an exit. A crash report can follow the line that explains it."""
-
-_NEARBY_LINES = 20
-"""How many lines before an exit are searched for a declared message, or for the panic of a child process."""
 
 _RELOAD_SIGNALS = ("1", "10", "12")
 """SIGHUP, SIGUSR1 and SIGUSR2, with which `docker kill` does not request an exit."""
 
 _SHOWN_CHARACTERS = 1 << 10
-_SIGNAL_NUMBERS = {name: number for number, name in FATAL_SIGNALS.items()}
 
 
 class LogLine(NamedTuple):
@@ -188,7 +193,7 @@ class ExitWatch:
             return
         reason = find_exit_reason(lines, may_have_crashed=bool(crashed_by))
         if not crashed_by:
-            reason = next(filter(self.is_intended, lines[-_NEARBY_LINES:]), reason)
+            reason = next(filter(self.is_intended, lines[-NEARBY_LINES:]), reason)
         unexpected = replace(
             self._describe(name, ending.at_ns, status, reason),
             crashed_by=crashed_by,
@@ -206,14 +211,16 @@ class ExitWatch:
         return "a lack of disk space" if shortages.is_full(self._engine.directory) else ""
 
     def _report_inner_crash(self, name: str, log: Sequence[LogLine]) -> None:
+        texts = [line.text for line in log]
         for index, line in enumerate(log):
-            number = find_child_crash(line.text.encode()) or _SIGNAL_NUMBERS.get(find_crash([line.text], 1))
-            if not number:
+            report = texts[index : index + REPORT_LINES]
+            fatal_signal = find_child_crash(line.text.encode())
+            status = -fatal_signal if fatal_signal else find_reported_status(report)
+            if status is None:
                 continue
-            nearby = [earlier.text for earlier in log[max(0, index - _NEARBY_LINES) : index + 1]]
-            crashed_by = find_crash(nearby, -number)
-            reason = line.text if crashed_by in _SIGNAL_NUMBERS else find_exit_reason(nearby)
-            crash = self._describe(name, line.at_ns, -number, reason)
+            before = texts[max(0, index - NEARBY_LINES) : index]
+            crashed_by, reason = explain_crash_report(before, report, status)
+            crash = self._describe(name, line.at_ns, status, reason)
             self._report(replace(crash, crashed_by=crashed_by, child=True))
 
     def _describe(self, name: str, at_ns: int, status: int, reason: str) -> UnexpectedExit:

@@ -7,6 +7,7 @@ one image often serves every role.
 
 import asyncio
 import contextlib
+import enum
 import math
 import re
 import time
@@ -51,6 +52,14 @@ _NOT_COMMANDS = re.compile(r"""(?m)^\s*#.*|\\\n|^[ \t]*[\w"'*-]+( *\| *[\w"'*-]+
 """Matches comments, line continuations and the labels of a `case` statement."""
 _WRAPPERS = ("pg_ctl", "pg_ctlcluster", "pg_autoctl", "patroni", "mysqld_safe", "mariadbd-safe")
 STARTING = re.compile("starting up|not (yet )?accepting connections|shutting down|in recovery mode|LOADING")
+
+
+class ManagerState(enum.IntEnum):
+    """How far the failover manager in a container has started."""
+
+    NOT_RUNNING = 0
+    RUNNING = 1
+    LISTENING = 2
 
 
 class Deployment:
@@ -165,6 +174,24 @@ class Deployment:
         # Without a manager that needs it, a coordination service belongs to the application.
         return managers + coordinators if managers else []
 
+    async def observe_manager(self, name: str) -> ManagerState:
+        """Return the state of the failover manager or the coordination service in a container."""
+        pids = []
+        for pid in await self._cluster.containers[name].processes():
+            _, command = program_of(pid)
+            if self._is_manager(command) or _COORDINATOR.search(command):
+                pids.append(pid)
+        if not pids:
+            return ManagerState.NOT_RUNNING
+        return ManagerState.LISTENING if listening_ports(pids) else ManagerState.RUNNING
+
+    async def find_proxy_ports(self, name: str) -> list[int]:
+        """Return the ports on which a container forwards connections to a database node."""
+        container = self._cluster.containers[name]
+        ports = sorted(listening_ports(await container.processes()))
+        answers = await together(self._find_marker(container, [port]) for port in ports)
+        return [port for port in answers if port]
+
     async def describe_untested(self) -> list[str]:
         """Return a sentence for each container that has a database server, but is not a node."""
         return [
@@ -248,6 +275,10 @@ class Deployment:
                     f"{name} has exited {restarts} times: {(await container.log('--tail=1')).strip()}"
                 )
         return self._cluster.mask("; ".join(reasons))
+
+    def connect_through(self, proxy: str, port: int) -> Connection:
+        """Return a connection to a port of a proxy, even if the URL does not name it."""
+        return self.url.database.connect(self.url, self._cluster.containers[proxy].address, port)
 
     def connect_directly(self, node: str) -> Connection:
         """Return a connection that bypasses the proxies. Clients must not write through it."""

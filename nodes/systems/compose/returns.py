@@ -1,8 +1,9 @@
 """Waits for the servers of a deployment after the faults, and describes those that do not return.
 
 First, every server must run, and every node must answer. Then every replica must show a write that was
-acknowledged after the faults. Acked helps only as an operator would. It starts a failed container that has no
-restart policy, and it runs the deployment's command `rejoin` for a node that has not returned by itself.
+acknowledged after the faults. Finally, every proxy must forward a connection to a node.
+Acked helps only as an operator would. It starts a failed container that has no restart policy, and it runs the
+deployment's command `rejoin` for a node that has not returned by itself.
 
 A wait ends early only if waiting cannot help, as with a server that panics at every start. It is extended while a
 server makes progress. Some nodes are *exempt*, and cause only a warning:
@@ -31,9 +32,16 @@ from harness.api import Absence, AbsenceKind, Compose, NodeError, RecoveryWait, 
 from harness.api.server_failures import EXITS, START_FACTOR, TIMED_OUT, was_stopped_by_signal
 from harness.api.servers import ANSWER_S
 from nodes.backends.compose.backend import ComposeCluster
-from nodes.backends.compose.container import program_of, transferred_bytes, working_directory
+from nodes.backends.compose.container import listening_ports, program_of, transferred_bytes, working_directory
 from nodes.backends.exit_reasons import find_last_error
-from nodes.systems.compose.discovery import CLONE_PROGRAMS, STARTING, Deployment, closing, describe_error
+from nodes.systems.compose.discovery import (
+    CLONE_PROGRAMS,
+    STARTING,
+    Deployment,
+    ManagerState,
+    closing,
+    describe_error,
+)
 from nodes.systems.compose.protocols import ERRORS, LOGIN_REFUSED, Link
 
 STABLE_S = 10.0
@@ -129,6 +137,19 @@ class ReturnWatch:
         self._restarted: set[str] = set()
         self._given_up: set[str] = set()
         """The exempt nodes for which Acked has already waited in vain."""
+        self._managers: dict[str, ManagerState] = {}
+        """The state of each container's manager before the faults."""
+        self._proxy_ports: dict[str, Sequence[int]] = {}
+        """The ports on which each proxy forwarded connections before the faults."""
+        self._absent_servers: Collection[str] = ()
+
+    async def survey(self, managers: Sequence[str], proxies: Sequence[str]) -> None:
+        """Record how the managers and the proxies work before the faults, because they must do so afterwards."""
+        for name in managers:
+            self._managers[name] = await self._deployment.observe_manager(name)
+        for name in proxies:
+            if ports := await self._deployment.find_proxy_ports(name):
+                self._proxy_ports[name] = ports
 
     async def locate_data(self) -> None:
         """Find the data directory of each node. The servers must be running."""
@@ -166,13 +187,14 @@ class ReturnWatch:
         return absences
 
     async def wait_for_servers(self, wait: RecoveryWait) -> Sequence[Absence]:
-        """Wait until all servers run and all nodes answer, and return those that do not."""
+        """Wait until all servers and managers run and all nodes answer, and return those that do not."""
         names = [name for name, node in self._cluster.exits.servers.items() if node != self.fenced]
 
         async def observe(name: str) -> Lapse | None:
             return await self._observe_server(name, wait)
 
         absences = await self._wait_and_rejoin(names, observe, wait)
+        self._absent_servers = absences.keys()
         for name in sorted(self._restarted - absences.keys()):
             wait.warn(f"{name} returned only after Acked had started it again. Give it a restart policy.")
         return self._drop_exempt(self._attribute_to_peers(absences, wait), wait)
@@ -190,6 +212,19 @@ class ReturnWatch:
             return await self._observe_replica(node, write, wait)
 
         return self._drop_exempt(await self._wait_and_rejoin(replicas, observe, wait), wait)
+
+    async def wait_for_proxies(self, wait: RecoveryWait) -> Sequence[Absence]:
+        """Wait until each proxy forwards a connection, and return those that do not. Call this last.
+
+        A proxy may lead only to a node that has not returned, so nothing is required of it in that case.
+        """
+        if self.fenced or self._given_up or self._absent_servers:
+            return ()
+
+        async def observe(name: str) -> Lapse | None:
+            return await self._observe_proxy(name, wait)
+
+        return self._drop_exempt(await self._wait(list(self._proxy_ports), observe, wait), wait)
 
     async def _wait_and_rejoin(
         self, names: Sequence[str], observe: Callable[[str], Awaitable[Lapse | None]], wait: RecoveryWait
@@ -252,9 +287,10 @@ class ReturnWatch:
         just_exited = bool(exits) and time.monotonic() - exits[-1].at_ns / 1e9 < STABLE_S
         if not running:
             return await self._observe_exited(name, wait)
-        # Acked cannot query a manager or a proxy, so only its uptime shows that it works.
         if name not in self._options.nodes:
-            return await self._observe_exited(name, wait) if just_exited else None
+            if just_exited:
+                return await self._observe_exited(name, wait)
+            return await self._observe_manager(name, wait)
         try:
             async with closing(self._deployment.connect_directly(name)) as connection:
                 await asyncio.wait_for(connection.describe(), 5 * ANSWER_S)
@@ -262,7 +298,38 @@ class ReturnWatch:
             if just_exited:
                 return await self._observe_exited(name, wait)
             return await self._observe_silent(name, describe_error(error), wait)
-        return None
+        return await self._observe_manager(name, wait)
+
+    async def _observe_manager(self, name: str, wait: RecoveryWait) -> Lapse | None:
+        """Acked cannot query a manager. It requires the process to run, and to listen if it did before."""
+        if name not in self._managers:
+            return None
+        state = await self._deployment.observe_manager(name)
+        if state >= self._managers[name]:
+            return None
+        problem = "is not running" if state is ManagerState.NOT_RUNNING else "listens on no port"
+        return _with_observation(
+            await self._observe_silent(name, "", wait), f"its failover manager {problem}"
+        )
+
+    async def _observe_proxy(self, name: str, wait: RecoveryWait) -> Lapse | None:
+        ports = self._proxy_ports[name]
+        errors = []
+        for port in ports:
+            try:
+                async with closing(self._deployment.connect_through(name, port)) as connection:
+                    await asyncio.wait_for(connection.describe(), 5 * ANSWER_S)
+            except ERRORS as error:
+                errors.append(error)
+            else:
+                return None
+        lapse = await self._observe_silent(name, "", wait)
+        if listening_ports(await self._cluster.containers[name].processes()).isdisjoint(ports):
+            return _with_observation(lapse, f"the proxy does not listen on the port {ports[0]}")
+        if all(isinstance(error, TimeoutError) or TIMED_OUT.search(str(error)) for error in errors):
+            return _with_observation(lapse, f"the proxy does not answer on the port {ports[0]}")
+        cause = f"that the proxy runs, but reaches no node: {self._cluster.exits.quote(describe_error(errors[0]))}"
+        return lapse._replace(absence=replace(lapse.absence, other_cause=cause))
 
     async def _observe_exited(self, name: str, wait: RecoveryWait) -> Lapse:
         watch = self._cluster.exits
@@ -453,6 +520,12 @@ class ReturnWatch:
 
     def _waited_s(self, name: str) -> float:
         return time.monotonic() - self._present_s.get(name, self._began_s)
+
+
+def _with_observation(lapse: Lapse, observation: str) -> Lapse:
+    """Put what Acked has observed before the server's own explanation."""
+    reason = "; ".join(filter(None, (observation, lapse.absence.reason)))
+    return lapse._replace(absence=replace(lapse.absence, reason=reason))
 
 
 def find_replication_error(lines: Sequence[str]) -> list[str]:

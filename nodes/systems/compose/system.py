@@ -266,6 +266,8 @@ class ComposeSystem(api.DeployedSystem):
     ) -> Sequence[api.Absence]:
         nodes = [node for node in replicas if node in self._options.nodes and node != self._returns.fenced]
         absences = await self._returns.wait_for_replicas(nodes, self.last_write, wait)
+        if not absences:
+            absences = await self._returns.wait_for_proxies(wait)
         await self._cluster.exits.report_inner_crashes()
         return [self._mention_discarded_file(absence) for absence in absences]
 
@@ -277,13 +279,12 @@ class ComposeSystem(api.DeployedSystem):
 
     async def form(self) -> None:
         proxies = {proxy.name for name in self._options.proxies for proxy in self._cluster.resolve(name)}
-        proxies.discard(
-            api.CLIENTS
-        )  # a service with this name is on the clients' side even if it is no proxy
-        self._cluster.report_exits(
-            [*self._options.nodes, *sorted(proxies), *await self.deployment.find_managers()]
-        )
+        # A service with this name is on the clients' side even if it is no proxy.
+        proxies.discard(api.CLIENTS)
+        managers = await self.deployment.find_managers()
+        self._cluster.report_exits([*self._options.nodes, *sorted(proxies), *managers])
         self._settled = await self.deployment.wait_until_settled()
+        await self._returns.survey(managers, sorted(proxies))
         await api.together(
             until(f"the role of {node}", partial(self._ask, node)) for node in self._options.nodes
         )

@@ -10,6 +10,7 @@ import pytest
 from harness.api import Compose, RecoveryWait, UnexpectedExit
 from harness.api.server_failures import AbsenceKind
 from nodes.systems.compose import discovery, returns
+from nodes.systems.compose.discovery import ManagerState
 from nodes.systems.compose.protocols import MYSQL, Link
 from nodes.systems.compose.returns import ReturnWatch, Write
 
@@ -250,3 +251,42 @@ def test_only_the_managers_of_the_tested_database_count_as_servers(url, commands
     monkeypatch.setattr(discovery, "program_of", lambda pid: ("", commands[pid]))
     deployment = discovery.Deployment(Compose(files=(), url=url), mock.MagicMock(containers=containers))
     assert asyncio.run(deployment.find_managers()) == managers
+
+
+@pytest.mark.parametrize(
+    ("error", "ports", "reason", "is_explained"),
+    [
+        (ConnectionRefusedError(), set(), "the proxy does not listen on the port 3306", False),
+        (TimeoutError(), {3306}, "the proxy does not answer on the port 3306", False),
+        (ConnectionResetError(), {3306}, "Failed to open", True),
+    ],
+)
+def test_a_proxy_that_forwards_nothing_is_absent(world, monkeypatch, error, ports, reason, is_explained):
+    monkeypatch.setattr(returns, "listening_ports", lambda pids: ports)
+    world.deployment.find_proxy_ports.return_value = [3306]
+    world.deployment.connect_through = lambda name, port: world.servers["b"]
+    asyncio.run(world.watch.survey(managers=[], proxies=["b"]))
+    assert asyncio.run(world.watch.wait_for_proxies(world.wait)) == []
+    world.servers["b"].describe.side_effect = error
+    (absence,) = asyncio.run(world.watch.wait_for_proxies(world.wait))
+    assert (absence.node, absence.kind, absence.waited_s) == ("b", AbsenceKind.SILENT, RECOVERY_S)
+    assert reason in absence.reason
+    assert bool(absence.other_cause) == is_explained
+    world.watch.fenced = "a"
+    assert not asyncio.run(world.watch.wait_for_proxies(world.wait))
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "reasons"),
+    [
+        (ManagerState.RUNNING, ManagerState.RUNNING, []),
+        (ManagerState.RUNNING, ManagerState.NOT_RUNNING, ["its failover manager is not running"]),
+        (ManagerState.LISTENING, ManagerState.RUNNING, ["its failover manager listens on no port"]),
+    ],
+)
+def test_a_manager_must_start_as_far_as_before_the_faults(world, before, after, reasons):
+    world.log = []
+    world.deployment.observe_manager.return_value = before
+    asyncio.run(world.watch.survey(managers=["b"], proxies=[]))
+    world.deployment.observe_manager.return_value = after
+    assert [absence.reason for absence in world.absent_servers()] == reasons

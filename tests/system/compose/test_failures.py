@@ -82,6 +82,14 @@ def test_a_replica_that_loses_its_relay_log_fails():
     assert result_of("containers-recreated")["lost"] == 0
 
 
+@pytest.mark.long
+def test_a_replica_that_the_declared_step_repairs_passes_with_a_note():
+    options = ("--setup=sh replicate.sh", "--rejoin=sh rejoin.sh", "--failover=manual", *RECREATE)
+    deployment = (FILES / "relay-log.yaml", "mariadb://admin:secret@source/app")
+    output = verify(*deployment, *options, *known("source", "replica"), code=0)
+    assert_reported(output, "replica rejoined only after Acked had run the command of --rejoin")
+
+
 def test_a_crash_inside_a_container_fails_but_the_crash_of_an_application_does_not():
     crash_once = (
         "if [ -e crash ]; then rm crash; redis-server --port 6380 --bind 127.0.0.1 & "
@@ -105,3 +113,35 @@ def test_a_declared_exit_is_no_crash():
 def test_a_container_without_a_restart_policy_is_started_again():
     output = run_kill({"db": exiting_once("FATAL: not yet")}, code=0)
     assert "db returned only after Acked had started it again" in output
+
+
+def test_a_panic_that_a_wrapper_hides_fails():
+    report = r"panic: bad index\n\ngoroutine 1 [running]:\nmain.main()\n"
+    script = f"mkdir first || printf '{report}' >&2; exec {REDIS}"
+    output = run_kill({"db": service(script)}, code=1)
+    assert "a child process of the container on db exited with status 2: panic: bad index" in output
+
+
+def proxy(second_start):
+    """Return an HAProxy in front of `db`. From its second start on, it first runs a command."""
+    settings = r"listen db\n bind :6379\n server db db:6379\n timeout connect 2s\n"
+    script = f"printf '{settings}' >/tmp/proxy.cfg; mkdir /tmp/first || {second_start}; "
+    return {**service(f"{script}exec haproxy -db -f /tmp/proxy.cfg"), "depends_on": ["db"], "init": True}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("url", ["redis://db", "redis://proxy"])
+@pytest.mark.parametrize(("second_start", "code"), [("sleep 3", 0), ("sleep 900", 1)])
+def test_a_proxy_must_forward_connections_again(url, second_start, code):
+    services = {"db": service(f"exec {REDIS}"), "proxy": proxy(second_start)}
+    Path("compose.yaml").write_text(json.dumps({"services": services}))
+    output = verify("compose.yaml", url, *RECREATE, "--set=recovery_s=10", code=code)
+    assert ("the proxy does not listen on the port 6379" in output) == bool(code)
+
+
+@pytest.mark.long
+def test_a_manager_that_does_not_start_in_a_running_container_fails():
+    start = "echo 'sentinel monitor db 127.0.0.1 6379 1' >/tmp/s.conf; redis-server /tmp/s.conf --sentinel"
+    script = f"if mkdir first; then {start} & sleep 1; fi; exec {REDIS}"
+    output = run_kill({"db": service(script)}, "--set=recovery_s=10", code=1)
+    assert "its failover manager is not running" in output

@@ -97,10 +97,14 @@ async def hidden_crashes(cluster: LocalCluster, unexpected_exits: list[Unexpecte
     daemon = "while kill -0 $0 2>/dev/null; do sleep 0.1; done; kill -ABRT $$"
     await n1.start("daemon", ["sh", "-c", 'sh -c "$0" $$ &', daemon])
     await until(lambda: len(unexpected_exits) == 3, "the daemon's crash is reported")
+    panic = r"printf 'panic: x\n\ngoroutine 1 [running]:\nmain.main()\n' >&2; exit 2"
+    await n1.start("wrapper", ["sh", "-c", 'sh -c "$0"; sleep 60', panic])
+    await until(lambda: len(unexpected_exits) == 4, "the panic is reported")
     assert [(ending.process, ending.crashed_by, ending.child) for ending in unexpected_exits] == [
         ("shutdown", "SIGSEGV", False),
         ("supervisor", "SIGSEGV", True),
         ("daemon", "SIGABRT", True),
+        ("wrapper", "panic", True),
     ]
 
 

@@ -44,8 +44,8 @@ def management_paths(ssh_connection: str) -> list[tuple[str, int]]:
 
 
 def _connect(directory: Path, code: str) -> socket.socket:
-    end = time.monotonic() + _START_S
-    started: subprocess.Popen[bytes] | None = None
+    deadline = time.monotonic() + _START_S
+    agent_process: subprocess.Popen[bytes] | None = None
     while True:
         agent = socket.socket(socket.AF_UNIX)
         try:
@@ -57,9 +57,9 @@ def _connect(directory: Path, code: str) -> socket.socket:
         if not Path(code).exists():
             raise SystemExit("the previous agent has just exited and removed its code: try again")
         # Retry, because a new agent exits at once while the previous agent holds the lock file.
-        if started is None or started.poll() is not None:
-            started = _start(directory, code)
-        if time.monotonic() > end:
+        if agent_process is None or agent_process.poll() is not None:
+            agent_process = _start(directory, code)
+        if time.monotonic() > deadline:
             raise SystemExit(f"the agent did not start: see {directory / LOG}")
         time.sleep(0.01)
 
@@ -94,8 +94,8 @@ def _relay(agent: socket.socket) -> bool:
 
 def _await_end(lock: int) -> None:
     """Wait until the agent has cleaned up and released `lock`, or until the harness disconnects."""
-    end = time.monotonic() + _END_S
-    while time.monotonic() < end:
+    deadline = time.monotonic() + _END_S
+    while time.monotonic() < deadline:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:

@@ -67,12 +67,12 @@ def main(requested: str, code: str, ssh_connection: str) -> None:
             error=f"Python 3.11 or newer is needed, and {sys.executable} is {python}: set the field `python`"
         )
         return
-    usual = Path("/var/lib/acked") if os.geteuid() == 0 else Path.home() / ".acked"
-    directory = Path(requested) if requested else usual
-    home = directory / f"agent-{code}-{boot_id()}"
-    fresh = home.with_name(f"{home.name}.{os.getpid()}")
+    default_directory = Path("/var/lib/acked") if os.geteuid() == 0 else Path.home() / ".acked"
+    directory = Path(requested) if requested else default_directory
+    code_directory = directory / f"agent-{code}-{boot_id()}"
+    unpacking_directory = code_directory.with_name(f"{code_directory.name}.{os.getpid()}")
     try:
-        unsafe = changeable(directory)
+        unsafe = find_unsafe_directory(directory)
         if unsafe:
             send(error=f"other users can change {unsafe}: choose a `directory` that only you can change")
             return
@@ -84,31 +84,33 @@ def main(requested: str, code: str, ssh_connection: str) -> None:
                 )
                 return
             (directory / OWNER_MARKER).touch()
-        send(cached=home.is_dir())
+        send(cached=code_directory.is_dir())
         data = receive()
         if data:
-            fresh.mkdir(exist_ok=True)  # fails if an exiting agent has just removed the parent
-            zipfile.ZipFile(io.BytesIO(data)).extractall(fresh)
+            unpacking_directory.mkdir(exist_ok=True)  # fails if an exiting agent has just removed the parent
+            zipfile.ZipFile(io.BytesIO(data)).extractall(unpacking_directory)
             try:
-                fresh.replace(home)
+                unpacking_directory.replace(code_directory)
             except OSError:
-                if not home.is_dir():
+                if not code_directory.is_dir():
                     raise
-                shutil.rmtree(str(fresh))  # another connection has just unpacked the same code
+                shutil.rmtree(str(unpacking_directory))  # another connection has just unpacked the same code
     except EOFError:
-        undo(directory, fresh)
+        undo(directory, unpacking_directory)
         return
     except OSError as error:
-        undo(directory, fresh)  # clean up first, because the harness disconnects when it receives the error
+        undo(
+            directory, unpacking_directory
+        )  # clean up first, because the harness disconnects when it receives the error
         send(error=f"{error.filename or directory} cannot be written: {error.strerror}")
         return
     try:
         send(ready=True)
     except BrokenPipeError:  # the agent will never start, so it cannot remove its own code
-        undo(directory, home if data else fresh)
+        undo(directory, code_directory if data else unpacking_directory)
         return
     options = sys.orig_argv[1 : sys.orig_argv.index("-c")]  # reuse this interpreter's options
-    arguments = [*options, str(home), "attach", str(directory), ssh_connection]
+    arguments = [*options, str(code_directory), "attach", str(directory), ssh_connection]
     os.execv(sys.executable, [sys.executable, *arguments])  # noqa: S606 - no shell is wanted
 
 
@@ -117,7 +119,7 @@ def boot_id() -> str:
     return Path("/proc/sys/kernel/random/boot_id").read_text()[:8]
 
 
-def changeable(directory: Path) -> "Path | None":
+def find_unsafe_directory(directory: Path) -> "Path | None":
     """Return the directory or ancestor that another user could change or replace, if there is one."""
     directory = directory.resolve()
     for path in filter(Path.exists, (directory, *directory.parents)):
@@ -129,9 +131,9 @@ def changeable(directory: Path) -> "Path | None":
     return None
 
 
-def undo(directory: Path, fresh: Path) -> None:
+def undo(directory: Path, code_directory: Path) -> None:
     """Remove the files of a failed start."""
-    shutil.rmtree(str(fresh), ignore_errors=True)
+    shutil.rmtree(str(code_directory), ignore_errors=True)
     if directory.is_dir() and [path.name for path in directory.iterdir()] == [OWNER_MARKER]:
         shutil.rmtree(str(directory), ignore_errors=True)
 

@@ -27,7 +27,8 @@ _SETTLE_S = 5.0
 
 def heal(directory: Path) -> None:
     """Clean the host. If that succeeds, also remove the agent's directory."""
-    if clean(directory):
+    problems = clean(directory)
+    if problems:
         return
     # Remove the code first, so that `attach` does not start another agent in this directory.
     for path in filter(Path.is_dir, directory.iterdir()):
@@ -51,8 +52,10 @@ def clean(directory: Path) -> tuple[str, ...]:
     Return one message for each thing that could not be removed.
     """
     deadline = time.monotonic() + _SETTLE_S
-    while (problems := tuple(_clean_once(directory))) and time.monotonic() < deadline:
+    problems = tuple(_clean_once(directory))
+    while problems and time.monotonic() < deadline:
         time.sleep(0.05)
+        problems = tuple(_clean_once(directory))
     for problem in problems:
         log(problem)
     return problems
@@ -65,6 +68,7 @@ def log(text: str) -> None:
 
 
 def _clean_once(directory: Path) -> Iterator[str]:
+    """Try each step of the cleanup, even if an earlier one fails, and yield the problems."""
     steps: list[Callable[[], Iterator[str] | None]] = []
     if os.geteuid() == 0:
         steps += [mapped_disk.unblock]
@@ -101,11 +105,13 @@ def _check_images(directory: Path) -> Iterator[str]:
 
     Device numbers are compared too, because another container may have a file with the same path.
     """
-    home = directory.stat().st_dev
-    listed = call("losetup", "--list", "--json", "--output", "NAME,BACK-MAJ:MIN,BACK-FILE")
-    for device in json.loads(listed or "{}").get("loopdevices", ()):
-        own = (device["back-maj:min"] or "").strip() == f"{os.major(home)}:{os.minor(home)}"
-        if own and (device["back-file"] or "").startswith(f"{directory}/"):
+    directory_device = directory.stat().st_dev
+    listing = call("losetup", "--list", "--json", "--output", "NAME,BACK-MAJ:MIN,BACK-FILE")
+    for device in json.loads(listing or "{}").get("loopdevices", ()):
+        same_file_system = (
+            device["back-maj:min"] or ""
+        ).strip() == f"{os.major(directory_device)}:{os.minor(directory_device)}"
+        if same_file_system and (device["back-file"] or "").startswith(f"{directory}/"):
             yield f"{device['name']} is still attached to {device['back-file']}"
 
 
@@ -114,7 +120,8 @@ def _check_directory(directory: Path) -> Iterator[str]:
     if (directory / clock.SAVED).exists():
         yield "the host's clock has not been restored"
     for line in Path("/proc/self/mounts").read_text().splitlines():
-        if (mount_point := line.split()[1]).startswith(f"{directory}/"):
+        mount_point = line.split()[1]
+        if mount_point.startswith(f"{directory}/"):
             yield f"{mount_point} is still mounted"
     for process in filter(lambda path: path.name.isdecimal(), Path("/proc").iterdir()):
         with suppress(OSError):  # the process has exited
@@ -149,13 +156,13 @@ def remove(directory: Path) -> None:
         return
     if (group / "cgroup.kill").exists():  # since Linux 5.14
         (group / "cgroup.kill").write_text("1")
-    end = time.monotonic() + _END_S
+    deadline = time.monotonic() + _END_S
     while True:
         try:
             group.rmdir()
             return
         except OSError:
-            if time.monotonic() > end:
+            if time.monotonic() > deadline:
                 raise
             time.sleep(0.01)
 
@@ -163,8 +170,8 @@ def remove(directory: Path) -> None:
 def _group(directory: Path) -> Path | None:
     """Return the control group's path. The inode number of `directory` makes it unique to this agent."""
     for line in Path("/proc/self/mounts").read_text().splitlines():
-        _, place, kind, *_ = line.split()
-        if kind == "cgroup2" and Path(place).is_relative_to(_NFT_ROOT):
+        _, mount_point, kind, *_ = line.split()
+        if kind == "cgroup2" and Path(mount_point).is_relative_to(_NFT_ROOT):
             status = directory.stat()
-            return Path(place, f"acked-{status.st_dev:x}-{status.st_ino:x}")
+            return Path(mount_point, f"acked-{status.st_dev:x}-{status.st_ino:x}")
     return None

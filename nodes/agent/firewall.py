@@ -99,15 +99,17 @@ class Firewall:
         """
         if self.unavailable_reason or group is None:
             return self.unavailable_reason or "its control groups (cgroup v2) cannot be changed"
-        own = [f'socket cgroupv2 level {depth} "{group}"' for depth in range(1, _DEEPEST + 1)]
-        added = [f"outsiders {match} reject with tcp reset" for match in own]
-        added += [f"only_own {match} return" for match in own]
+        own_sockets = [f'socket cgroupv2 level {depth} "{group}"' for depth in range(1, _DEEPEST + 1)]
+        new_rules = [f"outsiders {match} reject with tcp reset" for match in own_sockets]
+        new_rules += [f"only_own {match} return" for match in own_sockets]
         # This rule rejects all other sockets, except half-open and TIME_WAIT sockets, which have no control group.
-        added.append("only_own socket wildcard <= 1 reject with tcp reset")
+        new_rules.append("only_own socket wildcard <= 1 reject with tcp reset")
         senders = ('iif "lo"', "ip saddr @everyone4", "ip6 saddr @everyone6")
-        added += [f"input tcp dport {port} {sender} jump only_own" for port in ports for sender in senders]
+        new_rules += [
+            f"input tcp dport {port} {sender} jump only_own" for port in ports for sender in senders
+        ]
         try:
-            await self._change(f"add rule inet {TABLE} {rule}" for rule in added)
+            await self._change(f"add rule inet {TABLE} {rule}" for rule in new_rules)
         except AckedError as error:
             return str(error).partition("\n")[0]
         return ""
@@ -134,9 +136,10 @@ class Firewall:
         if self.unavailable_reason:
             return counts
         listing = json.loads(await feed("", "nft", "-j", "list", "table", "inet", TABLE))
-        for entry in (entry["set"] for entry in listing["nftables"] if "set" in entry):
-            if (direction := entry["name"][:-1]) in counts:
-                for element in entry.get("elem", []):
+        for address_set in (entry["set"] for entry in listing["nftables"] if "set" in entry):
+            direction = address_set["name"][:-1]  # the name ends with the IP version
+            if direction in counts:
+                for element in address_set.get("elem", []):
                     counts[direction][element["elem"]["val"]] = element["elem"]["counter"]["packets"]
         return counts
 
@@ -202,38 +205,38 @@ def orphans(tables: Iterable[tuple[int, str]]) -> list[str]:
             fields = line.split()
             if int(fields[3], 16) in _CLOSING:
                 ends = " . ".join(f"{address} . {port}" for address, port in map(_end, fields[1:3]))
-                real = 4 if "." in ends.split(" . ")[0] else version
-                script.append(
-                    f"add element inet {TABLE} orphans{real} {{ {ends} timeout {_ORPHAN_TIMEOUT} }}"
-                )
+                is_ipv4 = "." in ends.split(" . ")[0]  # tcp6 also lists IPv4 connections of IPv6 sockets
+                set_name = f"orphans{4 if is_ipv4 else version}"
+                script.append(f"add element inet {TABLE} {set_name} {{ {ends} timeout {_ORPHAN_TIMEOUT} }}")
     return script
 
 
 def _chain(hook: str, probe_port: int) -> Iterator[str]:
+    """Yield the lines of the chain for the hook `input` or `output`."""
     arriving = hook == "input"
-    far, near, cut = ("saddr", "dport", "from") if arriving else ("daddr", "sport", "to")
-    silent = "silent_in" if arriving else "silent_out"
+    peer_address, local_port, direction = ("saddr", "dport", "from") if arriving else ("daddr", "sport", "to")
+    silent_chain = "silent_in" if arriving else "silent_out"
     yield f"chain {hook} {{"
     yield f"type filter hook {hook} priority -10; policy accept;"
     yield "meta nfproto != @lease accept"
     for version, (_, protocol) in _FAMILIES.items():
-        yield f"{protocol} {far} . tcp {near} @management{version} accept"
-    yield f"jump {silent}"
+        yield f"{protocol} {peer_address} . tcp {local_port} @management{version} accept"
+    yield f"jump {silent_chain}"
     for version, (_, protocol) in _FAMILIES.items():
         if not arriving:
             ends = f"{protocol} saddr . tcp sport . {protocol} daddr . tcp dport"
             yield f"{ends} @orphans{version} tcp flags & rst != rst drop"
         for port in ("dport", "sport"):
-            yield f"tcp {port} {probe_port} {protocol} {far} @probes_{cut}{version} drop"
+            yield f"tcp {port} {probe_port} {protocol} {peer_address} @probes_{direction}{version} drop"
     for version, (_, protocol) in _FAMILIES.items():
-        yield f"{protocol} {far} @{cut}{version} drop"
+        yield f"{protocol} {peer_address} @{direction}{version} drop"
     for version, (_, protocol) in _FAMILIES.items():
         if arriving:
             # A machine that had really rebooted would also reset the connection.
             ends = f"{protocol} daddr . tcp dport . {protocol} saddr . tcp sport"
             yield f"{ends} @orphans{version} reject with tcp reset"
-            begins = "tcp flags & (syn | ack) == syn"
-            yield f'iif != "lo" {protocol} saddr != @everyone{version} {begins} jump outsiders'
+            is_new_connection = "tcp flags & (syn | ack) == syn"
+            yield f'iif != "lo" {protocol} saddr != @everyone{version} {is_new_connection} jump outsiders'
     yield "}"
 
 
@@ -262,6 +265,7 @@ def _tcp_tables() -> Iterator[tuple[int, str]]:
 
 
 def _end(text: str) -> tuple[str, int]:
+    """Parse one end of a connection in /proc/net/tcp or tcp6 into an address and a port."""
     words, _, port = text.partition(":")
     raw = b"".join(int(words[at : at + 8], 16).to_bytes(4, sys.byteorder) for at in range(0, len(words), 8))
     address = ipaddress.ip_address(raw)

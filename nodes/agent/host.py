@@ -55,8 +55,12 @@ async def locate(identity: str, addresses: Sequence[str], port: int) -> Mapping[
 
     Each is mapped to the caller's own address, as that agent saw it.
     """
-    seen = await asyncio.gather(*(_seen_as(identity, address, port) for address in addresses))
-    return {address: ours for address, ours in zip(addresses, seen, strict=True) if ours}
+    caller_addresses = await asyncio.gather(*(_seen_as(identity, address, port) for address in addresses))
+    return {
+        address: caller_address
+        for address, caller_address in zip(addresses, caller_addresses, strict=True)
+        if caller_address
+    }
 
 
 async def host_addresses() -> list[str]:
@@ -80,10 +84,11 @@ async def _seen_as(identity: str, address: str, port: int) -> str:
         async with asyncio.timeout(_ANSWER_S):
             reader, writer = await asyncio.open_connection(address, port)
             with closing(writer):
-                who, _, ours = (await reader.readline()).decode(errors="replace").strip().partition(" ")
+                answer = (await reader.readline()).decode(errors="replace")
     except (OSError, ValueError):
         return ""
-    return ours if who == identity else ""
+    answering_identity, _, caller_address = answer.strip().partition(" ")
+    return caller_address if answering_identity == identity else ""
 
 
 _SCAN_INTERVAL_S = 0.05
@@ -122,7 +127,9 @@ class PortWatch:
 
     async def check(self) -> None:
         """Raise NodeError if a process that is not part of the run listens on one of the ports."""
-        if self._names and (conflict := await asyncio.to_thread(self._find_conflict)):
+        if not self._names:
+            return
+        if conflict := await asyncio.to_thread(self._find_conflict):
             self._on_conflict(conflict)
             raise NodeError(conflict)
 
@@ -160,17 +167,18 @@ class PortWatch:
         return ""
 
     def _scan(self) -> Iterator[tuple[_Listener, str]]:
+        """Yield each foreign listener with a description of its process."""
         for listener in _listeners():
             if listener.port not in self._names or listener.inode in self._verified:
                 continue
-            own = self._processes()
-            everyone = (int(path.name) for path in Path("/proc").iterdir() if path.name.isdecimal())
-            if _holder(listener, own):
+            own_pids = self._processes()
+            all_pids = (int(path.name) for path in Path("/proc").iterdir() if path.name.isdecimal())
+            if _holder(listener, own_pids):
                 self._verified.add(listener.inode)
-            elif holder := _holder(listener, everyone):
+            elif holder := _holder(listener, all_pids):
                 yield listener, holder
             # No owner was found. Either the owner is another user's process, or it is ours and is exiting.
-            elif not own or os.geteuid() not in (0, listener.uid):
+            elif not own_pids or os.geteuid() not in (0, listener.uid):
                 yield listener, f"a process of the user {listener.uid}"
 
 
@@ -369,15 +377,21 @@ class HostService:
         mapped = bool(device) and os.geteuid() == 0
         allocated = mapped and (device != LOOP or directory.exists())  # the directory exists after a reboot
         # Check the free space in advance, because running out of space later would look like a disk fault.
-        if not allocated and (free_bytes := shutil.disk_usage(self._directory).free) < size_mb << 20:
+        if not allocated:
+            self._check_free_space(size_mb)
+        if mapped:
+            return MappedDisk(directory, device, size_mb), missing_capabilities(None)
+        why = why_no_ext4(self._directory)
+        disk = DirectoryDisk(directory) if why else Ext4Disk(directory, size_mb)
+        return disk, missing_capabilities(why)
+
+    def _check_free_space(self, size_mb: int) -> None:
+        free_bytes = shutil.disk_usage(self._directory).free
+        if free_bytes < size_mb << 20:
             raise NodeError(
                 f"{self._directory} has {free_bytes >> 20} MiB free, and {size_mb} MiB are needed: "
                 "free some space, lower `disk_mb`, or choose another `directory`"
             )
-        if mapped:
-            return MappedDisk(directory, device, size_mb), missing_capabilities(None)
-        why = why_no_ext4(self._directory)
-        return DirectoryDisk(directory) if why else Ext4Disk(directory, size_mb), missing_capabilities(why)
 
     async def _listen(self, port: int) -> None:
         try:
@@ -396,14 +410,14 @@ def limit_output(emit: Emit, limit_mb: int) -> Emit:
 
     The harness would discard that output anyway, and it would use this host's memory while waiting to be sent.
     """
-    sent = Counter[tuple[int, int]]()
+    sent_bytes = Counter[tuple[int, int]]()
 
     def limited(event: dict[str, Any]) -> None:
         if event.get("data"):
             stream = event["process"], event["stream"]
-            if sent[stream] > limit_mb << 20:
+            if sent_bytes[stream] > limit_mb << 20:
                 return
-            sent[stream] += len(event["data"])
+            sent_bytes[stream] += len(event["data"])
         emit(event)
 
     return limited

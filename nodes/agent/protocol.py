@@ -49,10 +49,11 @@ class FrameDecoder:
         while len(self._data) >= _LENGTHS.size:
             json_bytes, raw_bytes = _LENGTHS.unpack_from(self._data)
             _check_lengths(json_bytes, raw_bytes)
-            middle = _LENGTHS.size + json_bytes
-            if len(self._data) < (end := middle + raw_bytes):
+            json_end = _LENGTHS.size + json_bytes
+            end = json_end + raw_bytes
+            if len(self._data) < end:
                 break
-            frames.append(_decode(self._data[_LENGTHS.size : middle], io.BytesIO(self._data[middle:end])))
+            frames.append(_decode(self._data[_LENGTHS.size : json_end], io.BytesIO(self._data[json_end:end])))
             del self._data[:end]
         return frames
 
@@ -82,7 +83,8 @@ class ReliableStream:
     def take(self, frame: Frame) -> Frame | None:
         """Return the message in a frame, or None for a duplicate or an acknowledgement; raises FrameError."""
         self._forget(frame["received"])
-        if (number := frame.get("number", 0)) <= self.received:
+        number = frame.get("number", 0)
+        if number <= self.received:
             return None
         if number != self.received + 1:
             raise FrameError(f"message {number} came after message {self.received}")

@@ -51,17 +51,17 @@ class AgentServer:
         self._token: str | None = None
         self._writer: asyncio.StreamWriter | None = None
         self._patience_s = _FIRST_CONNECTION_S
-        self._over = asyncio.Event()
+        self._stopping = asyncio.Event()
         self._requests: dict[int, asyncio.Task[None]] = {}
 
     async def run(self) -> None:
         """Serve until the harness ends the run or is disconnected for too long, and then undo all faults."""
         for number in (signal.SIGTERM, signal.SIGINT):
-            asyncio.get_running_loop().add_signal_handler(number, self._over.set)
+            asyncio.get_running_loop().add_signal_handler(number, self._stopping.set)
         self._start_alarm()
         server = await asyncio.start_unix_server(self._on_connection, SOCKET)
         lease = asyncio.create_task(self._renew_lease())
-        await self._over.wait()
+        await self._stopping.wait()
         lease.cancel()
         server.close()
         await self._service.close()
@@ -94,12 +94,15 @@ class AgentServer:
         while chunk := await reader.read(READ_BYTES):
             for frame in decoder.feed(chunk):
                 if not greeted:
-                    if not (greeted := await self._greet(frame, paths, writer)):
+                    greeted = await self._greet(frame, paths, writer)
+                    if not greeted:
                         return
                 elif frame.get("over"):
-                    self._over.set()
-                elif self._writer is writer and (request := self._stream.take(frame)) is not None:
-                    self._dispatch(request)
+                    self._stopping.set()
+                elif self._writer is writer:
+                    request = self._stream.take(frame)
+                    if request is not None:
+                        self._dispatch(request)
             if self._writer is writer:
                 writer.write(self._stream.acknowledgement())
 
@@ -120,7 +123,8 @@ class AgentServer:
             await self._service.firewall.spare(path)
         self._token = hello["token"]
         self._patience_s = hello["patience_s"]
-        previous, self._writer = self._writer, writer
+        previous = self._writer
+        self._writer = writer
         if previous is not None:
             previous.close()
         self._alarm.cancel()
@@ -130,7 +134,8 @@ class AgentServer:
 
     def _dispatch(self, request: Frame) -> None:
         if "cancel" not in request:
-            task = self._requests[request["id"]] = asyncio.create_task(self._handle(request))
+            task = asyncio.create_task(self._handle(request))
+            self._requests[request["id"]] = task
             task.add_done_callback(lambda _: self._requests.pop(request["id"]))
         elif request["cancel"] in self._requests:
             self._requests[request["cancel"]].cancel()
@@ -161,7 +166,7 @@ class AgentServer:
 
     def _shut_down(self, reason: str) -> None:
         log(f"{reason}: cleaning up and exiting")
-        self._over.set()
+        self._stopping.set()
 
 
 def serve(code: str, directory: Path) -> None:

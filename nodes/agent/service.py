@@ -76,7 +76,8 @@ class MachineService:
 
     async def flush_completes(self) -> bool:
         """Flush a temporary file, and return whether the flush completes as quickly as on a healthy disk."""
-        trial = self._trial = TrialFlush(Path(f"{self.root()}{self.disk.directory}"))
+        trial = TrialFlush(Path(f"{self.root()}{self.disk.directory}"))
+        self._trial = trial
         trial.start()
         await asyncio.to_thread(trial.join, _TRIAL_S)
         return trial.passed

@@ -52,7 +52,8 @@ def why_not() -> str | None:
     effective = next(
         line for line in Path("/proc/self/status").read_text().splitlines() if line.startswith("CapEff:")
     )
-    if not int(effective.split()[1], 16) >> _CAP_SYS_TIME & 1:
+    capabilities = int(effective.split()[1], 16)
+    if not capabilities & (1 << _CAP_SYS_TIME):
         return "only root may set the clock: log in as root, or allow sudo"
     return None
 
@@ -110,6 +111,7 @@ def _save(directory: Path) -> None:
 
 
 def _ahead_ns() -> int:
+    """Return how far the wall clock is ahead of CLOCK_MONOTONIC_RAW."""
     return time.time_ns() - time.clock_gettime_ns(time.CLOCK_MONOTONIC_RAW)
 
 

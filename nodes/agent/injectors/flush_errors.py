@@ -26,7 +26,7 @@ class FlushErrorWatch:
 
     def __init__(self, healthy: str, directory: str) -> None:
         self._healthy = healthy
-        self._over = threading.Event()
+        self._stopping = threading.Event()
         self._thread = threading.Thread(target=self._watch, name="watch for a flush error", daemon=True)
         self.failed_flushes = 0
         # Ignore errors, because this flush may report one that an earlier fault caused.
@@ -40,14 +40,14 @@ class FlushErrorWatch:
 
     def end(self) -> None:
         """Stop watching."""
-        self._over.set()
+        self._stopping.set()
         if self._thread.ident is not None:
             self._thread.join()
         end(errno.EIO)
 
     def _watch(self) -> None:
         while not count(errno.EIO):
-            if self._over.wait(_POLL_S):
+            if self._stopping.wait(_POLL_S):
                 return
         mapper.exchange(self._healthy)
         self.failed_flushes = 1

@@ -49,7 +49,9 @@ class MappedDisk:
 
     def __init__(self, directory: Path, device: str, size_mb: int) -> None:
         self.directory = directory / "disk"
-        self._device = device = _loop_device(directory / "disk.img", size_mb) if device == LOOP else device
+        if device == LOOP:
+            device = _loop_device(directory / "disk.img", size_mb)
+        self._device = device
         self._memory = MemoryDevice(directory / "memory")
         self._cache = VolatileCache(directory, device)
         self._sectors = 0
@@ -116,8 +118,11 @@ class MappedDisk:
 
     def break_disk(self, root: Path, key: str, fault: str, amount: int) -> None:
         """Inject a fault under the name `key`. `root` is the machine's root directory. Raises NodeError."""
-        if others := self._faults() - ({fault} & SHARED):
-            raise NodeError(f"a disk with the fault {min(others)!r} cannot have {fault!r} at the same time")
+        conflicting = self._faults() - ({fault} & SHARED)
+        if conflicting:
+            raise NodeError(
+                f"a disk with the fault {min(conflicting)!r} cannot have {fault!r} at the same time"
+            )
         directory = f"{root}{self.directory}"
         active = ActiveFault(fault, amount)
         match fault:
@@ -147,13 +152,13 @@ class MappedDisk:
         self._effect_counts[active.fault] += self._count(active)
         if active.watch is not None:
             active.watch.end()
-        alone = active.fault not in self._faults()
-        if alone and active.fault == "lying flush":
+        was_last = active.fault not in self._faults()
+        if was_last and active.fault == "lying flush":
             self._merge_snapshot()
-        if alone and active.fault == "full":
+        if was_last and active.fault == "full":
             flush_errors.end(errno.ENOSPC)
         self._apply(f"{root}{self.directory}")
-        return alone
+        return was_last
 
     def effect_counts(self) -> dict[str, int]:
         """Return how often each fault has had an effect. The I/O of `probe` does not count."""
@@ -177,6 +182,7 @@ class MappedDisk:
         return [injection.amount for injection in self._active.values() if injection.fault == fault]
 
     def _connect(self) -> None:
+        """Create the mapped device, or give it the table of a healthy disk."""
         self._sectors = mapper.sectors_of(self._device)
         healthy = mapper.linear(self._device, self._sectors)
         if mapper.PATH.exists():
@@ -186,6 +192,7 @@ class MappedDisk:
         self._cache.forget(self._sectors)
 
     def _apply(self, directory: str) -> None:
+        """Load the table and resize the filler file as the active faults require."""
         faults = self._faults()
         slow_ns = sum(self._amounts("slow"))
         if "flush error" in faults:
@@ -200,9 +207,9 @@ class MappedDisk:
     def _merge_snapshot(self) -> None:
         """Write the data that the fault `lying flush` kept in memory to the device."""
         mapper.exchange(mapper.merging(self._device, self._sectors, self._memory.device))
-        end = time.monotonic() + _MERGE_S
+        deadline = time.monotonic() + _MERGE_S
         while _snapshot_sectors():
-            if time.monotonic() > end:
+            if time.monotonic() > deadline:
                 raise NodeError(
                     f"the writes that were kept in memory have not reached the disk after {_MERGE_S:g} s"
                 )
@@ -225,6 +232,7 @@ class MappedDisk:
         self._memory.forget()
 
     def _count(self, active: ActiveFault) -> int:
+        """Return how often an active fault has had an effect."""
         match active.fault:
             case "lying flush":
                 return max(0, _snapshot_sectors() - active.before)
@@ -244,10 +252,10 @@ def flush(directory: Path) -> None:
 def check() -> str:
     """Check and repair the unmounted file system, and return the outcome; raises NodeError."""
     argv = [find("e2fsck"), "-f", "-y", str(mapper.PATH)]
-    done = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, check=False)
-    if done.returncode not in (0, 1):
-        raise NodeError(f"e2fsck cannot repair the disk: {last_line(done.stderr or done.stdout)}")
-    return "e2fsck has corrected errors" if done.returncode else "e2fsck found no error"
+    result = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, check=False)
+    if result.returncode not in (0, 1):
+        raise NodeError(f"e2fsck cannot repair the disk: {last_line(result.stderr or result.stdout)}")
+    return "e2fsck has corrected errors" if result.returncode else "e2fsck found no error"
 
 
 def unblock() -> None:
@@ -285,9 +293,9 @@ def _loop_device(image: Path, size_mb: int) -> str:
 
 
 def _await_release() -> None:
-    end = time.monotonic() + RELEASE_S
+    deadline = time.monotonic() + RELEASE_S
     while mapper.PATH.exists() and mapper.opened():
-        if time.monotonic() > end:
+        if time.monotonic() > deadline:
             raise NodeError(
                 f"{mapper.PATH} is still in use {RELEASE_S:g} s after the machine was switched off"
             )

@@ -44,7 +44,8 @@ def qdisc(faults: Mapping[str, Any]) -> str:
     parts = [f"netem limit {_LIMIT}"]
     if delay_us or jitter_us:
         # netem's jitter is symmetric around the delay, whereas Acked's jitter only adds to it.
-        parts.append(f"delay {delay_us + jitter_us // 2}us" + (f" {jitter_us // 2}us" if jitter_us else ""))
+        jitter = f" {jitter_us // 2}us" if jitter_us else ""
+        parts.append(f"delay {delay_us + jitter_us // 2}us{jitter}")
     for name in ("loss", "duplicate", "reorder"):
         if faults[name]:
             parts.append(f"{name} {faults[name] * 100:.4f}%")
@@ -68,13 +69,13 @@ def tc_batch(
 def _spare(nic: str, spared_paths: Iterable[tuple[str, int]]) -> Iterator[str]:
     sides = (("ingress", "src", "dport"), ("egress", "dst", "sport"))
     spared = itertools.product(sorted(spared_paths), sides)
-    for prio, ((address, port), (hook, far, near)) in enumerate(spared, start=1):
+    for prio, ((address, port), (hook, peer_address, local_port)) in enumerate(spared, start=1):
         version, protocol, bits = _family(address)
         # A matching filter without an action ends the search, and the packet passes unchanged.
         yield (
             f"filter add dev {nic} {hook} protocol {version} prio {prio} u32 "
-            f"match {protocol} {far} {address}/{bits} match {protocol} protocol 6 0xff "
-            f"match {protocol} {near} {port} 0xffff flowid 1:1"
+            f"match {protocol} {peer_address} {address}/{bits} match {protocol} protocol 6 0xff "
+            f"match {protocol} {local_port} {port} 0xffff flowid 1:1"
         )
 
 

@@ -25,8 +25,8 @@ def fill(directory: Path, free_bytes: int | None) -> None:
     if free_bytes is None:
         return
     with filler.open("wb") as file:
-        room = os.fstatvfs(file.fileno())
-        size = room.f_bavail * room.f_frsize - free_bytes
+        space = os.fstatvfs(file.fileno())
+        size = space.f_bavail * space.f_frsize - free_bytes
         # The file's metadata needs an unknown amount of extra space, so reduce the size until the file fits.
         while size > 0:
             try:
@@ -34,7 +34,7 @@ def fill(directory: Path, free_bytes: int | None) -> None:
             except OSError as error:
                 if error.errno != errno.ENOSPC:
                     raise HarnessError(f"{filler}: {error.strerror}") from error
-                size -= room.f_frsize
+                size -= space.f_frsize
             else:
                 return
 
@@ -73,12 +73,12 @@ class TrialFlush(threading.Thread):
 
 def _write(path: Path, mode: str) -> tuple[int, int]:
     """Write and flush the first block of a file. Return the errno or 0, and the duration of the flush in ns."""
-    begun = time.monotonic_ns()
+    begun_ns = time.monotonic_ns()
     try:
         with path.open(mode, buffering=0) as file:
             file.write(b"\0" * 4096)
-            begun = time.monotonic_ns()
+            begun_ns = time.monotonic_ns()
             os.fsync(file.fileno())
     except OSError as error:
-        return error.errno or errno.EIO, time.monotonic_ns() - begun
-    return 0, time.monotonic_ns() - begun
+        return error.errno or errno.EIO, time.monotonic_ns() - begun_ns
+    return 0, time.monotonic_ns() - begun_ns

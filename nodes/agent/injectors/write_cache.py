@@ -101,15 +101,17 @@ def entries(log: Path) -> Iterator[LoggedWrite]:
 
 def replay(log: Path, disk: BlockDevice) -> None:
     """Replay a log up to its last flush. The disk must be in the state that it had when the log began."""
-    done = list(entries(log))
-    last = max((number for number, entry in enumerate(done, start=1) if entry.durable), default=0)
-    for entry in done[:last]:
-        at = entry.physical
+    log_entries = list(entries(log))
+    durable_count = max(
+        (number for number, entry in enumerate(log_entries, start=1) if entry.durable), default=0
+    )
+    for entry in log_entries[:durable_count]:
+        position = entry.physical
         data = memoryview(entry.data)
         while data:  # a direct write may cover only some sectors of a block
-            skip = at % BLOCK
-            part = data[: BLOCK - skip]
-            data = data[BLOCK - skip :]
-            old = disk.read(at - skip) if len(part) < BLOCK else b""
-            disk.write(at - skip, old[:skip] + part + old[skip + len(part) :])
-            at += len(part)
+            offset = position % BLOCK
+            part = data[: BLOCK - offset]
+            data = data[BLOCK - offset :]
+            block = disk.read(position - offset) if len(part) < BLOCK else b""
+            disk.write(position - offset, block[:offset] + part + block[offset + len(part) :])
+            position += len(part)

@@ -129,7 +129,8 @@ class Boot:
     async def _spawn(self, request: dict[str, Any], fds: Sequence[int]) -> Child:
         number = next(self._ids)
         # Register the future before sending the request, because the process may exit before the reply is read.
-        self._exits[number] = status = asyncio.get_running_loop().create_future()
+        status = asyncio.get_running_loop().create_future()
+        self._exits[number] = status
         try:
             reply = await self._request(number, request, fds)
             if "error" in reply:
@@ -140,7 +141,8 @@ class Boot:
         return Child(reply["pid"], status)
 
     async def _request(self, number: int, request: dict[str, Any], fds: Sequence[int] = ()) -> Any:
-        self._replies[number] = reply = asyncio.get_running_loop().create_future()
+        reply = asyncio.get_running_loop().create_future()
+        self._replies[number] = reply
         try:
             async with asyncio.timeout(_ANSWER_S):
                 await self._send(json.dumps({"id": number, **request}).encode(), fds)
@@ -172,8 +174,10 @@ class Boot:
                         status.set_result(message["exit"])
                 elif "orphan" in message:
                     self.on_orphan_exit(message["orphan"])
-                elif (reply := self._replies.get(message["id"])) is not None and not reply.done():
-                    reply.set_result(message)
+                else:
+                    reply = self._replies.get(message["id"])
+                    if reply is not None and not reply.done():
+                        reply.set_result(message)
         except BlockingIOError:
             return
         except ConnectionResetError:
@@ -195,8 +199,10 @@ class Boot:
 
 async def launch_with_unshare(name: str, control: int, log: int) -> Wait:
     """Start a PID 1 that shares the host's network and host name. This function is a `Launch`."""
+    user_options = () if os.geteuid() == 0 else ("--user", "--map-root-user")
     unshare = await asyncio.create_subprocess_exec(
-        *(find("unshare"), *(() if os.geteuid() == 0 else ("--user", "--map-root-user"))),
+        find("unshare"),
+        *user_options,
         *("--mount", "--ipc", "--pid", "--fork", "--kill-child"),
         *interpreter.command(init.__file__, str(control), imports=Imports.NOTHING),
         stdin=asyncio.subprocess.DEVNULL,
@@ -316,23 +322,24 @@ async def run_command(
     """
     stdout = bytearray()
     stderr = bytearray()
-    out = OutputPipe(stdout.extend)
-    err = OutputPipe(stderr.extend)
+    stdout_pipe = OutputPipe(stdout.extend)
+    stderr_pipe = OutputPipe(stderr.extend)
     try:
-        child = await spawn(boot, argv, env, stdin, (out, err), supervised=False)
+        child = await spawn(boot, argv, env, stdin, (stdout_pipe, stderr_pipe), supervised=False)
         try:
             finished, _ = await asyncio.wait([child.status], timeout=timeout_s)
         finally:
             if not child.status.done():
                 with suppress(NodeError):  # the machine is going down, which ends the command too
                     await boot.signal(-child.pid, signal.SIGKILL)
-        out.drain()
-        err.drain()
+        stdout_pipe.drain()
+        stderr_pipe.drain()
     finally:
-        out.discard()
-        err.discard()
+        stdout_pipe.discard()
+        stderr_pipe.discard()
     if not finished:
-        detail = f"; its last output: {line}" if (line := last_line(bytes(stderr))) else ""
+        line = last_line(bytes(stderr))
+        detail = f"; its last output: {line}" if line else ""
         raise NodeError(f"{boot.name}: {_shorten(argv)} took more than {timeout_s:g} s{detail}")
     if not boot.running:
         how = "lost its power" if boot.ending else "is gone: its PID 1 exited"

@@ -6,12 +6,50 @@ The machine's disk is mounted on both DIRECTORY and MOUNT_POINT. NODES and CLIEN
 addresses. Each line of standard input is a JSON array with the name of a method of `CrashTracer` and its
 arguments. The answer is a line {"result": ...}. At a trap, it prints {"trap": number, "frozen": point}.
 
+The problem
+-----------
+
+A crash loses data only if it happens at the wrong moment, such as between the rename of a file and the flush of
+its directory. Such a moment may last microseconds, so a kill at a random time almost never hits it. The tracer
+finds these moments without help from the server, and stops the server at exactly one of them.
+
+A *crash point* is a file operation, the pattern of the file's name, and the node's role. A *trap* is a request to
+freeze the machine when it reaches a point, either before the system call (`rename`) or after it (`renamed`). The
+tracer does not kill the frozen processes, because the caller may want to simulate a power cut instead.
+
 Stopping a server at every system call makes it several times slower. A machine that is traced for a whole run
 therefore has the seccomp filter `file_filter`, which stops it only at file operations. The filter cannot tell a
 file from a socket, so write(2) and the calls that send data are seen only while a trap needs them.
 
-The tracer does not kill the processes, because the caller may want to simulate a power cut instead. It is a
-separate program because ptrace requires all tracing to be done by one thread.
+Invariants
+----------
+
+- Only one thread traces, as ptrace requires. That is why the tracer is a separate program.
+- Each stopped thread is either resumed at once or kept in `_held`. A thread is held only if the machine is frozen
+  and the thread belongs to the system under test, so Acked's own commands keep running.
+- The thread that reaches a trap is not resumed, so a call that is trapped before it begins has no effect. The
+  other threads are interrupted before the trap is reported, but a call that they have begun may still finish.
+- There is one trap at a time. Setting a trap, even an empty one, resumes all held threads.
+- Operations are recorded only at the stops of the filter, so a call is never recorded twice. The record is the
+  same whether or not a trap makes the threads stop at every call.
+- A point counts as tested only if the thread that reached the trap is killed while it is held.
+
+A worked example
+----------------
+
+The primary n1 replaces its file `state`. The trap is ("renamed", "state", "primary"), with a count of 1.
+
+    0.0 ms  Thread A creates `state.new`. The filter stops it, and the tracer records the operation. The trap
+            does not match, so A continues.
+    0.2 ms  A writes to the file with write(2), at which the filter does not stop. A does not flush the file.
+    0.3 ms  A calls rename(2), and the filter stops it. The tracer records the operation as suspicious, because
+            the content is not flushed. The trap will match after the call, so the tracer adds A to `_entered`
+            and lets it run only until the call returns.
+    0.4 ms  The call succeeds, and A stops again. The tracer interrupts all threads, commits the journal so that
+            the new name is durable, and reports the trap. It holds A, and each other thread as it stops.
+    5.0 ms  The harness cuts the power. A is killed while it is held, so the point counts as tested.
+
+When n1 restarts, `state` is empty. The rest of the run shows whether the server can recover from that.
 """
 
 import ctypes
@@ -46,8 +84,8 @@ _MARKED_TRAP = signal.SIGTRAP | 0x80
 _EVENT_SECCOMP = 7
 _EVENT_STOP = 128
 _WALL = 0x4000_0000
-_EXIT = 2
-_SECCOMP = 3
+_EXIT = 2  # PTRACE_SYSCALL_INFO_EXIT
+_SECCOMP = 3  # PTRACE_SYSCALL_INFO_SECCOMP
 _INFO = struct.Struct("=B23xq6Q")
 """The kind of stop, the call's number or result, and its arguments, from struct ptrace_syscall_info."""
 _AT_FDCWD = -100
@@ -56,9 +94,18 @@ _STATX_TYPE_AND_INO = 0x101
 _STATX = struct.Struct("=28xH2xQ216x")
 _PATH_MAX = 4096
 
-_AFTER = {"write": "written", "flush": "flushed", "send": "sent"}
-_AFTER |= {operation: f"{operation}d" for operation in ("create", "rename", "delete", "truncate")}
+_AFTER = {
+    "write": "written",
+    "flush": "flushed",
+    "send": "sent",
+    "create": "created",
+    "rename": "renamed",
+    "delete": "deleted",
+    "truncate": "truncated",
+}
+"""The point that follows each operation. The point that precedes an operation has the operation's name."""
 _ANY = ("write", "flush", "flushed", "send", "reply")
+"""The points that match a trap at `any`."""
 _AFTER_CHANGES = ("created", "renamed", "deleted", "truncated")
 
 _ARCHITECTURES = {"x86_64": (0, 0xC000_003E), "aarch64": (1, 0xC000_00B7)}
@@ -101,19 +148,21 @@ def why_unavailable() -> str | None:
 
 def file_filter() -> bytes:
     """Return a seccomp program that stops at file operations. Without a tracer, those calls would fail."""
+    # A classic BPF instruction is (opcode, instructions to skip if true, instructions to skip if false, operand).
+    # `load` reads from struct seccomp_data: the call's number at 0, the architecture at 4, the arguments from 16.
     load = 0x20
     if_equal = 0x15
     if_any_bit = 0x45
-    give = 0x06
-    allow = (give, 0, 0, 0x7FFF_0000)
-    trace = (give, 0, 0, 0x7FF0_0000)
+    return_action = 0x06
+    allow = (return_action, 0, 0, 0x7FFF_0000)
+    trace = (return_action, 0, 0, 0x7FF0_0000)
     program = [(load, 0, 0, 4), (if_equal, 1, 0, _AUDIT_ARCH), allow, (load, 0, 0, 0)]
     for number, (action, form) in _CALLS.items():
         if action == "open":
-            flags = (load, 0, 0, 32 if form == "at" else 24)
+            load_flags = (load, 0, 0, 32 if form == "at" else 24)
             program += [
                 (if_equal, 0, 4, number),
-                flags,
+                load_flags,
                 (if_any_bit, 0, 1, os.O_CREAT | os.O_TRUNC),
                 trace,
                 allow,
@@ -130,6 +179,14 @@ class _Step(NamedTuple):
     name: str = ""
     source: str = ""
     flags: str = ""
+
+
+class _Hit(NamedTuple):
+    """The thread that has reached the trap, the point before or after its call, and the call's crash point."""
+
+    thread: int
+    point: str
+    key: Key
 
 
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -156,6 +213,7 @@ class CrashTracer:
         self._peers |= {form: "reply" for address in clients.split(",") for form in _proc_forms(address)}
         self._operations = FileOperations()
         self._tested: dict[Key, list[str]] = {}
+        """For each crash point, the points before or after the call at which the machine has crashed."""
         self._threads: set[int] = set()
         self._init = 0
         self._role = ""
@@ -171,17 +229,18 @@ class CrashTracer:
         self._init = init
         self._frozen = False
         self._operations.forget_files()
+        options = _OPTIONS | _FILTER_OPTIONS if init in pids else _OPTIONS
         seen = set[int]()
         refused = set[int]()
-        while fresh := {thread for pid in pids for thread in procfs.threads(pid)} - seen:
-            for thread in fresh:
+        while new_threads := {thread for pid in pids for thread in procfs.threads(pid)} - seen:
+            for thread in new_threads:
                 try:
-                    _ptrace(_SEIZE, thread, 0, _OPTIONS | _FILTER_OPTIONS * (init in pids))
+                    _ptrace(_SEIZE, thread, 0, options)
                 except PermissionError:  # the thread may have exited, or be traced because its parent is
                     refused.add(thread)
-                    if refused == seen | fresh:
+                    if refused == seen | new_threads:
                         raise
-            seen |= fresh
+            seen |= new_threads
         self._threads |= seen
 
     def set_role(self, role: str) -> None:
@@ -201,13 +260,16 @@ class CrashTracer:
         self._remaining = count
         self._after = after
         self._enabled = not after
+        """Whether the next matching point counts. It does not while the trap is waiting for `after`."""
         self._every_call = every_call
         names = {point[0] for point in (*points, after) if point}
-        self._sockets: dict[int, str | None] | None = {} if names & {"send", "sent", "reply", "any"} else None
+        needs_sockets = names & {"send", "sent", "reply", "any"}
+        self._sockets: dict[int, str | None] | None = {} if needs_sockets else None
+        """The results of `_peer`, by the socket's inode. None if the trap does not concern sockets."""
         self._entered: dict[int, _Step | None] = {}
         """The threads that will stop again when their current call returns."""
         self._frozen = False
-        self._hit = (0, "", ("", "", ""))
+        self._hit: _Hit | None = None
         while self._held:
             self._resume(*self._held.popitem())
         if self._every_call:
@@ -232,8 +294,9 @@ class CrashTracer:
         if not os.WIFSTOPPED(status):
             self._threads.discard(thread)
             self._entered.pop(thread, None)
-            if self._held.pop(thread, None) and thread == self._hit[0]:
-                self._tested.setdefault(self._hit[2], []).append(self._hit[1])
+            was_held = self._held.pop(thread, None)
+            if was_held and self._hit and thread == self._hit.thread:
+                self._tested.setdefault(self._hit.key, []).append(self._hit.point)
             return
         self._threads.add(thread)
         in_call = os.WSTOPSIG(status) == _MARKED_TRAP or status >> 16 == _EVENT_SECCOMP
@@ -250,22 +313,24 @@ class CrashTracer:
                 _ptrace(_INTERRUPT, thread)
 
     def _resume(self, thread: int, status: int) -> None:
-        number = os.WSTOPSIG(status)
+        stop_signal = os.WSTOPSIG(status)
         event = status >> 16
-        if event == _EVENT_STOP and number != signal.SIGTRAP:
+        if event == _EVENT_STOP and stop_signal != signal.SIGTRAP:
             _ptrace(_LISTEN, thread)  # a paused thread stays paused until SIGCONT
         else:
             request = _SYSCALL if self._every_call or thread in self._entered else _CONTINUE
-            _ptrace(request, thread, 0, 0 if event or number == _MARKED_TRAP else number)
+            caused_by_tracing = event or stop_signal == _MARKED_TRAP
+            _ptrace(request, thread, 0, 0 if caused_by_tracing else stop_signal)
 
     def _on_call(self, thread: int) -> None:
+        """Handle a thread that has stopped at the beginning or at the end of a system call."""
         info = ctypes.create_string_buffer(_INFO.size)
         if not _ptrace(_GET_SYSCALL_INFO, thread, _INFO.size, ctypes.addressof(info)):
             return
         stop, number, *arguments = _INFO.unpack(info.raw)
         if stop == _EXIT:
             step = self._entered.pop(thread, None)
-            failed = number < 0
+            failed = number < 0  # at the end of a call, this is its result
             if step and step.operation in _AFTER and (not failed or step.operation == "flush"):
                 self._reach(thread, _AFTER[step.operation], step)
             return
@@ -282,14 +347,17 @@ class CrashTracer:
                 self._entered[thread] = step
 
     def _reach(self, thread: int, point: str, step: _Step) -> None:
+        """Count a point that a thread has reached, and freeze the machine if that completes the trap's count."""
         if self._enabled and self._matches(point, step, *self._points):
-            self._remaining, self._enabled = self._remaining - 1, not self._after
+            self._remaining -= 1
+            self._enabled = not self._after
             if not self._remaining:
-                self._hit = (thread, point, (step.operation, pattern_of(step.name), self._role))
+                file = pattern_of(step.name)
+                self._hit = _Hit(thread, point, (step.operation, file, self._role))
                 self.freeze()
                 if point in _AFTER_CHANGES:
                     self._commit_journal()
-                _print(trap=self._trap, frozen=(point, *self._hit[2][1:]))
+                _print(trap=self._trap, frozen=(point, file, self._role))
         elif self._matches(point, step, self._after):
             self._enabled = True
 
@@ -302,10 +370,8 @@ class CrashTracer:
 
         Otherwise a power cut just after an operation would leave the same disk as a power cut just before it.
         """
-        with (
-            suppress(OSError),
-            kernel.opened(self._disk) as directory,
-        ):  # another fault may have broken the disk
+        # Errors are ignored, because another fault may have broken the disk.
+        with suppress(OSError), kernel.opened(self._disk) as directory:
             os.utime(directory)
             os.fsync(directory)
 
@@ -322,34 +388,44 @@ class CrashTracer:
         if form == "address":
             return _Step(action, self._relative(_mapped_file(thread, arguments[0])))
         if form == "fd":
-            link = f"/proc/{thread}/fd/{ctypes.c_int(arguments[0]).value}"
-            mode, inode = _mode_and_inode(link)
-            if stat.S_ISSOCK(mode):
-                return _Step(peer) if (peer := self._peer(thread, inode)) else None
-            name = self._relative(os.readlink(link).removesuffix(" (deleted)"))  # noqa: PTH115 - this is faster
-            return _Step("write" if action == "output" else action, name + "/" * stat.S_ISDIR(mode))
-        if form == "path":
-            arguments = [
-                _AT_FDCWD,
-                arguments[0],
-                *[_AT_FDCWD] * (action in ("rename", "link")),
-                *arguments[1:],
-            ]
-        name = self._relative(_path(thread, *arguments[2:4] if action == "link" else arguments[:2]))
+            return self._descriptor_step(thread, action, ctypes.c_int(arguments[0]).value)
+        if form == "path":  # insert the directories that the corresponding *at call would take
+            arguments = [_AT_FDCWD, *arguments]
+            if action in ("rename", "link"):
+                arguments.insert(2, _AT_FDCWD)
+        return self._path_step(thread, action, arguments)
+
+    def _descriptor_step(self, thread: int, action: str, fd: int) -> _Step | None:
+        link = f"/proc/{thread}/fd/{fd}"
+        mode, inode = _mode_and_inode(link)
+        if stat.S_ISSOCK(mode):
+            operation = self._peer(thread, inode)
+            return _Step(operation) if operation else None
+        name = self._relative(os.readlink(link).removesuffix(" (deleted)"))  # noqa: PTH115 - this is faster
+        if stat.S_ISDIR(mode):
+            name += "/"
+        return _Step("write" if action == "output" else action, name)
+
+    def _path_step(self, thread: int, action: str, arguments: list[int]) -> _Step | None:
+        """Describe a call whose arguments begin with one or two pairs of a directory and a path."""
+        first_path = arguments[:2]
+        second_path = arguments[2:4]
+        name = self._relative(_path(thread, *(second_path if action == "link" else first_path)))
         mode = kernel.mode_below(self._disk, name)
-        slash = "/" * (stat.S_ISDIR(mode) or action == "mkdir")
-        if action == "rename" and mode:
-            return _Step(action, self._relative(_path(thread, *arguments[2:4])) + slash, name + slash)
+        exists = mode != 0
+        slash = "/" if stat.S_ISDIR(mode) or action == "mkdir" else ""
+        if action == "rename" and exists:
+            new_name = self._relative(_path(thread, *second_path))
+            return _Step(action, new_name + slash, source=name + slash)
         if action in ("rename", "delete", "truncate"):
-            return _Step(action, name + slash) if mode else None
+            return _Step(action, name + slash) if exists else None
+        # The other calls are treated as open(2). A new directory or link has no content that needs a flush.
         flags = {"open": arguments[2], "creat": os.O_CREAT | os.O_TRUNC}.get(action, os.O_CREAT | os.O_DSYNC)
-        if mode:
+        if exists:
             return _Step("truncate", name, flags="empty") if flags & os.O_TRUNC else None
-        return (
-            _Step("create", name + slash, flags="sync" * bool(flags & os.O_DSYNC))
-            if flags & os.O_CREAT
-            else None
-        )
+        if flags & os.O_CREAT:
+            return _Step("create", name + slash, flags="sync" if flags & os.O_DSYNC else "")
+        return None
 
     def _relative(self, path: str) -> str:
         """Return a path relative to the disk. Raises FileNotFoundError if it is elsewhere."""
@@ -376,13 +452,16 @@ def _path(thread: int, directory_fd: int, address: int) -> str:
         path = os.fsdecode(os.pread(memory, _PATH_MAX, address % 2**56).partition(b"\0")[0])
     if not path.startswith("/"):
         fd = ctypes.c_int(directory_fd).value
-        path = f"{Path(f'/proc/{thread}', 'cwd' if fd == _AT_FDCWD else f'fd/{fd}').readlink()}/{path}"
+        directory = Path(f"/proc/{thread}", "cwd" if fd == _AT_FDCWD else f"fd/{fd}").readlink()
+        path = f"{directory}/{path}"
     return os.path.normpath(path)
 
 
 def _mapped_file(thread: int, address: int) -> str:
+    """Return the name of the file that is mapped at an address."""
     for line in os.fsdecode(Path(f"/proc/{thread}/maps").read_bytes()).splitlines():
-        if address < int(line.split()[0].partition("-")[2], 16):
+        mapping_end = int(line.split()[0].partition("-")[2], 16)
+        if address < mapping_end:
             return line.split(maxsplit=5)[-1]
     return ""
 
@@ -414,12 +493,25 @@ def _print(**message: object) -> None:
     sys.stdout.flush()
 
 
+def _collect_statuses() -> list[tuple[int, int]]:
+    """Return the id and the wait status of each thread that has stopped or exited. This does not block."""
+    statuses = []
+    with suppress(ChildProcessError):
+        while True:
+            thread, status = os.waitpid(-1, _WALL | os.WNOHANG)
+            if not thread:
+                break
+            statuses.append((thread, status))
+    return statuses
+
+
 def main(*arguments: str) -> None:
     """Trace, and answer requests, until standard input ends."""
     tracer = CrashTracer(*arguments)
     pending = b""
     # Input raises SIGUSR1, so that one call can wait for both requests and traced threads.
-    signal.pthread_sigmask(signal.SIG_BLOCK, awaited := (signal.SIGUSR1, signal.SIGCHLD))
+    awaited = (signal.SIGUSR1, signal.SIGCHLD)
+    signal.pthread_sigmask(signal.SIG_BLOCK, awaited)
     fcntl.fcntl(0, fcntl.F_SETOWN, os.getpid())
     fcntl.fcntl(0, fcntl.F_SETSIG, signal.SIGUSR1)
     fcntl.fcntl(0, fcntl.F_SETFL, os.O_ASYNC | os.O_NONBLOCK)
@@ -433,12 +525,8 @@ def main(*arguments: str) -> None:
                         _print(result=getattr(tracer, method)(*values))
                 return
         # Collect all stops before resuming any thread, so that a busy thread cannot starve the others.
-        stops = []
-        with suppress(ChildProcessError):
-            while (stop := os.waitpid(-1, _WALL | os.WNOHANG))[0]:
-                stops.append(stop)
-        for stop in stops:
-            tracer.on_status(*stop)
+        for thread, status in _collect_statuses():
+            tracer.on_status(thread, status)
 
 
 if __name__ == "__main__":

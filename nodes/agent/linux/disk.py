@@ -170,13 +170,13 @@ class DirectoryDisk:
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory / "disk"
-        self._birth = directory / "disk.birth"
+        self._identity_file = directory / "disk.birth"
 
     def format(self) -> None:
         if self.directory.exists():
             shutil.rmtree(self.directory)
         self.directory.mkdir(parents=True)
-        self._birth.write_text(uuid.uuid4().hex)  # gives the disk a new `identity`
+        self._identity_file.write_text(uuid.uuid4().hex)  # gives the disk a new `identity`
 
     def mount_script(self) -> str:
         return ""
@@ -188,7 +188,7 @@ class DirectoryDisk:
         """Return at once, because nothing was mounted."""
 
     def identity(self) -> str:
-        return f"directory {self.directory.stat().st_ino} {self._birth.read_text()}"
+        return f"directory {self.directory.stat().st_ino} {self._identity_file.read_text()}"
 
     def raw(self) -> AbstractContextManager[BlockDevice]:
         raise NodeError(f"{self.directory} is a plain directory, so its blocks cannot be changed")
@@ -208,9 +208,10 @@ def mount_ext4(device: Path, directory: Path, options: str, *, fix: str = "") ->
     """
     source = shlex.quote(str(device))
     target = shlex.quote(str(directory))
+    advice = shlex.quote(f"({fix})" if fix else "")
     return (
         f"why=$(mount -t ext4 -o {options},noinit_itable {source} {target} 2>&1) ||"
-        f' {{ echo "$(echo "$why" | head -n 1)" {shlex.quote(fix and f"({fix})")} >&2; exit 1; }}\n'
+        f' {{ echo "$(echo "$why" | head -n 1)" {advice} >&2; exit 1; }}\n'
         f"rm -f {target}/{FILLER}\n"
         f"rmdir {target}/lost+found 2>/dev/null || true"
     )
@@ -236,6 +237,7 @@ def why_no_ext4(directory: Path) -> str | None:
 
 
 def _dev_is_complete() -> bool:
+    """Return whether the topmost mount on /dev is a devtmpfs, in which new devices appear."""
     mounts = [line.split() for line in Path("/proc/self/mounts").read_bytes().splitlines()]
     return [kind for _, target, kind, *_ in mounts if target == b"/dev"][-1:] == [b"devtmpfs"]
 
@@ -274,7 +276,9 @@ def unflushed(directory: Path, disk: BlockDevice) -> list[list[Sector]]:
     by_file = []
     for path in extents.files(directory):
         with suppress(FileNotFoundError):  # an unlink was under way
-            if path.stat().st_mtime >= recent and (sectors := _of_file(path, disk)):
+            if path.stat().st_mtime < recent:
+                continue
+            if sectors := _unflushed_sectors(path, disk):
                 by_file.append(sectors)
     return by_file
 
@@ -298,20 +302,23 @@ def draw(files: Iterable[list[Sector]], draws: Draws) -> list[Sector]:
 def write(sectors: Iterable[Sector], disk: BlockDevice) -> None:
     """Write sectors to the disk, except those that changed on the disk since `unflushed` read them."""
     for sector in sectors:
-        place = sector.physical % BLOCK
-        block = disk.read(sector.physical - place)
-        if block[place : place + SECTOR] == sector.stale:
-            disk.write(sector.physical - place, block[:place] + sector.fresh + block[place + SECTOR :])
+        offset = sector.physical % BLOCK
+        block = disk.read(sector.physical - offset)
+        if block[offset : offset + SECTOR] == sector.stale:
+            disk.write(sector.physical - offset, block[:offset] + sector.fresh + block[offset + SECTOR :])
 
 
-def _of_file(path: Path, disk: BlockDevice) -> list[Sector]:
+def _unflushed_sectors(path: Path, disk: BlockDevice) -> list[Sector]:
     places = extents.blocks(path)
+    sectors = []
     with path.open("rb", buffering=0) as file:
-        return [
-            Sector(place.physical + at, stale[at : at + SECTOR], fresh[at : at + SECTOR])
-            for place in places
-            if (fresh := os.pread(file.fileno(), BLOCK, place.logical).ljust(BLOCK, b"\0"))
-            != (stale := disk.read(place.physical))
-            for at in range(0, BLOCK, SECTOR)
-            if fresh[at : at + SECTOR] != stale[at : at + SECTOR]
-        ]
+        for place in places:
+            fresh = os.pread(file.fileno(), BLOCK, place.logical).ljust(BLOCK, b"\0")
+            stale = disk.read(place.physical)
+            if fresh == stale:
+                continue
+            for offset in range(0, BLOCK, SECTOR):
+                span = slice(offset, offset + SECTOR)
+                if fresh[span] != stale[span]:
+                    sectors.append(Sector(place.physical + offset, stale[span], fresh[span]))
+    return sectors

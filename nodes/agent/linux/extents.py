@@ -77,7 +77,8 @@ def files(directory: Path) -> list[Path]:
         with suppress(FileNotFoundError), os.scandir(todo.pop()) as entries:
             for entry in entries:
                 if entry.is_dir(follow_symlinks=False):
-                    todo += [] if kernel.is_mount_point(Path(entry.path)) else [Path(entry.path)]
+                    if not kernel.is_mount_point(Path(entry.path)):
+                        todo.append(Path(entry.path))
                 elif entry.is_file(follow_symlinks=False) and not entry.name.startswith(_OWN_PREFIX):
                     paths.append(Path(entry.path))
     return sorted(paths)
@@ -106,20 +107,21 @@ def allocated(directory: Path) -> list[tuple[int, int, int]]:
 
 
 def _extents(file: int, without: int) -> Iterator[tuple[int, int, int]]:
+    """Yield the file offset, disk offset and length of each extent that has none of the flags `without`."""
     begin = 0
-    over = False
-    while not over:
+    finished = False
+    while not finished:
         request = bytearray(_HEAD.pack(begin, (1 << 64) - 1 - begin, 0, 0, _MAX_EXTENTS, 0))
         request += bytes(_EXTENT.size * _MAX_EXTENTS)
         fcntl.ioctl(file, _FIEMAP, request)
         count = _HEAD.unpack_from(request)[3]
-        over = not count
+        finished = not count
         entries = request[_HEAD.size : _HEAD.size + count * _EXTENT.size]
         for logical, physical, length, flags in _EXTENT.iter_unpack(entries):
             if not flags & without:
                 yield logical, physical, length
             begin = logical + length
-            over = bool(flags & _LAST)
+            finished = bool(flags & _LAST)
 
 
 _ATTEMPTS = 50
@@ -154,41 +156,43 @@ def rot(directory: Path, disk: BlockDevice, bits: int, below: Callable[[int], in
 
 def _pieces(path: Path, disk: BlockDevice) -> list[_Piece]:
     try:
-        size, places = path.stat().st_size, blocks(path)
+        size = path.stat().st_size
+        places = blocks(path)
     except FileNotFoundError:
         return []
-    pieces = [
-        _Piece(path, place, len(disk.read(place.physical)[: min(BLOCK, size - place.logical)].rstrip(b"\0")))
-        for place in places
-        if place.logical < size
-    ]
-    return [piece for piece in pieces if piece.used]
+    pieces = []
+    for place in places:
+        if place.logical < size:
+            content = disk.read(place.physical)[: size - place.logical]
+            if used := len(content.rstrip(b"\0")):
+                pieces.append(_Piece(path, place, used))
+    return pieces
 
 
 def _flip(pieces: list[_Piece], disk: BlockDevice, below: Callable[[int], int]) -> bool:
     """Flip a random bit, and return whether the flip is visible in a file. If not, the disk is left unchanged."""
-    at = below(sum(piece.used for piece in pieces))
+    offset = below(sum(piece.used for piece in pieces))
     bit = 1 << below(8)
     for piece in pieces:
-        if at < piece.used:
+        if offset < piece.used:
             break
-        at -= piece.used
+        offset -= piece.used
     try:
         # While the file is open, no other file can reuse its blocks.
         with piece.path.open("rb", buffering=0) as file:
-            return piece.place in blocks(piece.path) and _flip_in_file(file, piece, disk, at, bit)
+            return piece.place in blocks(piece.path) and _flip_in_file(file, piece, disk, offset, bit)
     except FileNotFoundError:
         return False
 
 
-def _flip_in_file(file: FileIO, piece: _Piece, disk: BlockDevice, at: int, bit: int) -> bool:
+def _flip_in_file(file: FileIO, piece: _Piece, disk: BlockDevice, offset: int, bit: int) -> bool:
     original = disk.read(piece.place.physical)
     rotten = bytearray(original)
-    rotten[at] ^= bit
+    rotten[offset] ^= bit
     disk.write(piece.place.physical, bytes(rotten))
     os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-    read_back = os.pread(file.fileno(), 1, piece.place.logical + at)
-    if read_back == rotten[at : at + 1] and os.fstat(file.fileno()).st_nlink:
+    read_back = os.pread(file.fileno(), 1, piece.place.logical + offset)
+    if read_back == rotten[offset : offset + 1] and os.fstat(file.fileno()).st_nlink:
         return True
     if disk.read(piece.place.physical) == rotten:
         disk.write(piece.place.physical, original)

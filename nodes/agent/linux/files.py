@@ -90,7 +90,8 @@ def _put(root: Path, remote: str, source: str) -> None:
             except FileNotFoundError:
                 if existing == existing.parent:  # the machine has just gone down
                     raise
-                existing, missing = existing.parent, [existing.name, *missing]
+                missing.insert(0, existing.name)
+                existing = existing.parent
         if len(missing) > 1 and os.path.lexists(directory / missing[0]):
             raise NotADirectoryError(errno.ENOTDIR, f"{existing / missing[0]} is a dangling link")
         _copy_durably(source, directory.joinpath(*missing))
@@ -140,7 +141,8 @@ def _walk(root: Path, remote: str) -> list[dict[str, Any]]:
                 entries.append(entry(Path(directory), os.fstat(fd)))
                 for name in sorted(names):
                     with suppress(FileNotFoundError):  # a running system deletes files
-                        if stat.S_ISREG((status := os.lstat(name, dir_fd=fd)).st_mode):
+                        status = os.lstat(name, dir_fd=fd)
+                        if stat.S_ISREG(status.st_mode):
                             entries.append(entry(Path(directory, name), status))
         return entries
 

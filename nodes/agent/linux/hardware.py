@@ -62,6 +62,7 @@ class Hardware:
         self._boot: Boot | None = None
         self._on = False
         self._installing = False
+        """Whether the machine must be switched on once its disk has been formatted."""
         self._watch: asyncio.Task[None] | None = None
         self._switching = asyncio.Lock()
 
@@ -132,7 +133,8 @@ class Hardware:
             return
         await self._switch_off()  # clean up after a failed boot
         home = self._disk.directory
-        boot = self._boot = await start_init(self.name, launch=self._launch, home=home, log=self._log)
+        boot = await start_init(self.name, launch=self._launch, home=home, log=self._log)
+        self._boot = boot
         script = "\n".join([*self._mounts, self._disk.mount_script(), files.mount_script(home)])
         await run_setup(boot, "/bin/sh", "-e", "-c", script, failure="did not boot")
         if isinstance(self._disk, WatchingDisk):

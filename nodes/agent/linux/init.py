@@ -45,12 +45,15 @@ def is_system_process(pid: int, init: int) -> bool:
     that `su -c` creates belongs to whoever ran `su`.
     """
     try:
-        if (session := os.getsid(pid)) != os.getsid(init):
-            return not (su := _su_of(session)) or is_system_process(su, init)
+        session = os.getsid(pid)
+        if session != os.getsid(init):
+            su = _su_of(session)
+            return not su or is_system_process(su, init)
         if os.getpgid(pid) == os.getpgid(init) or _command_of(pid, init):
             return False
         # The children of a cancelled command are not daemons, although a flush may delay their exit.
-        return not int(_status(pid, b"ShdPnd"), 16) & 1 << (signal.SIGKILL - 1)
+        pending_signals = int(_status(pid, b"ShdPnd"), 16)
+        return not pending_signals & (1 << (signal.SIGKILL - 1))
     except (ProcessLookupError, FileNotFoundError):
         return False
 
@@ -88,6 +91,7 @@ class Init:
         self._control.send(json.dumps(message).encode())
 
     def _answer(self) -> bool:
+        """Answer one request. Return False if the control socket has closed."""
         data, fds, _, _ = socket.recv_fds(self._control, _MESSAGE_BYTES, 3)
         for fd in fds:
             os.set_inheritable(fd, False)
@@ -111,24 +115,28 @@ class Init:
         return True
 
     def _spawn(
-        self, identity: int, argv: list[str], env: dict[str, str], supervised: bool, fds: list[int]
+        self, request_id: int, argv: list[str], env: dict[str, str], supervised: bool, fds: list[int]
     ) -> None:
         try:
-            pid = (supervised and self._fork and self._fork(argv, env, fds)) or _execute(
-                argv, env, supervised, fds
-            )
+            pid = self._fork(argv, env, fds) if supervised and self._fork else None
+            if not pid:
+                pid = _execute(argv, env, supervised, fds)
         except (OSError, ValueError, subprocess.SubprocessError) as error:
-            self.send(id=identity, error=str(error))
+            self.send(id=request_id, error=str(error))
             return
-        self._children[pid] = identity
-        self.send(id=identity, pid=pid)
+        self._children[pid] = request_id
+        self.send(id=request_id, pid=pid)
 
     def _reap(self) -> None:
         with suppress(ChildProcessError):
-            while (ended := os.waitpid(-1, os.WNOHANG))[0]:
-                if (identity := self._children.pop(ended[0], None)) is not None:
-                    self.send(id=identity, exit=os.waitstatus_to_exitcode(ended[1]))
-                elif status := os.waitstatus_to_exitcode(ended[1]):
+            while True:
+                pid, wait_status = os.waitpid(-1, os.WNOHANG)
+                if not pid:
+                    return
+                status = os.waitstatus_to_exitcode(wait_status)
+                if pid in self._children:
+                    self.send(id=self._children.pop(pid), exit=status)
+                elif status:
                     self.send(orphan=status)
 
 
@@ -175,7 +183,8 @@ def _command_of(pid: int, init: int) -> int | None:
     """Return the running command whose process group contains this process or one of its ancestors."""
     for ancestor in _lineage(pid, init):
         with suppress(ProcessLookupError):
-            if os.sched_getscheduler(group := os.getpgid(ancestor)) & os.SCHED_RESET_ON_FORK:
+            group = os.getpgid(ancestor)
+            if os.sched_getscheduler(group) & os.SCHED_RESET_ON_FORK:
                 return group
     return None
 
@@ -183,7 +192,8 @@ def _command_of(pid: int, init: int) -> int | None:
 def _su_of(session: int) -> int | None:
     """Return the `su` or `runuser` whose running child leads a session."""
     with suppress(ProcessLookupError, FileNotFoundError):
-        if _status(parent := int(_status(session, b"PPid")), b"Name") in (b"su", b"runuser"):
+        parent = int(_status(session, b"PPid"))
+        if _status(parent, b"Name") in (b"su", b"runuser"):
             return parent
     return None
 
@@ -199,6 +209,7 @@ def _lineage(pid: int, init: int) -> list[int]:
 
 
 def _status(pid: int, field: bytes) -> bytes:
+    """Return the first word of a field in /proc/PID/status."""
     with open(f"/proc/{pid}/status", "rb") as status:  # noqa: PTH123
         return (b"\n" + status.read()).partition(b"\n%b:" % field)[2].split()[0]
 
@@ -234,10 +245,10 @@ def _signal(to: int, number: int) -> list[int]:
                 spared.append(group)
     else:
         signals[to] = number  # this goes first, so that a script cannot continue after its child is killed
-        # A command's children may have groups of their own, as timeout(1) does.
-        for group, (pid, *_) in _groups().items() if to < -1 else ():
-            if _command_of(pid, 1) == -to and not is_system_process(pid, 1):
-                signals[-group] = number
+        if to < -1:  # a command's children may have groups of their own, as timeout(1) does
+            for group, (pid, *_) in _groups().items():
+                if _command_of(pid, 1) == -to and not is_system_process(pid, 1):
+                    signals[-group] = number
     for target, chosen in signals.items():
         _kill(target, chosen)
     return spared
@@ -254,7 +265,7 @@ def _kill(target: int, number: int) -> bool:
 def main(control_fd: int, hostname: str = "", fork: Fork | None = None) -> None:
     """Run as PID 1 until the control socket closes."""
     # The host's /proc is still mounted, so this reads the pid that this process has on the host.
-    outside = int(os.readlink("/proc/self"))  # noqa: PTH115 - importing pathlib doubles the startup time
+    host_pid = int(os.readlink("/proc/self"))  # noqa: PTH115 - importing pathlib doubles the startup time
     if hostname:
         socket.sethostname(hostname)
     os.chdir("/")
@@ -266,7 +277,7 @@ def main(control_fd: int, hostname: str = "", fork: Fork | None = None) -> None:
     control = socket.socket(fileno=control_fd)
     control.set_inheritable(False)
     init = Init(control, fork)
-    init.send(init=outside)
+    init.send(init=host_pid)
     init.serve()
 
 

@@ -234,15 +234,19 @@ class Supervisor:
     def _named(self, boot: Boot, name: str) -> dict[int, int]:
         """Return the processes that match `name`, as a mapping from the host's pids to the machine's pids."""
         depth = len(procfs.identity(boot.pid)[0]) - 1
-        started = self._by_name.get(name)
+        supervised = self._by_name.get(name)
         pids = {}
         for pid in self._states():
             ids, command = procfs.identity(pid)
-            if ids and (ids[depth] == started.pid and started.boot is boot if started else name in command):
+            if not ids:
+                continue
+            is_supervised = supervised and ids[depth] == supervised.pid and supervised.boot is boot
+            if is_supervised or (not supervised and name in command):
                 pids[pid] = ids[depth]
         return pids
 
     def _states(self) -> dict[int, frozenset[str]]:
+        """Return the thread states of each process of the system under test."""
         if (boot := self._hardware.boot) is None:
             return {}
         live = procfs.live_processes(boot.pid_namespace, init=boot.pid)
@@ -250,10 +254,10 @@ class Supervisor:
 
     async def _wait_until_gone(self, victims: Collection[int]) -> None:
         deadline = time.monotonic() + _SETTLE_S
-        while left := sorted(set(victims).intersection(self._hardware.pids())):
+        while remaining := sorted(set(victims).intersection(self._hardware.pids())):
             if time.monotonic() > deadline:
                 raise NodeError(
-                    f"{self._hardware.name}: processes still run {_SETTLE_S:g} s after SIGKILL: {left}"
+                    f"{self._hardware.name}: processes still run {_SETTLE_S:g} s after SIGKILL: {remaining}"
                 )
             await asyncio.sleep(0.001)
 

@@ -40,8 +40,10 @@ def all_stopped(states: dict[int, frozenset[str]]) -> bool:
     If a thread is blocked in FUSE, threads in state D (uninterruptible sleep) also count as stopped, because they
     may be waiting for that thread's locks. A pending SIGSTOP stops them as soon as they are unblocked.
     """
-    held = {_IN_FUSE, "D"} if any(_IN_FUSE in of_one for of_one in states.values()) else set()
-    return all(of_one <= _STOPPED | held for of_one in states.values())
+    blocked = (
+        {_IN_FUSE, "D"} if any(_IN_FUSE in process_states for process_states in states.values()) else set()
+    )
+    return all(process_states <= _STOPPED | blocked for process_states in states.values())
 
 
 def stop_threads(pids: Iterable[int]) -> None:

@@ -39,10 +39,10 @@ def find(program: str) -> str:
 def call(*argv: str, text: str = "", path: str = "") -> str:
     """Run a program with `text` as its input, and return its output. Blocks; raises RuntimeError if it fails."""
     environment = {**os.environ, "PATH": path or _PATH, "LC_ALL": "C"}
-    done = subprocess.run(argv, input=text, capture_output=True, check=False, env=environment, text=True)
-    if done.returncode != 0:
-        raise RuntimeError(f"{' '.join(argv)}: {done.stderr.strip() or f'status {done.returncode}'}")
-    return done.stdout
+    result = subprocess.run(argv, input=text, capture_output=True, check=False, env=environment, text=True)
+    if result.returncode != 0:
+        raise RuntimeError(f"{' '.join(argv)}: {result.stderr.strip() or f'status {result.returncode}'}")
+    return result.stdout
 
 
 async def feed(text: str, program: str, *arguments: str) -> str:

@@ -132,13 +132,13 @@ class AgentMachine:
             await self.service.files.flush(remote, file_system=file_system)
 
     async def directory_of(self, user: str) -> str:
-        done = await self.run(["sh", "-ec", files.CREATE_SCRIPT, "sh", user])
-        if done.returncode != 0:
+        result = await self.run(["sh", "-ec", files.CREATE_SCRIPT, "sh", user])
+        if result.returncode != 0:
             raise NodeError(
-                f"{self.name}: cannot create a directory for the user {user}: {last_line(done.stderr)}"
+                f"{self.name}: cannot create a directory for the user {user}: {last_line(result.stderr)}"
             )
         # Flush only if the directory is new. A needless flush could make the server's unflushed changes durable.
-        if done.stdout:
+        if result.stdout:
             await self.flush(files.MOUNT_POINT)
         return f"{files.MOUNT_POINT}/{user}"
 
@@ -207,11 +207,12 @@ class AgentMachine:
     async def stall_flushes(self, key: str) -> None:
         async def stall() -> None:
             async with self._changing_stalls:
-                if not self._disk_users and (caveat := await self.service.stall_flushes()) is not None:
+                caveat = None if self._disk_users else await self.service.stall_flushes()
+                if caveat is None:
+                    self._stalls.end(key)
+                else:
                     self._stalling = True
                     self._caveat = caveat
-                else:
-                    self._stalls.end(key)
 
         self._stalls.begin(key)
         await run_to_completion(stall())
@@ -224,10 +225,11 @@ class AgentMachine:
 
     async def release_flushes(self, key: str) -> bool:
         async with self._changing_stalls:
-            if (alone := self._stalls.end(key)) and self._stalling:
+            was_last = self._stalls.end(key)
+            if was_last and self._stalling:
                 await self.service.release_flushes()
                 self._stalling = False
-        return alone
+        return was_last
 
     def _before_wipe(self) -> None:
         self._record("wipe the disk")
@@ -271,15 +273,17 @@ async def download(files: MachineFiles, remote: str, local: Path, *, limit_mb: i
         with ExitStack() as undo:
             undo.callback(remove, target)
             with create(target, mode=0o600) as file:
-                previous = None
+                previous_inode = None
                 while chunk := await files.read(remote, entry["path"], file.tell()):
                     inode, data = chunk
-                    if (remaining := remaining - len(data)) < 0:
+                    remaining -= len(data)
+                    if remaining < 0:
                         raise NodeError(f"{remote} is larger than the limit of {limit_mb} MB")
-                    if file.tell() and inode != previous:  # the file was replaced, so start again
-                        file.truncate(file.seek(0))
+                    if file.tell() and inode != previous_inode:  # the file was replaced, so start again
+                        file.seek(0)
+                        file.truncate(0)
                         continue
-                    previous = inode
+                    previous_inode = inode
                     if file.write(data) < CHUNK_BYTES:
                         break
                 else:

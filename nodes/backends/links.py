@@ -10,7 +10,7 @@ import math
 import random
 from abc import ABC, abstractmethod
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 
 from harness.api.capabilities import PacketCounts, PacketFaults
 from harness.api.machine import Link
@@ -43,7 +43,7 @@ class PacketLink:
         self.free_ns = 0
         """The time at which a throttled link will have sent its backlog."""
         self._random = draws.random
-        self._opening: list[Callable[[], object]] = []
+        self._queued_deliveries: list[Callable[[], object]] = []
 
     @property
     def counts(self) -> PacketCounts:
@@ -67,16 +67,19 @@ class PacketLink:
         counted = not probe
         start_ns = now_ns
         if faults.bytes_per_s:
-            self._counts["throttled"] += counted and self.free_ns > now_ns
+            if counted and self.free_ns > now_ns:
+                self._counts["throttled"] += 1
             start_ns = max(now_ns, self.free_ns)
             start_ns += size_bytes * 1_000_000_000 // faults.bytes_per_s
             self.free_ns = start_ns
         if faults.loss and self._random() < faults.loss:
-            self._counts["lost"] += counted
+            if counted:
+                self._counts["lost"] += 1
             return ()
         first_ns = start_ns + flight_ns + self._late_ns(faults, counted=counted)
         if faults.duplicate and self._random() < faults.duplicate:
-            self._counts["duplicated"] += counted
+            if counted:
+                self._counts["duplicated"] += 1
             flight_ns = self._base_ns - int(math.log(1 - self._random()) * self._spread_ns)
             return (first_ns, start_ns + flight_ns + faults.delay_ns)
         return (first_ns,)
@@ -85,26 +88,31 @@ class PacketLink:
         late_ns = faults.delay_ns
         if faults.jitter_ns:
             late_ns += int(self._random() * faults.jitter_ns)
-        self._counts["delayed"] += counted and late_ns > 0
+        if counted and late_ns > 0:
+            self._counts["delayed"] += 1
         if faults.reorder and self._random() < faults.reorder:
-            self._counts["reordered"] += counted
+            if counted:
+                self._counts["reordered"] += 1
             late_ns += int(self._random() * HELD_BACK_NS)
         return late_ns
 
     def drop(self, *, probe: bool = False) -> None:
         """Count a packet that a partition has dropped."""
-        self.dropped += not probe
+        if not probe:
+            self.dropped += 1
 
     def when_open(self, deliver: Callable[[], object], *, probe: bool = False) -> None:
         """Queue a packet, and call `deliver` when the link is unclogged."""
-        self.held += not probe
-        self._opening.append(deliver)
+        if not probe:
+            self.held += 1
+        self._queued_deliveries.append(deliver)
 
     def unclog(self, key: str) -> None:
         """Remove a clog. If it was the last one, deliver all queued packets in order."""
         self.clogs.discard(key)
         if not self.clogs:
-            waiting, self._opening = self._opening, []
+            waiting = self._queued_deliveries
+            self._queued_deliveries = []
             for deliver in waiting:
                 deliver()
 
@@ -194,11 +202,19 @@ class KeyedSwitch(ABC):
 
 def combine(faults: Collection[PacketFaults]) -> PacketFaults:
     """Combine a link's faults. Delays add up, probabilities are independent, and the lowest rate applies."""
+    rates = [fault.bytes_per_s for fault in faults if fault.bytes_per_s]
+    delay_ns = sum(fault.delay_ns for fault in faults)
+    jitter_ns = sum(fault.jitter_ns for fault in faults)
     return PacketFaults(
-        delay_ns=sum(fault.delay_ns for fault in faults),
-        jitter_ns=sum(fault.jitter_ns for fault in faults),
-        loss=1.0 - math.prod(1.0 - fault.loss for fault in faults),
-        duplicate=1.0 - math.prod(1.0 - fault.duplicate for fault in faults),
-        reorder=1.0 - math.prod(1.0 - fault.reorder for fault in faults),
-        bytes_per_s=min((fault.bytes_per_s for fault in faults if fault.bytes_per_s), default=0),
+        delay_ns=delay_ns,
+        jitter_ns=jitter_ns,
+        loss=_probability_of_any(fault.loss for fault in faults),
+        duplicate=_probability_of_any(fault.duplicate for fault in faults),
+        reorder=_probability_of_any(fault.reorder for fault in faults),
+        bytes_per_s=min(rates, default=0),
     )
+
+
+def _probability_of_any(probabilities: Iterable[float]) -> float:
+    """Return the probability that at least one of several independent events occurs."""
+    return 1.0 - math.prod(1.0 - probability for probability in probabilities)

@@ -34,34 +34,38 @@ def main() -> None:
         action="store_true",
         help="allow `force` on a server with no copy; this erases the other server's files",
     )
-    given = parser.parse_args()
+    options = parser.parse_args()
     try:
-        chosen = settings.read(given.file)
-        if given.address not in (names := (*chosen.sides, chosen.witness)):
-            raise ValueError(f"the file does not list {given.address} (known: {', '.join(names)})")
+        mirror_settings = settings.read(options.file)
+        names = (*mirror_settings.sides, mirror_settings.witness)
+        if options.address not in names:
+            raise ValueError(f"the file does not list {options.address} (known: {', '.join(names)})")
     except (OSError, ValueError) as error:
-        _exit(f"{given.file}: {error}", 64)
+        _exit(f"{options.file}: {error}", 64)
     try:
-        if given.command == "serve":
-            _serve(chosen, given.address)
-        address = given.address, chosen.port
-        with contextlib.closing(Connection.open(address, chosen.secret, 2 * FORCE_S)) as connection:
-            answer = connection.ask({"op": given.command, "erase_peer": given.erase_peer})
+        if options.command == "serve":
+            _serve(mirror_settings, options.address)
+        address = options.address, mirror_settings.port
+        with contextlib.closing(Connection.open(address, mirror_settings.secret, 2 * FORCE_S)) as connection:
+            answer = connection.ask({"op": options.command, "erase_peer": options.erase_peer})
     except OSError as error:
-        _exit(f"{given.address}: {error}", 1)
-    sys.stdout.write(f"{given.address}: {ascii(answer['text'])[1:-1]}\n")
+        _exit(f"{options.address}: {error}", 1)
+    sys.stdout.write(f"{options.address}: {ascii(answer['text'])[1:-1]}\n")
 
 
-def _serve(chosen: settings.Settings, name: str) -> None:
+def _serve(mirror_settings: settings.Settings, name: str) -> None:
     """Serve until a signal arrives. There is no clean shutdown, because the mirror tolerates crashes."""
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, lambda *_: sys.exit(0))
     threading.excepthook = lambda failure: _crash(failure.exc_value)
     # The mirror needs a descriptor for each file that the application has open.
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    chosen.data.mkdir(0o700, parents=True, exist_ok=True)
-    (WitnessServer(chosen) if name == chosen.witness else SideServer(chosen, name)).run()
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
+    mirror_settings.data.mkdir(0o700, parents=True, exist_ok=True)
+    if name == mirror_settings.witness:
+        WitnessServer(mirror_settings).run()
+    else:
+        SideServer(mirror_settings, name).run()
 
 
 def _crash(error: BaseException | None) -> NoReturn:

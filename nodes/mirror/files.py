@@ -103,17 +103,18 @@ class MirroredDirectory:
                 if stat.S_ISDIR(mode):
                     with self._parent(path) as (parent, name):
                         os.mkdir(name, dir_fd=parent)
-                with self.opened(
-                    path, os.O_DIRECTORY if stat.S_ISDIR(mode) else os.O_CREAT | os.O_EXCL
-                ) as file:
+                flags = os.O_DIRECTORY if stat.S_ISDIR(mode) else os.O_CREAT | os.O_EXCL
+                with self.opened(path, flags) as file:
                     os.fchown(file, uid, gid)
                     os.fchmod(file, stat.S_IMODE(mode))
             case "unlink" | "rmdir", []:
+                remove = os.unlink if change.call == "unlink" else os.rmdir
                 with self._parent(path) as (parent, name):
-                    (os.unlink if change.call == "unlink" else os.rmdir)(name, dir_fd=parent)
+                    remove(name, dir_fd=parent)
             case "rename", [new]:
-                for inner in self.entries(path) if len(os.fsencode(new)) > len(os.fsencode(path)) else ():
-                    _relative(new + inner.removeprefix(path))  # raises if the rename makes this path too long
+                if len(os.fsencode(new)) > len(os.fsencode(path)):
+                    for inner in self.entries(path):
+                        _relative(new + inner.removeprefix(path))  # raises if the new path is too long
                 with self._parent(path) as (parent, name), self._parent(new) as (new_parent, new_name):
                     os.rename(name, new_name, src_dir_fd=parent, dst_dir_fd=new_parent)
             case "truncate", [size]:
@@ -130,8 +131,9 @@ class MirroredDirectory:
 
     def flush(self, file: int, *, data_only: bool) -> None:
         """Flush an open file or directory."""
+        sync = os.fdatasync if data_only else os.fsync
         with self._watched():
-            (os.fdatasync if data_only else os.fsync)(file)
+            sync(file)
 
     def flush_path(self, path: str, *, data_only: bool) -> None:
         """Flush a file or directory."""

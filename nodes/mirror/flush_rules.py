@@ -53,7 +53,7 @@ class PrimaryTerm:
         self.generation = generation
         self.alone = False
         self._rules = rules
-        self._lease_s = asked_s + rules.lease_s
+        self._lease_until_s = asked_s + rules.lease_s
         self._waiting: dict[int, float] = {}
         """The start time of each pending flush, by position."""
         self._copied: float = -1
@@ -65,18 +65,18 @@ class PrimaryTerm:
 
     def is_active(self, now_s: float) -> bool:
         """Return whether this server is still the primary."""
-        if now_s >= self._lease_s:
+        if now_s >= self._lease_until_s:
             self.end()
-        return now_s < self._lease_s
+        return now_s < self._lease_until_s
 
     def renew(self, asked_s: float, now_s: float) -> None:
         """Renew the lease, because the witness or the peer has answered a heartbeat that was sent at `asked_s`."""
         if self.is_active(now_s):
-            self._lease_s = max(self._lease_s, asked_s + self._rules.lease_s)
+            self._lease_until_s = max(self._lease_until_s, asked_s + self._rules.lease_s)
 
     def end(self) -> None:
         """Step down."""
-        self._lease_s = -math.inf
+        self._lease_until_s = -math.inf
 
     def begin_flush(self, position: int, now_s: float) -> None:
         """Record the start of a flush."""

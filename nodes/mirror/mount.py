@@ -154,9 +154,11 @@ class FileCalls:
 
     def _create(self, path: str, mode: int) -> None:
         uid, gid, _ = mfusepy.fuse_get_context()
-        if (parent := self._directory().status(str(Path(path).parent))).st_mode & stat.S_ISGID:
+        parent = self._directory().status(str(Path(path).parent))
+        if parent.st_mode & stat.S_ISGID:
             gid = parent.st_gid
-            mode = mode | (stat.S_ISGID if stat.S_ISDIR(mode) else 0)
+            if stat.S_ISDIR(mode):
+                mode |= stat.S_ISGID
         self._change("create", path, mode, uid, gid)
 
     def _change(self, call: str, path: str | None, *arguments: int | str) -> None:

@@ -113,7 +113,8 @@ class Connection:
         """Return the next message and its data."""
         while not self._frames:
             try:
-                if not (data := self._socket.recv(1 << 18)):
+                data = self._socket.recv(1 << 18)
+                if not data:
                     raise ConnectionError("the other end closed the connection")
                 self._allowed_bytes -= len(data)
                 if self._allowed_bytes < 0:
@@ -181,9 +182,11 @@ def serve(
         except OSError:  # no descriptor is left
             time.sleep(0.1)
             continue
-        if len(waiting := unauthenticated.copy()) >= MAX_UNAUTHENTICATED:
+        waiting = unauthenticated.copy()  # other threads change the original
+        if len(waiting) >= MAX_UNAUTHENTICATED:
             oldest = min(waiting, key=lambda other: other.source in machines)
             unauthenticated.pop(oldest, None)
             oldest.shut_down()
-        unauthenticated[connection := Connection(accepted, source, silence_s)] = None
+        connection = Connection(accepted, source, silence_s)
+        unauthenticated[connection] = None
         spawn(converse, connection)

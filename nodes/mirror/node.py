@@ -36,7 +36,8 @@ class LineLog:
 
     def write(self, subject: str, text: object) -> None:
         """Log a line. The text is escaped because it may come from another machine."""
-        if self._last.get(subject) != (line := f"{subject}: {text}".encode("unicode_escape").decode()):
+        line = f"{subject}: {text}".encode("unicode_escape").decode()
+        if self._last.get(subject) != line:
             self._last[subject] = line
             sys.stderr.write(f"{time.strftime('%F %T')} {line}\n")
 
@@ -141,7 +142,7 @@ class StateFile:
         """A path that refers to the opened directory even if that directory is later renamed or replaced."""
         self._file = open_without_links("state", os.O_RDWR | os.O_CREAT, checked)
         require_private(self._file, directory / "state")
-        self._named = False
+        self._name_is_durable = False
         try:
             fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
@@ -156,13 +157,15 @@ class StateFile:
         """Replace the value, and flush it."""
         os.pwrite(self._file, json.dumps(value).encode().ljust(SECTOR), 0)
         os.fdatasync(self._file)
-        for path in () if self._named else (self.directory, self.directory / ".."):
+        if self._name_is_durable:
+            return
+        for path in (self.directory, self.directory / ".."):
             directory = os.open(path, os.O_RDONLY)
             try:
                 os.fsync(directory)
             finally:
                 os.close(directory)
-        self._named = True
+        self._name_is_durable = True
 
 
 def boot_token() -> str:
@@ -170,10 +173,11 @@ def boot_token() -> str:
 
     The kernel's boot ID is not suitable: it stays the same when a power cut is simulated for a single container.
     """
-    path, fresh = Path(f"/dev/shm/acked-mirror-boot-{os.geteuid()}"), secrets.token_hex(8)  # noqa: S108
+    path = Path(f"/dev/shm/acked-mirror-boot-{os.geteuid()}")  # noqa: S108
+    new_token = secrets.token_hex(8)
     with contextlib.suppress(OSError):
-        path.symlink_to(fresh)
+        path.symlink_to(new_token)
     with contextlib.suppress(OSError):
         if path.lstat().st_uid == os.geteuid():
             return str(path.readlink())
-    return fresh
+    return new_token

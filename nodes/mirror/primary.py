@@ -50,7 +50,12 @@ class MirrorPrimary:
         self._rules = node.settings.rules
         self._order = threading.Lock()
         """Held while a change is applied and queued, so that both servers see changes in the same order."""
-        self._filled, self._drained, self._confirmed = (threading.Condition(node.lock) for _ in range(3))
+        self._filled = threading.Condition(node.lock)
+        """Notified when the queue must be sent at once."""
+        self._drained = threading.Condition(node.lock)
+        """Notified when the queue has been emptied."""
+        self._confirmed = threading.Condition(node.lock)
+        """Notified when the peer has sent a confirmation."""
         self._link: _Link | None = None
         self._position = node.position = 0
 
@@ -134,13 +139,15 @@ class MirrorPrimary:
         with node.lock:
             self.require_active()  # If this term has ended, the state read below may belong to a later term.
             request = {"op": "stream", "record": node.side.desired.acted, "mark": node.side.saved_mark}
-        if "ahead" in (answer := connection.ask(request | {"rules": self._rules})):
+        answer = connection.ask(request | {"rules": self._rules})
+        if "ahead" in answer:
             node.receive_mark(answer["ahead"])
             raise OSError(
                 "the peer's copy is newer, so this side overwrites nothing. Was it restored from a snapshot?"
             )
         node.log.write("stream", "connected")
-        link = self._link = _Link(connection)
+        link = _Link(connection)
+        self._link = link
         spawn(self._send, link)
         entries = dict[str, Entry]()
         hashes = dict[str, list[bytes]]()
@@ -152,8 +159,9 @@ class MirrorPrimary:
                 elif message["op"] == "entry":
                     entries[message["path"]] = Entry(*message["entry"])
                     hashes.setdefault(message["path"], []).append(data)
-                else:
-                    spawn(self._repair, link, entries, {path: b"".join(hashes.pop(path)) for path in entries})
+                else:  # the peer's list is complete
+                    joined_hashes = {path: b"".join(hashes.pop(path)) for path in entries}
+                    spawn(self._repair, link, entries, joined_hashes)
         finally:
             with node.lock:
                 self._break(link)
@@ -174,10 +182,13 @@ class MirrorPrimary:
             while self._link is link:
                 with self._node.lock:
                     self._filled.wait_for(lambda: link.urgent, due_s - time.monotonic())
-                    if (now_s := time.monotonic()) >= due_s:
+                    now_s = time.monotonic()
+                    if now_s >= due_s:
                         link.queue += frame({"op": "heartbeat", "mark": self._node.side.saved_mark})
                         due_s = now_s + min(self._rules.heartbeat_s, MARK_S / 4)
-                    batch, link.queue, link.urgent = bytes(link.queue), bytearray(), False
+                    batch = bytes(link.queue)
+                    link.queue = bytearray()
+                    link.urgent = False
                     self._drained.notify_all()
                 link.connection.send(batch)
 
@@ -209,8 +220,9 @@ class MirrorPrimary:
 
     def _add_repairs(self, link: _Link, changes: list[Change]) -> None:
         with self._node.lock:
-            for change in changes if self._link is link else ():
-                self._add({"op": "change", "change": change[:3]}, change.data)
+            if self._link is link:
+                for change in changes:
+                    self._add({"op": "change", "change": change[:3]}, change.data)
 
     def _add_change(self, change: Change) -> None:
         with self._node.lock:
@@ -220,8 +232,10 @@ class MirrorPrimary:
 
     def _add(self, message: Message, data: bytes = b"", *, urgent: bool = False) -> int:
         """Queue a message if the peer is ready, and return its sequence number. The caller holds `node.lock`."""
-        self._position = self._node.position = self._position + 1
-        if (link := self._link) and link.repairs:
+        self._position += 1
+        self._node.position = self._position
+        link = self._link
+        if link and link.repairs:
             link.queue += frame(message, data)
             if urgent or len(link.queue) >= BATCH_BYTES:
                 link.urgent = True
@@ -232,9 +246,8 @@ class MirrorPrimary:
         """Wait while the queue is full. After a timeout, disconnect the peer if the primary may run without it."""
         needs_peer = self._rules.mode is not MirrorMode.ASYNC and self._rules.alone_after_s is None
         limit_s = None if needs_peer else self._rules.takeover_s
-        if (link := self._link) and not self._drained.wait_for(
-            lambda: len(link.queue) < QUEUE_BYTES, limit_s
-        ):
+        link = self._link
+        if link and not self._drained.wait_for(lambda: len(link.queue) < QUEUE_BYTES, limit_s):
             self._break(link)
 
     def _break(self, link: _Link | None) -> None:
@@ -292,7 +305,8 @@ class Repairs:
         for number, block in enumerate(islice(self._directory.blocks(path, file.block), _STEP), file.block):
             theirs = file.hashes[number * HASH_BYTES : (number + 1) * HASH_BYTES]
             # If the peer sent no hash, its file was too short, and `self.first` has padded the file with zeros.
-            if block_hash(block) != theirs if theirs else block.strip(b"\0"):
+            differs = block_hash(block) != theirs if theirs else block.strip(b"\0")
+            if differs:
                 writes.append(Change("write", path, (number * BLOCK,), block))
         file.block += _STEP
         if file.block >= file.end:
@@ -312,6 +326,7 @@ class Repairs:
 
 
 def _structure(ours: Mapping[str, Entry], theirs: Mapping[str, Entry]) -> Iterator[Change]:
+    """Yield the changes that give the peer's files the same names, types, sizes, owners and modes as ours."""
     common = {
         path: entry
         for path, entry in theirs.items()

@@ -73,9 +73,9 @@ class SideServer:
     """Runs one side, as primary or as secondary."""
 
     def __init__(self, settings: Settings, name: str) -> None:
-        self._node = node = MirrorNode(settings, name)
+        self._node = MirrorNode(settings, name)
         self._settings = settings
-        self._side = node.side
+        self._side = self._node.side
         self._followed: Connection | None = None
 
     def run(self) -> None:
@@ -120,9 +120,9 @@ class SideServer:
         rules = self._settings.rules
         while True:
             try:
-                with self._node.connect(settings.witness, rules.lease_s) as line:
+                with self._node.connect(settings.witness, rules.lease_s) as connection:
                     while True:
-                        self._ask(line)
+                        self._ask(connection)
             except BROKEN as error:
                 self._node.log.write("witness", error)
             self._node.log.write("state", self._status()["text"])
@@ -197,7 +197,8 @@ class SideServer:
             if side.is_ahead_of(mark) and not side.term(time.monotonic()):
                 node.log.write("stream", "refused, because the peer's copy is older")
                 return {"ahead": side.saved_mark}
-            if record is None or (stream := side.accept(record, time.monotonic())) is None:
+            stream = None if record is None else side.accept(record, time.monotonic())
+            if stream is None:
                 return {"refused": "this server is the primary, or knows of a newer primary"}
             if self._followed is not None:
                 self._followed.shut_down()
@@ -253,7 +254,7 @@ def keep_running(node: MirrorNode, primary: MirrorPrimary, is_mounted: Callable[
     pause_s = node.settings.rules.heartbeat_s / 2
     argv = (*CONFINED, "sh", "-c", _IF_MOUNTED, str(settings.mount), *settings.application)
     while primary.is_active() and is_mounted():
-        again_s = time.monotonic() + RESTART_S
+        restart_at_s = time.monotonic() + RESTART_S
         with subprocess.Popen(argv, stdin=subprocess.DEVNULL) as process:
             node.log.write("application", "started")
             try:
@@ -262,5 +263,5 @@ def keep_running(node: MirrorNode, primary: MirrorPrimary, is_mounted: Callable[
             finally:
                 process.kill()
         node.log.write("application", f"ended with status {process.returncode}")
-        while primary.is_active() and time.monotonic() < again_s:
+        while primary.is_active() and time.monotonic() < restart_at_s:
             time.sleep(pause_s)

@@ -35,7 +35,8 @@ class Settings:
 
     def peer_of(self, side: str) -> str:
         """Return the other side."""
-        return self.sides[side == self.sides[0]]
+        first, second = self.sides
+        return second if side == first else first
 
 
 def _is_address(value: Any) -> bool:
@@ -49,33 +50,35 @@ def _is_path(value: Any) -> bool:
     return isinstance(value, str) and value.startswith("/") and os.path.realpath(value) == str(Path(value))
 
 
+def _is_address_pair(value: Any) -> bool:
+    return isinstance(value, list) and len(value) == 2 and all(map(_is_address, value))
+
+
+def _is_secret(value: Any) -> bool:
+    return isinstance(value, str) and len(value) >= SHORTEST_SECRET and value != _PLACEHOLDER
+
+
+def _is_command(value: Any) -> bool:
+    return bool(value) and isinstance(value, list) and all(isinstance(item, str) for item in value)
+
+
 def _between(low: int, high: int) -> tuple[str, Callable[[Any], bool]]:
     return f"a whole number from {low} to {high}", lambda value: type(value) is int and low <= value <= high
 
 
 _FIELDS: dict[str, tuple[str, Callable[[Any], bool]]] = {
-    "sides": (
-        "a list of two IP addresses",
-        lambda value: isinstance(value, list) and len(value) == 2 and all(map(_is_address, value)),
-    ),
+    "sides": ("a list of two IP addresses", _is_address_pair),
     "witness": ("an IP address", _is_address),
     "port": _between(1, 65535),
-    "secret": (
-        f"a text of at least {SHORTEST_SECRET} characters, and not the example's",
-        lambda value: isinstance(value, str) and len(value) >= SHORTEST_SECRET and value != _PLACEHOLDER,
-    ),
+    "secret": (f"a text of at least {SHORTEST_SECRET} characters, and not the example's", _is_secret),
     "mode": (f"one of {', '.join(MirrorMode)}", lambda value: value in tuple(MirrorMode)),
     "lease_ms": _between(100, 600_000),
     "alone_after_ms": _between(0, 600_000),
     "data": ("an absolute path without links or '..'", _is_path),
     "mount": ("an absolute path without links or '..'", _is_path),
-    "application": (
-        "a list of a program and its arguments",
-        lambda value: (
-            bool(value) and isinstance(value, list) and all(isinstance(item, str) for item in value)
-        ),
-    ),
+    "application": ("a list of a program and its arguments", _is_command),
 }
+"""For each field, a description of the allowed values, and a function that tests a value."""
 _DEFAULTS = {
     "port": PORT,
     "mode": Rules().mode,

@@ -161,7 +161,9 @@ class Side:
         """The number of streams that this side has accepted since it last completed a resynchronization."""
         self.saved_mark = 0
         """The last mark that was saved to disk. Only this mark may be sent to the peer."""
-        self.forced = self._may_erase = False
+        self.forced = False
+        """Whether an operator has asked this side to become primary, and the request is still pending."""
+        self._may_erase = False
         self._mark_due_s = now_s
         self._rules = rules
         self._term: PrimaryTerm | None = None
@@ -324,5 +326,8 @@ class Side:
         if record is None or self.stream or self.takeover_obstacle(record):
             return False
         acted = self.desired.acted
-        led_last = acted is not None and (acted.generation, acted.primary) == (record.generation, self.name)
-        return (led_last and record.primary == self.name) or now_s >= self._peer_lease_until_s
+        was_last_primary = acted is not None and (acted.generation, acted.primary) == (
+            record.generation,
+            self.name,
+        )
+        return (was_last_primary and record.primary == self.name) or now_s >= self._peer_lease_until_s

@@ -44,12 +44,16 @@ class Clients:
         number = next(self._numbers)
         body: Json = {"op": "append", "key": rng.choice(KEYS), "element": number}
         if rng.random() < 0.2:
-            abort = [["cas", "missing", 1, 2]] * (rng.random() < 0.3)
-            body |= {"op": "txn", "ops": [*(["append", key, number] for key in KEYS), *abort]}
+            operations = [["append", key, number] for key in KEYS]
+            if rng.random() < 0.3:
+                operations.append(["cas", "missing", 1, 2])  # this aborts the transaction
+            body |= {"op": "txn", "ops": operations}
         if rng.random() < 0.1:
             body["padding"] = "x" * 600  # the entry spans two sectors, so a power cut can tear it
-        if (client := rng.randrange(2 * SESSIONS)) < SESSIONS:
-            if (session := f"c{client}") not in self._unanswered:
+        client = rng.randrange(2 * SESSIONS)
+        if client < SESSIONS:  # the other half of the writes have no session
+            session = f"c{client}"
+            if session not in self._unanswered:
                 self._sequence[client] += 1
                 self._unanswered[session] = body | {"session": session, "seq": self._sequence[client]}
             body = self._unanswered[session]
@@ -57,15 +61,15 @@ class Clients:
 
     def send(self, name: str, body: Json) -> None:
         """Send a write that has the fields `key`, `element` and a unique `attempt`."""
-        self._cluster.ask(name, body, partial(self._written, name, body))
+        self._cluster.ask(name, body, partial(self._check_write_answer, name, body))
 
     def read(self, name: str) -> None:
         """Read from a node. A replica may answer if it is within a random bound on its lag."""
         body = {"op": "get", "key": self._rng.choice(KEYS), "max_lag_ms": self._rng.choice((30, 150, 400))}
         body["replica"] = self._rng.random() < 0.8
-        self._cluster.ask(name, body, partial(self._read, name, body, self._cluster.now))
+        self._cluster.ask(name, body, partial(self._check_read_answer, name, body, self._cluster.now))
 
-    def _written(self, name: str, body: Json, answer: Json) -> None:
+    def _check_write_answer(self, name: str, body: Json, answer: Json) -> None:
         invariants = self._invariants
         element = body["element"]
         if not answer["ok"] and not answer["sure"]:
@@ -90,17 +94,17 @@ class Clients:
         if not self._refused.isdisjoint(invariants.logged):
             raise Violation("outcome", "A write is in a log, although it was reported as certainly failed.")
 
-    def _read(self, name: str, body: Json, asked_ns: int, answer: Json) -> None:
+    def _check_read_answer(self, name: str, body: Json, asked_ns: int, answer: Json) -> None:
         if answer["ok"] and "epoch" in answer:
             self._invariants.check_lease(name, answer["epoch"])
         if not answer["ok"] or self._invariants.rolled_back:
             return
         # The bound is extended by a tenth, because the replica's clock drifts.
         lag_ns = body["max_lag_ms"] * MS * 11 // 10 if body["replica"] and "lag_ms" in answer else 0
-        if earlier := bisect_left(self.acks, (asked_ns - lag_ns,)):
-            ack = self.acks[earlier - 1]
-            due = self._invariants.entries[ack.place].values.get(body["key"], [])
-            if (answer["value"] or [])[: len(due)] != due:
+        if old_acks := bisect_left(self.acks, (asked_ns - lag_ns,)):
+            ack = self.acks[old_acks - 1]
+            expected = self._invariants.entries[ack.place].values.get(body["key"], [])
+            if (answer["value"] or [])[: len(expected)] != expected:
                 raise Violation(
                     "stale-read",
                     f"{name} answered a read from a state before entry {ack.place[1]}, "

@@ -149,11 +149,13 @@ class Cluster:
     def call_soon(self, callback: Callable[[], None]) -> None:
         """Schedule the next iteration of the running process's event loop. Writing a snapshot takes time."""
         assert self._current, "only a process has an event loop"
-        self.at(self.now + self._current.node.core.snapshots.busy * MS, self._current, callback)
+        delay_ns = MS if self._current.node.core.snapshots.busy else 0
+        self.at(self.now + delay_ns, self._current, callback)
 
     def start(self, name: str) -> None:
         """Start a node unless it is running."""
-        if (machine := self.machines[name]).process is None:
+        machine = self.machines[name]
+        if machine.process is None:
             machine.process = Process(self, machine)
             self.at(self.now, machine.process, machine.process.recover)
 
@@ -198,19 +200,23 @@ class Cluster:
         machine = self.machines[name]
         disk = machine.disk
         machine.damaged = True
-        if (hint := disk.names.existing(_HINT)).unflushed:
+        hint = disk.names.existing(_HINT)
+        if hint.unflushed:
             hint.flush(len(hint.unflushed))
         paths = [path for path in disk.durable_paths() if disk.durable_tail(str(path), 0)]
         disk.rot(machine.rng.choice([path for path in paths if path.parent.name != "cut"]))
 
     def pause(self, name: str, for_ns: int) -> None:
         """Pause a process. In the middle of a callback, its clock jumps ahead and its output is postponed."""
-        if (process := self.running(name)) and not process.paused_until:
+        process = self.running(name)
+        if process and not process.paused_until:
             process.paused_until = self.now + for_ns
             self.at(process.paused_until, None, self._resume, process)
 
     def _resume(self, process: "Process") -> None:
-        events, process.postponed, process.paused_until = process.postponed, [], 0
+        events = process.postponed
+        process.postponed = []
+        process.paused_until = 0
         for event in events:
             self._dispatch(event)
 
@@ -237,7 +243,8 @@ class Cluster:
                 continue
             ends = {name: process for name in pair if (process := self.running(name))}
             if len(ends) == 2:
-                connection = self._connections[pair] = _Connection(ends)
+                connection = _Connection(ends)
+                self._connections[pair] = connection
                 for name, peer in (pair, pair[::-1]):
                     self.transmit(connection, name, peer, Process.opened, ends[name].server._hello())
 
@@ -323,11 +330,14 @@ class Process:
             storage = cluster.load("storage").Storage(
                 DIRECTORY, machine.settings, files=self.files, identity=machine.disk.identity
             )
-            server = self.server = cluster.load("server").Server(machine.settings, storage, host=self)
+            server = cluster.load("server").Server(machine.settings, storage, host=self)
         except Exception as error:
             self.set_exception(error)
             return
-        node = self.node = server._node
+        node = server._node
+        self.server = server
+        self.node = node
+        # Replace the server's event loop and connections, and wrap its actions so that each is a step.
         server._loop = cluster
         server._ended = self
         server.links.send = lambda *sent: self._outbox.append(sent)
@@ -342,6 +352,7 @@ class Process:
         cluster.connect()
 
     def _step(self, side: str, step: str, peer: str | None = None) -> None:
+        """Let the faults that wait for this step be injected. Raises ProcessExited if they kill this process."""
         self._cluster.on_step(self, side, step, peer)
         if self.exited:
             raise ProcessExited
@@ -377,17 +388,21 @@ class Process:
     # Connections
 
     def _send_all(self) -> None:
-        cluster, outbox, self._outbox = self._cluster, self._outbox, []
+        cluster = self._cluster
+        outbox = self._outbox
+        self._outbox = []
         for peer, message, blob in outbox:
             if connection := self._links.get(peer):
-                self._step("before", step := step_of(message).replace("receive", "send"), peer)
+                step = step_of(message).replace("receive", "send")
+                self._step("before", step, peer)
                 cluster.invariants.sent(self.machine.facts, self.node.core, peer, message)
                 self.emit(cluster.transmit, connection, self.name, peer, Process._receive, message, blob)
                 self._step("after", step, peer)
 
     def _receive(self, peer: str, connection: _Connection, message: Any, blob: bytes) -> None:
         if self._links.get(peer) is connection:
-            self._step("before", step := step_of(message), peer)
+            step = step_of(message)
+            self._step("before", step, peer)
             self.emit(self._handle, step, peer, message, blob)
 
     def _handle(self, step: str, peer: str, message: Any, blob: bytes) -> None:

@@ -91,13 +91,16 @@ class Execution:
     def steps(self) -> tuple[tuple[int, str], ...]:
         """Describe the cluster, the injected faults, the important node events and the violation."""
         events = [event for event in self.cluster.events if event["event"] in _EVENTS]
-        lines = [*((each["at"], _EVENTS[each["event"]].format_map(each)) for each in events), *self._notes]
-        lines += [(self.cluster.now, str(self.violation))] if self.violation else []
+        lines = [(event["at"], _EVENTS[event["event"]].format_map(event)) for event in events]
+        lines += self._notes
+        if self.violation:
+            lines.append((self.cluster.now, str(self.violation)))
         settings = ", ".join(f"{name}={value}" for name, value in self.schedule.settings.items())
         lines.append((0, f"Start {', '.join(self.cluster.names)} with {settings}."))
         shares = {"messages": self.schedule.slow_messages, "flushes": self.schedule.slow_flushes}
         for kind, share in shares.items():
-            lines += [(0, f"Delay {share:.0%} of the {kind} by up to 1.2 s.")] if share else []
+            if share:
+                lines.append((0, f"Delay {share:.0%} of the {kind} by up to 1.2 s."))
         return tuple(sorted(lines, key=lambda line: line[0]))
 
     def _run(self) -> None:
@@ -172,12 +175,14 @@ class Execution:
         cluster = self.cluster
         rng = self._rng
         for name in cluster.names:
-            if (process := cluster.running(name)) and type(process.node.role).__name__ == "Primary":
+            process = cluster.running(name)
+            if process and type(process.node.role).__name__ == "Primary":
                 if cluster.now >= self._quiet_until:
                     for _ in range(rng.choice((1, 1, 2, 3))):
                         self.clients.write(name)
                 self.clients.read(name)
-        (self.clients.read if rng.random() < 0.9 else self.clients.write)(rng.choice(cluster.names))
+        send = self.clients.read if rng.random() < 0.9 else self.clients.write
+        send(rng.choice(cluster.names))
         if cluster.now < self.schedule.end_ms * MS:
             pause_ms = 1 + int(rng.random() ** 2 * 3 * self.schedule.interval_ms)
             cluster.at(cluster.now + pause_ms * MS, None, self._send_requests)
@@ -189,8 +194,10 @@ class Execution:
             self._inject(fault)
 
     def _on_step(self, process: Process, side: str, step: str, peer: str | None) -> None:
-        if side == "before" and (state := _state(process, step)) not in self.states:
-            self.states[state] = Visit(self.cluster.now // MS, process.name)
+        if side == "before":
+            state = _state(process, step)
+            if state not in self.states:
+                self.states[state] = Visit(self.cluster.now // MS, process.name)
         if armed := self._armed.get(step):
             for fault in tuple(armed):
                 if fault.trigger.startswith(side) and fault.on in ("", process.name):
@@ -200,26 +207,35 @@ class Execution:
 
     def _inject(self, fault: Fault, peer: str | None = None) -> None:
         cluster = self.cluster
-        me = self._last_triggered
+        triggering_node = self._last_triggered
         names = cluster.names
         primary = cluster.settings.primary_of(cluster.invariants.newest or 1)
         peer = peer or primary
-        roles = {"primary": [primary], "self": [me], "peer": [peer], "all": names}
-        roles["replicas"], roles["others"] = ([n for n in names if n != one] for one in (primary, me))
-        named = {name for part in fault.target.split("+") for name in roles.get(part, [part])}
-        targets = [name for name in names if name in named]
+        roles = {
+            "primary": [primary],
+            "self": [triggering_node],
+            "peer": [peer],
+            "all": names,
+            "replicas": [name for name in names if name != primary],
+            "others": [name for name in names if name != triggering_node],
+        }
+        selected = {name for part in fault.target.split("+") for name in roles.get(part, [part])}
+        targets = [name for name in names if name in selected]
         if fault.action in (Action.SWITCHOVER, Action.PROMOTE) and fault.target not in names:
             targets = [name for name in targets if name != primary] or roles["replicas"]
         if fault.action is Action.BIT_ROT:
             targets = [name for name in targets if cluster.machines[name].can_detect_damage()]
-        if "{node}" in (sentence := SENTENCES[fault.action]):
+        sentence = SENTENCES[fault.action]
+        if "{node}" in sentence:  # the action has a single target
             del targets[1:]
         if not targets or (fault.action is Action.CLOCK_JUMP and self._clocks_fixed):
             return
         rest = [name for name in names if name not in targets]
-        peer = next((name for name in (peer, me, *rest) if name in rest), peer)
+        peer = next((name for name in (peer, triggering_node, *rest) if name in rest), peer)
         sentence = sentence.format(nodes=", ".join(targets), node=targets[0], peer=peer, ms=fault.for_ms)
-        self._notes.append((cluster.now, f"[{me} {fault.trigger}] {sentence}" if fault.trigger else sentence))
+        self._notes.append(
+            (cluster.now, f"[{triggering_node} {fault.trigger}] {sentence}" if fault.trigger else sentence)
+        )
         self._healed_ns = max(self._healed_ns, cluster.now + fault.for_ms * MS)
         self.injected.append(fault)
         for name in targets:

@@ -95,12 +95,15 @@ class Invariants:
         self.rolled_back = False
         """Whether a permitted loss may have occurred."""
         self.newest = 0
+        """The highest epoch for which a primary has been elected."""
         self._inherited: dict[int, dict[int, int]] = {}
         """For each epoch, the last index of each earlier epoch in its primary's log."""
         self._committed: dict[int, int] = {}
         """For each epoch, the last index that later primaries must have."""
         self._succeeds: dict[int, int] = {}
+        """For each epoch, the epoch whose primary handed over to its candidate in a switchover, or 0."""
         self._asked: dict[int, int] = {}
+        """For each epoch, when its candidate last asked for a vote, by the candidate's clock."""
         self._leases: defaultdict[int, dict[str, int]] = defaultdict(dict)
         """For each epoch, when the lease from each vote or answered heartbeat began, by the primary's clock."""
         self._voters: defaultdict[int, dict[str, Place]] = defaultdict(dict)
@@ -108,6 +111,7 @@ class Invariants:
         self._records: defaultdict[int, dict[Any, set[str]]] = defaultdict(dict)
         """For each epoch and list of nodes in sync, the nodes that have stored such a record."""
         self._degraded: Place | None = None
+        """The last entry that was acknowledged in degraded mode."""
 
     def restarted(self, disk: DiskFacts, core: NodeCore) -> None:
         """Check what a node has recovered from its disk."""
@@ -130,26 +134,30 @@ class Invariants:
             kind = type(effect).__name__
             if kind == "WriteLog":
                 self._check_frames(disk, core, effect.frames)
-            elif kind == "SaveMeta" and (record := effect.meta.record):
+            elif kind == "SaveMeta" and effect.meta.record:
+                record = effect.meta.record
                 self._records[record.epoch].setdefault(record.in_sync, set()).add(disk.name)
-            elif kind == "Report" and (event := effect.event)["event"] == "truncated":
-                first = event["first"]
-                disk.flushed, disk.written = min(disk.flushed, first - 1), min(disk.written, first - 1)
-                if self._has(event["follows"], (event["epoch"], first)):
-                    raise Violation(
-                        "retention", f"{disk.name} truncated entry {first}, which its primary has."
-                    )
-            elif kind == "Report" and event["event"] == "elected":
-                # Permit losses now, because the node may store its promotion and crash before it reports it.
-                self.overridden |= event["cause"] == "operator"
-                gave_up = event["gave_up_on"] and self._settings.give_up_after_ns
-                if self.overridden or (gave_up and not self.expect_no_loss):
-                    self._committed = {}
-                    self.rolled_back = True
-            elif kind == "Report" and event["event"] == "restored" and self._degraded:
-                latest = event["epoch"] == self.newest and not self.rolled_back
-                if latest and self._has(self.newest, self._degraded):
-                    self._check_copies(disk.name, "left degraded mode after", self._degraded)
+            elif kind == "Report":
+                self._check_event(disk, effect.event)
+
+    def _check_event(self, disk: DiskFacts, event: Json) -> None:
+        if event["event"] == "truncated":
+            first = event["first"]
+            disk.flushed = min(disk.flushed, first - 1)
+            disk.written = min(disk.written, first - 1)
+            if self._has(event["follows"], (event["epoch"], first)):
+                raise Violation("retention", f"{disk.name} truncated entry {first}, which its primary has.")
+        elif event["event"] == "elected":
+            # Permit losses now, because the node may store its promotion and crash before it reports it.
+            self.overridden |= event["cause"] == "operator"
+            gave_up = event["gave_up_on"] and self._settings.give_up_after_ns
+            if self.overridden or (gave_up and not self.expect_no_loss):
+                self._committed = {}
+                self.rolled_back = True
+        elif event["event"] == "restored" and self._degraded:
+            latest = event["epoch"] == self.newest and not self.rolled_back
+            if latest and self._has(self.newest, self._degraded):
+                self._check_copies(disk.name, "left degraded mode after", self._degraded)
 
     def after_effects(self, disk: DiskFacts, core: NodeCore) -> None:
         """Check a node's log and its readable state."""
@@ -213,7 +221,8 @@ class Invariants:
         previous = self.newest
         if epoch in self._inherited:
             raise Violation("epoch", f"{core.name} became the primary of epoch {epoch} for a second time.")
-        log = self._inherited[epoch] = {epoch: last for epoch, _, last in core.log.ranges()}
+        log = {entry_epoch: last for entry_epoch, _, last in core.log.ranges()}
+        self._inherited[epoch] = log
         self.newest = max(previous, epoch)
         log_ends = self._voters[epoch] | {core.name: (event["log_epoch"], event["log_offset"])}
         self._voters[epoch] = {name: end for name, end in log_ends.items() if name in event["heard"]}
@@ -234,9 +243,8 @@ class Invariants:
         if event["cause"] == "election":
             voters = {core.name, *self._leases[epoch]}
             # In `semi_sync_memory`, the last primary's vote can stand in for the others.
-            overlaps = settings.mode in (Mode.ASYNC, Mode.SEMI_SYNC_MEMORY) or not self._suffice(
-                set(settings.data) - voters
-            )
+            non_voters = set(settings.data) - voters
+            overlaps = settings.mode in (Mode.ASYNC, Mode.SEMI_SYNC_MEMORY) or not self._suffice(non_voters)
             if not overlaps or 2 * len(voters) <= len(settings.names):
                 raise Violation(
                     "election",
@@ -255,7 +263,8 @@ class Invariants:
         settings = self._settings
         epoch, index = place
         if degraded and settings.degrade_after_ns:
-            self._degraded, holders = place, self._holders(place, name)
+            self._degraded = place
+            holders = self._holders(place, name)
             quorum = len(settings.names) // 2 + 1 if settings.leased and not self.overridden else 1
             if not any(
                 in_sync and {name, *in_sync} <= holders and len(keepers) >= quorum
@@ -298,6 +307,7 @@ class Invariants:
         return exclusive and status.get("serving", False) and status["epoch"] == epoch
 
     def _grantors(self, epoch: int) -> set[str]:
+        """Return the nodes whose lease for the primary of `epoch` has not expired, including that primary."""
         primary = self._settings.primary_of(epoch)
         since = self._clock(primary) - self._settings.lease_ns
         return {primary, *(name for name, began in self._leases[epoch].items() if began > since)}
@@ -316,6 +326,7 @@ class Invariants:
         }
 
     def _suffice(self, holders: set[str]) -> bool:
+        """Return whether copies on these nodes are enough for the mode to acknowledge a write."""
         settings = self._settings
         match settings.mode:
             case Mode.ASYNC:
@@ -367,13 +378,16 @@ class Invariants:
         self.logged.add(command.get("attempt", 0))
         if session := command.get("session"):
             seq = command["seq"]
-            if seq <= sessions[session] if session in sessions else seq != 1:
+            # A retry is ignored. So is a write of a session that has expired.
+            ignored = seq <= sessions[session] if session in sessions else seq != 1
+            if ignored:
                 return Entry(frame, previous, values, sessions)
             others = [item for item in sessions.items() if item[0] != session]
             sessions = dict([*others, (session, seq)][-self._settings.sessions :])
         operations = command.get("ops") or [[command["op"], command["key"], command["element"]]]
         if all(operation[0] == "append" for operation in operations):
-            values = {**values, **{key: [*values.get(key, ()), element] for _, key, element in operations}}
+            appended = {key: [*values.get(key, ()), element] for _, key, element in operations}
+            values = {**values, **appended}
         return Entry(frame, previous, values, sessions)
 
 

@@ -122,7 +122,8 @@ def kept_settings(given: Mapping[str, Any]) -> dict[str, Any]:
 def check_names(schedule: Schedule, given: Mapping[str, Any]) -> None:
     """Raise ValueError for an unknown setting, target, node or trigger. The `given` settings are already valid."""
     settings = (*NUMBERS, *OPTION_TYPES, "bug", "code", *given)
-    for name in sorted(set(schedule.settings).difference(settings)):
+    if unknown := set(schedule.settings).difference(settings):
+        name = min(unknown)
         raise ValueError(f"the schedule has the unknown setting {name!r}{suggest(name, settings)}")
     nodes = [f"n{number}" for number in range(1, schedule.nodes + 1)]
     for fault in schedule.faults:
@@ -133,7 +134,8 @@ def check_names(schedule: Schedule, given: Mapping[str, Any]) -> None:
             ("node", [fault.on] if fault.on else [], nodes),
             ("trigger", [fault.trigger] if listed else [], TRIGGERS),
         ):
-            for name in sorted(set(names).difference(known)):
+            if unknown := set(names).difference(known):
+                name = min(unknown)
                 raise ValueError(
                     f"the fault at {fault.at_ms} ms has the unknown {kind} {name!r}{suggest(name, known)}"
                 )
@@ -146,7 +148,8 @@ def generate(draws: Draws, nodes: int | None, given: Mapping[str, Any]) -> Sched
     sizes = (*draws.shuffled((2, 3, 3, 3, 3, 4, 5, 5)), *range(6, 100))
     nodes = nodes or next((size for size in sizes if _is_valid(size, settings)), 3)
     for name, values in OPTIONAL_SETTINGS.items():
-        if (value := draws.choice(values)) is not None and _is_valid(nodes, {name: value, **settings}):
+        value = draws.choice(values)
+        if value is not None and _is_valid(nodes, {name: value, **settings}):
             settings.setdefault(name, value)
     blank = Schedule(
         seed=draws.below(1 << 32),
@@ -180,16 +183,16 @@ def _faults(draws: Draws, cluster: Schedule, at_ms: int, count: int) -> Iterator
     """Yield `count` random faults, with outages of the primary between them."""
     actions = [draws.choice(_ACTIONS) for _ in range(2 + draws.below(6))]
     outages = [draws.choice((*_OUTAGES * 2, Action.STOP, Action.WIPE, Action.SWITCHOVER)) for _ in range(3)]
-    operated = cluster.settings.get("failover") == "manual" and draws.chance(0.5)
-    failovers = draws.choice((0.1, 0.3, 0.6))
+    has_operator = cluster.settings.get("failover") == "manual" and draws.chance(0.5)
+    outage_probability = draws.choice((0.1, 0.3, 0.6))
     for _ in range(count):
         at_ms += draws.below(draws.choice(_GAPS_MS))
-        if draws.chance(failovers):
+        if draws.chance(outage_probability):
             yield Fault(
                 at_ms=at_ms, action=draws.choice(outages), target="primary", for_ms=400 + draws.below(900)
             )
             at_ms += draws.below(draws.choice((1, 600, 600)))
-            if operated:
+            if has_operator:
                 yield _fault(draws, cluster.nodes, at_ms, (Action.PROMOTE, Action.FORCE), "")
         trigger = draws.choice(TRIGGERS) if draws.chance(0.4) else ""
         yield _fault(draws, cluster.nodes, at_ms, actions, trigger)
@@ -198,6 +201,7 @@ def _faults(draws: Draws, cluster: Schedule, at_ms: int, count: int) -> Iterator
 def _fault(draws: Draws, nodes: int, at_ms: int, actions: Sequence[Action], trigger: str) -> Fault:
     one, other = (f"n{1 + draws.below(nodes)}" for _ in range(2))
     targets = ["primary"] * 3 + [one] * 2 + [f"primary+{one}", f"{one}+{other}", "replicas", "all"]
+    # A target is repeated in this list to make it more likely.
     targets += ["self"] * 8 + ["peer", "peer", "self+peer", "others"] if trigger else ["self"]
     return Fault(
         at_ms=at_ms,

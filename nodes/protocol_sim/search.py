@@ -110,12 +110,14 @@ def explore(
         if number >= WARM_UP and examples and draws.chance(BRANCHING):
             # Choose the step first, so that steps which occur in many states do not crowd out the others.
             steps = list(examples.values())
-            state = min((draws.choice(list(draws.choice(steps))) for _ in range(3)), key=counts.__getitem__)
+            candidates = [draws.choice(list(draws.choice(steps))) for _ in range(3)]
+            state = min(candidates, key=counts.__getitem__)
             parent, visit = examples[_group(state)][state]
             schedule = branch(draws, parent, visit.at_ms, visit.node, state[0])
         else:
             schedule = generate(draws, nodes, settings)
-        yield (run := Execution(schedule, code, expect_no_loss=expect_no_loss))
+        run = Execution(schedule, code, expect_no_loss=expect_no_loss)
+        yield run
         for state, visit in run.states.items():
             counts[state] += 1
             if visit.at_ms <= LATEST_BRANCH_MS and draws.below(counts[state]) == 0:  # reservoir sampling

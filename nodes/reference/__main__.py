@@ -58,7 +58,7 @@ def _event_logger(name: str) -> Callable[[bytes], None]:
         for line in lines.splitlines():
             event = json.loads(line)
             kind = event.pop("event")
-            _ = event.pop("at")
+            del event["at"]
             if kind not in ("stored", "applied"):
                 details = ", ".join(f"{key} {value}" for key, value in event.items())
                 sys.stderr.write(f"{name}: {kind}: {details}\n")

@@ -28,7 +28,7 @@ class NodeConnection(asyncio.Protocol):
     def __init__(self) -> None:
         self._splitter = FrameSplitter()
         self._waiting: dict[int, asyncio.Future[dict[str, Any]]] = {}
-        self._numbers = 0
+        self._last_number = 0
         self.lost = False
 
     @classmethod
@@ -67,8 +67,8 @@ class NodeConnection(asyncio.Protocol):
         """
         if self.lost:
             raise UnknownError("the connection is lost")
-        self._numbers += 1
-        number = self._numbers
+        self._last_number += 1
+        number = self._last_number
         loop = asyncio.get_running_loop()
         future: asyncio.Future[dict[str, Any]] = loop.create_future()
         request = pack_json({"id": number, **body})
@@ -143,7 +143,7 @@ class StoreClient:
             answer = await self.ask(body, retry=True)
         except (RefusedError, UnknownError, asyncio.CancelledError):
             # Start a new session: even a refused operation may have used up its sequence number.
-            self._generation = self._generation + 1
+            self._generation += 1
             self._seq = 0
             raise
         self._seq += 1
@@ -204,9 +204,9 @@ class StoreClient:
     async def _ask_node(self, name: str, body: dict[str, Any], deadline: float) -> dict[str, Any]:
         connection = self._connections.get(name)
         if connection is None or connection.lost:
-            left = deadline - asyncio.get_running_loop().time()
+            remaining_s = deadline - asyncio.get_running_loop().time()
             connection = await NodeConnection.open(
-                self._nodes[name], timeout_s=min(left, 0.5 if len(self._nodes) > 1 else left)
+                self._nodes[name], timeout_s=min(remaining_s, 0.5 if len(self._nodes) > 1 else remaining_s)
             )
             self._connections[name] = connection
         try:

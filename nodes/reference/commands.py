@@ -7,7 +7,7 @@ import os
 import re
 import sys
 import uuid
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from nodes.reference.client import RefusedError, StoreClient, UnknownError
@@ -112,13 +112,13 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--node", metavar="NAME", help="contact only this node")
     parser.add_argument("--timeout", type=float, default=5.0, metavar="S", help="give up after S seconds")
     commands = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")
+    argument_types: dict[str, Callable[[str], Any]] = {"key": str, "on": str, "to": str, "by": int}
 
     def command(name: str, text: str, *arguments: str) -> argparse.ArgumentParser:
-        one = commands.add_parser(name, help=text, description=text)
+        subparser = commands.add_parser(name, help=text, description=text)
         for argument in arguments:
-            plain = argument in ("key", "on", "to")
-            one.add_argument(argument, type=str if plain else int if argument == "by" else _json)
-        return one
+            subparser.add_argument(argument, type=argument_types.get(argument, _json))
+        return subparser
 
     get = command("get", "read a key", "key")
     get.add_argument("--replica", action="store_true", help="allow a replica to answer")

@@ -59,7 +59,7 @@ class NodeCore:
         self.heard_ns = now
         self.heard_of: str | None = None
         """The primary that this node last heard from, or the candidate that it voted for, at time `heard_ns`."""
-        self.led_ns = now
+        self.primary_known_ns = now
         """When this node last knew of a primary. The initial value is the start time of the process."""
         self.log = recovered.log
         self.written = self.flushed = recovered.log.last

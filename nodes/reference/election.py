@@ -99,7 +99,8 @@ class Candidate(NodeRole):
         if record and record.members.get(settings.name) != self._core.meta.identity:
             # A primary admits only other nodes, so this node would not become a member by winning.
             return "waits for a primary to add it to the cluster: it is not a member"
-        gave_up = 0 < settings.give_up_after_ns <= now - self._core.led_ns
+        waited_ns = now - self._core.primary_known_ns
+        gave_up = 0 < settings.give_up_after_ns <= waited_ns
         return obstacle(settings, self._granted, gave_up=gave_up)
 
 
@@ -166,7 +167,7 @@ def _gives_way(core: NodeCore, now: int) -> bool:
     settings = core.settings
     if not settings.third_site(core.name) or settings.degrade_after_ns:
         return False
-    return now - core.led_ns >= GIVE_WAY_TIMEOUTS * settings.election_ns
+    return now - core.primary_known_ns >= GIVE_WAY_TIMEOUTS * settings.election_ns
 
 
 def _grants_lease(core: NodeCore, now: int) -> bool:

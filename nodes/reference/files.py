@@ -77,10 +77,13 @@ class HostFiles:
 
     def read(self, descriptor: int, size: int, offset: int) -> bytes:
         parts = []
-        while size and (part := os.pread(descriptor, size, offset)):
+        while size:
+            part = os.pread(descriptor, size, offset)
+            if not part:
+                break
             parts.append(part)
-            size = size - len(part)
-            offset = offset + len(part)
+            size -= len(part)
+            offset += len(part)
         return b"".join(parts)
 
     def write(self, descriptor: int, data: bytes, offset: int) -> None:
@@ -88,7 +91,7 @@ class HostFiles:
         while view:
             count = os.pwrite(descriptor, view, offset)
             view = view[count:]
-            offset = offset + count
+            offset += count
 
     def size(self, descriptor: int) -> int:
         return os.fstat(descriptor).st_size

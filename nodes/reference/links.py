@@ -53,8 +53,8 @@ class PeerLinks:
 
     def start(self) -> None:
         """Start the background tasks that connect to other nodes and drop silent connections."""
-        mine = self._settings.names.index(self._settings.name)
-        for member in self._settings.members[mine + 1 :]:
+        own_position = self._settings.names.index(self._settings.name)
+        for member in self._settings.members[own_position + 1 :]:
             self._tasks.append(asyncio.create_task(self._keep_connected(member)))
         self._tasks.append(asyncio.create_task(self._watch()))
 
@@ -75,7 +75,8 @@ class PeerLinks:
 
     def flush(self) -> None:
         """Send the queued messages."""
-        queued, self._queued = self._queued, []
+        queued = self._queued
+        self._queued = []
         for link in queued:
             link.flush()
 
@@ -183,7 +184,8 @@ class PeerLink(asyncio.Protocol):
 
     def flush(self) -> None:
         """Send the queued messages."""
-        queue, self.queue = self.queue, []
+        queue = self.queue
+        self.queue = []
         self.write(b"".join(queue))
 
     def write(self, data: bytes) -> None:

@@ -235,6 +235,8 @@ Message = (
 
 
 class _Layout:
+    """The fields of a message class. `shape` has their allowed types, and `usual` the first type of each."""
+
     def __init__(self, cls: type[Any]) -> None:
         hints = get_type_hints(cls)
         self.cls = cls
@@ -260,11 +262,11 @@ _LAYOUTS = {cls.__name__: _Layout(cls) for cls in get_args(Message)}
 def encode(message: Message) -> bytes:
     """Return the JSON header of a message."""
     name = type(message).__name__
-    kind = _LAYOUTS[name]
-    if kind.template is not None:
-        return (kind.template % kind.values(message)).encode()
+    layout = _LAYOUTS[name]
+    if layout.template is not None:
+        return (layout.template % layout.values(message)).encode()
     header: dict[str, Any] = {"is": name}
-    for field in kind.shape:
+    for field in layout.shape:
         header[field] = getattr(message, field)
     return to_json_fast(header)
 
@@ -272,16 +274,16 @@ def encode(message: Message) -> bytes:
 def decode(header: dict[str, Any]) -> Message:
     """Return the message in a header. Raises ProtocolError if a field is missing, unknown or of the wrong type."""
     name = header.pop("is", None)
-    kind = _LAYOUTS.get(name) if isinstance(name, str) else None
-    if kind is None:
+    layout = _LAYOUTS.get(name) if isinstance(name, str) else None
+    if layout is None:
         raise ProtocolError(f"unknown kind of message: {name!r}")
     try:
-        message: Message = kind.cls(**header)
+        message: Message = layout.cls(**header)
     except TypeError as error:
         raise ProtocolError(f"a {name} message has the wrong fields: {', '.join(sorted(header))}") from error
-    if list(map(type, header.values())) != kind.usual:
+    if list(map(type, header.values())) != layout.usual:
         for field, value in header.items():
-            if type(value) not in kind.shape[field]:
+            if type(value) not in layout.shape[field]:
                 raise ProtocolError(f"{name}.{field} has the wrong type: {type(value).__name__}")
     return message
 

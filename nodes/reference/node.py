@@ -43,7 +43,8 @@ class Node:
         rng: random.Random,
         wall_ns: Callable[[], int],
     ) -> None:
-        self.core = core = NodeCore(settings, recovered, now, rng, wall_ns)
+        core = NodeCore(settings, recovered, now, rng, wall_ns)
+        self.core = core
         self.role: NodeRole = Replica(core, None, now)
         progress = {"log_epoch": core.log.end.epoch, "log_offset": core.log.last, "applied": core.applied}
         core.report("started", now, identity=core.meta.identity, **progress)
@@ -54,9 +55,11 @@ class Node:
         core = self.core
         snapshots = self.core.snapshots
         self.role.end_batch(now)
-        if isinstance(self.role, Primary) and (change := self.role.end_handover(now)):
-            self.change_role(change, now)
-            self.role.end_batch(now)
+        if isinstance(self.role, Primary):
+            change = self.role.end_handover(now)
+            if change:
+                self.change_role(change, now)
+                self.role.end_batch(now)
         if snapshots.busy:
             snapshots.write_rows(core.state)
         elif not core.reloading and snapshots.is_due(core.log, core.applied, now):
@@ -162,7 +165,7 @@ class Node:
             self.change_role(BecomeReplica(peer), now)
         core.heard_ns = now
         core.heard_of = peer
-        core.led_ns = now
+        core.primary_known_ns = now
         assert isinstance(self.role, Replica), "a node that follows a primary is a replica"
         return self.role
 
@@ -197,7 +200,9 @@ class Node:
     def reloaded(self, state: KeyValueState) -> None:
         """Handle the completion of a `Reload`."""
         core = self.core
-        core.state, core.applied, core.reloading = state, core.snapshots.current, False
+        core.state = state
+        core.applied = core.snapshots.current
+        core.reloading = False
 
     def snapshot_saved(self, index: int) -> None:
         """Handle a successful `SnapshotEnd`."""

@@ -76,7 +76,7 @@ class Primary(NodeRole):
             core.reply(write.request, {"ok": False, "sure": False, "error": f"no longer primary: {reason}"})
         if self.handover:
             self.handover.give_up(reason)
-        core.led_ns = now
+        core.primary_known_ns = now
 
     def end_handover(self, now: int) -> RoleChange | None:
         """Complete a pending switchover or shutdown once the replicas are ready. Stop waiting after a timeout."""

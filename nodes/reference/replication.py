@@ -91,7 +91,8 @@ class LogSender:
         feed = self.feeds[peer]
         feed.identify(message.identity)
         feed.stop()
-        common = feed.common = core.log.common(ms.ranges_of(message.ranges))
+        common = core.log.common(ms.ranges_of(message.ranges))
+        feed.common = common
         if common >= message.base and common >= core.log.base:
             feed.start(message.stream, common, message.flushed)
             core.send(peer, ms.Accept(epoch=self.epoch, stream=message.stream, common=common))
@@ -166,8 +167,10 @@ class Protection:
         """Whether a record from this epoch has become stable."""
         self._degraded: tuple[str, ...] | None = None
         self._catch_up_until = 0
+        """While the primary tries to leave degraded mode, the deadline of that attempt. Otherwise 0."""
         self._next_catch_up_ns = now
         self._seen_end = 0
+        """Where the log ended at the previous heartbeat."""
         # The previous primary's record may have reached only a minority, so the new primary proposes it again.
         self.record = replace(term.record, epoch=term.epoch, seq=0)
         self.propose(now)
@@ -182,7 +185,8 @@ class Protection:
     def propose(self, now: int, **changes: Any) -> None:
         """Store the next version of the record, and ask the other members to store it."""
         core = self._core
-        self.record = record = replace(self.record, seq=self.record.seq + 1, **changes)
+        record = replace(self.record, seq=self.record.seq + 1, **changes)
+        self.record = record
         self.electorate = {name: disk for name, disk in record.members.items() if name != record.joining}
         core.save(record=record)
         self._holders = {core.name} if core.may_vote else set()
@@ -198,7 +202,8 @@ class Protection:
 
     def recorded(self, peer: str, message: ms.Recorded | ms.HeartbeatReply, now: int) -> None:
         """Note which version of the record `peer` has on its disk."""
-        version = self._feeds[peer].record = (message.record_epoch, message.record_seq)
+        version = (message.record_epoch, message.record_seq)
+        self._feeds[peer].record = version
         if version == self.record.version and self.record.members.get(peer) == message.identity:
             self._holders.add(peer)
             self._act_if_stable(now)

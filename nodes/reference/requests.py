@@ -57,21 +57,25 @@ def serve(core: NodeCore, role: NodeRole, number: int, body: dict[str, Any], now
 def status(core: NodeCore, role: NodeRole, now: int) -> dict[str, Any]:
     """Return the node's role and progress."""
     record = core.record
+    role_name = "witness" if core.settings.witness else type(role).__name__.lower()
+    is_joining = record is not None and record.joining == core.name
+    in_sync = record.in_sync if record else None
+    gave_up = record.gave_up if record else None
     answer: dict[str, Any] = {
         "ok": True,
         "node": core.name,
         "identity": core.meta.identity,
         "epoch": core.meta.current_epoch,
-        "role": "witness" if core.settings.witness else type(role).__name__.lower(),
+        "role": role_name,
         "log": [core.log.end.epoch, core.log.last],
         "written": core.written,
         "flushed": core.flushed,
         "commit": core.commit,
         "applied": core.applied,
-        "member": core.may_vote and (record is None or record.joining != core.name),
-        "in_sync": list(record.in_sync) if record and record.in_sync is not None else None,
+        "member": core.may_vote and not is_joining,
+        "in_sync": _list_or_none(in_sync),
         "vouches": core.vouches,
-        "gave_up": list(record.gave_up) if record and record.gave_up is not None else None,
+        "gave_up": _list_or_none(gave_up),
         "room": not core.disk_full,
     }
     if isinstance(role, Primary):
@@ -80,6 +84,10 @@ def status(core: NodeCore, role: NodeRole, now: int) -> dict[str, Any]:
     elif isinstance(role, Replica):
         answer |= {"primary": role.primary, "waits_for": role.waits_for}
     return answer
+
+
+def _list_or_none(items: tuple[Any, ...] | None) -> list[Any] | None:
+    return None if items is None else list(items)
 
 
 def _not_primary(role: NodeRole) -> _Refusal:

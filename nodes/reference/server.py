@@ -42,7 +42,7 @@ class Server:
         self._node = Node(settings, recovered, now=host.now_ns(), rng=host.rng, wall_ns=host.wall_ns)
         self.links = PeerLinks(settings, self._hello, self, host)
         self._requests: dict[int, tuple[ClientConnection, Any]] = {}
-        self._numbers = 0
+        self._last_number = 0
         self._disk = DiskEffects(self._node, storage, host, self._dispatch)
         self._scheduled = False
         self._timer: asyncio.TimerHandle | None = None
@@ -52,7 +52,8 @@ class Server:
 
     async def run(self, host: str, port: int) -> None:
         """Serve until the node has shut down. Raises FatalError, or OSError if the address cannot be used."""
-        loop = self._loop = asyncio.get_running_loop()
+        loop = asyncio.get_running_loop()
+        self._loop = loop
         self._ended: asyncio.Future[None] = loop.create_future()
         listener = await loop.create_server(lambda: ClientConnection(self), host, port, backlog=512)
         try:
@@ -94,9 +95,9 @@ class Server:
 
     def client_request(self, client: "ClientConnection", header: dict[str, Any]) -> None:
         """Pass a client's request to the node."""
-        self._numbers += 1
-        self._requests[self._numbers] = (client, header.pop("id", None))
-        self._dispatch(self._node.request, self._numbers, header, self._host.now_ns())
+        self._last_number += 1
+        self._requests[self._last_number] = (client, header.pop("id", None))
+        self._dispatch(self._node.request, self._last_number, header, self._host.now_ns())
 
     def _dispatch(
         self, handler: Callable[..., None], *args: Any, passes: tuple[type[Exception], ...] = ()
@@ -117,7 +118,8 @@ class Server:
         if self._stopped:
             return
         try:
-            node, now = self._node, self._host.now_ns()
+            node = self._node
+            now = self._host.now_ns()
             if now >= self._wake_ns:
                 node.tick(now)
             if effects := node.drain(now):
@@ -179,14 +181,14 @@ class Server:
 
     def _answer(self, replies: list[fx.SendReply]) -> None:
         now = self._host.now_ns()
-        touched: dict[ClientConnection, list[bytes]] = {}
+        frames_by_client: dict[ClientConnection, list[bytes]] = {}
         for reply in replies:
             client, number = self._requests.pop(reply.request)
             body = reply.body
             if reply.until_ns and now >= reply.until_ns:
                 body = {"ok": False, "sure": False, "error": "the lease expired before the answer was sent"}
-            touched.setdefault(client, []).append(pack(to_json_fast({"id": number, **body})))
-        for client, frames in touched.items():
+            frames_by_client.setdefault(client, []).append(pack(to_json_fast({"id": number, **body})))
+        for client, frames in frames_by_client.items():
             client.send(b"".join(frames))
 
     def log(self, line: str) -> None:
@@ -206,7 +208,8 @@ class ClientConnection(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         try:
-            for place, (header, blob) in enumerate(frames := self._splitter.feed(data)):
+            frames = self._splitter.feed(data)
+            for place, (header, blob) in enumerate(frames):
                 if "is" in header:
                     self._hand_over(header, frames[place + 1 :])
                     return

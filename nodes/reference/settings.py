@@ -97,16 +97,16 @@ class NodeSettings:
 
     def __post_init__(self) -> None:
         """Compute the derived fields. Raises ValueError if settings conflict."""
-        set_ = object.__setattr__
-        set_(self, "names", tuple(member.name for member in self.members))
-        set_(self, "peers", tuple(name for name in self.names if name != self.name))
-        set_(self, "data", tuple(member.name for member in self.members if not member.witness))
-        set_(self, "witness", self.name not in self.data)
-        set_(self, "leased", self.failover is not Failover.MANUAL)
+        set_field = object.__setattr__
+        set_field(self, "names", tuple(member.name for member in self.members))
+        set_field(self, "peers", tuple(name for name in self.names if name != self.name))
+        set_field(self, "data", tuple(member.name for member in self.members if not member.witness))
+        set_field(self, "witness", self.name not in self.data)
+        set_field(self, "leased", self.failover is not Failover.MANUAL)
         if not self.sync_set and self.mode is Mode.SYNC:
-            set_(self, "sync_set", self.data)
+            set_field(self, "sync_set", self.data)
         if not self.sync_set and self.mode is Mode.HYBRID:
-            set_(self, "sync_set", self.data[:2])
+            set_field(self, "sync_set", self.data[:2])
         self._check()
 
     def _check(self) -> None:
@@ -274,7 +274,10 @@ def default_of(name: str) -> int:
 
 
 def _field_of(name: str) -> tuple[str, int]:
-    return name.replace("_ms", "_ns").replace("_kb", "_bytes"), {"_ms": MS, "_kb": 1024}.get(name[-3:], 1)
+    """Return the field of `NodeSettings` for a numeric option, and the factor that converts the unit."""
+    field_name = name.replace("_ms", "_ns").replace("_kb", "_bytes")
+    factor = {"_ms": MS, "_kb": 1024}.get(name[-3:], 1)
+    return field_name, factor
 
 
 def _names(text: str) -> list[str]:

@@ -37,6 +37,7 @@ class KeyValueState:
         self._sessions: OrderedDict[str, tuple[int, CommandResult]] = OrderedDict()
         self._capacity = sessions
         self._copied: set[str] | None = None
+        """While a snapshot is being written, the keys whose values it no longer shares. Otherwise None."""
 
     def get(self, key: str) -> Any:
         """Return a key's value, or None. A set is returned as a sorted list."""

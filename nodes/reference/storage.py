@@ -185,7 +185,7 @@ class MetaFile:
         """Open the file, or create it with `identity`. Raises CorruptDiskError if both slots are damaged."""
         self._files = files
         self._seq = 0
-        self._last = 1
+        self._intact_slot = 1
         """The slot that is known to be intact, and is therefore overwritten last."""
         if files.exists(path):
             self._descriptor = files.open(path)
@@ -200,10 +200,13 @@ class MetaFile:
             rename_durably(files, temporary, path)
 
     def _load(self, path: Path) -> Meta:
-        slots = [(*slot, number) for number in (0, 1) if (slot := self._slot(number)) is not None]
+        slots = []
+        for number in (0, 1):
+            if slot := self._slot(number):
+                slots.append((*slot, number))
         if not slots:
             raise CorruptDiskError(f"{path}: neither of its two copies is intact")
-        self._seq, data, self._last = max(slots, key=lambda slot: slot[0])
+        self._seq, data, self._intact_slot = max(slots, key=lambda slot: slot[0])
         data["record"] = record_from_json(data["record"])
         return Meta(**data)
 
@@ -225,7 +228,7 @@ class MetaFile:
         if len(body) > SLOT_BYTES - _META_HEAD.size:
             raise ProtocolError(f"a record of {len(body)} bytes is too large to keep")
         head = _META_HEAD.pack(self._seq, len(body), zlib.crc32(body, self._seq & 0xFFFFFFFF))
-        for number in (1 - self._last, self._last):
+        for number in (1 - self._intact_slot, self._intact_slot):
             self._files.write(self._descriptor, head + body, number * SLOT_BYTES)
             self._files.sync_data(self._descriptor)
         self.meta = meta

@@ -36,8 +36,10 @@ class Handover:
         disks = {peer: hello.identity for peer, hello in core.connected.items()}
         disks[core.name] = core.meta.identity
         votes = {name: Ballot(identity=disks[name], vouches=True, record=core.record) for name in disks}
-        lacks = obstacle(core.settings, votes) if self._successor else None
-        return lacks and f"{self._successor} could not be elected, because an election {lacks}"
+        reason = obstacle(core.settings, votes) if self._successor else None
+        if reason is None:
+            return None
+        return f"{self._successor} could not be elected, because an election {reason}"
 
     def finish(self, epoch: int) -> BecomeReplica:
         """Tell the successor, if any, to take over. The caller must apply the returned role change immediately."""

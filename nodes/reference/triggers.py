@@ -24,12 +24,11 @@ def _hyphenate(*names: str) -> str:
 _MESSAGES = [kind.__name__ for kind in get_args(Message) if kind is not Hello]
 _EFFECTS = [kind for kind in vars(fx).values() if isinstance(kind, type) and fx.Effect in kind.__bases__]
 
-STEPS = (
-    *(_hyphenate(verb, name) for verb in ("receive", "send") for name in _MESSAGES),
-    *(_hyphenate(kind.__name__) for kind in _EFFECTS if kind not in (fx.Send, fx.Report)),
-    *(_hyphenate("report", name) for name in get_args(fx.EventName)),
-    *(_hyphenate(kind.__name__) for kind in get_args(RoleChange)),
-)
+_MESSAGE_STEPS = [_hyphenate(verb, name) for verb in ("receive", "send") for name in _MESSAGES]
+_EFFECT_STEPS = [_hyphenate(kind.__name__) for kind in _EFFECTS if kind not in (fx.Send, fx.Report)]
+_REPORT_STEPS = [_hyphenate("report", name) for name in get_args(fx.EventName)]
+_ROLE_STEPS = [_hyphenate(kind.__name__) for kind in get_args(RoleChange)]
+STEPS = (*_MESSAGE_STEPS, *_EFFECT_STEPS, *_REPORT_STEPS, *_ROLE_STEPS)
 
 TRIGGERS = tuple(f"{side}-{step}" for step in STEPS for side in ("before", "after"))
 

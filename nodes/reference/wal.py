@@ -120,7 +120,8 @@ def _check_tail(data: bytes, log: RecoveredLog, flushed: int, problem: str) -> N
     proven = max([flushed, *_marks(data, log.end_offset, FLUSHED)])
     if proven > log.last:
         raise CorruptDiskError(f"{problem}, but entries up to {proven} were durable")
-    if (cut := min(_marks(data, log.end_offset, CUT), default=log.last)) < log.last:
+    cut = min(_marks(data, log.end_offset, CUT), default=log.last)
+    if cut < log.last:
         raise CorruptDiskError(f"{problem}, but the log had been truncated after entry {cut}")
 
 
@@ -311,7 +312,8 @@ class Wal:
         self._segments.append((path, next_index))
 
     def _open(self, path: Path) -> None:
-        self._current, self._background = self._files.open(path), self._files.open(path)
+        self._current = self._files.open(path)
+        self._background = self._files.open(path)
 
     def _recover(self) -> RecoveredLog:
         files = self._files
@@ -337,6 +339,7 @@ class Wal:
         return log
 
     def _free_name(self, path: Path) -> Path:
+        """Return `path`, or add the lowest number that gives a name that does not exist yet."""
         candidates = (path.with_name(f"{path.name}.{number}") for number in itertools.count(1))
         return next(name for name in itertools.chain((path,), candidates) if not self._files.exists(name))
 

@@ -114,9 +114,8 @@ class ComposeBackend(Backend):
                 project.published_ports(config),
             )
         _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
-        resource.setrlimit(
-            resource.RLIMIT_NOFILE, (most_files, most_files)
-        )  # disk faults need four per thread
+        # Disk faults need four descriptors for each thread.
+        resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
         namespaces.enter()
 
     def cluster(self, config: ClusterConfig) -> "ComposeCluster":
@@ -136,7 +135,8 @@ class ComposeCluster(AddressSwitch):
         self._given = inputs
         self._undo = contextlib.AsyncExitStack()
         self.machines = {name: ContainerMachine(name, config, self) for name in config.names}
-        self.missing = {FaultyDisk.__name__: why} if (why := why_no_fuse()) else {}
+        why = why_no_fuse()
+        self.missing = {FaultyDisk.__name__: why} if why else {}
         self.containers: Mapping[str, Container] = {}
 
     @property
@@ -228,7 +228,8 @@ class ComposeCluster(AddressSwitch):
     def resolve_endpoint(self, host: str, port: int) -> list[tuple[Container, int]]:
         """Return the containers and ports behind an address, which may be a published port. Raises UsageError."""
         if _THIS_HOST.fullmatch(host):
-            if port not in (published := self._inputs.published):
+            published = self._inputs.published
+            if port not in published:
                 ports = ", ".join(f"{number} ({service})" for number, (service, _) in published.items())
                 raise UsageError(
                     f"the URL names {host}:{port}, but no service publishes that port. Use the name of a service"
@@ -249,7 +250,8 @@ class ComposeCluster(AddressSwitch):
             text = self._inputs.mask.text(await container.log("--tail=100"))
             log = [line for line in text.splitlines() if line.strip()]
             quoted = log[-_LOG_LINES:]
-            if (reason := find_exit_reason(log)) and reason not in quoted:
+            reason = find_exit_reason(log)
+            if reason and reason not in quoted:
                 quoted = [reason, "...", *quoted]
             lines += [f"  {container.name} ({state})", *(f"    {line[:200]}" for line in quoted)]
         lines += (f"warning: {caveat}" for caveat in self.caveats)
@@ -262,7 +264,8 @@ class ComposeCluster(AddressSwitch):
             for name in (source, target)
         )
         pids = await together(machine.alive() for machine in machines)
-        if all(pids) and (networks := sorted(own.keys() & theirs.keys())):
+        networks = sorted(own.keys() & theirs.keys())
+        if all(pids) and networks:
             namespace = Path(f"/proc/{'self' if source == CLIENTS else pids[0][0]}/ns/net")
             with contextlib.suppress(FileNotFoundError), kernel.opened(namespace) as netns:
                 return await connects(theirs[networks[0]], PROBE_PORT, netns=netns, timeout_s=timeout_s)
@@ -292,9 +295,8 @@ class ComposeCluster(AddressSwitch):
         engine = self._inputs.engine
         needs = self._config.needs
         faulty = not self.missing and (needs is None or FaultyDisk in needs)
-        disk = (FuseDisk if faulty else Ext4Disk)(
-            engine.directory / "machines" / machine.name, self._config.disk_mb
-        )
+        disk_type = FuseDisk if faulty else Ext4Disk
+        disk = disk_type(engine.directory / "machines" / machine.name, self._config.disk_mb)
         host = self.containers[machine.name].service.host
         members = [container for container in self.containers.values() if container.service.host == host]
         await machine.install(sorted(members, key=lambda member: member.name != host), engine, disk)

@@ -47,7 +47,8 @@ class Container:
 
     async def processes(self) -> list[int]:
         """Return the main process and its descendants, parents first. Health checks are not among them."""
-        if not (pids := _tree(self._init)) and not self.held_down:  # Docker may have restarted the container
+        pids = _tree(self._init)
+        if not pids and not self.held_down:  # Docker may have restarted the container
             self._init = (await self._engine.inspect("container", self.service.container))["State"]["Pid"]
             pids = _tree(self._init)
         return pids
@@ -79,7 +80,9 @@ def script_of(pid: int) -> str:
     """Return the command line of a process, followed by the shell scripts that it names."""
     words = _read(f"/proc/{pid}/cmdline").split("\0")
     texts = [" ".join(words).replace(" -c ", "\n")]
-    for word in words[1:3] if words[0].endswith("sh") else ():
+    if not words[0].endswith("sh"):
+        return texts[0]
+    for word in words[1:3]:
         path = Path(f"/proc/{pid}/{'root' if word.startswith('/') else 'cwd'}/{word}")
         with suppress(OSError):  # the word is not a valid file name
             if path.is_file() and path.stat().st_size < 1 << 18:
@@ -110,14 +113,12 @@ def transferred_bytes(pid: int) -> int:
 def data_paths(pid: int) -> Iterator[tuple[str, int]]:
     """Yield the path and device of a server's working directory and of the files that it writes, except logs."""
     with suppress(OSError):
-        yield str((directory := Path(f"/proc/{pid}/cwd")).readlink()), directory.stat().st_dev
+        directory = Path(f"/proc/{pid}/cwd")
+        yield str(directory.readlink()), directory.stat().st_dev
     for link, target in _descriptors(pid):
         with suppress(OSError):
-            if (
-                link.lstat().st_mode & 0o200
-                and link.is_file()
-                and not target.endswith((".log", ".err", ".csv"))
-            ):
+            is_open_for_writing = link.lstat().st_mode & 0o200
+            if is_open_for_writing and link.is_file() and not target.endswith((".log", ".err", ".csv")):
                 yield target, link.stat().st_dev
 
 
@@ -129,6 +130,7 @@ def _descriptors(pid: int) -> Iterator[tuple[Path, str]]:
 
 
 def _tree(root: int) -> list[int]:
+    """Return a live process and its live descendants, parents first."""
     parents = {}
     for name in filter(str.isdecimal, os.listdir("/proc")):  # noqa: PTH208 - paths would triple the time
         fields = _read(f"/proc/{name}/stat").rpartition(")")[2].split()

@@ -76,7 +76,8 @@ class Engine:
                 loaded = await self.docker("load", "--quiet", f"--input={archive}")
                 if tag:
                     await self.docker("tag", loaded.split()[-1], tag)
-            await self._copy_images(self.directory / "data", draft := self.directory / "images")
+            draft = self.directory / "images"
+            await self._copy_images(self.directory / "data", draft)
             with contextlib.suppress(OSError):  # another run has saved the images meanwhile
                 draft.rename(images)
 
@@ -195,9 +196,8 @@ class _EmptyResolver(asyncio.DatagramProtocol):
         self._transport = transport
 
     def datagram_received(self, data: bytes, addr: Any) -> None:
-        self._transport.sendto(
-            data[:2] + b"\x81\x83" + data[4:], addr
-        )  # these flags mean NXDOMAIN (RFC 1035)
+        nxdomain_flags = b"\x81\x83"  # see RFC 1035
+        self._transport.sendto(data[:2] + nxdomain_flags + data[4:], addr)
 
 
 def remove_abandoned_groups() -> None:

@@ -58,9 +58,8 @@ class ContainerMachine(ExternalMachine, FuseFaults):
     async def move_layers(self) -> None:
         """Move the writable layers of the newly created containers to the disk. Raises MissingError."""
         for container in self.containers:
-            driver = (await self._engine.inspect("container", container.service.container)).get(
-                "GraphDriver"
-            ) or {}
+            description = await self._engine.inspect("container", container.service.container)
+            driver = description.get("GraphDriver") or {}
             if driver.get("Name") != "overlay2":
                 raise MissingError(
                     "Acked cannot cut the power in this Docker engine, because it does not use overlay2."
@@ -84,10 +83,11 @@ class ContainerMachine(ExternalMachine, FuseFaults):
 
     def locate_data(self, servers: Iterable[int]) -> None:
         """Refuse all later disk faults if these server processes keep data in shared storage."""
-        shared = self._engine.directory.stat().st_dev
-        self._shared_data = next(
-            (path for pid in servers for path, on in data_paths(pid) if on == shared), ""
+        shared_device = self._engine.directory.stat().st_dev
+        shared_paths = (
+            path for pid in servers for path, device in data_paths(pid) if device == shared_device
         )
+        self._shared_data = next(shared_paths, "")
 
     async def alive(self) -> Sequence[int]:
         return [pid for container in self.containers for pid in await container.processes()]
@@ -111,7 +111,9 @@ class ContainerMachine(ExternalMachine, FuseFaults):
         # `docker pause` fails during a slow flush, and with cgroup v1 its processes would survive a killed run.
         self._paused = True
         attempts = itertools.count(1)
-        while (pids := await self.alive()) and not await self.stopped():
+        while pids := await self.alive():
+            if await self.stopped():
+                break
             # A parent that is blocked in vfork cannot stop while its child is stopped, so resume them sometimes.
             resumes = self._powered and next(attempts) % _STOPS_PER_RESUME == 0
             _send(signal.SIGCONT if resumes else signal.SIGSTOP, pids)
@@ -148,7 +150,8 @@ class ContainerMachine(ExternalMachine, FuseFaults):
         self._require_own_data()
         if fault not in (DiskFault.SLOW, DiskFault.VOLATILE):
             self.had_disk_error = True
-        if fault is not DiskFault.VOLATILE and (pids := await self.alive()) and pids[0] != self._watched_pid:
+        pids = () if fault is DiskFault.VOLATILE else await self.alive()
+        if pids and pids[0] != self._watched_pid:
             # The disk counts flushes as they begin and end, so none may be in progress when the count starts.
             was_paused = self._paused
             self._watched_pid = pids[0]

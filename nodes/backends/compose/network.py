@@ -33,7 +33,10 @@ class AddressSwitch(NftSwitch):
     async def plug(self, name: str, *, connected: bool) -> None:
         """Connect or disconnect a machine. Idempotent."""
         element = f"element bridge acked unplugged {{ {', '.join(self._addresses[name])} }}"
-        await nft(f"add {element}", *[f"delete {element}"] * connected)
+        commands = [f"add {element}"]  # even to connect, because deleting a missing element would be an error
+        if connected:
+            commands.append(f"delete {element}")
+        await nft(*commands)
 
     async def _create_table(self, addresses: Mapping[str, Collection[str]]) -> None:
         self._addresses = addresses

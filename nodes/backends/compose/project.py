@@ -77,7 +77,8 @@ class Project(Struct, frozen=True):
 def refuse_unsafe(config: Document, file: str) -> None:
     """Raise UsageError, with one line for each problem, if a service could affect the host."""
     services = config["services"]
-    refused = {name: options for name in services if (options := list(_unsafe_options(services[name])))}
+    unsafe = {name: list(_unsafe_options(service)) for name, service in services.items()}
+    refused = {name: options for name, options in unsafe.items() if options}
     if not refused:
         return
     lines = [
@@ -88,10 +89,11 @@ def refuse_unsafe(config: Document, file: str) -> None:
     lines += ["To test the other services, save these lines as exclude.yaml, and add --compose exclude.yaml:"]
     lines += ["services:", *(f"  {name}: {{profiles: !override [excluded]}}" for name in refused)]
     for name in sorted(services.keys() - refused.keys()):
-        if needed := [
+        resets = [
             f"{other}: !reset null" for other in services[name].get("depends_on", ()) if other in refused
-        ]:
-            lines.append(f"  {name}: {{depends_on: {{{', '.join(needed)}}}}}")
+        ]
+        if resets:
+            lines.append(f"  {name}: {{depends_on: {{{', '.join(resets)}}}}}")
     raise UsageError("\n".join(lines))
 
 
@@ -137,7 +139,10 @@ def published_ports(config: Document) -> dict[int, tuple[str, int]]:
                 first, _, last = str(port["published"]).partition("-")
                 ports = dict.fromkeys(range(int(first), int(last or first) + 1), (name, port["target"]))
                 on_localhost = port.get("host_ip", "::") in ("::", "::1", "0.0.0.0", "127.0.0.1")  # noqa: S104
-                published = published | ports if on_localhost else ports | published
+                if on_localhost:
+                    published.update(ports)
+                else:
+                    published = ports | published
     return published
 
 
@@ -196,7 +201,8 @@ def rewrite(config: Document) -> Project:
 def _unsafe_options(service: Document) -> Iterator[tuple[str, str]]:
     yield from ((option, why) for option, why in _REFUSED.items() if service.get(option))
     for option in _NAMESPACES:
-        if (value := service.get(option, "")) == "host" or value.startswith("container:"):
+        value = service.get(option, "")
+        if value == "host" or value.startswith("container:"):
             yield f"{option}: {value}", "Acked could not isolate the container"
     for capability in service.get("cap_add", ()):
         if capability.upper().removeprefix("CAP_") not in _SAFE_CAPABILITIES:
@@ -211,10 +217,8 @@ def _unsafe_options(service: Document) -> Iterator[tuple[str, str]]:
         yield "deploy.resources.reservations.devices", _REFUSED["devices"]
     for volume in service.get("volumes", ()):
         source = PurePosixPath(volume["source"] if volume["type"] == "bind" else "")
-        if source.name in ("docker.sock", "podman.sock", "containerd.sock") or str(source) in (
-            "/run",
-            "/var/run",
-        ):
+        is_socket = source.name in ("docker.sock", "podman.sock", "containerd.sock")
+        if is_socket or str(source) in ("/run", "/var/run"):
             yield f"volumes: {source}", "the Docker socket gives the container control of the host"
         elif source.parts[:2] in (("/",), ("/", "dev"), ("/", "proc"), ("/", "sys")):
             yield f"volumes: {source}", "it exposes the host's devices or kernel"
@@ -252,7 +256,8 @@ def _single_containers(config: Document) -> Iterator[tuple[str, Document]]:
 def _in_memory(config: Document) -> Iterator[tuple[str, Document]]:
     """Yield the tmpfs volumes, without mount options such as `bind` that could expose a path of the host."""
     for name, volume in config.get("volumes", {}).items():
-        if (options := volume.get("driver_opts", {})).get("type") in ("tmpfs", "ramfs"):
+        options = volume.get("driver_opts", {})
+        if options.get("type") in ("tmpfs", "ramfs"):
             safe = ",".join(re.findall(r"(?:uid|gid|mode|size)=[^,]+", options.get("o", "")))
             yield name, {"driver_opts": {"type": "tmpfs", "device": "tmpfs", "o": safe}}
 
@@ -267,14 +272,21 @@ def _choose_subnets(pools: Mapping[str, Document], fixed: Mapping[str, set[str]]
     """Return each network's declared subnet, or else one around its `fixed` addresses, or else a default one."""
     subnets = {name: IPv4Network(pool["subnet"], strict=False) for name, pool in pools.items() if pool}
     for name in sorted(pools.keys() - subnets.keys(), key=lambda name: (not fixed[name], name)):
-        own = [IPv4Address(address) for address in fixed[name]]
+        own_addresses = [IPv4Address(address) for address in fixed[name]]
         taken = [
             *subnets.values(),
             *(IPv4Network(ip) for other in fixed.keys() - {name} for ip in fixed[other]),
         ]
-        around = (IPv4Network((ip, bits), strict=False) for bits in (*range(24, 7, -1), 26, 28) for ip in own)
-        for subnet in around if own else _DEFAULT_POOLS:
-            if all(subnet[0] < ip < subnet[-1] for ip in own) and not any(map(subnet.overlaps, taken)):
+        enclosing_subnets = (
+            IPv4Network((ip, bits), strict=False)
+            for bits in (*range(24, 7, -1), 26, 28)
+            for ip in own_addresses
+        )
+        candidates = enclosing_subnets if own_addresses else _DEFAULT_POOLS
+        for subnet in candidates:
+            if all(subnet[0] < ip < subnet[-1] for ip in own_addresses) and not any(
+                map(subnet.overlaps, taken)
+            ):
                 subnets[name] = subnet
                 break
         else:
@@ -291,8 +303,8 @@ def _free_addresses(subnet: IPv4Network, taken: Collection[str]) -> Iterator[str
 def _describe(name: str, services: Mapping[str, Document]) -> Service:
     service = services[name]
     host = name
-    while (mode := services[host].get("network_mode", "")).startswith("service:"):
-        host = mode.removeprefix("service:")
+    while services[host].get("network_mode", "").startswith("service:"):
+        host = services[host]["network_mode"].removeprefix("service:")
     networks = services[host].get("networks", {})
     own = service.get("networks", {}).values()
     aliases = [alias for network in own for alias in (*network["aliases"], network["ipv4_address"])]

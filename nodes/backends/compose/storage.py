@@ -127,7 +127,8 @@ def relocate(
                 )
         else:
             place.mkdir()
-            storage.temporary.extend(() if lasting else [place])
+            if not lasting:
+                storage.temporary.append(place)
         # Docker gives an empty volume the contents and the owner that its path has in the image.
         as_volume = _is_empty(place) and ("volume" in first or not place.stat().st_uid)
         if as_volume:
@@ -144,7 +145,8 @@ def relocate(
     for kind in ("configs", "secrets"):
         for number, (name, entry) in enumerate(document.get(kind, {}).items()):
             if "file" in entry:
-                _copy(_host_path(entry["file"]), place := shared / f"{kind}-{number}", f"{kind}.{name}")
+                place = shared / f"{kind}-{number}"
+                _copy(_host_path(entry["file"]), place, f"{kind}.{name}")
                 entry["file"] = _escape(place)
     return storage
 

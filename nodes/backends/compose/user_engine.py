@@ -42,9 +42,12 @@ def find_compose() -> str:
     )
     plugins = []
     with suppress(ValueError):
-        plugins = [each["Path"] for each in json.loads(listing.stdout) or () if each["Name"] == "compose"]
+        plugins = [
+            plugin["Path"] for plugin in json.loads(listing.stdout) or () if plugin["Name"] == "compose"
+        ]
     for path in filter(None, (*plugins, shutil.which("docker-compose"))):
-        if (done := _call(path, "version", "--short")).returncode == 0 and not done.stdout.startswith(b"1."):
+        version = _call(path, "version", "--short")
+        if version.returncode == 0 and not version.stdout.startswith(b"1."):
             return str(path)
     raise MissingError(
         "Docker Compose 2 or later is not installed. Install Docker's docker-compose-plugin, or put conda-forge's "
@@ -67,17 +70,17 @@ def read_config(program: str, deployment: Compose) -> tuple[Document, Sequence[s
     for file in (*files, *map(Path, deployment.images)):
         if not file.is_file():
             raise UsageError(f"{file}: no such file")
-    done = _compose(program, deployment, "config", "--format=json")
-    if done.returncode != 0:
-        raise UsageError(f"{deployment.files[0]}: {_describe_error(done.stderr)}")
-    config: Document = json.loads(done.stdout)
+    result = _compose(program, deployment, "config", "--format=json")
+    if result.returncode != 0:
+        raise UsageError(f"{deployment.files[0]}: {_describe_error(result.stderr)}")
+    config: Document = json.loads(result.stdout)
     if not config.get("services"):
         raise UsageError(
             f"{deployment.files[0]}: the file has no services. Set COMPOSE_PROFILES if it uses profiles."
         )
     missing = storage.resolve_mounts(config, files[0].parent)
     project.refuse_unsafe(config, deployment.files[0])
-    warnings = (*_unused_files(deployment, files), *_warnings(done.stderr.decode(errors="replace"), files))
+    warnings = (*_unused_files(deployment, files), *_warnings(result.stderr.decode(errors="replace"), files))
     return config, (*warnings, *missing, *project.describe_changes(config))
 
 
@@ -114,26 +117,29 @@ def export_images(
     Each archive comes with the tag that its image needs, or with "" for an archive that the user has supplied.
     """
     docker = find("docker")
-    done = {tag for path in deployment.images for tag in _tags_in(path)}
+    exported = {tag for path in deployment.images for tag in _tags_in(path)}
     yield from ((Path(path), "") for path in deployment.images)
     # A service may use the image that another service builds.
     for name, service in sorted(config["services"].items(), key=lambda item: "build" not in item[1]):
-        if project.short_name(image := project.image_of(config, name)) in done:
+        image = project.image_of(config, name)
+        if project.short_name(image) in exported:
             continue
-        done.add(project.short_name(image))
+        exported.add(project.short_name(image))
         missing = f"{deployment.files[0]}: the image {image} of the service {name} is not available"
-        if (answer := _call(docker, "version")).returncode != 0:
+        answer = _call(docker, "version")
+        if answer.returncode != 0:
             raise MissingError(
                 f"{missing}, because no Docker engine answers. Start Docker, or give an archive of the image with "
                 f"--images. Docker says: {last_line(answer.stderr)}"
             )
-        archive = directory / f"image-{len(done)}.tar"
+        archive = directory / f"image-{len(exported)}.tar"
         steps = [partial(_call, docker, "save", f"--output={archive}", "--", _with_tag(image))]
         if _call(docker, "image", "inspect", "--", image).returncode != 0:
             action = "build" if "build" in service else "pull"
             steps.insert(0, partial(_compose, program, deployment, action, name))
         for step in steps:
-            if (answer := step()).returncode != 0:
+            answer = step()
+            if answer.returncode != 0:
                 raise MissingError(f"{missing}: {Mask(config).text(last_line(answer.stderr))}")
         yield archive, project.private_tag(image)
 
@@ -158,7 +164,8 @@ def _existing(directory: Path, names: Sequence[str]) -> list[Path]:
 
 
 def _unused_files(deployment: Compose, files: Sequence[Path]) -> Iterator[str]:
-    if (first := Path(deployment.files[0])).is_file():
+    first = Path(deployment.files[0])
+    if first.is_file():
         for file in _listed_files(first.parent) or _existing(first.parent, _OVERRIDES):
             if file.is_file() and not any(map(file.samefile, files)):
                 yield f"{file} was not read, although `docker compose up` reads it. Add it with --compose."
@@ -182,7 +189,8 @@ def _warnings(errors: str, files: Sequence[Path]) -> Iterator[str]:
     for line in dict.fromkeys(re.sub(r'^time=.*? msg="?|"$', "", line) for line in errors.splitlines()):
         if line and "is obsolete" not in line:
             warning = line.replace('\\"', '"').rstrip(".")
-            yield f"Compose warns: {warning}." + sudo * ("is not set" in line)
+            advice = sudo if "is not set" in line else ""
+            yield f"Compose warns: {warning}.{advice}"
 
 
 def _read_variables(dotenv: Path) -> dict[str, str]:
@@ -207,7 +215,8 @@ def _tags_in(archive: str) -> Iterator[str]:
         with tarfile.open(archive) as opened:
             names = (member for member in opened if member.name in ("manifest.json", "./manifest.json"))
             manifest = opened.extractfile(next(names, "manifest.json"))
-            for image in json.load(manifest) if manifest else ():
+            images = json.load(manifest) if manifest else ()
+            for image in images:
                 yield from map(project.short_name, image["RepoTags"] or ())
     except (OSError, tarfile.TarError, LookupError, TypeError, ValueError) as error:
         reason = str(error).partition("\n")[0].rstrip(":")

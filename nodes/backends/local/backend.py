@@ -153,8 +153,10 @@ class LocalCluster(BridgeShaper):
 
     async def reach(self, source: str, target: str, *, timeout_s: float = 0.5) -> bool:
         boot = None
-        if source != CLIENTS and (boot := self.machines[source].service.hardware.boot) is None:
-            return False
+        if source != CLIENTS:
+            boot = self.machines[source].service.hardware.boot
+            if boot is None:
+                return False
         address = self.ports[target].address(self._ip)
         return await connects(address, PROBE_PORT, netns=boot.network if boot else None, timeout_s=timeout_s)
 
@@ -190,11 +192,11 @@ def _why_unseen(path: Path | str) -> str | None:
 def _self_check(directory: Path) -> list[Check]:
     argv = interpreter.command("-m", "nodes.backends.local.self_check", str(directory))
     try:
-        done = subprocess.run(argv, capture_output=True, check=False, timeout=_SELF_CHECK_S)
+        result = subprocess.run(argv, capture_output=True, check=False, timeout=_SELF_CHECK_S)
     except subprocess.TimeoutExpired:
         why = f"the test timed out after {_SELF_CHECK_S:g} s"
     else:
-        if done.returncode == 0:
-            return [Check(*check) for check in json.loads(done.stdout)]
-        why = last_line(done.stderr) or f"exit status {done.returncode}"
+        if result.returncode == 0:
+            return [Check(*check) for check in json.loads(result.stdout)]
+        why = last_line(result.stderr) or f"exit status {result.returncode}"
     return [Check("machines", False, f"could not start and stop three test machines: {why}", needed=True)]

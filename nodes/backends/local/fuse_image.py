@@ -135,7 +135,8 @@ class FlushError:
     ) -> bool:
         """Return whether a write fails. `fills` tells whether it fills its block. `is_data` may be slow."""
         if not self.armed:
-            if repairs := write == self._repair:
+            repairs = write == self._repair
+            if repairs:
                 self.state = FlushErrorState.UNREPORTED
             return repairs
         suitable = fills or self._awaits_eio or now_s - self._armed_at_s > _FULL_BLOCKS_ONLY_S
@@ -203,7 +204,9 @@ class FaultyImage:
     def watch(self, init: int, *threads: int) -> None:
         """Start counting the system calls of a machine, given its first process and all other existing threads."""
         # Open the new counter first, because the kernel is slow to close the only counter of a tracepoint.
-        old, self._counter, self._calls = self._counter, CallCounter((init, *threads)), Calls()
+        old = self._counter
+        self._counter = CallCounter((init, *threads))
+        self._calls = Calls()
         if old is not None:
             old.close()
         self._init_pid = init
@@ -328,9 +331,10 @@ class FaultyImage:
         now = self._counter.read() if self._counter else Calls()
         self._calls = now
         for fault in {fault for fault, _ in self._active.values()} - {_ERROR}:
-            self._effect_counts[fault] += (
-                now.no_space - before.no_space if fault == _FULL else now.begun - before.begun
-            )
+            if fault == _FULL:
+                self._effect_counts[fault] += now.no_space - before.no_space
+            else:
+                self._effect_counts[fault] += now.begun - before.begun
         received_eio = now.io_errors > before.io_errors or now.failed_flushes > before.failed_flushes
         if received_eio and self._flush_error.note_eio():
             self._effect_counts[_ERROR] += 1

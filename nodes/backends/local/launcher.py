@@ -84,12 +84,15 @@ def _serve() -> None:
     gc.enable()
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     requests = socket.socket(fileno=0)
-    while (request := socket.recv_fds(requests, 1 << 16, 3 + len(_JOINED)))[0]:
+    while True:
+        request, descriptors, _, _ = socket.recv_fds(requests, 1 << 16, 3 + len(_JOINED))
+        if not request:
+            return
         if os.fork() == 0:
             with _exiting():
-                name, os.environ["PATH"] = json.loads(request[0])
-                _boot(name, *request[1])
-        for descriptor in request[1]:
+                name, os.environ["PATH"] = json.loads(request)
+                _boot(name, *descriptors)
+        for descriptor in descriptors:
             os.close(descriptor)
 
 
@@ -98,9 +101,10 @@ def _boot(name: str, control: int, log: int, ended: int, *namespaces: int) -> No
     _redirect((os.open(os.devnull, os.O_RDONLY), log, log))
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     # Compare all namespaces first, because /proc/self does not exist in the run's mount namespace.
-    for namespace in [
+    other_namespaces = [
         fd for fd, own in zip(namespaces, _JOINED, strict=True) if os.fstat(fd).st_ino != own.stat().st_ino
-    ]:
+    ]
+    for namespace in other_namespaces:
         kernel.setns(namespace, 0)
     _continue_in_child(control)
     os.setsid()

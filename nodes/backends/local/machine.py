@@ -66,7 +66,9 @@ class LocalMachine(AgentMachine, FuseFaults):
         after: Point | None = None,
     ) -> Collection[int]:
         """Trace all processes, and kill them all when one reaches `point`. Tracing slows the processes down."""
-        if not (victims := await self.alive()) or not (boot := self.service.hardware.boot):
+        victims = await self.alive()
+        boot = self.service.hardware.boot
+        if not victims or not boot:
             return frozenset()
         every_call = not (self._filtered is boot and _UNFILTERED.isdisjoint((point, after)))
         async with self._without_stalls():
@@ -77,7 +79,8 @@ class LocalMachine(AgentMachine, FuseFaults):
                 frozen = await self.tracer.set_trap(
                     [Moment(point, file)], count, earlier, every_call=every_call
                 )
-                if not (await asyncio.wait([frozen], timeout=within_s))[0]:
+                reached, _ = await asyncio.wait([frozen], timeout=within_s)
+                if not reached:
                     await self.freeze_at(())  # this raises an error if the tracer has failed
                     return frozenset()
                 await (self.cut_power() if power else self.kill())

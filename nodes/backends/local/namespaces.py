@@ -129,7 +129,8 @@ def _leave_host() -> None:
         try:
             kernel.unshare(kernel.NAMESPACES)
         except PermissionError:
-            uid, gid = os.geteuid(), os.getegid()
+            uid = os.geteuid()
+            gid = os.getegid()
             kernel.unshare(kernel.CLONE_NEWUSER)
             Path("/proc/self/setgroups").write_text("deny")
             Path("/proc/self/uid_map").write_text(f"0 {uid} 1")
@@ -146,6 +147,9 @@ def _supervise(child: int, forwarded: list[signal.Signals]) -> int:
         if received != signal.SIGCHLD:
             os.kill(child, received)
             continue
-        while (ended := os.waitpid(-1, os.WNOHANG))[0] != 0:
-            if ended[0] == child:
-                return os.waitstatus_to_exitcode(ended[1])
+        while True:
+            pid, status = os.waitpid(-1, os.WNOHANG)
+            if pid == child:
+                return os.waitstatus_to_exitcode(status)
+            if not pid:
+                break

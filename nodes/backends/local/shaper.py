@@ -87,7 +87,8 @@ class BridgeShaper(BridgeSwitch):
             links = frozenset[Link]()  # if the relay has crashed, divert nothing
             try:
                 await self._call(method, *arguments)
-                shaped, held = await self._call(PacketNetwork.shaped), await self._call(PacketNetwork.held)
+                shaped = await self._call(PacketNetwork.shaped)
+                held = await self._call(PacketNetwork.held)
                 links = frozenset((*shaped, *held))
             finally:
                 await self._divert(links)
@@ -117,7 +118,9 @@ class BridgeShaper(BridgeSwitch):
         await network.wait_until_open("the relay", lambda: network.forwards(_PORT))
 
     async def _stop_relay(self) -> None:
-        relay, self._relay, self._diverted = self._relay, None, frozenset()
+        relay = self._relay
+        self._relay = None
+        self._diverted = frozenset()
         if relay is not None:
             with suppress(BrokenPipeError), relay:
                 relay.kill()

@@ -26,7 +26,8 @@ class TracerProcess:
     def tell(self, method: str, *arguments: object) -> asyncio.Future[Any]:
         """Call a method of `CrashTracer` without waiting for it. The program must have been started."""
         assert self._process and self._process.stdin, "the program has been started"
-        self._answers.append(answer := asyncio.get_running_loop().create_future())
+        answer = asyncio.get_running_loop().create_future()
+        self._answers.append(answer)
         if not self._process.stdin.is_closing():
             self._process.stdin.write(json.dumps([method, *arguments]).encode() + b"\n")
         return answer
@@ -54,7 +55,8 @@ class TracerProcess:
         every_call: bool = False,
     ) -> asyncio.Future[Moment]:
         """Call `CrashTracer.set_trap`, and return a future for the moment at which the processes are frozen."""
-        self._traps.append(frozen := asyncio.get_running_loop().create_future())
+        frozen = asyncio.get_running_loop().create_future()
+        self._traps.append(frozen)
         await self.ask("set_trap", len(self._traps) - 1, moments, count, after, every_call)
         return frozen
 

@@ -66,18 +66,19 @@ class SimulatedCluster(PacketNetwork):
         streams = RandomStreams(config.seed)
         super().__init__(streams.stream)
         self._clients = NetworkHost(CLIENTS)
-        self._stations = {CLIENTS: self._clients}
-        self._net = TcpNetwork(loop, self, self._station_of)
+        self._hosts = {CLIENTS: self._clients}
+        self._net = TcpNetwork(loop, self, self._host_of)
         loop.internet = self._net
         for number, name in enumerate(config.names, start=1):
             address = f"10.99.0.{number}" if config.ip == 4 else f"fd99::{number}"
-            kernel = self._kernels[name] = SimulatedKernel(
+            kernel = SimulatedKernel(
                 name, self._net, streams, config.directory / "logs" / name, config.on_unexpected_exit
             )
+            self._kernels[name] = kernel
             on_line = None if config.on_line is None else partial(config.on_line, name)
             self.machines[name] = SimulatedMachine(kernel, address, streams, on_line)
-            self._stations[name] = kernel.station
-            self._net.stations[address] = kernel.station
+            self._hosts[name] = kernel.host
+            self._net.hosts[address] = kernel.host
 
     async def up(self) -> None:
         """Do nothing: the machines are up from the start."""
@@ -89,18 +90,18 @@ class SimulatedCluster(PacketNetwork):
     async def reach(self, source: str, target: str, *, timeout_s: float = 0.5) -> bool:
         scheduler = self._loop.scheduler
         answer = self._loop.create_future()
-        there = self.between(source, target)
-        back = self.between(target, source)
-        here = self._stations[source]
-        beyond = self._stations[target]
+        outward_link = self.between(source, target)
+        return_link = self.between(target, source)
+        sender = self._hosts[source]
+        receiver = self._hosts[target]
 
         def finish() -> None:
             if not answer.done():
                 answer.set_result(True)
 
-        if here.powered:
+        if sender.powered:
             send = partial(send_packet, scheduler, probe=True)
-            send(there, beyond, lambda: send(back, here, finish))
+            send(outward_link, receiver, lambda: send(return_link, sender, finish))
         try:
             async with asyncio.timeout(timeout_s):
                 return bool(await answer)
@@ -112,7 +113,7 @@ class SimulatedCluster(PacketNetwork):
 
         def notify(kernel: SimulatedKernel) -> None:
             due_ns = self._loop.time_ns() + SUSPENDED_NS
-            self._loop.scheduler.at_ns(due_ns, stopped.put_nowait, kernel.station.name)
+            self._loop.scheduler.at_ns(due_ns, stopped.put_nowait, kernel.host.name)
 
         shared = Breakpoint((trigger.at,), trigger.count, notify)
         with contextlib.ExitStack() as watching, contextlib.suppress(TimeoutError):
@@ -130,5 +131,5 @@ class SimulatedCluster(PacketNetwork):
         for endpoint in self._net.connections(one, other).values():
             endpoint.reset()
 
-    def _station_of(self, owner: Owner | None) -> NetworkHost:
-        return owner.kernel.station if isinstance(owner, SimulatedProcess) else self._clients
+    def _host_of(self, owner: Owner | None) -> NetworkHost:
+        return owner.kernel.host if isinstance(owner, SimulatedProcess) else self._clients

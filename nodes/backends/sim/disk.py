@@ -230,7 +230,8 @@ class DiskView:
         file = self._disk.names.file(path) or self._disk.names.create(path)
         if file.locked_by is not None:
             raise failure(errno.EWOULDBLOCK, path)
-        file.locked_by = descriptor = self._descriptor(file)
+        descriptor = self._descriptor(file)
+        file.locked_by = descriptor
         return descriptor
 
     def read(self, descriptor: int, size: int, offset: int) -> bytes:

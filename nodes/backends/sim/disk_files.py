@@ -102,7 +102,8 @@ class File:
             self.durable_size = lengths[choice]
             self.drop(len(self.unflushed))
         del self.durable[self.durable_size :]
-        self.cached, self.size = self.durable[:], self.durable_size
+        self.cached = self.durable[:]
+        self.size = self.durable_size
         self.path = None if self.durable_path is None else Path(self.durable_path)
 
     def _lengths(self) -> list[int]:
@@ -278,7 +279,7 @@ class DirectoryTree:
         return bindings
 
     def lose_power(self, surviving: int) -> None:
-        """Keep the first `kept` changes of the journal, and undo the rest."""
+        """Keep the first `surviving` changes of the journal, and undo the rest."""
         self.commit(surviving)
         self.journal.clear()
         self.visible = dict(self.durable)

@@ -32,7 +32,7 @@ class SimulatedMachine(SimulatedDiskFaults):
     def __init__(
         self, kernel: SimulatedKernel, address: str, streams: RandomStreams, on_line: OnLine | None
     ) -> None:
-        self.name = kernel.station.name
+        self.name = kernel.host.name
         super().__init__(kernel.disk, streams.part(f"breakage {self.name}"))
         self.address = address
         self._kernel = kernel
@@ -77,7 +77,7 @@ class SimulatedMachine(SimulatedDiskFaults):
         on_line: OnLine | None = None,
     ) -> SimulatedProcess:
         """Start Acked's own database (`nodes.reference`), which is the only program that can be simulated."""
-        if not self._kernel.station.powered:
+        if not self._kernel.host.powered:
             raise NodeError(f"{self.name} has no power")
         program, rest = _program(argv)
         pid = next(self._pids)
@@ -162,10 +162,10 @@ class SimulatedMachine(SimulatedDiskFaults):
         return tuple(victims)
 
     async def restore_power(self) -> None:
-        self._kernel.station.powered = True
+        self._kernel.host.powered = True
 
     async def powered(self) -> bool:
-        return self._kernel.station.powered
+        return self._kernel.host.powered
 
     async def wipe(self) -> None:
         self._kernel.end_all(silently=False)
@@ -177,19 +177,19 @@ class SimulatedMachine(SimulatedDiskFaults):
         return self.disk.identity
 
     async def stall_flushes(self, key: str) -> None:
-        if self._kernel.station.powered:
+        if self._kernel.host.powered:
             self._kernel.stalls.begin(key)
 
     async def flushes_stalled(self, key: str) -> Stall:
         return Stall(for_ns=self._kernel.stalls.lasted_ns(key))
 
     async def release_flushes(self, key: str) -> bool:
-        if alone := self._kernel.stalls.end(key):
+        if was_last := self._kernel.stalls.end(key):
             self._kernel.release_flushes()
-        return alone
+        return was_last
 
     async def probe_disk(self) -> DiskProbe:
-        if not self._kernel.station.powered:
+        if not self._kernel.host.powered:
             raise NodeError(f"{self.name} has no power")
         probe = self._probe()
         took_ns = self._kernel.mean_flush_ns + probe.took_ns

@@ -143,7 +143,8 @@ class Pipe:
     def _send_rest(self) -> None:
         """Retransmit the remaining lost segments. This is called when a retransmitted segment has arrived."""
         self._tries = 0
-        missing, self._missing = self._missing, []
+        missing = self._missing
+        self._missing = []
         for other in missing:
             other.resent = True
             self._transmit(other)
@@ -165,14 +166,14 @@ class Endpoint(asyncio.Transport):
     def __init__(
         self,
         net: "TcpNetwork",
-        station: NetworkHost,
+        host: NetworkHost,
         owner: Owner | None,
         peername: tuple[str, int],
         number: int,
     ) -> None:
         super().__init__({"peername": peername})
         self.number = number
-        self.station = station
+        self.host = host
         self.owner = owner
         self.gone = False
         self._closed = False
@@ -273,12 +274,12 @@ class TcpNetwork:
     """All connections of a cluster. This class implements the event loop's `LoopNetwork`."""
 
     def __init__(
-        self, loop: VirtualLoop, links: PacketNetwork, station_of: Callable[[Owner | None], NetworkHost]
+        self, loop: VirtualLoop, links: PacketNetwork, host_of: Callable[[Owner | None], NetworkHost]
     ) -> None:
         self.loop = loop
         self._links = links
-        self._station_of = station_of
-        self.stations: dict[str, NetworkHost] = {}
+        self._host_of = host_of
+        self.hosts: dict[str, NetworkHost] = {}
         """The machines by their addresses."""
         self.listeners: dict[tuple[str, int], ListeningSocket] = {}
         self._endpoints: dict[Owner, dict[Endpoint, None]] = {}
@@ -290,20 +291,23 @@ class TcpNetwork:
         key = (host, port)
         if key in self.listeners:
             raise OSError(errno.EADDRINUSE, f"{key}: address already in use")
-        listener = self.listeners[key] = ListeningSocket(self, key, owner, factory)
+        listener = ListeningSocket(self, key, owner, factory)
+        self.listeners[key] = listener
         return listener
 
     async def connect(
         self, source: Owner | None, factory: Callable[[], asyncio.BaseProtocol], host: str, port: int
     ) -> tuple[asyncio.Transport, asyncio.BaseProtocol]:
-        if host not in self.stations:
+        if host not in self.hosts:
             raise OSError(errno.EHOSTUNREACH, f"no route to {host}")
         attempt = self._handshake(source, (host, port))
         try:
             endpoint = await attempt
         except asyncio.CancelledError:
-            if attempt.done() and not attempt.cancelled() and (unwanted := attempt.result()) is not None:
-                unwanted.close()
+            if attempt.done() and not attempt.cancelled():
+                unwanted = attempt.result()
+                if unwanted is not None:
+                    unwanted.close()
             raise
         if endpoint is None:
             raise ConnectionRefusedError(errno.ECONNREFUSED, f"{(host, port)}: connection refused")
@@ -315,8 +319,8 @@ class TcpNetwork:
     def _handshake(self, source: Owner | None, address: tuple[str, int]) -> "asyncio.Future[Endpoint | None]":
         """Send SYNs until one is answered. The result is the client's endpoint, or None if the port is closed."""
         outcome = self.loop.create_future()
-        here = self._station_of(source)
-        there = self.stations[address[0]]
+        client_host = self._host_of(source)
+        server_host = self.hosts[address[0]]
         scheduler = self.loop.scheduler
         link = self._links.between
 
@@ -325,12 +329,14 @@ class TcpNetwork:
 
         def send_syn(retry_ns: int) -> None:
             if wanted():
-                send_packet(scheduler, link(here.name, there.name), there, answer)
+                send_packet(scheduler, link(client_host.name, server_host.name), server_host, answer)
                 scheduler.at_ns(scheduler.time_ns() + retry_ns, send_syn, 2 * retry_ns)
 
         def answer() -> None:
             listener = self.listeners.get(address)
-            send_packet(scheduler, link(there.name, here.name), here, lambda: finish(listener))
+            send_packet(
+                scheduler, link(server_host.name, client_host.name), client_host, lambda: finish(listener)
+            )
 
         def finish(listener: ListeningSocket | None) -> None:
             if not wanted():
@@ -344,14 +350,19 @@ class TcpNetwork:
         return outcome
 
     def _establish(self, source: Owner | None, listener: ListeningSocket) -> Endpoint:
-        here = self._station_of(source)
-        there = self.stations[listener.address[0]]
+        client_host = self._host_of(source)
+        server_host = self.hosts[listener.address[0]]
         number = next(self._numbers)
-        client = Endpoint(self, here, source, listener.address, number)
-        server = Endpoint(self, there, listener.owner, (here.name, 0), number)
-        client.pipe = Pipe(self.loop.scheduler, self._links.between(here.name, there.name), there)
-        server.pipe = Pipe(self.loop.scheduler, self._links.between(there.name, here.name), here)
-        client.peer, server.peer = server, client
+        client = Endpoint(self, client_host, source, listener.address, number)
+        server = Endpoint(self, server_host, listener.owner, (client_host.name, 0), number)
+        client.pipe = Pipe(
+            self.loop.scheduler, self._links.between(client_host.name, server_host.name), server_host
+        )
+        server.pipe = Pipe(
+            self.loop.scheduler, self._links.between(server_host.name, client_host.name), client_host
+        )
+        client.peer = server
+        server.peer = client
         for endpoint in (client, server):
             if endpoint.owner is not None:
                 self._endpoints.setdefault(endpoint.owner, {})[endpoint] = None
@@ -374,7 +385,7 @@ class TcpNetwork:
             endpoint.number: endpoint
             for endpoints in self._endpoints.values()
             for endpoint in endpoints
-            if {endpoint.station.name, endpoint.peer.station.name} == {one, other}
+            if {endpoint.host.name, endpoint.peer.host.name} == {one, other}
         }
         return dict(sorted(by_number.items()))
 

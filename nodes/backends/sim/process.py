@@ -256,7 +256,7 @@ class SimulatedKernel:
         on_unexpected_exit: OnUnexpectedExit | None,
     ) -> None:
         self.loop = net.loop
-        self.station = NetworkHost(name)
+        self.host = NetworkHost(name)
         self.disk = SimulatedDisk(streams.part(f"disk {name}"))
         self.clock = MachineClock()
         self.markers: set[str] = set()
@@ -280,18 +280,19 @@ class SimulatedKernel:
         if self._on_unexpected_exit is not None and not process.awaited:
             self._on_unexpected_exit(
                 UnexpectedExit(
-                    node=self.station.name,
+                    node=self.host.name,
                     process=process.name,
                     at_ns=self.loop.time_ns(),
                     status=status,
                     last_line=process.last_line,
-                    log=f"logs/{self.station.name}/{process.name}.err",
+                    log=f"logs/{self.host.name}/{process.name}.err",
                 )
             )
 
     def end_all(self, *, silently: bool) -> tuple[int, ...]:
         """Kill all processes and return their ids. With `silently`, their peers are not notified."""
-        victims, self.running = self.running, {}
+        victims = self.running
+        self.running = {}
         for process in victims.values():
             # Close sockets first, so that cleanup code cannot send.
             self._net.died(process, silently=silently)
@@ -299,9 +300,9 @@ class SimulatedKernel:
         return tuple(victims)
 
     def lose_power(self) -> None:
-        if self.station.powered:
+        if self.host.powered:
             self.end_all(silently=True)
-            self.station.powered = False
+            self.host.powered = False
             self.markers.clear()
             self.disk.power_cut()
 

@@ -65,7 +65,8 @@ class LogWatch:
     def __init__(self, disk: SimulatedDisk, report: Callable[[Range], None]) -> None:
         self._disk = disk
         self._report = report
-        self._read: dict[tuple[str, str], int] = {}
+        self._parsed_bytes: dict[tuple[str, str], int] = {}
+        """How many bytes of each log segment have been parsed, by the disk's identity and the segment's path."""
         self._truncated: list[Range] = []
         disk.watcher = self._durable
 
@@ -80,18 +81,18 @@ class LogWatch:
         directory, _, name = path.rpartition("/")
         if name.endswith(".log") and directory.endswith("/log"):
             changed_from, _ = min(ranges, default=(0, 0))
-            durable = self._of_segment(path, changed_from)
+            durable = self._entries_of_segment(path, changed_from)
         elif name == "snapshot":
-            durable = _of_snapshot(self._disk.durable_tail(path, 0))
+            durable = _entries_of_snapshot(self._disk.durable_tail(path, 0))
         else:
             return
         for entries in durable:
             self._report(entries)
 
-    def _of_segment(self, path: str, changed_from: int) -> list[Range]:
+    def _entries_of_segment(self, path: str, changed_from: int) -> list[Range]:
         """Return the entries that have become durable in a log segment, except for those that were truncated."""
         key = (self._disk.identity, path)
-        begin = self._read.get(key, HEADER.size)
+        begin = self._parsed_bytes.get(key, HEADER.size)
         if changed_from < begin:  # data that was already parsed has been overwritten, for example by recovery
             begin = HEADER.size
         content = self._disk.durable_tail(path, begin)
@@ -105,11 +106,14 @@ class LogWatch:
                 self._truncated.clear()
                 _cut(ranges, VALUE.unpack_from(frame, FRAME.size + HEAD.size)[0])
             offset += len(frame)
-        self._read[key] = begin + offset
+        self._parsed_bytes[key] = begin + offset
         return ranges
 
     def _is_truncated(self, epoch: int, index: int) -> bool:
-        return any(of == epoch and first <= index <= last for of, first, last in self._truncated)
+        return any(
+            truncated_epoch == epoch and first <= index <= last
+            for truncated_epoch, first, last in self._truncated
+        )
 
 
 def _extend(ranges: list[Range], epoch: int, index: int) -> None:
@@ -132,7 +136,7 @@ def line(entries: Range, at_ns: int) -> bytes:
     return b'{"event":"stored","at":%d,"epoch":%d,"first":%d,"last":%d,"medium":"disk"}' % (at_ns, *entries)
 
 
-def _of_snapshot(content: bytes) -> list[Range]:
+def _entries_of_snapshot(content: bytes) -> list[Range]:
     """Return the entries that a snapshot covers, according to its header."""
     length = int.from_bytes(content[:4], "big")
     try:

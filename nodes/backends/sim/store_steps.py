@@ -58,7 +58,8 @@ class StepTracer:
     def _drain(self, drain: Action) -> None:
         running = not self._server._stopped
         drain()
-        finished, self._unfinished = self._unfinished, []
+        finished = self._unfinished
+        self._unfinished = []
         self._reach("after", finished)
         if running and self._server._stopped:
             self._step([fx.Stop()], lambda: None)
@@ -75,7 +76,8 @@ class StepTracer:
             self._send(effect.to, effect.message, effect.blob)
             flush()
 
-        unsent, self._unsent = self._unsent, []
+        unsent = self._unsent
+        self._unsent = []
         for effect in unsent:
             self._step([effect], partial(send, effect))
 

@@ -174,7 +174,7 @@ class _Handshake:
         self._packets = packets
         self._password = os.environ.get(SUDO_PASSWORD) if host.sudo else None
         self._password_sent = False
-        self._out = self._err = b""
+        self._stdout = self._stderr = b""
         self._deadline = time.monotonic() + _START_S
 
     def run(self) -> None:
@@ -185,10 +185,10 @@ class _Handshake:
         self._message()
 
     def _message(self) -> Any:
-        while b"\n" not in self._out:
+        while b"\n" not in self._stdout:
             self._answer_sudo()
             self._read()
-        line, _, self._out = self._out.partition(b"\n")
+        line, _, self._stdout = self._stdout.partition(b"\n")
         try:
             message = json.loads(line)
         except ValueError as error:
@@ -198,12 +198,12 @@ class _Handshake:
         return message
 
     def _answer_sudo(self) -> None:
-        if _SUDO_PROMPT in self._err:
+        if _SUDO_PROMPT in self._stderr:
             if self._password is None or self._password_sent:
                 raise NodeError(f"sudo rejected the password in {SUDO_PASSWORD}")
             self._channel.sendall(self._password.encode() + b"\n")
             self._password_sent = True
-            self._err = b""
+            self._stderr = b""
 
     def _read(self) -> None:
         """Read some output, or wait briefly if there is none.
@@ -212,20 +212,21 @@ class _Handshake:
         without a lock, and the threads that later read standard output and standard error could deadlock.
         """
         if time.monotonic() >= self._deadline:
-            detail = f"; its last output: {line}" if (line := last_line(self._err)) else ""
+            line = last_line(self._stderr)
+            detail = f"; its last output: {line}" if line else ""
             raise NodeError(f"the agent did not start within {_START_S:g} s{detail}")
         ended = self._channel.eof_received or self._channel.closed  # checked first, so no output is missed
         if self._channel.recv_stderr_ready():
-            self._err = self._err[-_KEPT_BYTES:] + self._channel.recv_stderr(_READ_BYTES)
+            self._stderr = self._stderr[-_KEPT_BYTES:] + self._channel.recv_stderr(_READ_BYTES)
         elif self._channel.recv_ready():
-            self._out = (self._out + self._packets.feed(self._channel.recv(_READ_BYTES)))[-_KEPT_BYTES:]
+            self._stdout = (self._stdout + self._packets.feed(self._channel.recv(_READ_BYTES)))[-_KEPT_BYTES:]
         elif ended:
             raise NodeError(self._explain_exit(self._channel.recv_exit_status()))
         else:
             time.sleep(_POLL_S)
 
     def _explain_exit(self, status: int) -> str:
-        line = last_line(self._err)
+        line = last_line(self._stderr)
         reason = line or f"exit status {status}"
         if self._host.sudo and (not line or "sudo" in line):
             fix = "" if self._password_sent else f"; allow passwordless sudo, or set {SUDO_PASSWORD}"
@@ -416,12 +417,18 @@ class AgentChannel:
             return
         if "event" in message:
             self._on_event(message, at_ns)
-        elif (reply := self._pending.get(message["id"])) is not None and not reply.done():
-            if "error" in message:
-                reply.set_exception(_remote_error(self._name, message["error"], message["text"]))
-            else:
-                reply.set_result((message["result"], at_ns))
+        else:
+            self._complete_call(message, at_ns)
         self._send(self._stream.acknowledgement())
+
+    def _complete_call(self, message: Frame, at_ns: int) -> None:
+        reply = self._pending.get(message["id"])
+        if reply is None or reply.done():  # the call has timed out or was cancelled
+            return
+        if "error" in message:
+            reply.set_exception(_remote_error(self._name, message["error"], message["text"]))
+        else:
+            reply.set_result((message["result"], at_ns))
 
     async def _join(self) -> None:
         """Open a new connection, and resend the messages that the agent has not received; raises NodeError."""
@@ -445,7 +452,9 @@ class AgentChannel:
             )
 
     async def _disconnect(self) -> None:
-        connection, self._connection, self._in_sync = self._connection, None, False
+        connection = self._connection
+        self._connection = None
+        self._in_sync = False
         if connection is not None:
             connection.end("closed")
             await asyncio.get_running_loop().run_in_executor(self._threads, connection.transport.close)

@@ -82,7 +82,8 @@ class SshMachine(AgentMachine):
 
     async def set_drift(self, key: str, ppm: int) -> None:
         drifts = {**self._drifts, key: ppm}
-        if abs(total := sum(drifts.values())) > MAX_PPM:
+        total = sum(drifts.values())
+        if abs(total) > MAX_PPM:
             raise NodeError(f"{self.name}: its kernel allows a clock drift of {MAX_PPM} ppm, not {total}")
         await self._apply_drift(total)
         self._drifts = drifts
@@ -154,7 +155,8 @@ class SshCluster(HostNetwork):
                 self.exposed = f"{name}: {result['exposed']}"
         kernels = {clock.boot_id(): "this host"}
         for name, host in zip(machines, facts, strict=True):
-            if (other := kernels.setdefault(host["kernel"], name)) != name:
+            other = kernels.setdefault(host["kernel"], name)
+            if other != name:
                 self.missing.setdefault(Clocks.__name__, f"{name} and {other} share a kernel and its clock")
         if Switch.__name__ not in self.missing:
             await self._check_management()

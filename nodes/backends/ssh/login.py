@@ -130,7 +130,7 @@ class Login:
         # IdentityFile=none omits the default keys, which paramiko finds by itself.
         argv = [find("ssh"), "-G", "-T", "-oIdentityFile=none", *flags, "--", destination]
         try:
-            done = subprocess.run(
+            result = subprocess.run(
                 argv, input=b"", capture_output=True, check=True, timeout=_STEP_S, env=masking.read_original()
             )
         except subprocess.TimeoutExpired as error:
@@ -138,7 +138,7 @@ class Login:
         except subprocess.CalledProcessError as error:
             reason = "; ".join(os.fsdecode(error.stderr).splitlines())
             raise UsageError(f"{self.label}: `ssh -G` rejected the SSH configuration: {reason}") from error
-        lines = (line.partition(" ") for line in os.fsdecode(done.stdout).splitlines())
+        lines = (line.partition(" ") for line in os.fsdecode(result.stdout).splitlines())
         return [(keyword, value) for keyword, _, value in lines]
 
     def _key_files(self, connection: fabric.Connection) -> list[Path]:
@@ -163,7 +163,8 @@ def _auth_options(configured: paramiko.SSHConfigDict) -> dict[str, Any]:
 def _dial_first_hop(first: fabric.Connection) -> None:
     """Open the socket here, because paramiko gives up as soon as one of a host's addresses times out."""
     sock = _Proxy(first.gateway) if first.gateway else dial(first.host, int(first.port), limit_s=_CONNECT_S)
-    first.gateway, first.connect_kwargs = None, {**first.connect_kwargs, "sock": sock}
+    first.gateway = None
+    first.connect_kwargs = {**first.connect_kwargs, "sock": sock}
 
 
 class _Proxy(paramiko.ProxyCommand):
@@ -229,7 +230,8 @@ def dial(host: str, port: int, *, limit_s: float) -> socket.socket:
             remaining_s = deadline - time.monotonic()
             for key, _ in pending.select(min(remaining_s, _HEAD_START_S) if untried else remaining_s):
                 sock, name = pending.unregister(key.fileobj).data
-                if not (code := sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)):
+                code = sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+                if not code:
                     sock.setblocking(True)
                     return socket.socket(fileno=sock.detach())  # keeps `sockets` from closing it
                 failed[name] = code

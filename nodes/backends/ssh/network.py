@@ -91,7 +91,8 @@ async def choose_addresses(
     locators = {CLIENTS: locate} | {name: agent.locate for name, agent in agents.items()}
     unreachable = []
     lacking = []
-    for version in (4, 6) if ip == 4 else (6,):
+    versions = (4, 6) if ip == 4 else (6,)
+    for version in versions:
         candidates = {
             name: [address for address in host.candidates if ipaddress.ip_address(address).version == version]
             for name, host in hosts.items()
@@ -101,7 +102,8 @@ async def choose_addresses(
             continue
         # Start with each host's best candidate. It usually works, and probing unreachable addresses is slow.
         first = {name: addresses[:1] for name, addresses in candidates.items()}
-        for tried in (first, candidates) if first != candidates else (first,):
+        attempts = (first, candidates) if first != candidates else (first,)
+        for tried in attempts:
             results = await together(
                 locators[source](hosts[to].identity, tried[to], port) for source, to in links
             )

@@ -69,7 +69,8 @@ class VagrantBackend(Backend):
 
     def enter(self) -> None:
         """If the machines are in a private network namespace, move this process into it."""
-        if (vms := lifecycle.existing()) and vms.private:
+        vms = lifecycle.existing()
+        if vms and vms.private:
             vms.private.enter_network()
 
     def cluster(self, config: ClusterConfig) -> Cluster:

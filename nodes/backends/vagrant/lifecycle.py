@@ -222,7 +222,8 @@ def reserve(nodes: int, say: Say) -> Iterator[None]:
             stack.callback(_private_hypervisor().stop)
             dotfiles = _create(nodes, say)
         machines = records.read(dotfiles)[:nodes]
-        asyncio.run((vms := VirtualMachines(dotfiles, machines)).adopt(nodes, say))
+        vms = VirtualMachines(dotfiles, machines)
+        asyncio.run(vms.adopt(nodes, say))
         if not vms.private:
             stack.callback(_reboot_dirty_machines, vms, dotfiles.parent, say)
         os.environ[_RESERVED] = msgspec.json.encode((str(dotfiles), machines)).decode()
@@ -269,7 +270,8 @@ def _create(nodes: int, say: Say) -> Path:
         "ACKED_CONSOLES": str(directory),
     }
     say(f"Starting {plural(nodes, 'virtual machine')}, which Acked removes when this command ends.")
-    (private := _private_hypervisor()).start()
+    private = _private_hypervisor()
+    private.start()
     argv = [*private.inside(), "vagrant", "up", "--provider", "libvirt"]
     try:
         asyncio.run(command.check(argv, label="vagrant up", silence_s=_SILENCE_S, env=environment))
@@ -327,5 +329,6 @@ def _with_consoles(message: str) -> NodeError:
     lines = [message]
     for console in sorted(working_directory().glob("n*.log")):
         tail = [f"  {line}" for line in console.read_text(errors="replace").splitlines() if line.strip()]
-        lines += [f"the console of {console.stem} ends:", *tail[-_TAIL_LINES:]] if tail else []
+        if tail:
+            lines += [f"the console of {console.stem} ends:", *tail[-_TAIL_LINES:]]
     return NodeError("\n".join(lines))

@@ -198,7 +198,8 @@ class VagrantCluster(SshCluster):
             del self.missing[capability.__name__]
 
     async def reach(self, source: str, target: str, *, timeout_s: float = 0.5) -> bool:
-        if isinstance(machine := self.machines.get(source), VagrantMachine) and machine.off:
+        machine = self.machines.get(source)
+        if isinstance(machine, VagrantMachine) and machine.off:
             return False
         return await super().reach(source, target, timeout_s=timeout_s)
 

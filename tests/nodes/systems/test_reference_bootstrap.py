@@ -21,7 +21,7 @@ def test_a_first_node_that_answers_late_has_bootstrapped_the_cluster(
     usual, flush_ns, flushes = SimulatedKernel.sync_ns, int(0.8 * ANSWER_S * 1e9), []
 
     def slow(kernel: SimulatedKernel) -> int:
-        if kernel.station.name != "n1" or kernel.loop.time() > SLOW_UNTIL_S:
+        if kernel.host.name != "n1" or kernel.loop.time() > SLOW_UNTIL_S:
             return usual(kernel)
         flushes.append(kernel.loop.time())
         return flush_ns

@@ -8,7 +8,8 @@ from msgspec import Meta
 
 from faults.base import NodeFault, as_capability
 from harness.api import Clocks, Draws, Effect, Evidence, Options, SettingError, World
-from harness.api.planning import ONE, Column, FuzzSpec, InjectionSpec, Variant, variants_for
+from harness.api.fault_scenario import single_fault
+from harness.api.planning import ONE, FuzzSpec, InjectionSpec
 
 _MEASURE_S = 0.2
 _MILLION = 1_000_000
@@ -30,14 +31,20 @@ class _DriftOptions(Options, frozen=True):
     ] = 20_000
 
 
+_DRIFTS = {
+    "primary": single_fault("primary"),
+    "primary-slow": single_fault("primary", {"ppm": -20_000}),
+    "replica": single_fault("replica"),
+}
+
+
 class ClockDrift(NodeFault):
     """Makes all clocks of the targets run too fast or too slow, including monotonic clocks and timers."""
 
     needs = (Clocks,)
     effects = (Effect.CLOCK_CHANGED,)
     in_fuzzing = FuzzSpec(injection=_draw_injection)
-    _slow = Variant(label="primary-slow", target="primary", options={"ppm": -20_000})
-    in_matrix = Column(variants=(*variants_for("primary"), _slow, *variants_for("replica")))
+    in_matrix = _DRIFTS
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._ppm = _DriftOptions.read(options).ppm
@@ -81,14 +88,20 @@ class _JumpOptions(Options, frozen=True):
     ] = 3600
 
 
+_JUMPS = {
+    "primary": single_fault("primary"),
+    "primary-back": single_fault("primary", {"by_s": -3600}),
+    "all": single_fault("all"),
+}
+
+
 class ClockJump(NodeFault):
     """Sets the wall clocks of the targets forward or back. Healing reverses the jump."""
 
     needs = (Clocks,)
     effects = (Effect.CLOCK_CHANGED,)
     in_fuzzing = FuzzSpec(injection=_draw_jump)
-    _back = Variant(label="primary-back", target="primary", options={"by_s": -3600})
-    in_matrix = Column(variants=(*variants_for("primary"), _back, *variants_for("all")))
+    in_matrix = _JUMPS
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         by_s = _JumpOptions.read(options).by_s

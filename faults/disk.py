@@ -35,8 +35,9 @@ from harness.api import (
     status_of,
     together,
 )
+from harness.api.fault_scenario import single_faults
 from harness.api.injection import BLANK_DISK
-from harness.api.planning import MANY, ONE, Column, FuzzSpec, InjectionSpec
+from harness.api.planning import MANY, ONE, FuzzSpec, InjectionSpec
 from harness.text import plural
 
 
@@ -49,7 +50,7 @@ class DiskLoss(NodeFault):
     needs = (WipeableDisk,)
     effects = (Effect.KILLED, Effect.DISK_LOST)
     in_fuzzing = FuzzSpec()
-    in_matrix = Column()
+    in_matrix = single_faults("primary", "replica", "holder")
 
     async def suits(self, world: World, name: str) -> bool:
         """Return True, because a disk can be destroyed whether or not a server is running."""
@@ -101,7 +102,7 @@ class BitRot(NodeFault):
 
     needs = (RottingDisk,)
     in_fuzzing = FuzzSpec(injection=_draw_rot, covered=False, extra=0.12)
-    in_matrix = Column()
+    in_matrix = single_faults("primary", "replica", "holder")
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._bits = _RotOptions.read(options).bits
@@ -149,7 +150,7 @@ class BrokenDisk(NodeFault):
     needs = (FaultyDisk,)
     fault: DiskFault
     effects: tuple[Effect, ...]
-    in_matrix = Column()
+    in_matrix = single_faults("primary", "replica", "holder")
     _amount = 0
     _within_s = _EFFECT_WAIT_S
 
@@ -371,7 +372,7 @@ class FlushStall(NodeFault):
     effects = (Effect.SLOWED, Effect.FLUSHES_STALLED)
     internal_options = (*NodeFault.internal_options, "release_flush")
     in_fuzzing = FuzzSpec(injection=_draw_stall)
-    in_matrix = Column()
+    in_matrix = single_faults("primary", "replica", "holder")
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._release_flush = _StallOptions.read(options).release_flush

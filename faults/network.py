@@ -30,7 +30,8 @@ from harness.api import (
     World,
     idle,
 )
-from harness.api.planning import Column, FuzzSpec, InjectionSpec, Variant
+from harness.api.fault_scenario import FaultScenario, single_fault
+from harness.api.planning import FuzzSpec, InjectionSpec
 from harness.text import plural
 
 if TYPE_CHECKING:
@@ -164,9 +165,10 @@ def _draw_bridge(draws: Draws) -> Mapping[str, Any]:
     return {"shape": Shape.BRIDGE.value, "seed": draws.below(1000)}
 
 
-def _variant(shape: Shape, target: str | None = None, **options: str) -> Variant:
+def _variant(shape: Shape, target: str | None = None, **options: str) -> tuple[str, FaultScenario]:
+    """Return the label and the scenario of one partition in the matrix."""
     label = "-".join(filter(None, (shape, target, *options.values())))
-    return Variant(label=label, target=target, options={"shape": shape.value, **options})
+    return label, single_fault(target, {"shape": shape.value, **options}, seeded=True)
 
 
 class _Options(StepOptions, frozen=True):
@@ -186,6 +188,22 @@ class _Options(StepOptions, frozen=True):
     ] = False
 
 
+_PARTITIONS = dict(
+    (
+        _variant(Shape.PRIMARY_ISOLATED),
+        _variant(Shape.PRIMARY_CUT_OFF),
+        _variant(Shape.ISOLATED, "replica"),
+        _variant(Shape.HALVES),
+        _variant(Shape.ONE_WAY, "primary", direction="mute"),
+        _variant(Shape.ONE_WAY, "primary", direction="deaf"),
+        _variant(Shape.ONE_WAY, "replica", direction="mute"),
+        _variant(Shape.MAJORITY_RING),
+        _variant(Shape.BRIDGE),
+        _variant(Shape.CLIENTS_CUT_OFF, "primary"),
+    )
+)
+
+
 class Partition(TriggeredFault):
     """Partitions the network, so that some nodes or clients cannot reach each other."""
 
@@ -198,21 +216,7 @@ class Partition(TriggeredFault):
         isolating={"shape": Shape.ISOLATED.value},
         triggered=True,
     )
-    in_matrix = Column(
-        variants=(
-            _variant(Shape.PRIMARY_ISOLATED),
-            _variant(Shape.PRIMARY_CUT_OFF),
-            _variant(Shape.ISOLATED, "replica"),
-            _variant(Shape.HALVES),
-            _variant(Shape.ONE_WAY, "primary", direction="mute"),
-            _variant(Shape.ONE_WAY, "primary", direction="deaf"),
-            _variant(Shape.ONE_WAY, "replica", direction="mute"),
-            _variant(Shape.MAJORITY_RING),
-            _variant(Shape.BRIDGE),
-            _variant(Shape.CLIENTS_CUT_OFF, "primary"),
-        ),
-        seeded=True,
-    )
+    in_matrix = _PARTITIONS
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         read = _Options.read(options)

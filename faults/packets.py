@@ -30,7 +30,8 @@ from harness.api import (
     derive,
     idle,
 )
-from harness.api.planning import MANY, ONE, Column, FuzzSpec, InjectionSpec, Variant, variants_for
+from harness.api.fault_scenario import single_fault, single_faults
+from harness.api.planning import MANY, ONE, FuzzSpec, InjectionSpec
 from harness.tasks import cancel_and_wait, together
 from harness.text import plural
 
@@ -85,6 +86,12 @@ class _FlakyOptions(_LinkOptions, frozen=True):
     rate_kbps: Annotated[int, Meta(ge=0, description="the bandwidth limit, or 0 for no limit")] = 0
 
 
+_FLAKY_LINKS = {
+    **single_faults("primary", "replica"),
+    "primary-late": single_fault("primary", {"delay_ms": 100, "clients": True}),
+}
+
+
 class Flaky(Fault):
     """Delays, drops, duplicates, reorders and throttles packets.
 
@@ -96,8 +103,7 @@ class Flaky(Fault):
     needs = (TrafficShaper,)
     effects = (Effect.SLOWED,)
     in_fuzzing = FuzzSpec(injection=_draw_injection)
-    _late = Variant(label="primary-late", target="primary", options={"delay_ms": 100, "clients": True})
-    in_matrix = Column(variants=(*variants_for("primary", "replica"), _late))
+    in_matrix = _FLAKY_LINKS
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         read = _FlakyOptions.read(options)

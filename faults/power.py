@@ -24,7 +24,8 @@ from harness.api import (
     idle,
     together,
 )
-from harness.api.planning import Column, FuzzSpec, variants_for
+from harness.api.fault_scenario import single_faults
+from harness.api.planning import FuzzSpec
 
 
 class _PowerOptions(base.CrashOptions, frozen=True):
@@ -39,7 +40,7 @@ class PowerCut(base.TriggeredFault, NodeFault):
     needs: tuple[Capability, ...] = (PowerControl,)
     effects = (Effect.KILLED, Effect.MEMORY_LOST)
     in_fuzzing = FuzzSpec(injection=base.draw_crash, crash=True, triggered=True)
-    in_matrix = Column(variants=variants_for("primary", "replica", "holder", "all"))
+    in_matrix = single_faults("primary", "replica", "holder", "all")
     internal_options = (*NodeFault.internal_options, "volatile_cache")  # the evidence says whether it applied
     _crash_points = tuple(Point)
 

@@ -27,8 +27,9 @@ from harness.api import (
     idle,
     together,
 )
+from harness.api.fault_scenario import single_faults
 from harness.api.options import HARMLESS
-from harness.api.planning import MANY, ONE, Column, FuzzSpec, InjectionSpec, variants_for
+from harness.api.planning import MANY, ONE, FuzzSpec, InjectionSpec
 from harness.api.servers import until
 
 _LONGEST_PERIOD_S = 5.0
@@ -73,7 +74,7 @@ class Kill(_ProcessFault, base.TriggeredFault, NodeFault):
     effects: tuple[Effect, ...] = (Effect.KILLED,)
     internal_options = (*Fault.internal_options, "keep_coordinator")
     in_fuzzing = FuzzSpec(injection=base.draw_crash, crash=True, triggered=True)
-    in_matrix = Column(variants=variants_for("primary", "replica", "holder", "all"))
+    in_matrix = single_faults("primary", "replica", "holder", "all")
     _crash_points = tuple(Point)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
@@ -155,7 +156,7 @@ class Stop(_ProcessFault, NodeFault):
     needs: tuple[Capability, ...] = (Killable,)
     effects: tuple[Effect, ...] = (Effect.KILLED, Effect.SHUT_DOWN)
     in_fuzzing = FuzzSpec(injection=_draw_some_nodes)
-    in_matrix = Column(variants=variants_for("primary", "replica", "all"))
+    in_matrix = single_faults("primary", "replica", "all")
     _keep_coordinator = True
 
     def __init__(self, options: Mapping[str, Any]) -> None:
@@ -223,7 +224,7 @@ class Pause(_ProcessFault, base.TriggeredFault, NodeFault):
     needs: tuple[Capability, ...] = (Pausable,)
     effects = (Effect.PAUSED,)
     in_fuzzing = FuzzSpec(injection=_draw_some_nodes, triggered=True)
-    in_matrix = Column()
+    in_matrix = single_faults("primary", "replica", "holder")
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._read_step(options, base.StepOptions.read(options))
@@ -281,7 +282,7 @@ class Slow(_ProcessFault):
     needs: tuple[Capability, ...] = (Pausable,)
     effects = (Effect.SLOWED,)
     in_fuzzing = FuzzSpec(injection=_draw_slowdown, covered=False)
-    in_matrix = Column()
+    in_matrix = single_faults("primary", "replica", "holder")
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         read = _SlowOptions.read(options)

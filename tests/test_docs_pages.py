@@ -6,10 +6,11 @@ from pathlib import Path
 import click
 
 from harness import plugins
+from harness.api.steps import Condition
 from harness.cli.command_line import cli
 from harness.scenario import scenario_file
 from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
-from harness.scenario.scenario import ROLES, Condition
+from harness.scenario.scenario import ROLES
 from tests.support.pages import reference
 
 ROOT = Path(__file__).parents[1]

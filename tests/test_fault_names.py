@@ -14,7 +14,7 @@ NAMED = {
         "a failure is an explanation of several faults, as an example scenario is"
     ),
     "harness/scenario/builtin/probe.py": "the probe is a plan of two faults",
-    "harness/scenario/builtin/steps.py": "the steps that failures share",
+    "harness/api/fault_scenario.py": "the steps that failures share",
     "harness/scenario/builtin/maintenance.py": "more failures",
     "harness/scenario/builtin/elections.py": "it defines fault scenarios",
     "harness/verify/comparison.py": "the test cases of the comparison are scenarios, as the example scenarios are",

@@ -20,12 +20,13 @@ from hypothesis import strategies as st
 from harness import host
 from harness.analysis import run_analysis
 from harness.api.contract import Mode
+from harness.api.steps import FaultStep
 from harness.errors import AckedError
 from harness.history.record.recording import Recording
 from harness.report import run_page
 from harness.run import lifecycle
 from harness.scenario import scenario_file
-from harness.scenario.scenario import FaultStep, Scenario
+from harness.scenario.scenario import Scenario
 from harness.scenario.yaml_document import ScenarioError
 from tests.support import tampering
 from tests.support.effort import size

@@ -42,7 +42,7 @@ from harness.api import (
 )
 from harness.api.checker import in_order
 from harness.api.injection import only_maintenance
-from harness.api.system import LEAST_ADVANCED
+from harness.api.steps import LEAST_ADVANCED
 from harness.text import lost_of, plural
 
 COPIES = 3

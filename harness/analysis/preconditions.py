@@ -15,10 +15,10 @@ from harness.api.checker import CheckResult, Finding, Uncertainty, inconclusive_
 from harness.api.injection import Effect, Evidence, Injection
 from harness.api.machine import describe_unexpected_exits
 from harness.api.runbook import SWITCHOVER
+from harness.api.steps import FaultStep
 from harness.api.system import OPERATOR_WAITS
 from harness.history.record.result import FaultTally, PreconditionResult
 from harness.history.record.run_state import RunState
-from harness.scenario.scenario import FaultStep
 from harness.text import plural
 
 NAME = "preconditions"

@@ -16,11 +16,11 @@ from harness.api.checker import RecordedRun
 from harness.api.injection import Effect, Injection
 from harness.api.observer import StatusSample
 from harness.api.runbook import PROMOTE
+from harness.api.steps import Precondition, PreconditionKind
 from harness.api.system import Role
 from harness.history.history import Operation, Outcome
 from harness.history.record.recording import Recording
 from harness.history.record.result import PreconditionResult
-from harness.scenario.scenario import Precondition, PreconditionKind
 from harness.text import plural
 
 BLOCKED_LATENCIES = 5

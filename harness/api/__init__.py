@@ -109,6 +109,7 @@ from harness.api.events import (
     Waiting,
 )
 from harness.api.fault import Fault, Pin, World
+from harness.api.fault_scenario import FaultScenario
 from harness.api.generator import Blocked, Context, Generator, Step, Wait, stateful
 from harness.api.injection import Effect, Evidence, Injection, Stall, idle
 from harness.api.machine import (
@@ -134,8 +135,6 @@ from harness.api.observer import StatusSample
 from harness.api.options import HARMLESS, Options, PortOptions
 from harness.api.planning import (
     Bug,
-    Column,
-    CustomFaultScenario,
     DefaultMatrix,
     Edit,
     FuzzSpec,
@@ -143,9 +142,7 @@ from harness.api.planning import (
     KnownBadConfiguration,
     Setup,
     SetupConstraints,
-    Variant,
     Where,
-    variants_for,
 )
 from harness.api.protocol import ProtocolOutcome, ProtocolSearch, ProtocolSimulator, ProtocolViolation
 from harness.api.replica_group import Demotable, ReplicaGroup, ReplicatedServer

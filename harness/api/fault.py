@@ -12,10 +12,11 @@ from functools import cached_property
 from typing import Any, Protocol
 
 from harness.api.capabilities import Trigger
+from harness.api.fault_scenario import FaultScenario
 from harness.api.injection import Effect, Evidence
 from harness.api.machine import Capability, Cluster, Machine
 from harness.api.options import Options
-from harness.api.planning import Column, FuzzSpec
+from harness.api.planning import FuzzSpec
 from harness.api.system import System
 from harness.errors import UsageError
 from harness.plugins import Plugin
@@ -110,8 +111,8 @@ class Fault(Plugin):
     in_fuzzing: FuzzSpec | None = None
     """How `acked fuzz` generates the fault. Set this on the class."""
 
-    in_matrix: Column | None = None
-    """The fault's test cases in `acked verify --fault`. Set this on the class."""
+    in_matrix: Mapping[str, FaultScenario] | None = None
+    """The scenarios that `acked verify --fault` runs, by label. See `single_faults`. Set this on the class."""
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         """Read the options from the scenario, or raise SettingError. By default there are no options."""

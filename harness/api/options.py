@@ -40,6 +40,18 @@ _HARMLESS_TYPES = (
 )
 
 
+class Range(Struct, frozen=True, kw_only=True):
+    """Annotates a numeric field of a scenario with the values that a user may write.
+
+    Unlike `msgspec.Meta`, it does not apply to a recorded scenario, which can hold values that Acked computed.
+    """
+
+    least: float | None = None
+    above: float | None = None
+    """A lower bound that is itself not allowed."""
+    most: float = 10**6
+
+
 class OptionField(Struct):
     """An option, as `acked list KIND NAME` shows it. A `default` of None means "not set"."""
 

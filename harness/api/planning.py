@@ -4,12 +4,12 @@ A fault opts in to these commands through two class attributes:
 
     class Crash(Fault):
         in_fuzzing = FuzzSpec()
-        in_matrix = Column(variants=variants_for("primary", "all"))
+        in_matrix = single_faults("primary", "all")
 
 A fault without these attributes is injected only if a scenario names it. The fuzzer generates a third-party fault
 only if `--fault` names it, so that installing a package does not change which scenario a seed generates.
 
-The matrix is the set of test cases that `acked verify` runs: every fault scenario in every replication mode.
+The matrix is the set of test cases that `acked verify` runs. `harness.api.fault_scenario` defines its entries.
 """
 
 from collections.abc import Callable, Mapping
@@ -92,41 +92,6 @@ class SetupConstraints(Struct, frozen=True, kw_only=True):
     """The faults that the user named with `--fault`. Empty if the fuzzer chooses them."""
     effects: frozenset[Effect]
     """The possible effects of the scenario's faults. Prefer settings and workloads that are sensitive to them."""
-
-
-class Variant(Struct, frozen=True, kw_only=True):
-    """One way to inject a fault. If `target` is None, the fault's default target is used."""
-
-    label: str
-    target: str | None = None
-    options: Mapping[str, Any] = {}
-
-
-def variants_for(*targets: str) -> tuple[Variant, ...]:
-    """Return a variant without options for each target."""
-    return tuple(Variant(label=target, target=target) for target in targets)
-
-
-class Column(Struct, frozen=True, kw_only=True):
-    """Describes how `acked verify --fault` tests a single fault. Each variant becomes a test case."""
-
-    variants: tuple[Variant, ...] = variants_for("primary", "replica", "holder")
-    seeded: bool = False
-    """The fault has the option `seed`, and each test case generates a value for it."""
-
-
-class CustomFaultScenario(Struct, frozen=True, kw_only=True):
-    """A fault scenario that an adapter adds to the matrix. By default it destroys the primary."""
-
-    what: str
-    asks: str
-    """The question that the scenario answers."""
-    before: Mapping[str, InjectionSpec] = {}
-    """Faults, by name, that begin while the clients are writing and last until the primary is destroyed."""
-    after: Mapping[str, InjectionSpec] = {}
-    """Faults, by name, that begin right after the primary is destroyed and are healed before the promotion."""
-    maintenance: bool = False
-    """If true, the scenario has only the faults in `before`, and needs no replica and no failover."""
 
 
 class KnownBadConfiguration(Struct, frozen=True):

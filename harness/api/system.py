@@ -22,10 +22,11 @@ from harness.api.compose import Compose
 from harness.api.configuration import Configuration, Deployment, Fix, Procedure, Risk, ServerSetting
 from harness.api.contract import Contract, Guarantee, Mode
 from harness.api.events import NodeEvent
+from harness.api.fault_scenario import FaultScenario
 from harness.api.injection import Effect
 from harness.api.machine import DISK_MB, Cluster, Machine
 from harness.api.options import Options
-from harness.api.planning import Bug, CustomFaultScenario, KnownBadConfiguration, Setup, SetupConstraints
+from harness.api.planning import Bug, KnownBadConfiguration, Setup, SetupConstraints
 from harness.api.protocol import ProtocolSimulator
 from harness.api.server_failures import Absence
 from harness.errors import NodeError, OperationFailed, PluginError, SettingError, UsageError
@@ -34,14 +35,8 @@ from harness.plugins import Plugin
 from harness.randomness import Draws
 from harness.tasks import together
 
-MOST_ADVANCED = "most-advanced"
-"""The fault target that selects the replica with the most data after the primary has crashed."""
-LEAST_ADVANCED = "least-advanced"
-"""The fault target that selects the replica with the least data."""
 OPERATOR_WAITS = "the operator waits for"
 """The prefix of the error message that is used when no replica is safe to promote."""
-SUCCESSOR = "successor"
-"""The fault target that selects the most advanced replica, once enough replicas have intact logs."""
 
 STATUS_S = 3.0
 
@@ -432,7 +427,7 @@ class System(Plugin):
 
     # Used by `acked verify` and `acked fuzz`. Set these on the class.
 
-    fault_scenarios: Mapping[str, CustomFaultScenario] = {}
+    fault_scenarios: Mapping[str, FaultScenario] = {}
     """Additional fault scenarios for `acked verify`, by name. They cannot replace built-in scenarios."""
 
     known_bad_configurations: Sequence[KnownBadConfiguration] = ()

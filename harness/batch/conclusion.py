@@ -15,7 +15,9 @@ from msgspec.structs import replace
 from harness import files
 from harness.analysis import log_patterns, problems
 from harness.api.configuration import Measurement
+from harness.api.fault_scenario import FaultScenario, Group
 from harness.api.machine import describe_unexpected_exits
+from harness.api.steps import PreconditionKind
 from harness.batch import batch_directory
 from harness.batch.batch_directory import FAILED_SCENARIOS
 from harness.batch.known_findings import KnownFinding
@@ -52,8 +54,6 @@ from harness.history.record.summary import RunSummary
 from harness.report import confidence, overview
 from harness.scenario.builtin.fault_scenarios import WITHOUT_FAULTS
 from harness.scenario.builtin.probe import PROBE
-from harness.scenario.builtin.steps import FaultScenario, Group
-from harness.scenario.scenario import PreconditionKind
 from harness.text import brief, clock, plural
 from harness.verdict import Verdict, merge
 

@@ -17,12 +17,13 @@ from msgspec.structs import replace
 from harness import files
 from harness.api.injection import Injection
 from harness.api.planning import BUG
+from harness.api.steps import FaultStep
 from harness.history.record import run_state
 from harness.history.record.recording import read_injections
 from harness.history.record.run_directory import HISTORY_FILE, INJECTIONS_FILE
 from harness.history.recorder import Line
 from harness.scenario import assembly
-from harness.scenario.scenario import FaultStep, Scenario
+from harness.scenario.scenario import Scenario
 
 TAIL_S = 0.2
 """The smallest number of seconds by which the shrinker attempts to shorten a simulated run."""

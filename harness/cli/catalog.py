@@ -15,6 +15,7 @@ from harness.analysis.checking import HARNESS_CHECK_DESCRIPTIONS
 from harness.api import Fault, System, Workload
 from harness.api.contract import TEXTS, Mode
 from harness.api.options import OptionField, OptionSurvey
+from harness.api.steps import WAIT_S, Condition
 from harness.batch import availability
 from harness.batch.availability import BackendSupport, Subject
 from harness.errors import AckedError, SettingError, UsageError
@@ -27,7 +28,7 @@ from harness.run import capabilities
 from harness.scenario import assembly, scenario, scenario_file
 from harness.scenario.builtin import known_issues, matrix
 from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
-from harness.scenario.scenario import ROLES, WAIT_S, CheckerSpec, Condition, Scenario
+from harness.scenario.scenario import ROLES, CheckerSpec, Scenario
 from harness.scenario.yaml_document import hint
 from harness.text import suggest
 from harness.verify.verification import VerifyResult

@@ -185,9 +185,6 @@ class _MatrixTestCase(NamedTuple):
     column: MatrixColumn
     base: Path
 
-    def __hash__(self) -> int:
-        return hash(self.column.title)
-
     def load(self, changes: Sequence[Override], *, optional: bool = False) -> Scenario:
         """Raise UsageError if the system cannot run the test case. An `optional` one is then not applicable."""
         cluster = self._cluster(matrix.Plan(), changes)
@@ -200,7 +197,7 @@ class _MatrixTestCase(NamedTuple):
             plan, _ = matrix.fit_to_backends(usual, configured=False)
         if plan != usual:
             cluster = self._cluster(plan, changes)
-        if plan.least_timeout_s and not self.column.variant:
+        if plan.least_timeout_s and not self.column.fault_scenario(cluster.system).verbatim:
             cluster = timeouts.change(cluster, timeouts.to_lengthen(cluster, plan.least_timeout_s))
         return matrix.scenario(cluster, self.column, plan.seed)
 
@@ -384,7 +381,7 @@ def _combinations(
 
 def _belongs_to_another_system(source: _Source, offer: _AvailableScenarios) -> bool:
     """Return whether the source is a fault scenario that only another system of the same entry has."""
-    if not isinstance(source, _MatrixTestCase) or source.column.variant:
+    if not isinstance(source, _MatrixTestCase) or source.column.label:
         return False
     return source.column.name not in offer.fault_scenarios
 

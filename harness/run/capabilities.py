@@ -13,9 +13,10 @@ from harness import plugins
 from harness.api import Capability, capabilities
 from harness.api.fault import Fault
 from harness.api.machine import Cluster, MissingCapability
+from harness.api.steps import NOTHING, FaultStep
 from harness.api.system import System
 from harness.scenario import assembly
-from harness.scenario.scenario import NOTHING, FaultStep, Scenario
+from harness.scenario.scenario import Scenario
 
 BUILT_IN: Mapping[Capability, str] = {
     capabilities.Killable: "machines whose processes can be killed",

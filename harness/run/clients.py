@@ -16,12 +16,12 @@ from msgspec.structs import replace
 
 from harness.api.generator import Blocked, Context, Generator, Source, lift
 from harness.api.injection import Effect
+from harness.api.steps import Condition
 from harness.api.system import primary_of
 from harness.history.history import Invocation, Outcome
 from harness.history.record.result import Saturation
 from harness.run.context import RunContext
 from harness.run.session import CallResult, Session
-from harness.scenario.scenario import Condition
 
 QUICK_NS = 1_000_000
 """A call that fails faster than this is assumed not to have reached a working node."""

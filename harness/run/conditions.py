@@ -6,13 +6,13 @@ from collections.abc import Mapping
 
 from harness.analysis import step_preconditions
 from harness.api.injection import Injection
-from harness.api.system import MOST_ADVANCED, NodeStatus, Role, primary_of, shortest_timeout_s
+from harness.api.steps import MOST_ADVANCED, Condition, Precondition, PreconditionKind
+from harness.api.system import NodeStatus, Role, primary_of, shortest_timeout_s
 from harness.errors import NodeError
 from harness.run.context import RunContext
 from harness.run.deployments import refuse_erased_replicas
 from harness.run.status import applied_offset
 from harness.run.targets import Targets
-from harness.scenario.scenario import Condition, Precondition, PreconditionKind
 
 ASK_EVERY_S = 0.03
 

@@ -31,6 +31,7 @@ from harness.api import (
 from harness.api.machine import LogTime
 from harness.api.observer import Observer, StatusSample
 from harness.api.server_failures import with_exit
+from harness.api.steps import FaultStep
 from harness.api.system import NodeStatus, Repair
 from harness.errors import AckedError, DirectoryError
 from harness.history.history import HOST_TIME, Clock, Origin
@@ -53,7 +54,7 @@ from harness.run.interrupts import Interrupts, unless
 from harness.run.nemesis import FaultSchedule
 from harness.run.traffic import Traffic
 from harness.scenario import assembly
-from harness.scenario.scenario import FINAL_CUT, FaultStep
+from harness.scenario.scenario import FINAL_CUT
 from harness.tasks import cancel_and_wait
 
 _STEERED_IDS = 10_000

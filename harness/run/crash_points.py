@@ -21,12 +21,12 @@ from msgspec.structs import replace
 from harness.api import CrashPoint, Failover, Mode, Moment, Point, Role
 from harness.api.capabilities import FILE_OPERATIONS, SETUP
 from harness.api.runbook import POWER_CUT
+from harness.api.steps import FaultStep
 from harness.api.system import shortest_timeout_s
 from harness.run.context import RunContext
 from harness.run.nemesis import FaultSchedule
 from harness.run.status import ask
 from harness.scenario import assembly
-from harness.scenario.scenario import FaultStep
 from harness.tasks import together
 from harness.text import first_few
 

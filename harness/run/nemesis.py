@@ -23,6 +23,7 @@ from harness import plugins
 from harness.api.capabilities import StopsAtTriggers, Trigger
 from harness.api.fault import Fault, World, effects_of
 from harness.api.injection import Effect, Evidence, Injection, idle
+from harness.api.steps import WAIT_S, Condition, FaultStep, Precondition
 from harness.errors import AckedError, NodeError
 from harness.history.history import Clock
 from harness.history.record.recording import InjectionLog
@@ -31,7 +32,6 @@ from harness.randomness import Draws, derive
 from harness.run.interrupts import Interrupted, unless
 from harness.run.targets import ResolvedTargets, Targets
 from harness.scenario import assembly
-from harness.scenario.scenario import WAIT_S, Condition, FaultStep, Precondition
 from harness.tasks import cancel_and_wait, refuse_stray_cancellation
 from harness.text import plural
 

@@ -19,7 +19,8 @@ from harness import plugins
 from harness.api import Effect, Injection, NodeError, NodeStatus, Role, System, runbook
 from harness.api.fault import effects_of
 from harness.api.server_failures import AbsenceKind
-from harness.api.system import MOST_ADVANCED, primary_of
+from harness.api.steps import MOST_ADVANCED, FaultStep
+from harness.api.system import primary_of
 from harness.errors import PluginError
 from harness.history.history import Invocation
 from harness.history.record import node_events, starvation
@@ -40,7 +41,6 @@ from harness.run.readiness import (
 from harness.run.session import Session, harness_session
 from harness.run.status import ask, describe_status_errors, extremes
 from harness.scenario import assembly
-from harness.scenario.scenario import FaultStep
 
 REACH_S = 10.0
 """How long the operator waits for all nodes to answer before it chooses one to promote."""

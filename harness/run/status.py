@@ -8,7 +8,8 @@ from weakref import WeakValueDictionary
 
 from harness import plugins
 from harness.api.events import Medium
-from harness.api.system import MOST_ADVANCED, STATUS_S, NodeStatus, System, primary_of, status_of
+from harness.api.steps import MOST_ADVANCED
+from harness.api.system import STATUS_S, NodeStatus, System, primary_of, status_of
 from harness.errors import NodeError
 from harness.tasks import cancel_and_wait, refuse_stray_cancellation, together
 

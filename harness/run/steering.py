@@ -17,13 +17,13 @@ from msgspec.structs import replace
 
 from harness import files
 from harness.api import Injection, NodeStatus
+from harness.api.steps import FaultStep
 from harness.history.record.run_directory import SCENARIO_FILE
 from harness.run import capabilities, status
 from harness.run.clients import ClientRunner
 from harness.run.context import RunContext
 from harness.run.nemesis import FaultSchedule
 from harness.scenario import assembly, scenario_file
-from harness.scenario.scenario import FaultStep
 from harness.tasks import cancel_and_wait
 
 PACKET_BYTES: Final = 1 << 17

@@ -15,17 +15,8 @@ from msgspec.structs import replace
 
 from harness.api.contract import Failover
 from harness.api.replica_group import ReplicaGroup
-from harness.api.system import (
-    LEAST_ADVANCED,
-    MOST_ADVANCED,
-    OPERATOR_WAITS,
-    STATUS_S,
-    SUCCESSOR,
-    NodeStatus,
-    Role,
-    System,
-    primary_of,
-)
+from harness.api.steps import LEAST_ADVANCED, MOST_ADVANCED, SUCCESSOR
+from harness.api.system import OPERATOR_WAITS, STATUS_S, NodeStatus, Role, System, primary_of
 from harness.errors import NodeError
 from harness.randomness import Draws
 from harness.run.status import ask, describe, extremes

@@ -18,15 +18,17 @@ from harness import plugins
 from harness.api.backend import Backend, Hosts
 from harness.api.checker import Checker, Expectation
 from harness.api.fault import Fault, effects_of
+from harness.api.fault_scenario import FaultScenario
 from harness.api.options import is_port
-from harness.api.planning import Column, FuzzSpec
+from harness.api.planning import FuzzSpec
 from harness.api.protocol import ProtocolSimulator
+from harness.api.steps import FaultStep
 from harness.api.system import DeployedSystem, System, Timeout
 from harness.api.workload import Workload
 from harness.errors import SettingError, UsageError
 from harness.scenario import yaml_document
 from harness.scenario.fields import Validator
-from harness.scenario.scenario import CheckerSpec, FaultStep, Scenario
+from harness.scenario.scenario import CheckerSpec, Scenario
 from harness.scenario.yaml_document import hint
 
 
@@ -272,8 +274,6 @@ FUZZ_ORDER = (
 The scenario that a seed generates depends on this order, so add a new fault at the end.
 """
 
-Declared = TypeVar("Declared", FuzzSpec, Column)
-
 
 @functools.cache
 def in_fuzzing() -> Mapping[str, FuzzSpec]:
@@ -281,15 +281,20 @@ def in_fuzzing() -> Mapping[str, FuzzSpec]:
 
     The built-in faults come first, in `FUZZ_ORDER`. Third-party faults follow, sorted by name.
     """
-    specs = _declared("in_fuzzing", FuzzSpec)
+    specs = _declared("in_fuzzing", lambda value: isinstance(value, FuzzSpec), "a FuzzSpec")
     built_in = sorted(filter(is_built_in, specs), key=FUZZ_ORDER.index)
-    return {name: specs[name] for name in built_in} | dict(specs)
+    third_party = [name for name in specs if name not in built_in]
+    return {name: specs[name] for name in (*built_in, *third_party)}
 
 
 @functools.cache
-def in_matrix() -> Mapping[str, Column]:
-    """Return how `acked verify` injects each fault. Raises the same errors as `in_fuzzing`."""
-    return _declared("in_matrix", Column)
+def in_matrix() -> Mapping[str, Mapping[str, FaultScenario]]:
+    """Return the scenarios that each fault declares, by label. Raises the same errors as `in_fuzzing`."""
+    return _declared("in_matrix", _are_fault_scenarios, "a mapping of labels to FaultScenario")
+
+
+def _are_fault_scenarios(value: object) -> bool:
+    return isinstance(value, Mapping) and all(isinstance(entry, FaultScenario) for entry in value.values())
 
 
 def is_built_in(name: str) -> bool:
@@ -297,13 +302,14 @@ def is_built_in(name: str) -> bool:
     return name not in plugins.third_party(_GROUP)
 
 
-def _declared(attribute: str, kind: type[Declared]) -> Mapping[str, Declared]:
-    by_name: dict[str, Declared] = {}
+def _declared(attribute: str, is_valid: Callable[[object], bool], expected: str) -> Mapping[str, Any]:
+    """Return a class attribute of each installed fault that sets it. `expected` describes a valid value."""
+    by_name = {}
     for name in plugins.installed(_GROUP):
         with plugins.translate_errors(f"the fault {name} cannot be loaded"):
             declared = getattr(plugins.load(Fault, name), attribute)
-        if isinstance(declared, kind):
+        if is_valid(declared):
             by_name[name] = declared
         elif declared is not None:
-            raise UsageError(f"the fault {name}: its {attribute} is {declared!r:.100}, not a {kind.__name__}")
+            raise UsageError(f"the fault {name}: its {attribute} is {declared!r:.100}, not {expected}")
     return by_name

@@ -4,16 +4,18 @@ A *reader* converts one YAML node to a value or raises InvalidValue. `Validator`
 plugins that the document names, and records each error with its file, line and field.
 """
 
+import enum
 import ipaddress
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Container, Iterable, Mapping
 from pathlib import Path
-from typing import Annotated, Any, TypeVar
+from types import UnionType
+from typing import Annotated, Any, TypeVar, get_args, get_origin
 
 import msgspec
-from msgspec import Meta
+from msgspec import Meta, Struct
 
-from harness.api.options import allowed_by
+from harness.api.options import Range, allowed_by
 from harness.errors import SettingError, UsageError
 from harness.plugins import resolve_path
 from harness.scenario.yaml_document import InvalidValue, Problem, ScenarioError, YamlNode, hint
@@ -136,6 +138,35 @@ def _spelling_hint(error: SettingError, options: YamlNode, also: Iterable[str]) 
     if isinstance(value, str) and suggest(value, error.allowed):
         return hint(value, error.allowed)
     return hint(key, (*error.allowed, *also))
+
+
+def readers_of(record: type[Struct], *, without: Container[str] = ()) -> Readers:
+    """Return the readers for the fields of a record, in the order of their declaration.
+
+    A reader follows from the field's type, and from the `Range` or `Meta` in its annotation. An annotation may
+    also name the reader itself. A field that holds a tuple or another record gets None.
+    """
+    declared = msgspec.structs.fields(record)
+    return {field.name: _reader_of(field.type) for field in declared if field.name not in without}
+
+
+def _reader_of(annotation: Any) -> Reader[Any] | None:
+    kind = annotation
+    constraint: Range | Meta | Reader[Any] | None = None
+    if get_origin(annotation) is Annotated:
+        kind, constraint = get_args(annotation)
+    if isinstance(kind, UnionType):  # `X | None`. A file expresses None by omitting the field.
+        kind, _ = get_args(kind)
+    if isinstance(constraint, Range):
+        return of_type(
+            Annotated[kind, Meta(ge=constraint.least), Meta(gt=constraint.above, le=constraint.most)]
+        )
+    if isinstance(constraint, Meta):
+        return of_type(Annotated[kind, constraint])
+    if isinstance(kind, enum.EnumType):
+        return choice(*kind)
+    by_type: Mapping[type, Reader[Any]] = {str: text, bool: flag, Mapping: mapping}
+    return constraint or by_type.get(get_origin(kind) or kind)
 
 
 def text(node: YamlNode) -> str:

@@ -1,7 +1,7 @@
 """Reads and writes scenario files. All errors in a file are reported together.
 
-This module checks the names, types and ranges of the fields. Each plugin checks its own options when it is
-built, so parsing a scenario also builds its system and its workload.
+This module checks the fields against the types and ranges that `Scenario` and `FaultStep` declare. Each plugin
+checks its own options when it is built, so parsing a scenario also builds its system and its workload.
 
 The field `faults` is a list of steps. Each step is one fault with its target and times:
 
@@ -25,6 +25,14 @@ from harness.api.checker import OfInjection
 from harness.api.compose import COMPOSE, Compose
 from harness.api.configuration import Configuration
 from harness.api.contract import Failover, Guarantee, Mode
+from harness.api.steps import (
+    MOST_REPETITIONS,
+    NOTHING,
+    FaultStep,
+    Precondition,
+    PreconditionKind,
+    Repeat,
+)
 from harness.api.system import System
 from harness.api.workload import Workload
 from harness.errors import UsageError
@@ -33,15 +41,9 @@ from harness.scenario.fields import Readers, Validator
 from harness.scenario.overrides import Override
 from harness.scenario.scenario import (
     DEFAULT_SYSTEM,
-    MOST_NODES,
-    NOTHING,
     ROLES,
+    WORKLOAD_FIELDS,
     CheckerSpec,
-    Condition,
-    FaultStep,
-    Precondition,
-    PreconditionKind,
-    Repeat,
     Scenario,
     numbered_replicas,
 )
@@ -50,43 +52,13 @@ from harness.scenario.yaml_document import InvalidValue, YamlNode, hint
 Content = str | Mapping[str, Any]
 """The text of a scenario file, or its fields."""
 
-FIELDS: Readers = {
-    "name": fields.name,
-    "description": fields.text,
-    "system": fields.text,
-    "mode": fields.choice(*Mode),
-    "nodes": fields.integer(1, MOST_NODES),
-    "backend": fields.text,
-    "ip": fields.choice(4, 6),
-    "disk_mb": fields.integer(32, 8192),
-    "config": None,
-    COMPOSE: None,
-    "settings": fields.mapping,
-    "guarantee": fields.choice(*Guarantee),
-    "workload": None,
-    "time_limit_s": fields.number(above=0),
-    "operation_timeout_s": fields.number(above=0, most=3600),
-    "keep_clients": fields.flag,
-    "ready_s": fields.number(above=0, most=3600),
-    "recovery_s": fields.number(above=0, most=3600),
-    "log_limit_mb": fields.integer(1, 1 << 20),
-    "seed": fields.integer(0, 2**63 - 1),
-    "faults": None,
-    "final_power_cut": fields.flag,
-    "trace_files": fields.flag,
-    "crash_points_s": fields.number(least=0, most=3600),
-    "does_not_apply": fields.text,
-    "generated": fields.flag,
-    "checkers": None,
-    "expect": fields.mapping,
+_TOP_LEVEL: Readers = {
+    **fields.readers_of(Scenario, without=(*WORKLOAD_FIELDS, "workload_options")),
+    "workload": None,  # a name or a mapping
 }
-"""The top-level fields and their readers. None means that a separate function reads the field."""
-
 _WORKLOAD: Readers = {
     "name": fields.text,
-    "clients": fields.integer(1, 10_000),
-    "rate": fields.number(least=0),
-    "quiet_s": fields.number(least=0),
+    **{name: reader for name, reader in fields.readers_of(Scenario).items() if name in WORKLOAD_FIELDS},
 }
 
 LEAST_NODES: Mapping[Mode, tuple[int, str]] = {
@@ -172,8 +144,12 @@ def plain(scenario: Scenario, *, mode: bool = True) -> dict[str, Any]:
     }
     if scenario.config and not (mode and scenario.config.answers):
         values["mode"] = None
-    in_use = [name for name in FIELDS if values[name] is not False and values[name] not in (None, "", {}, [])]
-    return {name: values[name] for name in in_use}
+    return {name: values[name] for name in _TOP_LEVEL if _is_set(values[name])}
+
+
+def _is_set(value: object) -> bool:
+    """Return whether a file must contain a value. The number 0 counts as set, although it equals False."""
+    return value is not False and value not in (None, "", {}, [])
 
 
 def implied_fields(names: Collection[str]) -> Mapping[str, Any]:
@@ -199,7 +175,7 @@ def deployment_overrides(scenario: Scenario) -> tuple[Override, ...]:
 
 def _read_fields(root: YamlNode, validator: Validator) -> Scenario:
     """Read everything except the faults. An invalid field gets its default, so that validation can continue."""
-    values = validator.table(root, FIELDS, homes=dict.fromkeys(_WORKLOAD, "workload"))
+    values = validator.table(root, _TOP_LEVEL, homes=dict.fromkeys(_WORKLOAD, "workload"))
     if "workload" in root.keys:
         values |= _read_workload(root["workload"], validator)
     if "system" in values:
@@ -320,30 +296,17 @@ def _check_expectations(scenario: Scenario, node: YamlNode, validator: Validator
             validator.reject_key(node[name], message)
 
 
-_FIELDS: Readers = {
-    "target": fields.text,
-    "at_s": fields.number(least=0),
-    "for_s": fields.number(above=0),
-    "when": fields.choice(*Condition),
-    "until": fields.choice(*Condition),
-    "before": None,
-    "during": None,
-    "wait_s": fields.number(above=0, most=3600),
-    "optional": fields.flag,
-    "quiet": fields.flag,
+_STEP: Readers = {
+    **fields.readers_of(FaultStep, without=("fault", "options", "repeat", "bind", "otherwise")),
     "every_s": fields.number(above=0),
     "repeat": None,
     "as": fields.name,
     "or": fields.text,
 }
-_PRECONDITION: Readers = {
-    "that": fields.choice(*PreconditionKind),
-    "of": fields.text,
-    "since": fields.text,
-    "after": fields.text,
-    "count": fields.integer(0, 10**9),
-    "seconds": fields.number(least=0),
-}
+"""The keys of a step, apart from the fault's name, in the order in which they are written."""
+
+_PRECONDITION = fields.readers_of(Precondition)
+_REPEAT = fields.readers_of(Repeat)
 _ABOUT_A_NODE = (
     PreconditionKind.SUCCESSOR,
     PreconditionKind.REPLACED,
@@ -354,13 +317,6 @@ _ABOUT_A_NODE = (
 )
 _ATTRIBUTES = {"as": "bind", "or": "otherwise"}
 """Maps the YAML keys that are Python keywords to their attributes in FaultStep."""
-
-_MOST_ROUNDS = 10_000
-_REPEAT: Readers = {
-    "times": fields.integer(1, _MOST_ROUNDS),
-    "within_s": fields.number(above=0, most=3600),
-    "pause_s": fields.number(least=0),
-}
 
 
 def read(
@@ -378,8 +334,8 @@ def read(
             continue
         _check_step(step, node, validator, scenario)
         steps.append(step)
-        if (every_s := node["every_s"].value) and limit_s / every_s > _MOST_ROUNDS:
-            validator.reject(node["every_s"], f"a step can recur at most {_MOST_ROUNDS} times")
+        if (every_s := node["every_s"].value) and limit_s / every_s > MOST_REPETITIONS:
+            validator.reject(node["every_s"], f"a step can recur at most {MOST_REPETITIONS} times")
         elif every_s:
             times = (step.at_s + number * every_s for number in range(1, int(limit_s / every_s)))
             recurring.append((step, [at_s for at_s in times if at_s < limit_s]))
@@ -393,7 +349,7 @@ def entry(step: FaultStep) -> dict[str, Any]:
     values = msgspec.to_builtins(step)
     values |= {key: list(values[key]) or None for key in ("before", "during")}
     values |= {flag: values[flag] or None for flag in ("optional", "quiet")}
-    written = {key: value for key in _FIELDS if (value := values.get(_ATTRIBUTES.get(key, key))) is not None}
+    written = {key: value for key in _STEP if (value := values.get(_ATTRIBUTES.get(key, key))) is not None}
     return {step.fault: values["options"], **written}
 
 
@@ -402,7 +358,7 @@ def _read_step(node: YamlNode, validator: Validator, system: System | None) -> F
         validator.reject(node, f"{node} is not a step such as {{kill: {{}}}}")
         return None
     before = len(validator.problems)
-    values = {_ATTRIBUTES.get(key, key): value for key, value in validator.read_all(node, _FIELDS).items()}
+    values = {_ATTRIBUTES.get(key, key): value for key, value in validator.read_all(node, _STEP).items()}
     values |= {key: tuple(_read_preconditions(node[key], validator)) for key in ("before", "during")}
     name = _fault_name(node, validator)
     validator.require(node, "at_s", "give the time in seconds after the clients start")
@@ -436,15 +392,15 @@ def _read_preconditions(preconditions: YamlNode, validator: Validator) -> Iterat
 def _fault_name(node: YamlNode, validator: Validator) -> str:
     """Return the key that names the fault, or "" if there is none. Any further unknown key is a mistake."""
     known = plugins.installed("acked.faults")
-    others = [key for key in node.keys if key not in _FIELDS]
+    others = [key for key in node.keys if key not in _STEP]
     faults = [key for key in others if key in known or ".py" in key]
     if not others:
         validator.reject(node, f"names no fault; allowed: {', '.join(known)}")
     for key in others:
         if not faults:
-            validator.reject_key(node[key], f"unknown fault{hint(key, (*known, *_FIELDS))}")
+            validator.reject_key(node[key], f"unknown fault{hint(key, (*known, *_STEP))}")
         elif key not in faults:
-            validator.reject_key(node[key], f"unknown field{hint(key, _FIELDS)}")
+            validator.reject_key(node[key], f"unknown field{hint(key, _STEP)}")
         elif key != faults[0]:
             message = f"a step has only one fault, and this step already has {faults[0]}"
             validator.reject_key(node[key], message)

@@ -6,13 +6,13 @@ from typing import Any
 from hypothesis import strategies as st
 from hypothesis.errors import InvalidArgument
 
+from harness.api.steps import NOTHING, FaultStep
 from harness.randomness import Draws
 from harness.scenario import scenario_file
 from harness.scenario.assembly import in_fuzzing
 from harness.scenario.generated import fault_steps
 from harness.scenario.generated.scenarios import NODES
 from harness.scenario.generated.target import one_of
-from harness.scenario.scenario import NOTHING, FaultStep
 from harness.testing.runs import FaultPlan
 
 _TICKS = 100

@@ -12,12 +12,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness.api.contract import Mode
+from harness.api.steps import Condition, FaultStep
 from harness.history.record.result import InjectionStatistics, RunResult
 from harness.history.record.summary import Comparison, MeasuredValue
 from harness.report.summary_text import milliseconds
 from harness.scenario.builtin import fault_scenarios
 from harness.scenario.builtin.matrix import Plan, seed_of
-from harness.scenario.scenario import Condition, FaultStep, Scenario
+from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
 from harness.verify.verify_run import VerifyRun
 

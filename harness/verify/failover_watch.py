@@ -5,10 +5,10 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from harness.api.contract import Failover
+from harness.api.steps import PreconditionKind
 from harness.history.record.summary import RunSummary
 from harness.scenario import assembly
 from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
-from harness.scenario.scenario import PreconditionKind
 from harness.verdict import Verdict
 from harness.verify.verify_run import VerifyRun
 

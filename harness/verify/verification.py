@@ -282,14 +282,15 @@ class Verification(ListedRuns[VerifyRun]):
                 if why != matrix.NO_ELECTIONS or column.name in plan.named:  # that is not a gap in the test
                     self._not_applicable[column.name] = why
             else:
-                # A `variant` is a fault of fixed duration. With longer timeouts, it might cause no failover.
-                cluster = row.scenario if column.variant else self._with_longer_timeouts(row.scenario)
+                # The faults of a verbatim scenario have fixed durations, and might not outlast longer timeouts.
+                verbatim = column.fault_scenario(plan.system).verbatim
+                cluster = row.scenario if verbatim else self._with_longer_timeouts(row.scenario)
                 scenario = matrix.scenario(cluster, column, plan.seed)
                 yield replace(
                     test_case, scenario=scenario, known_bad_for=matrix.known_bad_scenario(scenario, column)
                 )
                 self._notes |= dict.fromkeys(matrix.notes(cluster, column))
-                if not column.variant and column.name != PROBE:
+                if not verbatim and column.name != PROBE:
                     self._timeout_notes |= dict.fromkeys(timeouts.describe(cluster))
 
     def _with_one_search(self, runs: list[VerifyRun]) -> Iterator[VerifyRun]:

@@ -3,9 +3,10 @@
 import pytest
 
 from harness.api import Mode, Outcome, Verdict
+from harness.api.steps import FaultStep
 from harness.history.record.recording import Recording
 from harness.run import lifecycle
-from harness.scenario.scenario import FaultStep, Scenario
+from harness.scenario.scenario import Scenario
 
 pytestmark = pytest.mark.slow
 

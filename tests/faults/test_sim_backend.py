@@ -16,13 +16,14 @@ from harness.api.contract import Mode
 from harness.api.fault import Fault
 from harness.api.injection import Evidence
 from harness.api.machine import ClusterConfig
+from harness.api.steps import FaultStep
 from harness.api.system import NodeStatus
 from harness.errors import NodeError
 from harness.history.record.recording import Recording
 from harness.history.record.result import RunResult
 from harness.run import lifecycle
 from harness.run.fault_coordinator import FaultCoordinator
-from harness.scenario.scenario import FaultStep, Scenario
+from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
 from nodes.backends.local.backend import ELSEWHERE, LocalCluster
 from nodes.backends.local.machine import LocalMachine

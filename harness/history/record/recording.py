@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from harness import plugins
 from harness.api.injection import Injection
 from harness.api.observer import Observer, StatusSample
+from harness.api.steps import FaultStep
 from harness.api.system import System
 from harness.api.workload import Workload
 from harness.errors import DamagedError, DirectoryError, SettingError, UsageError
@@ -28,7 +29,7 @@ from harness.history.record.run_state import RunState
 from harness.history.recorder import LineFile
 from harness.masking import Mask
 from harness.scenario import assembly
-from harness.scenario.scenario import FaultStep, Scenario
+from harness.scenario.scenario import Scenario
 from harness.scenario.trust import ONLY_HARMLESS, Trust
 
 

@@ -12,7 +12,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from harness.api.contract import Contract, Mode
-from harness.scenario.builtin.steps import (
+from harness.api.fault_scenario import (
     BRIEF_S,
     DELAY,
     STEP_GAP_S,
@@ -22,7 +22,7 @@ from harness.scenario.builtin.steps import (
     writes_acknowledged,
     writes_attempted,
 )
-from harness.scenario.scenario import NOTHING, Condition, FaultStep, Precondition, PreconditionKind
+from harness.api.steps import NOTHING, Condition, FaultStep, Precondition, PreconditionKind
 
 _ATTEMPTS_TIMEOUT_S = 8.0
 """A scenario makes at most as many attempts as the system's longest timeout fits into this time."""

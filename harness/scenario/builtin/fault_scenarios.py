@@ -15,14 +15,7 @@ from msgspec.structs import replace
 
 from harness import plugins
 from harness.api.contract import Contract
-from harness.api.planning import CustomFaultScenario
-from harness.api.runbook import PROMOTE
-from harness.api.system import SUCCESSOR, System
-from harness.scenario.builtin import probe
-from harness.scenario.builtin.elections import ELECTIONS
-from harness.scenario.builtin.maintenance import MAINTENANCE
-from harness.scenario.builtin.probe import PROBE
-from harness.scenario.builtin.steps import (
+from harness.api.fault_scenario import (
     BRIEF_S,
     LAG_S,
     SOME_WRITES,
@@ -38,7 +31,13 @@ from harness.scenario.builtin.steps import (
     writes_acknowledged,
     writes_attempted,
 )
-from harness.scenario.scenario import Condition, FaultStep, Precondition, PreconditionKind, Repeat
+from harness.api.runbook import PROMOTE
+from harness.api.steps import SUCCESSOR, Condition, FaultStep, Precondition, PreconditionKind, Repeat
+from harness.api.system import System
+from harness.scenario.builtin import probe
+from harness.scenario.builtin.elections import ELECTIONS
+from harness.scenario.builtin.maintenance import MAINTENANCE
+from harness.scenario.builtin.probe import PROBE
 
 NONE = "none"
 """The baseline, which has no fault."""
@@ -71,19 +70,9 @@ _ISOLATED = {"shape": "isolated"}
 
 def of_system(system: str) -> Mapping[str, FaultScenario]:
     """Return the built-in fault scenarios, followed by the system's own. Raises UsageError or PluginError."""
-    custom = {
-        name: FaultScenario(
-            what=spec.what,
-            asks=spec.asks,
-            steps=partial(_steps, spec),
-            group=Group.MAINTENANCE if spec.maintenance else Group.CRASHES,
-            nodes=1 if spec.maintenance else 2,
-            failover=not spec.maintenance,
-        )
-        for name, spec in plugins.load(System, system).fault_scenarios.items()
-        if name not in FAULT_SCENARIOS
-    }
-    return {**FAULT_SCENARIOS, **custom}
+    declared = plugins.load(System, system).fault_scenarios
+    own = {name: scenario for name, scenario in declared.items() if name not in FAULT_SCENARIOS}
+    return {**FAULT_SCENARIOS, **own}
 
 
 def _without_lag(contract: Contract) -> str:
@@ -97,24 +86,6 @@ def _without_lag(contract: Contract) -> str:
 def usual(offered: Iterable[str]) -> tuple[str, ...]:
     """Return the default fault scenarios. The baseline is omitted, because the probe already serves as one."""
     return tuple(name for name in offered if name != NONE)
-
-
-def _steps(fault_scenario: CustomFaultScenario, timing: ScenarioTiming) -> Iterator[FaultStep]:
-    end_s = destroyed_at_s(timing.calm_s)
-    last = None
-    for faults, at_s, for_s in (
-        (fault_scenario.before, 0.0, end_s),
-        (fault_scenario.after, end_s, STEP_GAP_S),
-    ):
-        for number, (fault, injection) in enumerate(faults.items(), 1):
-            step = FaultStep(fault=fault, target=injection.target, at_s=at_s, options=injection.options)
-            if not at_s:
-                step = replace(step, bind=(last := f"before-{number}"))
-            yield replace(
-                step, for_s=injection.for_s or for_s, during=TOOK_EFFECT if injection.target else ()
-            )
-    if not fault_scenario.maintenance:
-        yield from destroy_primary(timing, timing.calm_s, writes_attempted(last, timing.bound_s))
 
 
 def _alone(timing: ScenarioTiming, seconds: float) -> Precondition:

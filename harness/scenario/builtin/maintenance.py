@@ -6,9 +6,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from harness.api.contract import Failover
-from harness.api.runbook import PROMOTE
-from harness.api.system import SUCCESSOR
-from harness.scenario.builtin.steps import (
+from harness.api.fault_scenario import (
     BRIEF_S,
     LAG_S,
     SOME_WRITES,
@@ -24,7 +22,8 @@ from harness.scenario.builtin.steps import (
     writes_acknowledged,
     writes_attempted,
 )
-from harness.scenario.scenario import Condition, FaultStep, Precondition, PreconditionKind
+from harness.api.runbook import PROMOTE
+from harness.api.steps import SUCCESSOR, Condition, FaultStep, Precondition, PreconditionKind
 
 _DELAY = {"delay_ms": 50}
 """A network delay that keeps some writes in flight at all times, but is well below every timeout."""

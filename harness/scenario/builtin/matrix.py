@@ -1,13 +1,12 @@
 """Builds the test cases of the matrix, which runs each replication mode against each fault scenario.
 
-Each row of the matrix is a mode. Each column is a fault scenario (a sequence of faults) or a single fault. A
+Each row of the matrix is a mode. Each column is a `FaultScenario`, which Acked, an adapter or a fault defines. A
 column uses the same faults and the same seed in every mode, so that the modes can be compared. In this module, an
 argument named `cluster` is a `Scenario` that describes the cluster under test and has no faults yet.
 """
 
 import hashlib
 import math
-import random
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -18,26 +17,18 @@ from msgspec.structs import replace
 from harness import plugins
 from harness.api.backend import Backend
 from harness.api.contract import Failover, Mode
-from harness.api.planning import KnownBadConfiguration, Variant
+from harness.api.fault_scenario import THIS_FAULT, FaultScenario, Group, ScenarioTiming
+from harness.api.planning import KnownBadConfiguration
 from harness.api.replica_group import ReplicaGroup
+from harness.api.steps import Condition, FaultStep, Precondition, PreconditionKind
 from harness.api.system import System, shortest_timeout_s
 from harness.errors import UsageError
 from harness.scenario import assembly, scenario_file
 from harness.scenario.assembly import in_matrix
 from harness.scenario.builtin import fault_scenarios, known_issues, probe, timeouts
 from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
-from harness.scenario.builtin.steps import FaultScenario, Group, ScenarioTiming
 from harness.scenario.overrides import Override
-from harness.scenario.scenario import (
-    DEFAULT_BACKEND,
-    DEFAULT_SYSTEM,
-    RATE,
-    Condition,
-    FaultStep,
-    Precondition,
-    PreconditionKind,
-    Scenario,
-)
+from harness.scenario.scenario import DEFAULT_BACKEND, DEFAULT_SYSTEM, RATE, Scenario
 from harness.scenario.yaml_document import InvalidValue, hint
 from harness.text import suggest
 
@@ -99,15 +90,16 @@ class Plan(Struct, frozen=True, kw_only=True):
 
 
 class MatrixColumn(Struct, frozen=True):
-    """A fault scenario, or a single fault with one of its variants."""
+    """Identifies a fault scenario. One that a fault declares has the fault's name and a `label`."""
 
     name: str
-    variant: Variant | None = None
+    label: str = ""
 
-    @property
-    def label(self) -> str:
-        """The label of the variant, or an empty string for a fault scenario."""
-        return self.variant.label if self.variant else ""
+    def fault_scenario(self, system: str) -> FaultScenario:
+        """Return the definition of the column, which may depend on the system."""
+        if self.label:
+            return in_matrix()[self.name][self.label]
+        return fault_scenarios.of_system(system)[self.name]
 
     @property
     def title(self) -> str:
@@ -221,17 +213,19 @@ def every_variant(fault: str) -> list[MatrixColumn]:
         raise InvalidValue("that is a fault scenario, not a single fault")
     if name not in in_matrix():
         raise InvalidValue(f"unknown fault{hint(name, in_matrix())}")
-    variants = {variant.label: variant for variant in in_matrix()[name].variants}
-    if colon and label not in variants:
-        raise InvalidValue(f"unknown variant of {name}{hint(label, variants)}")
-    return [MatrixColumn(name, each) for each in variants.values() if not colon or each.label == label]
+    labels = in_matrix()[name]
+    if not colon:
+        return [MatrixColumn(name, label) for label in labels]
+    if label not in labels:
+        raise InvalidValue(f"unknown variant of {name}{hint(label, labels)}")
+    return [MatrixColumn(name, label)]
 
 
 def lacks(cluster: Scenario, column: MatrixColumn) -> str | None:
     """Return why a cluster cannot run a column, or None if it can."""
-    if column.variant:
+    fault_scenario = column.fault_scenario(cluster.system)
+    if fault_scenario.verbatim:
         return None
-    fault_scenario = fault_scenarios.of_system(cluster.system)[column.name]
     system = assembly.system(cluster)
     contract = system.contract()
     operated = system.switchover_by == ReplicaGroup.OPERATOR
@@ -261,12 +255,12 @@ def known_bad_scenario(cluster: Scenario, column: MatrixColumn) -> str:
 
 def notes(cluster: Scenario, column: MatrixColumn) -> Iterator[str]:
     """Yield notes for a test case's report: which settings Acked changed, and who replaces the primary."""
-    if column.variant or assembly.is_deployment(cluster.system):
+    fault_scenario = column.fault_scenario(cluster.system)
+    if fault_scenario.verbatim or assembly.is_deployment(cluster.system):
         return
     if column.name == probe.PROBE:
         yield from probe.notes(cluster)
         return
-    fault_scenario = fault_scenarios.of_system(cluster.system)[column.name]
     if fault_scenario.switchover:
         yield f"The switchover was done by {assembly.system(cluster).switchover_by}."
     if small := {**_small_files(cluster, fault_scenario), **_large_writes(cluster, fault_scenario)}:
@@ -282,35 +276,23 @@ def notes(cluster: Scenario, column: MatrixColumn) -> Iterator[str]:
 def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: float = 0) -> Scenario:
     """Return the scenario of a test case, which is `cluster` with the column's faults added.
 
-    The times of the faults scale with the cluster's time limit. A fault scenario lasts longer than the cluster's
-    timeouts, and longer than `outlast_s`.
+    The times of the faults scale with the cluster's time limit. Unless the fault scenario is verbatim, it lasts
+    longer than the cluster's timeouts, and longer than `outlast_s`.
     """
     seed = seed_of(seed, column.title)
-    if column.variant:
-        steps = (_single(column.name, column.variant, cluster.time_limit_s, seed),)
-        what = column.title
-        return replace(
-            cluster, seed=seed, faults=steps, description=f"Mode {cluster.mode_name} under {what}."
-        )
-    fault_scenario = fault_scenarios.of_system(cluster.system)[column.name]
+    fault_scenario = column.fault_scenario(cluster.system)
+    if fault_scenario.verbatim:
+        steps = _steps(column, cluster, _timing(cluster, seed, outlast_s))
+        description = f"Mode {cluster.mode_name} under {column.title}."
+        return replace(cluster, seed=seed, faults=steps, description=description)
     cluster = timeouts.shorten(cluster)
-    if why := assembly.system(cluster).why_not_applicable(column.name, fault_scenario.nodes):
+    system = assembly.system(cluster)
+    if why := system.why_not_applicable(column.name, fault_scenario.nodes):
         return replace(cluster, seed=seed, does_not_apply=why)
     if column.name == probe.PROBE:
         cluster = probe.prepare(cluster)
-    system = assembly.system(cluster)
-    timing = ScenarioTiming(
-        contract=system.contract(),
-        calm_s=cluster.time_limit_s / 4,
-        longest_timeout_s=max(timeouts.longest_s(cluster), outlast_s),
-        shortest_timeout_s=shortest_timeout_s(system),
-        slow_backend=bool(assembly.patience_s(cluster)),
-        operated=system.switchover_by == ReplicaGroup.OPERATOR,
-        start_s=cluster.ready_s + assembly.patience_s(cluster),
-        real=not assembly.can_simulate(cluster.system),
-        failover_timeout_s=system.failover_deadline_s,
-    )
-    placed = tuple(_place(sorted(fault_scenario.steps(timing), key=lambda step: step.at_s), timing, cluster))
+    timing = _timing(cluster, seed, outlast_s)
+    placed = tuple(_place(_steps(column, cluster, timing), timing, cluster))
     search_s = round(fault_scenario.search_s(timing), 1)
     if search_s and timing.real and cluster.rate == RATE:
         cluster = replace(cluster, rate=2 * RATE)  # more writes cause more snapshots
@@ -332,6 +314,29 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: f
             fault_scenario.least_clients, min(cluster.clients, fault_scenario.most_clients or cluster.clients)
         ),
     )
+
+
+def _timing(cluster: Scenario, seed: int, outlast_s: float) -> ScenarioTiming:
+    system = assembly.system(cluster)
+    patience_s = assembly.patience_s(cluster)
+    return ScenarioTiming(
+        contract=system.contract(),
+        seed=seed,
+        time_limit_s=cluster.time_limit_s,
+        longest_timeout_s=max(timeouts.longest_s(cluster), outlast_s),
+        shortest_timeout_s=shortest_timeout_s(system),
+        slow_backend=bool(patience_s),
+        operated=system.switchover_by == ReplicaGroup.OPERATOR,
+        start_s=cluster.ready_s + patience_s,
+        real=not assembly.can_simulate(cluster.system),
+        failover_timeout_s=system.failover_deadline_s,
+    )
+
+
+def _steps(column: MatrixColumn, cluster: Scenario, timing: ScenarioTiming) -> tuple[FaultStep, ...]:
+    """Return the column's steps in the order of their times, with `THIS_FAULT` replaced by the fault's name."""
+    steps = sorted(column.fault_scenario(cluster.system).steps(timing), key=lambda step: step.at_s)
+    return tuple(replace(step, fault=column.name) if step.fault == THIS_FAULT else step for step in steps)
 
 
 def _large_writes(cluster: Scenario, fault_scenario: FaultScenario) -> Mapping[str, Any]:
@@ -377,13 +382,6 @@ def _place(steps: Sequence[FaultStep], timing: ScenarioTiming, cluster: Scenario
             for_s=step.for_s and round(step.for_s, 3),
             wait_s=step.wait_s or (round(wait_s, 3) if waiting.longest_wait_s else None),
         )
-
-
-def _single(fault: str, variant: Variant, time_limit_s: float, seed: int) -> FaultStep:
-    at_s = round((0.25 + random.Random(seed ^ 1).uniform(0.0, 0.1)) * time_limit_s, 3)
-    options = {**variant.options, "seed": seed % 2**31} if in_matrix()[fault].seeded else variant.options
-    for_s = round(0.4 * time_limit_s, 3)
-    return FaultStep(fault=fault, target=variant.target, at_s=at_s, for_s=for_s, options=options)
 
 
 def seed_of(seed: int, name: str) -> int:

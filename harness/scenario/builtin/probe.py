@@ -19,18 +19,11 @@ from msgspec.structs import replace
 
 from harness.api.contract import Contract, Mode
 from harness.api.events import Medium
+from harness.api.fault_scenario import ScenarioTiming
+from harness.api.steps import NOTHING, Condition, FaultStep, Repeat
 from harness.scenario import assembly
 from harness.scenario.builtin import timeouts
-from harness.scenario.builtin.steps import ScenarioTiming
-from harness.scenario.scenario import (
-    NOTHING,
-    CheckerSpec,
-    Condition,
-    FaultStep,
-    Repeat,
-    Scenario,
-    numbered_replicas,
-)
+from harness.scenario.scenario import CheckerSpec, Scenario, numbered_replicas
 
 PROBE = "probe"
 

@@ -22,6 +22,7 @@ from msgspec.structs import replace
 from harness.api.injection import DAMAGE
 from harness.api.planning import ONE, SOON_S
 from harness.api.runbook import PROMOTE
+from harness.api.steps import Condition, FaultStep
 from harness.scenario import assembly
 from harness.scenario.assembly import in_fuzzing, is_built_in
 from harness.scenario.generated.fault_steps import (
@@ -32,7 +33,6 @@ from harness.scenario.generated.fault_steps import (
     ends_at_s,
     possible,
 )
-from harness.scenario.scenario import Condition, FaultStep
 
 LEASE_RACE = 0.5
 """The fraction of plans that begin with a lease race, if the clients pause for long enough."""

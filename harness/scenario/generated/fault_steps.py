@@ -17,12 +17,12 @@ from harness.api.fault import Fault
 from harness.api.injection import Effect
 from harness.api.machine import Capability
 from harness.api.runbook import PROMOTE
-from harness.api.system import MOST_ADVANCED
+from harness.api.steps import MOST_ADVANCED, Condition, FaultStep
 from harness.errors import SettingError
 from harness.randomness import Draws
 from harness.scenario import assembly
 from harness.scenario.assembly import in_fuzzing, is_built_in
-from harness.scenario.scenario import Condition, FaultStep, Scenario
+from harness.scenario.scenario import Scenario
 
 NEAR_S = 0.06
 """The maximum jitter that is added when a fault is timed to coincide with another event."""

@@ -13,11 +13,12 @@ from typing import Any
 from msgspec.structs import replace
 
 from harness.api.capabilities import FILE_OPERATIONS, CrashPoints, Point, TracesFiles
+from harness.api.fault_scenario import DELAY
 from harness.api.injection import Effect
+from harness.api.steps import Condition, FaultStep
 from harness.scenario.assembly import in_fuzzing
-from harness.scenario.builtin.steps import DELAY
 from harness.scenario.generated.fault_steps import StepGenerator, effects, ends_at_s, possible
-from harness.scenario.scenario import Condition, FaultStep, numbered_replicas
+from harness.scenario.scenario import numbered_replicas
 
 GAP_S = 0.01
 """The time between two actions that follow each other at once."""

@@ -13,6 +13,7 @@ from harness.api.contract import Failover, Mode
 from harness.api.injection import Effect
 from harness.api.planning import ONE, Setup, SetupConstraints
 from harness.api.runbook import POWER_CUT
+from harness.api.steps import FaultStep
 from harness.api.system import System
 from harness.errors import SettingError, UsageError
 from harness.randomness import Draws, derive
@@ -31,7 +32,7 @@ from harness.scenario.generated.fault_steps import (
     usual,
 )
 from harness.scenario.generated.rounds import Rounds
-from harness.scenario.scenario import DEFAULT_SYSTEM, SIMULATOR, FaultStep, Scenario
+from harness.scenario.scenario import DEFAULT_SYSTEM, SIMULATOR, Scenario
 
 SPAN_S = 10.0
 """How long the clients work in one run, in simulated seconds."""

@@ -16,7 +16,7 @@ from harness.scenario import assembly, overrides, scenario, scenario_file
 from harness.scenario.assembly import in_fuzzing
 from harness.scenario.generated.scenarios import NODES, FuzzTarget
 from harness.scenario.overrides import Override
-from harness.scenario.scenario import Scenario
+from harness.scenario.scenario import WORKLOAD_FIELDS, Scenario
 from harness.scenario.scenario_file import LEAST_NODES
 from harness.scenario.yaml_document import ScenarioError
 from harness.text import suggest
@@ -107,7 +107,7 @@ def _assigned(changes: Sequence[Override], scenario: Scenario) -> dict[str, Any]
             names.add(first)
             continue
         for key in rest[:1] or change.node.keys or ["name"]:
-            names |= {key} if key in ("clients", "rate", "quiet_s") else {"workload", "workload_options"}
+            names |= {key} if key in WORKLOAD_FIELDS else {"workload", "workload_options"}
     return {name: value for name, value in msgspec.to_builtins(scenario).items() if name in names}
 
 

@@ -14,7 +14,7 @@ import math
 import os
 import time
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -22,7 +22,9 @@ from typing import Any
 from msgspec.structs import replace
 
 from harness import api
+from harness.api.fault_scenario import TOOK_EFFECT, FaultScenario, Group, ScenarioTiming
 from harness.api.servers import asking, until
+from harness.api.steps import FaultStep
 from nodes.backends.compose.backend import ComposeCluster
 from nodes.backends.compose.container import data_paths
 from nodes.systems.compose.discovery import Deployment, closing
@@ -50,13 +52,25 @@ _NOT_WITH_OPERATOR = dict.fromkeys(
     "with --failover manual, Acked fences the old primary, so it never returns",
 )
 
-_RECREATE = api.InjectionSpec(target="primary", options={"method": "recreate", "within_s": 600}, for_s=0.1)
+
+def _containers_recreated(timing: ScenarioTiming) -> Iterator[FaultStep]:
+    yield FaultStep(
+        fault="operate",
+        target="primary",
+        at_s=0,
+        for_s=0.1,
+        during=TOOK_EFFECT,
+        bind="before-1",
+        options={"method": "recreate", "within_s": 600},
+    )
+
+
 _FAULT_SCENARIOS = {
-    "containers-recreated": api.CustomFaultScenario(
+    "containers-recreated": FaultScenario(
         what="`docker compose down` removes the containers, and `docker compose up` creates new ones",
         asks="is the data in a named volume or a bind mount?",
-        before={"operate": _RECREATE},
-        maintenance=True,
+        steps=_containers_recreated,
+        group=Group.MAINTENANCE,
     )
 }
 _OPERATIONS: Mapping[str, Collection[api.Effect]] = {"recreate": (api.Effect.KILLED, api.Effect.SHUT_DOWN)}

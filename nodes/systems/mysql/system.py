@@ -10,10 +10,21 @@ import asyncio
 import contextlib
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any, TypeVar
 
 from harness import api
+from harness.api.fault_scenario import (
+    STEP_GAP_S,
+    TOOK_EFFECT,
+    FaultScenario,
+    ScenarioTiming,
+    destroy_primary,
+    destroyed_at_s,
+    writes_attempted,
+)
 from harness.api.servers import WAIT_S, server_timeout, until
+from harness.api.steps import FaultStep
 from nodes.systems.mysql.configuration import MARIADB, MYSQL, REFUSAL, Flavor
 from nodes.systems.mysql.risks import LATE_POWER, LATE_RESTART, find_risks, procedure
 from nodes.systems.mysql.server import BaseServer, BinlogServer, SettingsT
@@ -23,19 +34,32 @@ from nodes.systems.sql.system import BACKUP_OPERATIONS, BackedUpServer, BackedUp
 
 ServerT = TypeVar("ServerT", bound=BinlogServer)
 
-_APPLY_LATE = {"operate": api.InjectionSpec(target="replicas", options={"method": "stop_applying"})}
+
+def _lagging_replicas_crash(fault: str, timing: ScenarioTiming) -> Iterator[FaultStep]:
+    """Keep the replicas from applying their relay logs, destroy the primary, and crash them with `fault`."""
+    end_s = destroyed_at_s(timing.calm_s)
+    on_replicas = partial(FaultStep, target="replicas", during=TOOK_EFFECT)
+    yield on_replicas(
+        fault="operate", at_s=0, for_s=end_s, bind="before-1", options={"method": "stop_applying"}
+    )
+    yield on_replicas(fault=fault, at_s=end_s, for_s=STEP_GAP_S)
+    yield from destroy_primary(timing, timing.calm_s, writes_attempted("before-1", timing.bound_s))
+
+
 _FAULT_SCENARIOS = {
-    LATE_RESTART: api.CustomFaultScenario(
+    LATE_RESTART: FaultScenario(
         what="all replicas lag, the primary is destroyed, and the replicas restart",
         asks="do they keep their relay logs?",
-        before=_APPLY_LATE,
-        after={"kill": api.InjectionSpec(target="replicas")},
+        steps=partial(_lagging_replicas_crash, "kill"),
+        nodes=2,
+        failover=True,
     ),
-    LATE_POWER: api.CustomFaultScenario(
+    LATE_POWER: FaultScenario(
         what="all replicas lag, the primary is destroyed, and the replicas lose power",
         asks="were their relay logs flushed?",
-        before=_APPLY_LATE,
-        after={"power-cut": api.InjectionSpec(target="replicas")},
+        steps=partial(_lagging_replicas_crash, "power-cut"),
+        nodes=2,
+        failover=True,
     ),
 }
 _OPERATIONS: Mapping[str, Collection[api.Effect]] = {"stop_applying": ()}

@@ -8,13 +8,14 @@ import pytest
 
 from harness.api.checker import CheckResult
 from harness.api.contract import Mode
+from harness.api.steps import FaultStep
 from harness.history.record.recording import Recording
 from harness.history.record.result import RunResult
 from harness.run import lifecycle
 from harness.scenario.generated import scenarios
 from harness.scenario.generated.scenarios import FuzzTarget
 from harness.scenario.generated.target import planted
-from harness.scenario.scenario import FaultStep, Scenario
+from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
 from nodes.reference.bugs import BUGS
 from tests.support.effort import size

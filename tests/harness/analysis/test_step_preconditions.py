@@ -6,11 +6,11 @@ from msgspec.structs import replace
 from harness.analysis.step_preconditions import Observed, evaluate
 from harness.api.injection import Effect, Evidence, Injection, idle
 from harness.api.observer import StatusSample
+from harness.api.steps import Precondition, PreconditionKind
 from harness.api.system import Role
 from harness.history.history import Operation, Outcome
 from harness.history.record.result import PreconditionResult
 from harness.scenario import scenario_file
-from harness.scenario.scenario import Precondition, PreconditionKind
 from harness.scenario.yaml_document import ScenarioError
 
 S = 10**9

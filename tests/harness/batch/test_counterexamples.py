@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness.api.contract import Mode
+from harness.api.steps import FaultStep
 from harness.batch import attempts, batch_directory, shrinker
 from harness.batch.counterexamples import ShrinkRequest
 from harness.batch.records import JournalEntry, failed_causes
@@ -23,7 +24,7 @@ from harness.run import lifecycle
 from harness.run.interrupts import Interrupts
 from harness.scenario import scenario_file
 from harness.scenario.generated import scenarios
-from harness.scenario.scenario import FaultStep, Scenario
+from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
 
 pytestmark = pytest.mark.slow

@@ -7,8 +7,9 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from harness.api.steps import FaultStep
 from harness.batch import fingerprint
-from harness.scenario.scenario import FaultStep, Scenario
+from harness.scenario.scenario import Scenario
 
 SCENARIO = Scenario(
     name="s",

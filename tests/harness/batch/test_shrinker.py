@@ -7,8 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.api import Mode
+from harness.api.steps import FaultStep
 from harness.batch.shrinker import minimize, shrink
-from harness.scenario.scenario import FaultStep, Scenario
+from harness.scenario.scenario import Scenario
 
 
 def minimize_items(items, does, spend):

@@ -7,8 +7,8 @@ import pytest
 from harness import plugins
 from harness.api import Fault, capabilities
 from harness.api.machine import MissingCapability
+from harness.api.steps import FaultStep
 from harness.run.capabilities import apply_fallbacks, lacking, needed
-from harness.scenario.scenario import FaultStep
 
 
 class NoCapabilities:

@@ -8,12 +8,13 @@ import pytest
 from harness.api.contract import Mode
 from harness.api.events import Applied, Elected
 from harness.api.injection import Injection
+from harness.api.steps import Condition, FaultStep
 from harness.history.history import Outcome
 from harness.history.record.recording import Recording
 from harness.history.record.result import FaultTally
 from harness.run import lifecycle
 from harness.scenario import scenario_file
-from harness.scenario.scenario import Condition, FaultStep, Scenario
+from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
 
 pytestmark = pytest.mark.slow

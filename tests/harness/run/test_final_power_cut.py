@@ -10,11 +10,12 @@ from msgspec.structs import replace
 from checkers.durability.lost_writes import Durability
 from harness.analysis.run_analysis import analyze
 from harness.api import Mode, Verdict
+from harness.api.steps import FaultStep
 from harness.history.history import History
 from harness.history.record.recording import Recording
 from harness.history.record.result import RunResult
 from harness.run import final_reads, lifecycle
-from harness.scenario.scenario import FaultStep, Scenario
+from harness.scenario.scenario import Scenario
 from tests.support.campaigns import black_box
 
 CUT = Scenario(

@@ -16,6 +16,7 @@ from harness.analysis import run_analysis
 from harness.api.capabilities import Killable, PowerControl
 from harness.api.contract import Contract, Failover, contract_for
 from harness.api.observer import Observer
+from harness.api.steps import FaultStep
 from harness.api.system import NodeStatus, Role
 from harness.api.workload import RESERVED
 from harness.errors import DamagedError, DirectoryError, MissingError, NodeError, UsageError
@@ -28,7 +29,6 @@ from harness.history.recorder import LineFile, Spool
 from harness.report import summary_text
 from harness.run import final_reads, lifecycle, phases, progress, recovery, signals
 from harness.run.nemesis import FaultSchedule
-from harness.scenario.scenario import FaultStep
 from harness.verdict import Verdict
 from tests.support.fakes.run import KILL, FakeRun
 from tests.support.fakes.small_disk import SmallDisk

@@ -9,6 +9,7 @@ from harness.api.fault import World
 from harness.api.injection import Effect, Evidence, Injection, idle
 from harness.api.machine import ClusterConfig
 from harness.api.observer import Observer
+from harness.api.steps import Condition, FaultStep, Precondition, PreconditionKind
 from harness.api.system import NodeStatus
 from harness.errors import DamagedError, NodeError
 from harness.history.history import Clock, Origin
@@ -21,7 +22,6 @@ from harness.run import targets
 from harness.run.fault_coordinator import FaultCoordinator
 from harness.run.nemesis import FaultSchedule
 from harness.run.targets import ResolvedTargets, Suits, Targets
-from harness.scenario.scenario import Condition, FaultStep, Precondition, PreconditionKind
 from tests.support.fakes.store import FakeCluster, FakeSystem, KillFault
 
 

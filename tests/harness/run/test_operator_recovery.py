@@ -7,11 +7,12 @@ from typing import Any
 import pytest
 
 from harness.api.contract import Mode
+from harness.api.steps import FaultStep
 from harness.history.record.recording import Recording
 from harness.history.record.result import RunResult
 from harness.report import run_page
 from harness.run import lifecycle, recovery
-from harness.scenario.scenario import FaultStep, Scenario
+from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
 
 pytestmark = pytest.mark.slow

@@ -2,13 +2,13 @@
 
 from harness.analysis import run_analysis
 from harness.api import Limits, Verdict
+from harness.api.steps import FaultStep
 from harness.batch.suite import ListedRuns
 from harness.cli import batch_output
 from harness.cli.display import Display
 from harness.history.record.recording import Recording
 from harness.history.record.summary import summarize
 from harness.report import batch_report, markdown, summary_text
-from harness.scenario.scenario import FaultStep
 from tests.support.fakes.batch import batch, entry, planned
 from tests.support.fakes.run import FakeRun
 from tests.support.fakes.store import FakeSystem

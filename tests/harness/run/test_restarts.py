@@ -17,11 +17,11 @@ from msgspec.structs import replace
 from harness.analysis import run_analysis
 from harness.api import Failover, Mode, NodeError, Reply, UnexpectedExit, Verdict, server_failures
 from harness.api.capabilities import Activity
+from harness.api.steps import FaultStep
 from harness.history.record.recording import Recording
 from harness.history.record.summary import summarize
 from harness.report import summary_text
 from harness.run import absences, final_reads, recovery
-from harness.scenario.scenario import FaultStep
 from tests.support.fakes.run import FakeRun
 from tests.support.fakes.store import FakeSystem
 

@@ -13,10 +13,11 @@ from checkers.expectations import table
 from harness import plugins
 from harness.api.checker import Expectation, met
 from harness.api.contract import Mode
+from harness.api.steps import FaultStep
 from harness.api.system import SystemConfig
 from harness.errors import SettingError, UsageError
 from harness.scenario import overrides, scenario_file
-from harness.scenario.scenario import FaultStep, Scenario
+from harness.scenario.scenario import Scenario
 from harness.scenario.yaml_document import ScenarioError
 from nodes.backends.local.backend import LocalBackend
 from tests.support.fakes.store import Appends, KillFault, StubSystem

@@ -13,12 +13,13 @@ pytestmark = pytest.mark.slow
 
 THEIRS = """\
 from faults.process import Kill
-from harness.api.planning import Column, FuzzSpec, InjectionSpec, variants_for
+from harness.api.fault_scenario import single_faults
+from harness.api.planning import FuzzSpec, InjectionSpec
 
 
 class OutOfMemory(Kill):
     in_fuzzing = FuzzSpec(injection=lambda draws, nodes: InjectionSpec(target=f"n{nodes}", for_s=0.7))
-    in_matrix = Column(variants=variants_for("replica"))
+    in_matrix = single_faults("replica")
 
 
 class AsKill(Kill):
@@ -107,7 +108,7 @@ def test_fuzzing_runs_with_a_third_party_fault(packages: Path, tmp_path: Path) -
     [
         (
             "from faults.process import Kill\nclass AsKill(Kill):\n    in_matrix = ()\n",
-            "the fault as-kill: its in_matrix is (), not a Column",
+            "the fault as-kill: its in_matrix is (), not a mapping of labels to FaultScenario",
         ),
         (
             "import not_there\n",

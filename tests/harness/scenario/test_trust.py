@@ -9,9 +9,10 @@ from harness import api
 from harness.api.compose import Compose
 from harness.api.configuration import Configuration
 from harness.api.options import OptionSurvey
+from harness.api.steps import FaultStep
 from harness.scenario.builtin import matrix
 from harness.scenario.generated import scenarios
-from harness.scenario.scenario import CheckerSpec, FaultStep, Scenario
+from harness.scenario.scenario import CheckerSpec, Scenario
 from harness.scenario.scenario_file import load
 from harness.scenario.trust import ONLY_HARMLESS, Trust
 

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from harness.analysis.step_preconditions import Observed, evaluate
 from harness.api import Compose, Guarantee, Injection, Mode, Operation, Outcome, Reply, Role, UsageError
 from harness.api.observer import StatusSample
+from harness.api.steps import Precondition, PreconditionKind
 from harness.batch.attempts import entry_of
 from harness.batch.records import state_of
 from harness.batch.simulation import unchecked_result
@@ -24,7 +25,6 @@ from harness.scenario.builtin.elections import ELECTIONS
 from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
 from harness.scenario.generated import scenarios
 from harness.scenario.generated.scenarios import FuzzTarget
-from harness.scenario.scenario import Precondition, PreconditionKind
 from harness.verdict import Verdict
 from harness.verify.verification import Verification
 from nodes.backends.compose.container import Container, script_of

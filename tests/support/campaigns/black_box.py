@@ -24,6 +24,7 @@ from checkers.evidence.facts import RunFacts
 from harness.analysis import checking, run_analysis
 from harness.api import Mode, RecordedRun, Verdict
 from harness.api.checker import Limits
+from harness.api.steps import FaultStep
 from harness.files import Scratch, in_memory
 from harness.history.history import History, without_positions
 from harness.history.record.recording import Recording
@@ -34,7 +35,7 @@ from harness.run import lifecycle
 from harness.run.context import RunContext
 from harness.scenario.generated import scenarios, target
 from harness.scenario.generated.scenarios import FuzzTarget
-from harness.scenario.scenario import FaultStep, Scenario
+from harness.scenario.scenario import Scenario
 from nodes.reference.bugs import BUGS
 
 SPAN_S = 6.0

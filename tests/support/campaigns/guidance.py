@@ -17,6 +17,7 @@ import click
 from msgspec.structs import replace
 
 from harness.api.capabilities import FILE_OPERATIONS, SETUP, Point
+from harness.api.steps import FaultStep
 from harness.batch import availability, conclusion
 from harness.batch.records import Batch, JournalEntry, by_test_case
 from harness.batch.shrinker import group_steps
@@ -32,7 +33,7 @@ from harness.scenario import scenario
 from harness.scenario.generated import target
 from harness.scenario.generated.fault_steps import ends_at_s
 from harness.scenario.generated.scenarios import FuzzTarget
-from harness.scenario.scenario import FaultStep, Scenario
+from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
 from tests.support.campaigns import suite_command
 

@@ -11,11 +11,11 @@ from harness.api.events import Cause, Elected, Medium, NodeEvent, Stored, Trunca
 from harness.api.fault import effects_of
 from harness.api.injection import Effect, Evidence, Injection
 from harness.api.observer import StatusSample
-from harness.api.system import MOST_ADVANCED, Role
+from harness.api.steps import MOST_ADVANCED, FaultStep
+from harness.api.system import Role
 from harness.api.workload import Workload
 from harness.history.history import History, Operation, Outcome
 from harness.scenario import assembly
-from harness.scenario.scenario import FaultStep
 from harness.scenario.workloads.standard import append, mixed
 
 MS = 1_000_000

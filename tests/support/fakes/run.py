@@ -10,12 +10,13 @@ import msgspec
 from harness.api.contract import Mode
 from harness.api.machine import ClusterConfig
 from harness.api.observer import Observer
+from harness.api.steps import FaultStep
 from harness.history.record.recording import Recording
 from harness.history.record.result import RunResult
 from harness.run import lifecycle
 from harness.run.context import RunContext
 from harness.run.interrupts import Interrupts
-from harness.scenario.scenario import FaultStep, Scenario
+from harness.scenario.scenario import Scenario
 from tests.support.fakes.store import Appends, FakeCluster, FakeSystem, KillFault
 from tests.support.own_signals import received_by
 

@@ -40,7 +40,7 @@ SPECIAL = {
     "`operations`": "Evidence",
     "`report`": "NodeEvent Started Stored Applied Truncated Elected SteppedDown Waiting Degraded Restored Damaged",
     "`origin` and `inspect`": "ServerOrigin Inspection",
-    "`fault_scenarios` and `known_bad_configurations`": "CustomFaultScenario InjectionSpec KnownBadConfiguration",
+    "`fault_scenarios` and `known_bad_configurations`": "FaultScenario KnownBadConfiguration",
     "`draw_setup` and `planted_bugs`": "Setup SetupConstraints Draws derive Bug Edit Where",
     "`protocol_simulator`": "ProtocolSimulator ProtocolSearch ProtocolOutcome ProtocolViolation",
     "tasks, and values that runs share": "cancel_and_wait sharing",

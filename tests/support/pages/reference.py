@@ -21,8 +21,7 @@ from harness.api import SettingError, System, SystemConfig
 from harness.api.options import OptionField, OptionSurvey
 from harness.cli import catalog
 from harness.cli.command_line import cli
-from harness.scenario import scenario_file
-from harness.scenario.scenario import Scenario
+from harness.scenario.scenario import WORKLOAD_FIELDS, Scenario
 from tests.support.pages import adapter_api, rule_tables
 from tests.support.pages.marked_parts import replace_part
 
@@ -32,9 +31,7 @@ _RANGE = r"  \[[\d<=]*x[<>][^]]*]|; [\d<=]*x[<>][^]]*"
 """How click states the range of a number, as in `[x>=1]`."""
 
 _IN_YAML = {
-    "clients": "workload.clients",
-    "rate": "workload.rate",
-    "quiet_s": "workload.quiet_s",
+    **{name: f"workload.{name}" for name in WORKLOAD_FIELDS},
     "workload_options": "workload.OPTION",
 }
 
@@ -137,7 +134,6 @@ def _scenario_fields() -> Iterator[OptionField]:
     }
     for field in msgspec.structs.fields(Scenario):
         name = _IN_YAML.get(field.name, field.name)
-        assert name.partition(".")[0] in scenario_file.FIELDS, f"a file has no field {name}"
         default = None if field.default is msgspec.NODEFAULT else field.default
         yield OptionField(name, default, field.required, meanings[field.name])
 

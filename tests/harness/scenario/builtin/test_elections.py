@@ -8,13 +8,14 @@ from msgspec.structs import replace
 
 from harness.api import Injection, Mode
 from harness.api.events import Elected, Truncated
+from harness.api.steps import FaultStep, Precondition, PreconditionKind
 from harness.history.record.recording import Recording
 from harness.run import lifecycle
 from harness.scenario import scenario_file
 from harness.scenario.builtin import matrix
 from harness.scenario.builtin.elections import ELECTIONS
 from harness.scenario.builtin.matrix import MatrixColumn
-from harness.scenario.scenario import FaultStep, Precondition, PreconditionKind, Scenario
+from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
 from tests.support.effort import size
 

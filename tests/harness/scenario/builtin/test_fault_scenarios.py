@@ -11,6 +11,7 @@ from harness.analysis import run_analysis
 from harness.api.contract import Failover, Mode, contract_for
 from harness.api.events import Elected
 from harness.api.injection import Injection
+from harness.api.steps import FaultStep, PreconditionKind
 from harness.history.history import Outcome
 from harness.history.record.recording import Recording
 from harness.history.record.result import RunResult
@@ -19,7 +20,7 @@ from harness.scenario.builtin import matrix
 from harness.scenario.builtin.elections import ELECTIONS
 from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
 from harness.scenario.builtin.matrix import MatrixColumn
-from harness.scenario.scenario import FaultStep, PreconditionKind, Scenario, node_names
+from harness.scenario.scenario import Scenario, node_names
 from harness.verdict import Verdict
 from tests.support.effort import sample, size
 

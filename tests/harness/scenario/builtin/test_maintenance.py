@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from harness.analysis import step_preconditions
 from harness.api import Injection, Mode, Role, StatusSample
+from harness.api.steps import Precondition, PreconditionKind
 from harness.history.record.recording import Recording
 from harness.history.record.result import RunResult
 from harness.history.record.summary import summarize
@@ -17,7 +18,7 @@ from harness.run import lifecycle
 from harness.scenario.builtin import matrix
 from harness.scenario.builtin.maintenance import MAINTENANCE
 from harness.scenario.builtin.matrix import MatrixColumn
-from harness.scenario.scenario import Precondition, PreconditionKind, Scenario
+from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
 from tests.support.effort import sample
 

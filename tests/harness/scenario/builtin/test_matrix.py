@@ -86,7 +86,7 @@ def test_full_adds_every_variant_of_the_usual_faults_and_the_cases_of_its_modes(
     singles = ("partition", "kill", "pause", "power-cut", "disk-loss")
     assert [(run.fault, run.variant) for run in found.values()] == [
         *((fault_scenario, "") for fault_scenario in usual(FAULT_SCENARIOS)),
-        *((fault, variant.label) for fault in singles for variant in in_matrix()[fault].variants),
+        *((fault, label) for fault in singles for label in in_matrix()[fault]),
         (None, ""),
     ]
     assert list(found)[-1] == "async-tail"

@@ -11,6 +11,7 @@ from harness.api.contract import Mode
 from harness.api.events import Elected
 from harness.api.fault import Fault
 from harness.api.options import OptionSurvey
+from harness.api.steps import Condition
 from harness.batch.shrinker import as_script
 from harness.history.record.recording import Recording
 from harness.randomness import Draws
@@ -19,7 +20,7 @@ from harness.scenario import scenario_file
 from harness.scenario.assembly import in_fuzzing
 from harness.scenario.generated import fault_plans, fault_steps, target
 from harness.scenario.generated.scenarios import FuzzTarget, scenario
-from harness.scenario.scenario import Condition, Scenario
+from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
 
 NOT_VARIED = {

@@ -7,11 +7,12 @@ import pytest
 from msgspec.structs import replace
 
 from harness.api.capabilities import BASIC_POINTS, FILE_OPERATIONS
+from harness.api.steps import Condition, FaultStep
 from harness.batch.shrinker import group_steps
 from harness.scenario import overrides, scenario_file
 from harness.scenario.generated import scenarios, target
 from harness.scenario.generated.fault_steps import ends_at_s
-from harness.scenario.scenario import Condition, FaultStep, Scenario
+from harness.scenario.scenario import Scenario
 from nodes.backends.local.backend import ELSEWHERE
 
 

@@ -7,10 +7,11 @@ import pytest
 from msgspec.structs import replace
 
 from harness.api.contract import Mode
+from harness.api.steps import FaultStep
 from harness.scenario import assembly, scenario_file
 from harness.scenario.generated import fault_plans, fault_steps
 from harness.scenario.generated import scenarios as generated_scenarios
-from harness.scenario.scenario import FaultStep, Scenario
+from harness.scenario.scenario import Scenario
 from nodes.reference.settings import MS, NodeSettings
 from nodes.reference.triggers import TRIGGERS
 from tests.support.effort import size

@@ -7,13 +7,14 @@ import pytest
 
 from harness.api.contract import Mode
 from harness.api.planning import Bug
+from harness.api.steps import FaultStep
 from harness.batch.simulation import digest
 from harness.history.record import summary
 from harness.history.record.recording import Recording
 from harness.history.record.result import RunResult
 from harness.report import run_page, summary_text
 from harness.run import lifecycle
-from harness.scenario.scenario import FaultStep, Scenario
+from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
 from nodes.backends.sim import reference_store
 from nodes.reference.bugs import BUGS

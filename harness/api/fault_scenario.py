@@ -1,19 +1,40 @@
-"""Defines the type `FaultScenario`, and the steps and preconditions that several fault scenarios share.
+"""Defines `FaultScenario`, the only kind of entry in the matrix, and steps from which entries can be built.
+
+The *matrix* is the set of test cases that `acked verify` runs: every fault scenario in every replication mode.
+Acked defines its own scenarios in `harness.scenario.builtin`. An adapter adds some in `System.fault_scenarios`,
+and a fault declares those that `acked verify --fault` runs in `Fault.in_matrix`. For example:
+
+    def slow_replicas(timing):
+        end_s = destroyed_at_s(timing.calm_s)
+        yield FaultStep(fault="slow-disk", target="replicas", at_s=0, for_s=end_s, bind="slow")
+        yield from destroy_primary(timing, timing.calm_s, writes_attempted("slow", timing.bound_s))
+
+    SLOW_REPLICAS = FaultScenario(
+        what="the replicas' disks are slow, and the primary is destroyed",
+        asks="did a replica have every acknowledged write?",
+        steps=slow_replicas,
+        nodes=2,
+        failover=True,
+    )
 
 A *step* injects one fault. A *precondition* must be met for a run to be a valid test. A *contract* describes the
 guarantees of a system's replication mode.
 """
 
 import enum
-from collections.abc import Callable, Iterator
+import random
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from harness.api.contract import Contract, Failover
 from harness.api.runbook import PROMOTE
-from harness.api.system import MOST_ADVANCED
-from harness.scenario.scenario import Condition, FaultStep, Precondition, PreconditionKind
+from harness.api.steps import MOST_ADVANCED, Condition, FaultStep, Precondition, PreconditionKind
+
+THIS_FAULT = "this fault"
+"""In a scenario of `Fault.in_matrix`, a step with this `fault` injects the fault that declares the scenario."""
 
 DELAY = "flaky"
 """The fault that delays packets."""
@@ -49,8 +70,10 @@ class ScenarioTiming(Struct, frozen=True, kw_only=True):
     """The properties of a system that determine the steps of a fault scenario and their timing."""
 
     contract: Contract
-    calm_s: float
-    """How long the clients work before the first fault."""
+    seed: int
+    """The seed of the test case. It is the same in every mode."""
+    time_limit_s: float
+    """How long the clients would work in a run without faults."""
     longest_timeout_s: float
     start_s: float
     """How long a node may take to start."""
@@ -63,6 +86,11 @@ class ScenarioTiming(Struct, frozen=True, kw_only=True):
     """Whether Acked performs maintenance as an operator would, because the system has no cluster manager."""
     failover_timeout_s: float = 0.0
     """If set, the system's timeouts are unknown, as in a user's deployment, but it fails over within this time."""
+
+    @property
+    def calm_s(self) -> float:
+        """How long the clients work before the first fault."""
+        return self.time_limit_s / 4
 
     @property
     def beyond_s(self) -> float:
@@ -86,7 +114,11 @@ class ScenarioTiming(Struct, frozen=True, kw_only=True):
 
 
 class FaultScenario(Struct, frozen=True, kw_only=True):
-    """A sequence of faults that `acked verify` runs against each replication mode."""
+    """A sequence of faults that `acked verify` runs against each replication mode.
+
+    Acked delays the steps until the clients are writing, limits their waits, and makes the run long enough for
+    them. It also shortens the system's timeouts if they are too long to wait for.
+    """
 
     what: str
     """A description of what happens."""
@@ -94,6 +126,9 @@ class FaultScenario(Struct, frozen=True, kw_only=True):
     """The question about the system that the scenario answers."""
     steps: Callable[[ScenarioTiming], Iterator[FaultStep]]
     """Yields the steps. Their times are relative to the first fault."""
+    verbatim: bool = False
+    """If true, Acked adjusts neither the steps nor the cluster, and ignores the fields below. The times of the
+    steps are then relative to the start of the clients."""
     group: Group = Group.CRASHES
     nodes: int = 1
     """The minimum number of nodes that store data."""
@@ -102,11 +137,13 @@ class FaultScenario(Struct, frozen=True, kw_only=True):
     may_wait: bool = False
     """Whether the system may wait for its old primary instead of failing over."""
     switchover: bool = False
+    """Whether the scenario requires a switchover."""
     operation_timeout_s: float = 0.0
     """The minimum time for which clients wait for a reply."""
     least_clients: int = 0
     most_clients: int | None = None
     most_rate: float = 0.0
+    """The maximum number of operations per second, or 0 for no limit."""
     small_files: bool = False
     """Whether to use small data files and long keys, so that the system soon needs more disk space."""
     search_s: Callable[[ScenarioTiming], float] = lambda timing: 0.0
@@ -115,12 +152,39 @@ class FaultScenario(Struct, frozen=True, kw_only=True):
     """Returns why the scenario is not applicable to a contract, or an empty string if it is applicable."""
 
 
+def single_fault(
+    target: str | None, options: Mapping[str, Any] = {}, *, seeded: bool = False
+) -> FaultScenario:
+    """Return a scenario for `Fault.in_matrix` that injects the fault once, for 40% of the run.
+
+    If `target` is None, the fault's default target is used. With `seeded`, the fault also gets the option `seed`.
+    """
+
+    def steps(timing: ScenarioTiming) -> Iterator[FaultStep]:
+        start_share = 0.25 + random.Random(timing.seed ^ 1).uniform(0.0, 0.1)
+        yield FaultStep(
+            fault=THIS_FAULT,
+            target=target,
+            at_s=round(start_share * timing.time_limit_s, 3),
+            for_s=round(0.4 * timing.time_limit_s, 3),
+            options={**options, "seed": timing.seed % 2**31} if seeded else options,
+        )
+
+    return FaultScenario(
+        what="one fault is injected and healed", asks="does the guarantee hold?", steps=steps, verbatim=True
+    )
+
+
+def single_faults(*targets: str) -> Mapping[str, FaultScenario]:
+    """Return a `single_fault` without options for each target, labeled with that target."""
+    return {target: single_fault(target) for target in targets}
+
+
 def without_successor(contract: Contract) -> str:
     """Return why the other nodes cannot accept writes while the primary is down, or "" if they can."""
     others = contract.nodes[1:]
-    if (
-        contract.copies.required_nodes or contract.copies.count > len(others)
-    ) and not contract.copies.degrades:
+    needs_old_primary = contract.copies.required_nodes or contract.copies.count > len(others)
+    if needs_old_primary and not contract.copies.degrades:
         return "a new primary cannot acknowledge writes while the old primary is down"
     if contract.failover.kind is Failover.AUTOMATIC and not contract.elects(others):
         return "too few nodes remain to elect a new primary"

@@ -85,7 +85,7 @@ class Convergence(Checker):
         else:
             summary = f"{names(run.contract.nodes)} agree on {plural(len(views), 'key')}"
         statistics = {"keys": len(views), "differing": len(differing)}
-        applies = bool(findings or run.contract.nodes[1:])
+        applies = bool(findings) or len(run.contract.nodes) > 1
         return result_of(self.name, summary, findings, statistics=statistics, applies=applies)
 
 
@@ -114,22 +114,31 @@ def _canonical(value: Any, *, ordered: bool) -> bytes:
 def _differences(run: RecordedRun, views: Mapping[str, Mapping[str, Any]]) -> Iterator[Finding]:
     if not views:
         return
-    unknown: dict[str, set[int]] = defaultdict(set)
-    open_sums: set[str] = set()
+    unknown_writes: dict[str, set[int]] = defaultdict(set)
+    uncertain_counters: set[str] = set()
     for operation in run.history:
         if operation.outcome is Outcome.INFO:
             for key, value in run.workload.writes(operation):
-                unknown[key].add(value)
-            open_sums.update(key for key, _ in increments(operation))
-    certain = [key for key in views if key not in open_sums and not _only_unknown(views[key], unknown[key])]
+                unknown_writes[key].add(value)
+            uncertain_counters.update(key for key, _ in increments(operation))
+    certain = [
+        key
+        for key in views
+        if key not in uncertain_counters and not _only_unknown(views[key], unknown_writes[key])
+    ]
     certain_set = set(certain)
     groups: list[tuple[list[str], Diagnosis | UnsetType]] = [(certain, UNSET)]
     if run.recovered and (run.settled or (run.catching_up and run.final_primary)):
         facts = RunFacts(run)
         shown = {key: _not_merely_behind(facts, key, views[key]) for key in certain}
-        wrong = {key: by_node for key, by_node in shown.items() if _differ(facts, key, by_node, unknown[key])}
+        wrong = {
+            key: by_node
+            for key, by_node in shown.items()
+            if _differ(facts, key, by_node, unknown_writes[key])
+        }
         groups = [*diagnoses(facts, wrong), ([key for key in certain if key not in wrong], UNSET)]
-    for group, diagnosis in (*groups, ([key for key in views if key not in certain_set], UNSET)):
+    groups.append(([key for key in views if key not in certain_set], UNSET))
+    for group, diagnosis in groups:
         difference = _untitled_difference(run, diagnosis)
         for key in group[:EXPLANATIONS]:
             title = f"{key} differs between nodes"
@@ -201,7 +210,10 @@ def _abridged(elements: Sequence[Any]) -> str:
 Views = Mapping[str, Sequence[Any]]
 """The elements of one key on each node."""
 
-_KINDS = _REPEATS, _KEEPS, _LACKS = ("repeats-a-write", "keeps-a-dropped-write", "lacks-a-write")
+_REPEATS = "repeats-a-write"
+_KEEPS = "keeps-a-dropped-write"
+_LACKS = "lacks-a-write"
+_KINDS = (_REPEATS, _KEEPS, _LACKS)
 """The kinds of difference, from the most specific to the least specific."""
 
 
@@ -217,24 +229,32 @@ def diagnoses(facts: RunFacts, views: Mapping[str, Views]) -> Iterator[tuple[lis
     A differing counter is grouped with other keys if the same nodes have wrong data in those keys.
     """
     uneven = {key: list(_uneven_writes(facts, key, shown)) for key, shown in views.items()}
-    required = (times for tally in uneven.values() for write, times in tally if _must_survive(facts, write))
-    gapped = {node for times in required for node in times if not times[node]}
-    flaws = {
-        key: [flaw for write, times in tally for flaw in _flaws(write, times, gapped)]
+    required = (counts for tally in uneven.values() for write, counts in tally if _must_survive(facts, write))
+    lacking_nodes = {node for counts in required for node in counts if not counts[node]}
+    differences = {
+        key: [
+            difference
+            for write, counts in tally
+            for difference in _differences_in(write, counts, lacking_nodes)
+        ]
         for key, tally in uneven.items()
     }
-    worst: dict[str, _Difference] = {}
-    for flaw in sorted((flaw for key_flaws in flaws.values() for flaw in key_flaws), key=_rank):
-        worst.setdefault(flaw.node, flaw)
+    most_specific: dict[str, _Difference] = {}
+    for difference in sorted(
+        (difference for key_differences in differences.values() for difference in key_differences), key=_rank
+    ):
+        most_specific.setdefault(difference.node, difference)
     groups: dict[str, list[str]] = {}
-    for key, key_flaws in flaws.items():
-        correct_views = {repr(view) for node, view in views[key].items() if node not in worst}
-        nodes = [flaw.node for flaw in key_flaws] or (list(worst) if len(correct_views) <= 1 else [])
-        kind = min((worst[node].kind for node in nodes), key=_KINDS.index, default="")
+    for key, key_differences in differences.items():
+        correct_views = {repr(view) for node, view in views[key].items() if node not in most_specific}
+        nodes = [difference.node for difference in key_differences] or (
+            list(most_specific) if len(correct_views) <= 1 else []
+        )
+        kind = min((most_specific[node].kind for node in nodes), key=_KINDS.index, default="")
         groups.setdefault(kind, []).append(key)
     for kind, keys in groups.items():
         title = f"the nodes ended with different data in {plural(len(keys), 'key')}"
-        ranked = sorted((flaw for key in keys for flaw in flaws[key]), key=_rank)
+        ranked = sorted((difference for key in keys for difference in differences[key]), key=_rank)
         diagnosis = (
             _diagnose_writes(facts, title, kind, ranked, views)
             if ranked
@@ -244,8 +264,8 @@ def diagnoses(facts: RunFacts, views: Mapping[str, Views]) -> Iterator[tuple[lis
         yield keys, replace(diagnosis, operations=[*diagnosis.operations, *others])
 
 
-def _rank(flaw: _Difference) -> tuple[int, int]:
-    return _KINDS.index(flaw.kind), flaw.write.call_ns
+def _rank(difference: _Difference) -> tuple[int, int]:
+    return _KINDS.index(difference.kind), difference.write.call_ns
 
 
 def _uneven_writes(facts: RunFacts, key: str, views: Views) -> Iterator[tuple[LedgerRow, Mapping[str, int]]]:
@@ -253,9 +273,9 @@ def _uneven_writes(facts: RunFacts, key: str, views: Views) -> Iterator[tuple[Le
     counts = {node: Counter(item for item in view if isinstance(item, int)) for node, view in views.items()}
     rows = facts.rows_of(key)
     for row, value in zip(rows.tolist(), facts.ledger.value[rows].tolist(), strict=True):
-        times = {node: counter[value] for node, counter in counts.items()}
-        if min(times.values()) < max(times.values()):
-            yield facts.ledger.write(row), times
+        count_by_node = {node: counter[value] for node, counter in counts.items()}
+        if min(count_by_node.values()) < max(count_by_node.values()):
+            yield facts.ledger.write(row), count_by_node
 
 
 def _must_survive(facts: RunFacts, write: LedgerRow) -> bool:
@@ -264,17 +284,21 @@ def _must_survive(facts: RunFacts, write: LedgerRow) -> bool:
     return bool(facts.ledger.outcome[write.row] == OK)
 
 
-def _flaws(write: LedgerRow, times: Mapping[str, int], gapped: Collection[str]) -> list[_Difference]:
+def _differences_in(
+    write: LedgerRow, count_by_node: Mapping[str, int], lacking_nodes: Collection[str]
+) -> list[_Difference]:
     """Return a difference for each node that wrongly keeps, repeats or lacks the write.
 
-    `gapped` contains the nodes that are known to lack a write that had to survive.
+    `lacking_nodes` contains the nodes that are known to lack a write that had to survive.
     """
-    without = [node for node in times if not times[node]]
-    most = max(times.values())
-    if most == 1 and all(node in gapped for node in without):
+    without = [node for node in count_by_node if not count_by_node[node]]
+    most = max(count_by_node.values())
+    if most == 1 and all(node in lacking_nodes for node in without):
         return [_Difference(_LACKS, node, write) for node in without]
     return [
-        _Difference(_REPEATS if most > 1 else _KEEPS, node, write) for node in times if times[node] == most
+        _Difference(_REPEATS if most > 1 else _KEEPS, node, write)
+        for node in count_by_node
+        if count_by_node[node] == most
     ]
 
 
@@ -296,26 +320,30 @@ def _sentence(facts: RunFacts, wrong: str) -> str:
 
 
 def _diagnose_writes(
-    facts: RunFacts, title: str, kind: str, flaws: Sequence[_Difference], views: Mapping[str, Views]
+    facts: RunFacts, title: str, kind: str, differences: Sequence[_Difference], views: Mapping[str, Views]
 ) -> Diagnosis:
-    node = flaws[0].node
-    write = flaws[0].write
-    others = listed(views[write.key].keys() - {flaw.node for flaw in flaws if flaw.write == write})
+    node = differences[0].node
+    write = differences[0].write
+    others = listed(
+        views[write.key].keys() - {difference.node for difference in differences if difference.write == write}
+    )
     wrong = {
         _REPEATS: f"{node} holds {write.element} more often than {others}",
         _KEEPS: f"{node} holds {write.element}, which {others} dropped or never had",
         _LACKS: f"{node} lacks {write.element}, which is on {others}",
-    }[flaws[0].kind]
+    }[differences[0].kind]
     faults = last_fault(facts.run.injections, [node], facts.run.stopped_ns)
     diagnosis = Diagnosis(
         clause="same-data",
         title=title,
         sentence=_sentence(facts, wrong),
-        operations=[flaw.write.id for flaw in flaws],
+        operations=[difference.write.id for difference in differences],
         possible_causes=("durability/exactly-once",)
         if kind == _REPEATS
         else ("durability/unique-epochs", "truncation"),
-        involved_ids=[(flaw.write.id,) for flaw in flaws if flaw.kind == flaws[0].kind],
+        involved_ids=[
+            (difference.write.id,) for difference in differences if difference.kind == differences[0].kind
+        ],
     )
     read = decisive(facts.read_ns(write.key), wrong, kind)
     return with_explanation(diagnosis, *write_steps(facts, write), *faults, read)

@@ -78,10 +78,10 @@ class DirtyReads(Checker):
         if run.contract.reads.visibility is Visibility.ON_APPLY and run.guarantee is not Guarantee.READS_LAST:
             return result_of(self.name, f"{summary}, as on_apply allows", statistics=statistics)
         if not losses:
-            if early := len(run.derived(AnomalousReads).absent) - len(run.derived(_checked_reads)):
+            if exempt := len(run.derived(AnomalousReads).absent) - len(run.derived(_checked_reads)):
                 who = "`peek`" if run.contract.reads.peek_shows_pending_writes else "replicas"
                 summary = (
-                    f"only {who} showed {plural(early, 'unacknowledged element')} that later disappeared"
+                    f"only {who} showed {plural(exempt, 'unacknowledged element')} that later disappeared"
                 )
                 return result_of(self.name, f"{summary}, as the contract allows", statistics=statistics)
             return result_of(self.name, "every value that a read showed survived", statistics=statistics)
@@ -98,27 +98,27 @@ def _read_and_lost(facts: RunFacts) -> Iterator[LostElement]:
     absent = facts.run.derived(_checked_reads)
     writes = facts.ledger.absent() if absent else {}
     acknowledged = []
-    for element, seen in absent.items():
+    for element, first_read in absent.items():
         write = writes.get(element)
-        if write is None or seen.call_ns >= facts.run.stopped_ns:
+        if write is None or first_read.call_ns >= facts.run.stopped_ns:
             continue
         outcome = facts.ledger.outcome[write.row]
         if outcome == OK:
             acknowledged.append(write.row)
         elif outcome == INFO:
             unnamed = replace(write, node=None)
-            degraded = _perhaps_degraded(facts, write, seen)
+            degraded = _perhaps_degraded(facts, write, first_read)
             trace = WriteTrace(
-                write=unnamed, existed_ns=seen.return_ns, degraded=degraded, acknowledged=False
+                write=unnamed, existed_ns=first_read.return_ns, degraded=degraded, acknowledged=False
             )
             classification = classifier.classify_trace(trace)
-            if classification.status is LossStatus.UNPROVED and facts.run.reports and seen.node:
-                classification = classifier.find_permitted_cause(trace, seen.node) or classification
+            if classification.status is LossStatus.UNPROVED and facts.run.reports and first_read.node:
+                classification = classifier.find_permitted_cause(trace, first_read.node) or classification
             yield LostElement(write, classification, acknowledged=False)
     yield from classifier.classify(acknowledged)
 
 
-def _perhaps_degraded(facts: RunFacts, write: LedgerRow, seen: ReadSummary) -> bool:
+def _perhaps_degraded(facts: RunFacts, write: LedgerRow, first_read: ReadSummary) -> bool:
     """Return whether a read was allowed to show a write that had fewer copies than guaranteed.
 
     A promoted node may show every write that it received as a replica. A degraded primary (one that continues with
@@ -130,16 +130,18 @@ def _perhaps_degraded(facts: RunFacts, write: LedgerRow, seen: ReadSummary) -> b
     promoted = (
         promotion
         for promotion in terms.promotions
-        if promotion.from_ns <= seen.return_ns and promotion.until_ns >= write.call_ns
+        if promotion.from_ns <= first_read.return_ns and promotion.until_ns >= write.call_ns
     )
-    if any(promotion.node == seen.node for promotion in promoted):
+    if any(promotion.node == first_read.node for promotion in promoted):
         return True
     if not run.contract.copies.degrades:
         return False
     if run.reports:
-        return facts.reports.degraded_by(seen.return_ns)
-    sampled = not run.statuses or terms.is_sampled_primary(seen.node or run.contract.nodes[0], seen.return_ns)
-    return not sampled or terms.degraded_ns <= seen.return_ns + 2 * SAMPLE_NS
+        return facts.reports.degraded_by(first_read.return_ns)
+    sampled = not run.statuses or terms.is_sampled_primary(
+        first_read.node or run.contract.nodes[0], first_read.return_ns
+    )
+    return not sampled or terms.degraded_ns <= first_read.return_ns + 2 * SAMPLE_NS
 
 
 def _checked_reads(run: RecordedRun) -> dict[Element, ReadSummary]:
@@ -151,22 +153,22 @@ def _checked_reads(run: RecordedRun) -> dict[Element, ReadSummary]:
     if not (on_replicas or in_peek) or run.guarantee is Guarantee.READS_LAST or not anomalies.absent:
         return anomalies.absent
     writes = facts.ledger.absent()
-    waiting = {element for element, write in writes.items() if facts.ledger.outcome[write.row] == INFO}
+    unacknowledged = {element for element, write in writes.items() if facts.ledger.outcome[write.row] == INFO}
     first_reads = {
-        element: seen
-        for element, seen in anomalies.absent.items()
-        if element not in waiting or seen.call_ns >= run.stopped_ns
+        element: first_read
+        for element, first_read in anomalies.absent.items()
+        if element not in unacknowledged or first_read.call_ns >= run.stopped_ns
     }
     samples: dict[str | None, list[StatusSample]] = defaultdict(list)
     for sample in run.statuses:
         samples[sample.node].append(sample)
-    for read in facts.run.history.with_ids(anomalies.saw_absent):
+    for read in facts.run.history.with_ids(anomalies.absent_read_ids):
         if read.call_ns >= run.stopped_ns or (in_peek and read.f == "peek"):
             continue
         if not on_replicas or _by_primary(
             read, samples[read.node or run.contract.nodes[0]], run.derived(Terms)
         ):
-            for element in filter(waiting.__contains__, run.workload.sees(read)):
+            for element in filter(unacknowledged.__contains__, run.workload.sees(read)):
                 first_reads.setdefault(element, ReadSummary.of(read))
     return first_reads
 
@@ -212,30 +214,31 @@ def _explanation(facts: RunFacts, lost: LostElement) -> Finding:
 
 def _diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagnosis:
     write = first.write
-    seen = _first_read(facts, first)
+    first_read = _first_read(facts, first)
     loss = first.classification
     ledger = facts.ledger
     writes = list(ledger.writes(np.isin(ledger.id, ids) & ~ledger.present))
     elements = {(dirty.key, dirty.value) for dirty in writes}
     reads = sum(
         read.call_ns < facts.run.stopped_ns and not elements.isdisjoint(facts.run.workload.sees(read))
-        for read in facts.run.history.with_ids(facts.run.derived(AnomalousReads).saw_absent)
+        for read in facts.run.history.with_ids(facts.run.derived(AnomalousReads).absent_read_ids)
     )
     unanswered = not first.acknowledged
     what = "had seen unacknowledged writes that were lost" if unanswered else "had seen the lost writes"
-    before = last_fault(facts.run.injections, [seen.node], seen.return_ns)
+    never_acknowledged = "was never acknowledged and " if unanswered else ""
+    before = last_fault(facts.run.injections, [first_read.node], first_read.return_ns)
     faults = [fault for fault in facts.run.injections if fault.id in loss.injections[:1] or fault in before]
     diagnosis = Diagnosis(
         clause=f"{loss.status}-dirty-read",
         title=f"{plural(reads, 'read')} showed {plural(len(ids), 'write')} that later disappeared",
-        sentence=f"At {at(seen.return_ns)} {seen.read} showed {write.element}, which "
-        f"{'was never acknowledged and ' * unanswered}is missing from the final state.",
+        sentence=f"At {at(first_read.return_ns)} {first_read.read} showed {write.element}, which "
+        f"{never_acknowledged}is missing from the final state.",
         operations=ids,
         possible_causes=(f"durability/{loss.status}-loss", "convergence"),
         involved_ids=_with_predecessors(facts, writes) if unanswered else list(zip(ids)),
         consequence=(reads, f"read {what}", f"reads {what}"),
     )
-    shown = decisive(seen.return_ns, f"{seen.read} shows the write", first.kind)
+    shown = decisive(first_read.return_ns, f"{first_read.read} shows the write", first.kind)
     missing = ExplanationStep(
         facts.read_ns(write.key), f"the final read of {facts.run.final_primary} lacks the write"
     )
@@ -247,8 +250,10 @@ def _with_predecessors(facts: RunFacts, writes: Sequence[LedgerRow]) -> list[tup
     ledger = facts.ledger
     rows = np.flatnonzero(ledger.acknowledged())
     rows = rows[np.argsort(ledger.return_ns[rows], kind="stable")]
-    places = np.searchsorted(ledger.return_ns[rows], [write.call_ns for write in writes], "right").tolist()
+    counts_before = np.searchsorted(
+        ledger.return_ns[rows], [write.call_ns for write in writes], "right"
+    ).tolist()
     return [
-        (write.id, *ledger.id[rows[:place][-1:]].tolist())
-        for write, place in zip(writes, places, strict=True)
+        (write.id, *ledger.id[rows[:count][-1:]].tolist())
+        for write, count in zip(writes, counts_before, strict=True)
     ]

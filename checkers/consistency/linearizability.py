@@ -17,6 +17,7 @@ import time
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Hashable, Iterable, Iterator, Sequence
+from itertools import chain
 from typing import Any, Final
 
 from msgspec import Struct
@@ -261,7 +262,8 @@ class _Configuration(Struct, frozen=True, gc=False):
 
 class _Search:
     def __init__(self, model_type: type[Model], calls: Sequence[Call]) -> None:
-        self._model = model = model_type(calls)
+        model = model_type(calls)
+        self._model = model
         relevant = (call for call in calls if call.return_ns is not None or model.is_observable(call))
         self._calls = sorted(relevant, key=lambda call: call.call_ns)
         self._returns_ns = [math.inf if call.return_ns is None else call.return_ns for call in self._calls]
@@ -293,7 +295,9 @@ class _Search:
     def _take_harmless(self, current: _Configuration) -> _Configuration:
         while current.horizon_ns < math.inf:
             for index in current.candidates:
-                if self._harmless[index] and (after := self._take(current, index)):
+                if not self._harmless[index]:
+                    continue
+                if after := self._take(current, index):
                     current = after
                     break
             else:
@@ -311,8 +315,8 @@ class _Search:
                 return None
         if not answered and state == current.state:
             return None
-        place = current.candidates.index(index)
-        others = current.candidates[:place] + current.candidates[place + 1 :]
+        position = current.candidates.index(index)
+        others = current.candidates[:position] + current.candidates[position + 1 :]
         horizon_ns = current.horizon_ns
         if call.return_ns == horizon_ns:
             horizon_ns = min(map(self._returns_ns.__getitem__, others), default=math.inf)
@@ -362,8 +366,12 @@ def shrink(model: type[Model], calls: Sequence[Call], budget: Budget) -> list[Ca
         enough = len(suspects)
         while enough - too_few > 1:
             middle = (too_few + enough) // 2
-            too_few, enough = (too_few, middle) if is_proof(suspects[:middle] + needed) else (middle, enough)
-        suspects, needed = suspects[: enough - 1], [suspects[enough - 1], *needed]
+            if is_proof(suspects[:middle] + needed):
+                enough = middle
+            else:
+                too_few = middle
+        needed.insert(0, suspects[enough - 1])
+        suspects = suspects[: enough - 1]
     return needed if is_proof(needed) else suspects + needed
 
 
@@ -387,7 +395,7 @@ class Linearizable(Checker):
         if why := why_not_ordered(run):
             return not_applicable(self.name, why)
         violations: list[_Violation] = []
-        gave_up: dict[str, list[str]] = {}
+        keys_by_limit: dict[str, list[str]] = {}
         checked = unchecked = operations = 0
         for batch in keys(run):
             budget = Budget(
@@ -403,16 +411,18 @@ class Linearizable(Checker):
                 if model is None:
                     unchecked += 1
                     continue
-                checked = checked + 1
-                operations = operations + len(accesses)
+                checked += 1
+                operations += len(accesses)
                 try:
                     violations += _check_key(key, model, [_call(access) for access in accesses], budget)
                 except LimitExceeded as limit:
-                    gave_up.setdefault(str(limit), []).append(quoted(key))
+                    keys_by_limit.setdefault(str(limit), []).append(quoted(key))
         unanswered = list(unanswered_transactions(run))
         if not checked and not unanswered:
             return not_applicable(self.name, "no list, set or register was read")
-        findings = [_finding(violations, place, checked) for place in range(len(violations))[:MAX_FINDINGS]]
+        findings = [
+            _finding(violations, index, checked) for index in range(min(len(violations), MAX_FINDINGS))
+        ]
         findings += (
             inconclusive_finding(
                 why,
@@ -420,7 +430,7 @@ class Linearizable(Checker):
                 label="search-limit",
                 uncertainty=Uncertainty.TIMEOUT,
             )
-            for why, names in gave_up.items()
+            for why, names in keys_by_limit.items()
         )
         result = result_of(
             self.name,
@@ -477,11 +487,11 @@ def _remarks(model: type[Model], calls: Sequence[Call], proof: Sequence[Call]) -
             yield text.format(first_few([_format(value) for value in values], MAX_LISTED))
 
 
-def _finding(violations: Sequence[_Violation], place: int, checked: int) -> Finding:
+def _finding(violations: Sequence[_Violation], index: int, checked: int) -> Finding:
     """Report one key. The last finding also covers all keys beyond MAX_FINDINGS."""
-    reported = violations[place]
+    reported = violations[index]
     count = len(violations)
-    covered = violations[place:] if place == MAX_FINDINGS - 1 else [reported]
+    covered = violations[index:] if index == MAX_FINDINGS - 1 else [reported]
     *others, last = reported.proof
     noun = reported.noun if all(other.noun == reported.noun for other in violations) else "key"
     share = f"the {noun}" if checked == 1 else share_of(count, checked, noun if count == checked else "key")
@@ -497,13 +507,14 @@ def _finding(violations: Sequence[_Violation], place: int, checked: int) -> Find
     ]
     last_step = "; ".join((f"process {last.process}: {_describe(last)}", *reported.remarks))
     therefore = "therefore not linearizable"
+    proof_ids = [[call.id for call in other.proof] for other in covered]
     diagnosis = Diagnosis(
         clause="one-order",
         title=f"{share} {'is' if count == 1 else 'are'} not linearizable",
         sentence=f"Operation {last.id} on {quoted(reported.key)} ({_describe(last)}) {why}.",
         steps=in_order((*steps, decisive(last.return_ns, last_step))),
-        operations=[last.id, *(call.id for other in covered for call in other.proof)],
-        involved_ids=[[call.id for call in other.proof] for other in covered],
+        operations=[last.id, *chain.from_iterable(proof_ids)],
+        involved_ids=proof_ids,
         consequence=(len(covered), f"{noun} is {therefore}", f"{noun}s are {therefore}"),
     )
     omitted = len(reported.proof) - len(listed)

@@ -69,23 +69,23 @@ class Liveness(Checker):
     def check(self, run: RecordedRun) -> CheckResult:
         rescue = run.rescue
         agreed = run.settled is not False and not run.catching_up
-        came_back = run.recovered and agreed and run.protected is not False
-        if came_back and rescue is None:
+        fully_recovered = run.recovered and agreed and run.protected is not False
+        if fully_recovered and rescue is None:
             nodes = "all nodes agreed" if run.settled else "all nodes answered"
             return result_of(self.name, f"writes were acknowledged after the last heal, and {nodes}")
         exemption = _why_recovery_is_optional(run)
         events = _before_rescue(run)
-        why = runbook.reason(_effective_contract(run), run.injections, events, counted=run.counted)
-        if exemption is not None and (why is None or not came_back):
+        obstacle = runbook.reason(_effective_contract(run), run.injections, events, counted=run.counted)
+        if exemption is not None and (obstacle is None or not fully_recovered):
             return self._not_required(run, f"not expected to recover: {exemption}")
-        if why is not None:
+        if obstacle is not None:
             if exemption is None and _failed_to_report_waiting(run, events):
                 return self._violation(
-                    run, "reports-waiting", f"no node reports that it is waiting, though {why}"
+                    run, "reports-waiting", f"no node reports that it is waiting, though {obstacle}"
                 )
             if rescue is None:
-                return self._not_required(run, f"not expected to recover: {why}")
-            promoted = f"{why}; so an operator promoted {names(rescue.targets)}"
+                return self._not_required(run, f"not expected to recover: {obstacle}")
+            promoted = f"{obstacle}; so an operator promoted {names(rescue.targets)}"
             if unheard := set(run.contract.nodes).difference(
                 rescue.compared, affected_nodes(run.injections, DESTROYS_DATA)
             ):
@@ -96,7 +96,7 @@ class Liveness(Checker):
                     label="silent-at-promotion",
                     uncertainty=Uncertainty.TIMEOUT,
                 )
-            if came_back:
+            if fully_recovered:
                 return result_of(self.name, f"{promoted}, and all nodes agreed again")
             return inconclusive_result(
                 self.name,
@@ -120,18 +120,17 @@ class Liveness(Checker):
             return inconclusive_result(
                 self.name, "the run ended before recovery was tested", uncertainty=Uncertainty.NO_FINAL_STATE
             )
-        if run.recovered and (refusing := affected_nodes(run.injections, UNRELIABLE_DISK)):
-            return self._not_required(
-                run,
-                f"writes were acknowledged after the last heal; {names(refusing)} may be down after a disk fault",
-            )
+        damaged = affected_nodes(run.injections, UNRELIABLE_DISK)
+        if run.recovered and damaged:
+            may_be_down = f"{names(damaged)} may be down after a disk fault"
+            return self._not_required(run, f"writes were acknowledged after the last heal; {may_be_down}")
         if _lacks_a_server(run):
             return inconclusive_result(
                 self.name, _describe_exits(run), label="server-exited", uncertainty=Uncertainty.TIMEOUT
             )
         if run.recovered is False and run.final_primary is not None:
-            gone = f"{run.final_primary} answers, but the table or key that clients write to is gone"
-            return inconclusive_result(self.name, gone, label="data-missing")
+            data_missing = f"{run.final_primary} answers, but the table or key that clients write to is gone"
+            return inconclusive_result(self.name, data_missing, label="data-missing")
         if run.recovered and run.final_primary is None:
             return inconclusive_result(
                 self.name,
@@ -175,9 +174,9 @@ class Liveness(Checker):
 def _lacks_a_server(run: RecordedRun) -> bool:
     """Return whether a server exited, and may not have returned in time."""
     last_heal_ns = max((fault.healing_ns or 0 for fault in run.injections if not fault.compared), default=0)
-    for ending in run.unexpected_exits:
-        answers = (sample for sample in run.statuses if sample.node == ending.node and sample.role)
-        if ending.at_ns >= last_heal_ns or not any(sample.at_ns > ending.at_ns for sample in answers):
+    for crash in run.unexpected_exits:
+        answers = (sample for sample in run.statuses if sample.node == crash.node and sample.role)
+        if crash.at_ns >= last_heal_ns or not any(sample.at_ns > crash.at_ns for sample in answers):
             return True
     return False
 
@@ -271,12 +270,13 @@ def _why_recovery_is_optional(run: RecordedRun) -> str | None:
     unhealed = [fault.fault for fault in run.injections if not (fault.heal_proven or fault.never_injected)]
     if unhealed:
         return f"{names(unhealed)} may not have been healed"
-    refusing = set(affected_nodes(run.injections, UNRELIABLE_DISK))
-    able = set(contract.nodes) - refusing
-    if refusing and (
-        len(able) < contract.copies.count or not able.issuperset(contract.copies.required_nodes)
+    damaged_nodes = set(affected_nodes(run.injections, UNRELIABLE_DISK))
+    intact_nodes = set(contract.nodes) - damaged_nodes
+    if damaged_nodes and (
+        len(intact_nodes) < contract.copies.count
+        or not intact_nodes.issuperset(contract.copies.required_nodes)
     ):
-        return f"an acknowledgement needs {names(refusing)}, which may be down after a disk fault"
+        return f"an acknowledgement needs {names(damaged_nodes)}, which may be down after a disk fault"
     return None
 
 
@@ -293,9 +293,14 @@ def _failed_to_report_waiting(run: RecordedRun, events: Sequence[NodeEvent]) -> 
     No report is required if the cluster had a primary, lost all its disks, uses manual failover, or was given
     less than REPORT_WITHIN_S to recover.
     """
-    left = set(run.contract.nodes) - set(affected_nodes(run.injections, DESTROYS_DATA))
-    by_itself = run.rescue is None and run.recovered is not False
-    if by_itself or run.contract.failover.kind is Failover.MANUAL or not run.reports or not left:
+    nodes_with_data = set(run.contract.nodes) - set(affected_nodes(run.injections, DESTROYS_DATA))
+    recovered_by_itself = run.rescue is None and run.recovered is not False
+    if (
+        recovered_by_itself
+        or run.contract.failover.kind is Failover.MANUAL
+        or not run.reports
+        or not nodes_with_data
+    ):
         return False
     if run.recovery_s < REPORT_WITHIN_S or run.unexpected_exits:
         return False

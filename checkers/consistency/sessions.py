@@ -130,8 +130,8 @@ class _Clients:
     def __init__(self, run: RecordedRun, surviving: SurvivingWrites) -> None:
         self._rules = run.contract.reads
         self._surviving = surviving
-        self._last_reads = {key: read.id for read in _reads(run) for key in _keys(read)}
-        self._saw: dict[str, dict[int, dict[int, tuple[int, int]]]] = defaultdict(dict)
+        self._last_read_ids = {key: read.id for read in _reads(run) for key in _keys(read)}
+        self._first_reads: dict[str, dict[int, dict[int, tuple[int, int]]]] = defaultdict(dict)
         """Maps a key, a client and a value to the return time and id of the client's first read of that value."""
         self._seen_by_any: dict[str, set[int]] = defaultdict(set)
 
@@ -140,19 +140,20 @@ class _Clients:
         first: dict[SessionGuarantee, _Violation] = {}
         for anomaly in (*self._of_session(read, shown), *self._out_of_order(shown)):
             first.setdefault(anomaly.guarantee, anomaly)
-        now = (read.return_ns or read.call_ns, read.id)
-        may_wait = (self._rules.replicas_show_pending_writes and read.f != "get") or (
+        return_ns = read.return_ns or read.call_ns
+        time_and_id = (return_ns, read.id)
+        may_show_pending = (self._rules.replicas_show_pending_writes and read.f != "get") or (
             self._rules.peek_shows_pending_writes and read.f == "peek"
         )
         for key, values in shown.items():
             self._seen_by_any[key] |= values
-            saw = self._saw[key].setdefault(read.process, {})
+            first_reads = self._first_reads[key].setdefault(read.process, {})
             writes = self._surviving.of(key).by_value
-            for value in values.difference(saw):
-                if not may_wait or writes[value].return_ns <= now[0]:
-                    saw[value] = now
-            if self._last_reads[key] == read.id:
-                del self._saw[key], self._seen_by_any[key]
+            for value in values.difference(first_reads):
+                if not may_show_pending or writes[value].return_ns <= return_ns:
+                    first_reads[value] = time_and_id
+            if self._last_read_ids[key] == read.id:
+                del self._first_reads[key], self._seen_by_any[key]
         return first.values()
 
     def _of_session(self, read: Operation, shown: _Shown) -> Iterator[_Violation]:
@@ -180,10 +181,15 @@ class _Clients:
                     if later.process == missed.process and missed.return_ns <= later.call_ns:
                         yield _Violation(SessionGuarantee.MONOTONIC_WRITES, missed, later)
                         break
-        missing = {key: gone for key, values in shown.items() if (gone := self._seen_by_any[key] - values)}
-        for later in writes if missing else ():
-            for key, gone in missing.items():
-                for missed, shown_by in self._read_before(later, key, gone):
+        missing = {}
+        for key, values in shown.items():
+            if absent := self._seen_by_any[key] - values:
+                missing[key] = absent
+        if not missing:
+            return
+        for later in writes:
+            for key, absent in missing.items():
+                for missed, shown_by in self._read_before(later, key, absent):
                     yield _Violation(SessionGuarantee.WRITES_FOLLOW_READS, missed, later, shown_by)
                     return
 
@@ -191,11 +197,11 @@ class _Clients:
         self, call: Operation | SurvivingWrite, key: str, values: set[int]
     ) -> Iterator[tuple[SurvivingWrite, int]]:
         """Yield each write in `values` that the client had read before `call`, with the id of that read."""
-        saw = self._saw[key].get(call.process, {})
-        for value in sorted(values & saw.keys()):
-            at_ns, read = saw[value]
+        first_reads = self._first_reads[key].get(call.process, {})
+        for value in sorted(values & first_reads.keys()):
+            at_ns, read_id = first_reads[value]
             if at_ns <= call.call_ns:
-                yield self._surviving.of(key).by_value[value], read
+                yield self._surviving.of(key).by_value[value], read_id
 
 
 def _reads(run: RecordedRun) -> Iterator[Operation]:
@@ -233,11 +239,10 @@ def _diagnosis(run: RecordedRun, violations: Sequence[tuple[Operation, _Violatio
 def _findings(run: RecordedRun, violations: Iterable[tuple[Operation, _Violation]]) -> Iterator[Finding]:
     counts = Counter[SessionGuarantee]()
     ordered = sorted(violations, key=lambda pair: (pair[0].return_ns, pair[0].id))
-    diagnoses = {
-        primary_only: _diagnosis(run, group)
-        for primary_only in (True, False)
-        if (group := [pair for pair in ordered if (pair[1].guarantee in _PRIMARY_ONLY) is primary_only])
-    }
+    diagnoses = {}
+    for primary_only in (True, False):
+        if group := [pair for pair in ordered if (pair[1].guarantee in _PRIMARY_ONLY) is primary_only]:
+            diagnoses[primary_only] = _diagnosis(run, group)
     for read, anomaly in ordered:
         counts[anomaly.guarantee] += 1
         if counts[anomaly.guarantee] <= EXPLANATIONS:

@@ -171,7 +171,9 @@ class RunTransactions(Checker):
         """Return one finding per kind of anomaly. Only the kinds that the level forbids are violations."""
         level = self._options.model(run)
         lost = LostBranches()
-        if why := NO_RECOVERY if run.left_down else unknown_operations(run):
+        if run.left_down:
+            return not_applicable(self.name, NO_RECOVERY)
+        if why := unknown_operations(run):
             return not_applicable(self.name, why)
         if why_not_ordered(run):
             if run.final_primary is None:
@@ -181,7 +183,7 @@ class RunTransactions(Checker):
         unanswered = list(unanswered_transactions(run))
         has_reads = any(not step.is_append for txn in transactions.values() for step in txn.steps)
         if not (has_reads or lost.orphans or unanswered):
-            why = "no list was read" + " in the surviving history" * bool(lost.ids)
+            why = "no list was read in the surviving history" if lost.ids else "no list was read"
             return not_applicable(self.name, why)
         anomalies, unchecked = find_anomalies(
             transactions, realtime=level == STRICTEST, time_limit_s=run.limits.time_limit_s
@@ -301,6 +303,8 @@ def _internal_anomalies(transaction: Transaction) -> Iterator[Anomaly]:
 
 
 class _List:
+    """The appends and reads of one list."""
+
     def __init__(self, key: str) -> None:
         self.key = key
         self.writer: dict[Any, Transaction] = {}
@@ -355,11 +359,10 @@ class _List:
     def intermediate_reads(self) -> Iterator[Anomaly]:
         """Yield the reads that end in the middle of another transaction's appends."""
         for reader, shown in self.reads:
-            if (
-                shown
-                and (writer := self.writer[shown[-1]].id) != reader
-                and self.appends[writer][-1] != shown[-1]
-            ):
+            if not shown:
+                continue
+            writer = self.writer[shown[-1]].id
+            if writer != reader and self.appends[writer][-1] != shown[-1]:
                 read = _format_read(reader, self.key, shown)
                 sentence = f"{read}, but T{writer} appended more after {shown[-1]!r}"
                 yield Anomaly("G1b", (reader, writer), sentence)
@@ -550,7 +553,10 @@ class _CycleSearch:
                 writers[key].append(id_)
         for key, ids in writers.items():
             for first, second in combinations(ids, 2):
-                if (one := cycle_if(first, second, key)) and (other := cycle_if(second, first, key)):
+                one = cycle_if(first, second, key)
+                if not one:
+                    continue
+                if other := cycle_if(second, first, key):
                     return Anomaly(
                         max(one.name, other.name, key=ANOMALIES.index),
                         tuple(dict.fromkeys(one.ids + other.ids)),
@@ -590,7 +596,8 @@ class _CycleSearch:
         """Name and explain a cycle. `closing_edge` is an assumed edge from its last transaction to its first."""
         pairs = list(pairwise((*cycle, cycle[0])))
         edges = [self._graph.get_edge_data(*pair) or {"kind": _Edge.REALTIME} for pair in pairs]
-        edges[-1] = {**(closing_edge or edges[-1])}
+        if closing_edge:
+            edges[-1] = dict(closing_edge)
         kinds = [edge["kind"] for edge in edges]
         if (_Edge.RW, _Edge.RW) in pairwise((*kinds, kinds[0])):
             name = "G2-item"
@@ -598,14 +605,18 @@ class _CycleSearch:
             name = "G-single" if kinds.count(_Edge.RW) == 1 else "G-nonadjacent"
         else:
             name = "G1c" if _Edge.WR in kinds else "G0"
+        if _Edge.REALTIME in kinds:
+            name += "-realtime"
         reasons = tuple(
             f"T{first} comes before T{second} ({kind.name.lower()}): "
             + kind.value.format(first=first, second=second, **edge)
             for (first, second), kind, edge in zip(pairs, kinds, edges, strict=True)
         )
-        order = " < ".join(f"T{id_}" for id_ in cycle[:_SHOWN]) + " < …" * (len(cycle) > _SHOWN)
+        order = " < ".join(f"T{id_}" for id_ in cycle[:_SHOWN])
+        if len(cycle) > _SHOWN:
+            order += " < …"
         sentence = f"The transactions depend on each other in a cycle: {order} < T{cycle[0]}"
-        return Anomaly(name + "-realtime" * (_Edge.REALTIME in kinds), tuple(cycle), sentence, reasons)
+        return Anomaly(name, tuple(cycle), sentence, reasons)
 
 
 def _subgraph(graph: DiGraph[Any], nodes: Collection[Any], kinds: Collection[_Edge]) -> DiGraph[Any]:
@@ -649,16 +660,16 @@ def _finding(cases: Sequence[Anomaly], level: str, transactions: Mapping[int, Tr
             verdict=Verdict.PASSED, title=f"{name}: {count}, which {level} allows", lines=tuple(lines)
         )
     *steps, last = in_order(ExplanationStep(txn.call_ns, str(txn)) for txn in involved[0][:_SHOWN])
+    more_severe = ANOMALIES[: ANOMALIES.index(name)]
+    involved_ids = [case.ids for case in cases[:_SHOWN]]
     diagnosis = Diagnosis(
         clause=name,
         title=f"the transactions are not {level}: {count} of {name}",
         sentence=f"{cases[0].sentence}.",
         steps=(*steps, replace(last, decisive=True)),
-        operations=[id_ for case in cases[:_SHOWN] for id_ in case.ids],
-        possible_causes=tuple(
-            f"{RunTransactions.name}/{kind}" for kind in ANOMALIES[: ANOMALIES.index(name)]
-        ),
-        involved_ids=[case.ids for case in cases[:_SHOWN]],
+        operations=[id_ for ids in involved_ids for id_ in ids],
+        possible_causes=tuple(f"{RunTransactions.name}/{kind}" for kind in more_severe),
+        involved_ids=involved_ids,
         consequence=(
             len(cases),
             "isolation anomaly follows from that",
@@ -673,4 +684,5 @@ def _format_read(reader: int, key: str, shown: Sequence[Any]) -> str:
 
 
 def _format_list(values: Sequence[Any]) -> str:
-    return f"[{'… ' * (len(values) > _SHOWN)}{', '.join(map(repr, values[-_SHOWN:]))}]"
+    omitted = "… " if len(values) > _SHOWN else ""
+    return f"[{omitted}{', '.join(map(repr, values[-_SHOWN:]))}]"

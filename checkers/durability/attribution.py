@@ -84,14 +84,16 @@ def attribute(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Attrib
     """Return the attribution of the operations `ids`, which were lost in the same way as `first`."""
     classification = first.classification
     reported = classification.copies or classification.election
-    alone = None if reported else _acknowledged_alone(facts, ids)
-    lost = replace(first, write=alone or first.write)
-    remained = classification.cause in (ViolationKind.COPY_REMAINED, ViolationKind.NO_FAILOVER)
-    required = classification.match.nodes if remained and not alone else frozenset()
+    lone_write = None if reported else _acknowledged_alone(facts, ids)
+    lost = replace(first, write=lone_write or first.write)
+    copy_remained = classification.cause in (ViolationKind.COPY_REMAINED, ViolationKind.NO_FAILOVER)
+    required = classification.match.nodes if copy_remained and not lone_write else frozenset()
     successor = None if reported else _successor(facts, lost.write)
     failovers = [] if reported else _sampled_failovers(facts, lost.write)
     deposed = _was_deposed(facts, lost.write, failovers)
-    destroyer = _crash_of(facts, lost.write, required) if required else _last_destroyer(facts, lost, alone)
+    destroyer = (
+        _crash_of(facts, lost.write, required) if required else _last_destroyer(facts, lost, lone_write)
+    )
     unrelated: Set[int] = frozenset()
     # The rule that permits a loss, or leaves it unproved, may rely on any fault.
     if not reported and classification.status is LossStatus.FORBIDDEN:
@@ -106,17 +108,18 @@ def attribute(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Attrib
     if destroyer and destroyer.id in unrelated:
         destroyer = None
     destroying = destroying_faults(facts, lost.write, classification)
+    destroying = [fault for fault in destroying if fault.id not in unrelated]
     return Attribution(
         write=lost.write,
         classification=classification,
-        alone=_why_alone(facts, alone) if alone else None,
+        alone=_why_alone(facts, lone_write) if lone_write else None,
         faults=_faults(facts, lost, unrelated),
         required=required,
         destroyer=destroyer,
         successor=successor,
         failovers=failovers,
         deposed=deposed,
-        destroying=[fault for fault in destroying if fault.id not in unrelated],
+        destroying=destroying,
         onsets_ns=late_onsets_ns(facts, lost.write),
     )
 
@@ -200,7 +203,9 @@ def possible_causes(facts: RunFacts, classification: Classification) -> tuple[st
         return logs  # A voter or the winner had the write, so it was not lost because it had too few copies.
     # Without node events, the checker `copies` finds only some of the writes that had too few copies.
     copies = ("copies",) if facts.run.reports else ()
-    return (*copies, *logs, *(() if classification.election else ("convergence",)))
+    if classification.election:
+        return (*copies, *logs)
+    return (*copies, *logs, "convergence")
 
 
 def destroying_faults(facts: RunFacts, write: LedgerRow, classification: Classification) -> list[Injection]:
@@ -214,9 +219,9 @@ def destroying_faults(facts: RunFacts, write: LedgerRow, classification: Classif
         ids = {copy.injection for copy in classification.copies if copy.lost_by(by_ns)}
     else:
         first: dict[tuple[str, bool], int] = {}
-        for gone in facts.destructions:
-            if gone.until_ns >= write.call_ns and gone.from_ns <= by_ns:
-                first.setdefault((gone.node, gone.disk), gone.injection)
+        for destruction in facts.destructions:
+            if destruction.until_ns >= write.call_ns and destruction.from_ns <= by_ns:
+                first.setdefault((destruction.node, destruction.disk), destruction.injection)
         ids = set(first.values())
     return [injection for injection in facts.run.injections if injection.id in ids]
 
@@ -234,8 +239,7 @@ def _crash_of(facts: RunFacts, write: LedgerRow, nodes: Set[str]) -> Injection |
 
     A node that loses a write does so at its first power cut or, if there is none, at its first other crash.
     """
-    following = facts.next_surviving(write.key, write.end_ns)
-    until_ns = following.end_ns if following else FOREVER
+    until_ns = _gone_by_ns(facts, write)
     later = active_injections(facts.run.injections, since_ns=write.call_ns, until_ns=until_ns)
     later = [fault for fault in later if (fault.injected_ns or FOREVER) >= write.call_ns]
     for effects in ((Effect.MEMORY_LOST,), (Effect.KILLED, Effect.PARTLY_KILLED)):
@@ -258,9 +262,8 @@ def _last_destroyer(facts: RunFacts, lost: LostElement, alone: LedgerRow | None)
     primary = facts.primary_of(lost.write)
     faults = [fault for fault in faults if following is None or fault.from_ns <= following.end_ns]
     on_primary = [fault for fault in faults if primary in (None, *fault.targets)]
-    return max(
-        faults if on_primary and not alone else on_primary, key=lambda fault: fault.from_ns, default=None
-    )
+    candidates = faults if on_primary and not alone else on_primary
+    return max(candidates, key=lambda fault: fault.from_ns, default=None)
 
 
 def _gone_by_ns(facts: RunFacts, write: LedgerRow) -> int:
@@ -277,11 +280,11 @@ def _sampled_failovers(facts: RunFacts, write: LedgerRow) -> list[Term]:
     terms = facts.run.derived(Terms)
     current = terms.at(None, write.call_ns)
     since_ns = write.call_ns
-    own = terms.at(facts.primary_of(write), write.call_ns)
-    if own and own.last_ns >= write.call_ns - SAMPLE_NS:
+    own_term = terms.at(facts.primary_of(write), write.call_ns)
+    if own_term and own_term.last_ns >= write.call_ns - SAMPLE_NS:
         # The node still acted as the primary, although another node may have replaced it already.
-        current = own
-        since_ns = own.first_ns
+        current = own_term
+        since_ns = own_term.first_ns
     until_ns = _gone_by_ns(facts, write) + SAMPLE_NS
     failovers = []
     for term in terms.terms:
@@ -301,12 +304,12 @@ def _was_deposed(facts: RunFacts, write: LedgerRow, failovers: Sequence[Term]) -
     if primary is None or not failovers:
         return False
     terms = facts.run.derived(Terms)
-    own = terms.at(primary, write.call_ns)
-    if own is None or own.last_ns < write.call_ns - SAMPLE_NS:
+    own_term = terms.at(primary, write.call_ns)
+    if own_term is None or own_term.last_ns < write.call_ns - SAMPLE_NS:
         return False  # the node may only have forwarded the write
     # A sample is answered some time after its timestamp.
     replaced = failovers[0].first_ns + SAMPLE_NS <= write.end_ns
-    return replaced and terms.at(primary, write.end_ns + SAMPLE_NS) == own
+    return replaced and terms.at(primary, write.end_ns + SAMPLE_NS) == own_term
 
 
 def _unrelated_faults(
@@ -318,7 +321,7 @@ def _unrelated_faults(
     the `primaries`. Later damage to a primary's disk is related, because it can remove an old entry.
     """
     gone_ns = write.end_ns if deposed else _gone_by_ns(facts, write)
-    damaging = {gone.injection for gone in facts.destructions if gone.damage}
+    damaging = {destruction.injection for destruction in facts.destructions if destruction.damage}
     unrelated = set()
     for fault in facts.run.injections:
         if fault.id in damaging and not deposed:

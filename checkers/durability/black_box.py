@@ -19,7 +19,8 @@ possible, and forbidden otherwise. The rules use these terms:
   neither the promoted node nor any compared node has an intact copy in that set.
 - A system has *fencing* if its failover is automatic, and its contract does not allow stale reads.
 
-Each rule assumes that the rules before it did not match.
+`black_box_evidence` derives these facts, and has a worked example. Each rule assumes that the rules before it did
+not match.
 """
 
 from collections.abc import Iterator
@@ -59,7 +60,8 @@ def chosen_replica_promoted(loss: BlackBoxLoss) -> Match | None:
 
     Example: The scenario promotes n2 by name while the isolated n1 still acknowledges writes.
     """
-    return Match(node=promotion.node) if (promotion := _confirmed_promotion(loss)) else None
+    promotion = _confirmed_promotion(loss)
+    return Match(node=promotion.node) if promotion else None
 
 
 def stale_primary(loss: BlackBoxLoss) -> Match | None:
@@ -95,7 +97,9 @@ def new_term_observed(loss: BlackBoxLoss) -> Match | None:
 
     Example: n1 crashes, and the next samples show n2 as the primary.
     """
-    for term in _new_terms(loss) if loss.deposed else ():
+    if not loss.deposed:
+        return None
+    for term in _new_terms(loss):
         other_node = loss.run.reports or _former_primaries(loss) - {term.node}
         if other_node and not _must_have_had_write(loss, term.node, term.first_ns):
             return Match(node=term.node, number=term.epoch)
@@ -120,7 +124,8 @@ def promotion_unconfirmed(loss: BlackBoxLoss) -> Match | None:
 
     Example: n1 steps down, the command that promotes n2 times out, and n1 becomes the primary again.
     """
-    return Match(node=promotions[0].node) if (promotions := _promotions_of_others(loss)) else None
+    promotions = _promotions_of_others(loss)
+    return Match(node=promotions[0].node) if promotions else None
 
 
 def fault_may_hide_failover(loss: BlackBoxLoss) -> Match | None:
@@ -164,7 +169,7 @@ def replica_held_write(loss: BlackBoxLoss) -> Match | None:
     Example: n1 returns with a blank disk, and its replicas follow it and erase their data.
     """
     primary = loss.primary
-    damaged = any(gone.damage for gone in loss.facts.destructions)
+    damaged = any(destruction.damage for destruction in loss.facts.destructions)
     if damaged or loss.promotions or loss.successor != primary or loss.destroyed(primary) != {primary}:
         return None
     holders = {
@@ -207,7 +212,7 @@ def sole_copy_destroyed(loss: BlackBoxLoss) -> Match | None:
     Example: n1 marks a write as degraded, or is the last member of a Galera cluster. It then loses its disk.
     """
     destroyed = loss.destroyed(loss.origin)
-    alone = (loss.degraded or loss.shrunk) and loss.origin in destroyed
+    alone = (loss.degraded or loss.may_be_sole_member) and loss.origin in destroyed
     return Match(nodes=destroyed) if alone and loss.holder_set_destroyed else None
 
 
@@ -216,9 +221,16 @@ def unflushed_copies_destroyed(loss: BlackBoxLoss) -> Match | None:
 
     Example: In `semi_sync_memory`, n1 loses its disk while n2 and n3 lose power.
     """
-    if loss.contract.copies.replica_storage is not Medium.MEMORY or not (match := all_copies_destroyed(loss)):
+    if loss.contract.copies.replica_storage is not Medium.MEMORY:
         return None
-    disks = {gone.node for gone in loss.facts.destructions if gone.disk and gone.until_ns >= loss.call_ns}
+    match = all_copies_destroyed(loss)
+    if not match:
+        return None
+    disks = {
+        destruction.node
+        for destruction in loss.facts.destructions
+        if destruction.disk and destruction.until_ns >= loss.call_ns
+    }
     return None if match.nodes <= disks else match
 
 
@@ -240,7 +252,7 @@ def promoted_node_unreachable(loss: BlackBoxLoss) -> Match | None:
     """
     for promotion in _bypassing_promotions(loss):
         if promotion.shown and promotion.until_ns >= loss.call_ns:
-            reached = loss.reach.left(loss.origin, loss.call_ns, promotion.until_ns)
+            reached = loss.reach.remaining_holders(loss.origin, loss.call_ns, promotion.until_ns)
             if promotion.examined.isdisjoint(reached):
                 return Match(node=promotion.node)
     return None
@@ -252,7 +264,8 @@ def promoted_node_lacked_write(loss: BlackBoxLoss) -> Match | None:
     Example: In `semi_sync`, n1 crashes, and the scenario promotes `least-advanced`, which lacks the write.
     """
     for promotion in _bypassing_promotions(loss):
-        if promotion.shown and (lacked_ns := loss.lacked_ns(promotion.node, promotion.until_ns)) is not None:
+        lacked_ns = loss.lacked_ns(promotion.node, promotion.until_ns)
+        if promotion.shown and lacked_ns is not None:
             holders = frozenset().union(*loss.intact_holders(promotion.until_ns))
             if not promotion.examined & holders & crashed_nodes(loss.run, loss.call_ns, lacked_ns):
                 return Match(node=promotion.node)
@@ -364,8 +377,9 @@ def _former_primaries(loss: BlackBoxLoss) -> set[str | None]:
 def _new_terms(loss: BlackBoxLoss) -> list[Term]:
     """Return the terms that may have begun between the write and its horizon."""
     since_ns = loss.call_ns - (0 if loss.run.reports else SAMPLE_NS)
-    if not loss.contract.fenced and (of_write := loss.terms.at(loss.origin, loss.call_ns)):
-        since_ns = min(since_ns, of_write.first_ns + 1)  # An unfenced primary may have been replaced already.
+    term_of_write = loss.terms.at(loss.origin, loss.call_ns)
+    if term_of_write and not loss.contract.fenced:  # An unfenced primary may have been replaced already.
+        since_ns = min(since_ns, term_of_write.first_ns + 1)
     until_ns = loss.horizon_ns + 2 * SAMPLE_NS
     active_ns = loss.call_ns - SAMPLE_NS
     terms = loss.terms.terms

@@ -1,4 +1,56 @@
-"""Derives the evidence about one lost write without node events. `black_box` explains the terms."""
+"""Derives the evidence about one lost write without node events, for the rules in `black_box`.
+
+The problem
+-----------
+
+A write was acknowledged, and the final state lacks it. Whether that is a bug depends on which nodes had a copy,
+and on what happened to those copies. Most databases report neither. The only evidence consists of the injected
+faults, the clients' operations, and four samples per second of each node's role. `BlackBoxLoss` derives three
+things:
+
+1. When was the write gone? A log has no gaps. If a later write to the same log survives, the lost write was
+   already missing when the later one was acknowledged. That time is the *horizon*, and the node that acknowledged
+   the later write is the *successor*. A fault after the horizon cannot explain the loss, unless it damages a disk.
+2. Which nodes had to have it? A *holder set* is a smallest set of nodes that satisfies the guarantee and that the
+   write could reach. A correct system stored the write on at least one of these sets, but it is unknown on which.
+3. What happened to these copies before the horizon? A fault may have destroyed them, or an operator may have
+   promoted a node that had none.
+
+Invariants
+----------
+
+A correct system must never be reported, so every uncertainty is resolved in the system's favor:
+
+- The horizon may be too late, but never too early. It is `FOREVER` if no later write survives. It is also
+  `FOREVER` if two primaries may have been active, because the other primary may then still have had the write.
+- The holder sets include every set that may have had the write. Only a fault that evidently took effect excludes a
+  node.
+- A copy counts as destroyed if a fault may have destroyed it. This needs no evidence that the fault took effect.
+- A sample can show a change of role late, so comparisons with sampled times allow one or two `SAMPLE_NS`.
+
+The price is that a fault can hide a violation, if it happens between the real loss and the horizon.
+
+Example:
+-------
+Three nodes run in `semi_sync`, which guarantees a copy on the disks of the primary and of one replica::
+
+    0.5 s   A partition isolates n3 until 2.5 s.
+    1.0 s   The primary n1 acknowledges write A.
+    2.0 s   n1 loses its disk. It restarts with a blank one at 2.4 s.
+    4.0 s   The samples begin to show n3 as the primary.
+    5.0 s   n3 acknowledges write B.
+    6.0 s   n2 loses its disk.
+    The final state contains B, but not A.
+
+The successor is n3, and the horizon is 5.0 s. A could not reach n3 before its acknowledgement, so the only holder
+set is {n1, n2}. By the horizon, only the copy of n1 was destroyed. The copy of n2 was intact, so the loss is
+forbidden. The result changes if n2 loses its disk earlier:
+
+- At 2.0 s, together with n1. The holder set is destroyed, and no other node can have had A. The loss is permitted.
+- At 3.0 s. The holder set is destroyed, but n2 may have sent A to the restarted n1 before then. `possible_holders`
+  is not empty, so the loss is unproved.
+
+"""
 
 from bisect import bisect_left
 from functools import cached_property
@@ -36,8 +88,10 @@ class WriteTrace(Struct, frozen=True, kw_only=True):
 class BlackBoxLoss:
     """The black-box evidence about one lost write.
 
-    `origin` is the node that acknowledged the write. It and `successor` are None if unknown. The argument
-    `horizon_ns` overrides the horizon with an earlier time at which `origin` is known to have lacked the write.
+    `origin` is the node that acknowledged the write. It and `successor` are None if unknown. If no later write
+    survives, the successor is the final primary. `successor_ns` is when the successor acknowledged the later
+    write, or FOREVER. The argument `horizon_ns` overrides the horizon with an earlier time at which `origin` is
+    known to have lacked the write.
     """
 
     def __init__(self, facts: RunFacts, trace: WriteTrace, horizon_ns: int | None = None) -> None:
@@ -54,9 +108,9 @@ class BlackBoxLoss:
         following = facts.next_surviving(trace.write.key, trace.existed_ns)
         self.successor = (following.node or facts.run.only_server) if following else facts.run.final_primary
         self.successor_ns = following.end_ns if following else FOREVER
-        self.horizon_ns = (
-            FOREVER if following is None or self._two_primaries(following) else self.successor_ns
-        )
+        self.horizon_ns = FOREVER
+        if following and not self._two_primaries_possible(following):
+            self.horizon_ns = self.successor_ns
         if horizon_ns is not None:
             self.successor = self.origin
             self.successor_ns = horizon_ns
@@ -69,16 +123,18 @@ class BlackBoxLoss:
         return self.origin or (term.node if term else None)
 
     @cached_property
-    def shrunk(self) -> bool:
+    def may_be_sole_member(self) -> bool:
         """Whether all other members may have left the cluster before the acknowledgement."""
-        alone = self.run.derived(sole_member_intervals)
-        return any(from_ns <= self.existed_ns and self.call_ns <= until_ns for from_ns, until_ns in alone)
+        intervals = self.run.derived(sole_member_intervals)
+        return any(from_ns <= self.existed_ns and self.call_ns <= until_ns for from_ns, until_ns in intervals)
 
     @cached_property
     def holder_sets(self) -> tuple[tuple[str, Nodes], ...]:
         """The holder sets of the write. Each is paired with the node that is assumed to have been the primary."""
-        silent = self.contract.copies.degrades_silently and self.existed_ns >= self.facts.first_disruption_ns
-        alone = self.degraded or silent or self.shrunk
+        silently_degraded = (
+            self.contract.copies.degrades_silently and self.existed_ns >= self.facts.first_disruption_ns
+        )
+        alone = self.degraded or silently_degraded or self.may_be_sole_member
         return holder_sets(self.facts, self.origin, self.call_ns, self.existed_ns, degraded=alone)
 
     def destroyed(self, primary: str | None, until_ns: int | None = None) -> Nodes:
@@ -89,17 +145,18 @@ class BlackBoxLoss:
         """
         in_memory = self.contract.copies.replica_storage is Medium.MEMORY
         return frozenset(
-            gone.node
-            for gone in self.facts.destructions
-            if gone.until_ns >= self.call_ns
-            and max(gone.from_ns, self.call_ns) <= (until_ns or (FOREVER if gone.damage else self.horizon_ns))
-            and (gone.disk or (in_memory and gone.node != primary))
+            destruction.node
+            for destruction in self.facts.destructions
+            if destruction.until_ns >= self.call_ns
+            and max(destruction.from_ns, self.call_ns)
+            <= (until_ns or (FOREVER if destruction.damage else self.horizon_ns))
+            and (destruction.disk or (in_memory and destruction.node != primary))
         )
 
     def intact_holders(self, until_ns: int | None = None) -> list[Nodes]:
         """Return, for each holder set, the nodes whose copy was intact at `until_ns` (default: the horizon)."""
-        gone = {primary: self.destroyed(primary, until_ns) for primary in self._primaries}
-        return [holders - gone[primary] for primary, holders in self.holder_sets]
+        destroyed = {primary: self.destroyed(primary, until_ns) for primary in self._primaries}
+        return [holders - destroyed[primary] for primary, holders in self.holder_sets]
 
     @cached_property
     def holder_set_destroyed(self) -> bool:
@@ -109,16 +166,14 @@ class BlackBoxLoss:
     @cached_property
     def possible_holders(self) -> Nodes:
         """The nodes that may have held the write at its horizon."""
-        never_received = frozenset(
-            node
-            for node in self.contract.nodes
-            if (at_ns := self.lacked_ns(node)) and node not in crashed_nodes(self.run, self.call_ns, at_ns)
+        never_received = frozenset(filter(self._never_received, self.contract.nodes))
+        return self.reach.remaining_holders(
+            self.origin, self.call_ns, self.horizon_ns, without=never_received
         )
-        return self.reach.left(self.origin, self.call_ns, self.horizon_ns, without=never_received)
 
     def seen_on(self, node: str, at_ns: int) -> bool:
         """Return whether a read proves that `node`, which became the primary by `at_ns`, had the write then."""
-        shown_ns = self._shown_ns(node)
+        shown_ns = self._last_shown_ns(node)
         return shown_ns is not None and node not in crashed_nodes(self.run, shown_ns, at_ns)
 
     def at_final_cut(self) -> "BlackBoxLoss | None":
@@ -129,10 +184,13 @@ class BlackBoxLoss:
         damaged, because the damage may have stayed hidden until the restart.
         """
         node = self.run.last_primary
-        damaged = any(gone.damage and gone.node == node for gone in self.facts.destructions)
+        damaged = any(
+            destruction.damage and destruction.node == node for destruction in self.facts.destructions
+        )
         if not (self.run.final_cut_ns and node) or damaged:
             return None
-        if (shown_ns := self._shown_ns(node) or 0) <= self.run.derived(_last_write_before_cut_ns):
+        shown_ns = self._last_shown_ns(node) or 0
+        if shown_ns <= self.run.derived(_last_write_before_cut_ns):
             return None
         write = replace(self._write, node=node, call_ns=shown_ns)
         trace = WriteTrace(write=write, existed_ns=shown_ns, degraded=self.degraded)
@@ -143,13 +201,19 @@ class BlackBoxLoss:
 
         Reads before `promoted_ns` are ignored, because a replica may have a write that it has not applied yet.
         """
-        since_ns = max(promoted_ns, self.existed_ns, (self._shown_ns(node) or 0) + 1)
+        since_ns = max(promoted_ns, self.existed_ns, (self._last_shown_ns(node) or 0) + 1)
         reads = self.run.derived(AnomalousReads).reads.get((node, self._write.key), ())
-        last_ns = {self.run.final_primary: FOREVER, self.successor: self.successor_ns}.get(node)
-        for read in islice(reads, bisect_left(reads, since_ns, key=attrgetter("return_ns")), None):
+        # Even without a read, the successor lacked the write at its next write, and the final primary in the end.
+        known_ns = None
+        if node == self.successor:
+            known_ns = self.successor_ns
+        elif node == self.run.final_primary:
+            known_ns = FOREVER
+        first_index = bisect_left(reads, since_ns, key=attrgetter("return_ns"))
+        for read in islice(reads, first_index, None):
             if read.call_ns >= since_ns and self.terms.is_sampled_primary(node, read.call_ns):
-                return min(read.return_ns, last_ns or FOREVER)
-        return last_ns
+                return min(read.return_ns, known_ns or FOREVER)
+        return known_ns
 
     @cached_property
     def deposed(self) -> bool:
@@ -157,9 +221,10 @@ class BlackBoxLoss:
         successor = self.successor
         if self.run.only_server and successor == self.origin:
             return False
-        if successor is None or (
-            successor != self.origin and (self.origin or self._shown_ns(successor) is None)
-        ):
+        if successor is None:
+            return True
+        # If the reply named no node, a successor that showed the write may itself have acknowledged it.
+        if successor != self.origin and (self.origin or self._last_shown_ns(successor) is None):
             return True
         if self.horizon_ns == FOREVER and self.run.final_primary not in (None, successor):
             return True
@@ -169,11 +234,14 @@ class BlackBoxLoss:
     def promotions(self) -> list[Promotion]:
         """The promotions that may have dropped the write. A comparison of logs before the write is ignored."""
         begun = [promotion for promotion in self.terms.promotions if promotion.from_ns <= self.horizon_ns]
-        earlier = {promotion.node: promotion for promotion in begun if promotion.until_ns < self.call_ns}
+        last_before_write = {
+            promotion.node: promotion for promotion in begun if promotion.until_ns < self.call_ns
+        }
+        missed = filter(self._primary_may_have_missed, last_before_write.values())
         later = (promotion for promotion in begun if promotion.until_ns >= self.call_ns)
         return [
             promotion if promotion.from_ns >= self.existed_ns else replace(promotion, compared=frozenset())
-            for promotion in (*filter(self._unheard_of, earlier.values()), *later)
+            for promotion in (*missed, *later)
             if self.deposed and not self.seen_on(promotion.node, promotion.until_ns)
         ]
 
@@ -181,41 +249,91 @@ class BlackBoxLoss:
     def _primaries(self) -> set[str]:
         return {primary for primary, _ in self.holder_sets}
 
-    def _shown_ns(self, node: str) -> int | None:
-        return (
-            self.run.derived(AnomalousReads)
-            .last_shown.get((self._write.key, self._write.value), {})
-            .get(node)
-        )
+    def _last_shown_ns(self, node: str) -> int | None:
+        """Return when the last read from `node` that showed the write was invoked, or None if there is none."""
+        last_shown = self.run.derived(AnomalousReads).last_shown
+        return last_shown.get((self._write.key, self._write.value), {}).get(node)
 
-    def _unheard_of(self, earlier: Promotion) -> bool:
+    def _never_received(self, node: str) -> bool:
+        """Return whether a node evidently lacked the write, although it had not crashed since the write."""
+        lacked_ns = self.lacked_ns(node)
+        if not lacked_ns:
+            return False
+        return node not in crashed_nodes(self.run, self.call_ns, lacked_ns)
+
+    def _primary_may_have_missed(self, earlier: Promotion) -> bool:
+        """Return whether the write's primary may have been unaware of a promotion that preceded the write."""
         if self.run.reports:
-            former = (term.node for term in self.terms.terms if term.first_ns <= self.existed_ns)
-            return not self.contract.fenced and any(node != earlier.node for node in former)
-        return not all(self.terms.heard_of(primary, earlier, self.call_ns) for primary in self._primaries)
+            former_primaries = (term.node for term in self.terms.terms if term.first_ns <= self.existed_ns)
+            return not self.contract.fenced and any(node != earlier.node for node in former_primaries)
+        return not all(self.terms.knew_of(primary, earlier, self.call_ns) for primary in self._primaries)
 
-    def _two_primaries(self, following: LedgerRow) -> bool:
+    def _two_primaries_possible(self, following: LedgerRow) -> bool:
         """Return whether two primaries may have been active when the `following` write was acknowledged.
 
         If so, `following` does not prove that the lost write was already gone, because the other primary may still
         have had it. A deposed primary keeps its writes until it learns that it was replaced.
         """
-        led = self.terms.at(self.successor, self.successor_ns + 2 * SAMPLE_NS)
-        promotions = self.terms.promotions
-        later = {promotion.node for promotion in promotions if promotion.until_ns >= following.call_ns}
-        later |= {term.node for term in self.terms.terms if term.first_ns >= following.call_ns}
-        if led and any(self.terms.outdated(node, led, following.call_ns) for node in later):
+        if self._outdated_primary_returns(following):
             return True
-        promotions = [promotion for promotion in promotions if promotion.from_ns <= self.successor_ns]
-        if not promotions or self.origin is None or self.successor is None:
-            return bool(promotions)
-        # The client may have sent `following` to a newly promoted node too, whose term no sample has shown.
+        # In the remaining cases, an operator's promotion created the second primary.
+        promotions = [
+            promotion for promotion in self.terms.promotions if promotion.from_ns <= self.successor_ns
+        ]
+        if not promotions:
+            return False
+        if self.origin is None or self.successor is None:
+            return True
+        return (
+            self._successor_missed_promotion(self.successor, promotions)
+            or self._successor_may_be_former_primary(self.successor, promotions)
+            or self._other_primary_sampled(following)
+        )
+
+    def _outdated_primary_returns(self, following: LedgerRow) -> bool:
+        """Return whether a former primary was unaware of the successor's term, and later took over again.
+
+        Example: n2 acknowledges `following` in epoch 2 while the isolated n1 still shows epoch 1. An operator then
+        promotes n1.
+        """
+        successor_term = self.terms.at(self.successor, self.successor_ns + 2 * SAMPLE_NS)
+        if successor_term is None:
+            return False
+        call_ns = following.call_ns
+        later_primaries = {
+            promotion.node for promotion in self.terms.promotions if promotion.until_ns >= call_ns
+        }
+        later_primaries |= {term.node for term in self.terms.terms if term.first_ns >= call_ns}
+        return any(self.terms.is_outdated(node, successor_term, call_ns) for node in later_primaries)
+
+    def _successor_missed_promotion(self, successor: str, promotions: list[Promotion]) -> bool:
+        """Return whether no sample shows that the successor knew of a promotion since about the lost write.
+
+        The client may then have sent the following write to the promoted node too, whose term no sample has shown.
+
+        Example: An operator promotes n2, and n1 acknowledges the following write while it still shows its old
+        epoch.
+        """
         recent = (promotion for promotion in promotions if promotion.until_ns >= self.call_ns - SAMPLE_NS)
-        if not all(self.terms.heard_of(self.successor, promotion, self.successor_ns) for promotion in recent):
-            return True
+        return not all(self.terms.knew_of(successor, promotion, self.successor_ns) for promotion in recent)
+
+    def _successor_may_be_former_primary(self, successor: str, promotions: list[Promotion]) -> bool:
+        """Return whether the successor is not the origin, and has since neither been promoted nor stepped down.
+
+        Example: n2 is promoted and acknowledges the lost write. n1 never steps down, and acknowledges the next
+        one.
+        """
         promoted = {promotion.node for promotion in promotions if promotion.until_ns >= self.call_ns}
-        followed = self.terms.stepped_down(self.successor, self.call_ns, self.successor_ns)
-        return (self.successor not in (self.origin, *promoted) and not followed) or any(
+        if successor == self.origin or successor in promoted:
+            return False
+        return not self.terms.stepped_down(successor, self.call_ns, self.successor_ns)
+
+    def _other_primary_sampled(self, following: LedgerRow) -> bool:
+        """Return whether the term of a node other than the successor may overlap the `following` write.
+
+        Example: The promoted n2 acknowledges `following` while the samples still show n1 as a primary.
+        """
+        return any(
             term.node != self.successor
             and term.first_ns <= self.successor_ns + 2 * SAMPLE_NS
             and term.last_ns >= following.call_ns - SAMPLE_NS
@@ -224,5 +342,6 @@ class BlackBoxLoss:
 
 
 def _last_write_before_cut_ns(run: RecordedRun) -> int:
+    """Return when the last write before the final power cut was invoked, or 0 if there is none."""
     calls_ns = RunFacts(run).ledger.call_ns
     return int(calls_ns[calls_ns < run.final_cut_ns].max(initial=0))

@@ -37,7 +37,8 @@ def hole_in_log(loss: ReportedLoss) -> Match | None:
 
     Example: Offsets 1 and 3 of epoch 1 are in the final state, but offset 2 is not.
     """
-    return Match(number=later) if (later := loss.last_surviving_offset) > loss.offset else None
+    last_offset = loss.last_surviving_offset
+    return Match(number=last_offset) if last_offset > loss.offset else None
 
 
 def election_not_reported(loss: ReportedLoss) -> Match | None:
@@ -175,7 +176,8 @@ def voter_disk_lied(dropped: DroppedWrite) -> Match | None:
 
     Example: n1 and n3 store the write, but the disk of n3 ignores the flush. After a power cut, n3 votes for n2.
     """
-    return Match(nodes=misled) if (misled := dropped.lying & dropped.voters) else None
+    misled_voters = dropped.lying & dropped.voters
+    return Match(nodes=misled_voters) if misled_voters else None
 
 
 def election_gave_up_on_holder(dropped: DroppedWrite) -> Match | None:

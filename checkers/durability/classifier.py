@@ -127,22 +127,25 @@ class LossClassifier:
     def __init__(self, facts: RunFacts) -> None:
         self._facts = facts
         self._asynchronous = Permit.FAILOVER_SUFFIX in facts.contract.permits
-        worst_run = checker.describe_undeclared(facts.run) and checker.assume_all_effects(facts.run)
-        self._at_worst = LossClassifier(RunFacts(worst_run)) if worst_run else None
+        self._worst_case_classifier: LossClassifier | None = None
         """Classifies the same losses on the assumption that faults without declared effects had all effects."""
+        if checker.describe_undeclared(facts.run):
+            self._worst_case_classifier = LossClassifier(RunFacts(checker.assume_all_effects(facts.run)))
 
     def classify(self, rows: Iterable[int]) -> Iterator[LostElement]:
         """Classify the writes in these rows of `facts.ledger`. Yield them in log order, as far as it is known."""
         rows = tuple(rows)
-        at_worst = self._at_worst.classify(rows) if self._at_worst else None
+        worst_cases = self._worst_case_classifier.classify(rows) if self._worst_case_classifier else None
         for review in self._reviews(rows):
-            worst = next(at_worst).classification if at_worst else None
-            yield LostElement(review.trace.write, _revise(replace(review, at_worst=worst)))
+            worst_case = next(worst_cases).classification if worst_cases else None
+            yield LostElement(review.trace.write, _revise(replace(review, worst_case=worst_case)))
 
     def classify_trace(self, trace: WriteTrace) -> Classification:
         """Classify a write whose epoch and log offset are unknown."""
-        worst = self._at_worst.classify_trace(trace) if self._at_worst else None
-        return _revise(replace(self._review_black_box(trace), at_worst=worst))
+        worst_case = (
+            self._worst_case_classifier.classify_trace(trace) if self._worst_case_classifier else None
+        )
+        return _revise(replace(self._review_black_box(trace), worst_case=worst_case))
 
     def find_permitted_cause(self, trace: WriteTrace, shown_on: str) -> Classification | None:
         """Use node events to classify an unacknowledged write that a read from the node `shown_on` showed.
@@ -176,7 +179,10 @@ class LossClassifier:
         by_epoch: dict[int, list[int]] = defaultdict(list)
         untraced: list[int] = []
         for row in rows:
-            (by_epoch[int(ledger.epoch[row])] if facts.run.reports and traced[row] else untraced).append(row)
+            if facts.run.reports and traced[row]:
+                by_epoch[int(ledger.epoch[row])].append(row)
+            else:
+                untraced.append(row)
         for epoch, unordered in sorted(by_epoch.items()):
             ordered = np.array(unordered)[np.argsort(ledger.offset[unordered], kind="stable")]
             for batch in np.split(ordered, range(_BATCH_SIZE, len(ordered), _BATCH_SIZE)):
@@ -210,8 +216,8 @@ class LossClassifier:
             dropped.precedent = self._classify_dropped(loss, earlier)
             if dropped.precedent.status is not LossStatus.PERMITTED:
                 return dropped.precedent
-        of_mode = ASYNC_ELECTION_RULES if self._asynchronous else REPLICATED_ELECTION_RULES
-        classification = first_match(ELECTION_RULES, dropped) or first_match(of_mode, dropped)
+        mode_rules = ASYNC_ELECTION_RULES if self._asynchronous else REPLICATED_ELECTION_RULES
+        classification = first_match(ELECTION_RULES, dropped) or first_match(mode_rules, dropped)
         assert classification, "the last rule always matches"
         return replace(classification, election=classification.election or election)
 

@@ -62,12 +62,14 @@ class CopiesAtAck(Checker):
         ledger = facts.ledger
         acknowledged = ledger.operations(ledger.acknowledged())
         degraded = ledger.operations(ledger.acknowledged() & ledger.degraded)
-        short, unproved, untraced = map(ledger.operations, (copies.short, copies.unproved, copies.untraced))
+        too_few, unproved, untraced = map(
+            ledger.operations, (copies.too_few, copies.unproved, copies.untraced)
+        )
         if not run.reports:
             return _check_black_box(self.name, facts, copies)
-        statistics = {"checked": acknowledged - untraced, "short": short, "unproved": unproved}
-        if known := [len(holders.disk) for holders in copies.patterns if not holders.unknown]:
-            statistics["fewest_disks"] = min(known)
+        statistics = {"checked": acknowledged - untraced, "short": too_few, "unproved": unproved}
+        if disk_counts := [len(holders.disk) for holders in copies.patterns if not holders.unknown]:
+            statistics["fewest_disks"] = min(disk_counts)
         if not acknowledged:
             return replace(
                 inconclusive_result(self.name, "no write was acknowledged", uncertainty=Uncertainty.UNTESTED),
@@ -82,7 +84,7 @@ class CopiesAtAck(Checker):
             title = f"{plural(untraced, 'acknowledged write')} without an epoch and offset in the reply"
             findings.append(inconclusive_finding(title, label="reply-without-position"))
         if findings:
-            summary = f"of {plural(acknowledged, 'acknowledged write')}, {short} had too few copies"
+            summary = f"of {plural(acknowledged, 'acknowledged write')}, {too_few} had too few copies"
             summary += f"; {unproved + untraced} inconclusive" if unproved + untraced else ""
         else:
             summary = f"{plural(acknowledged - degraded, 'write')} acknowledged {run.contract.guarantee}"
@@ -92,14 +94,15 @@ class CopiesAtAck(Checker):
 
 def _check_black_box(name: str, facts: RunFacts, copies: Copies) -> CheckResult:
     ledger = facts.ledger
-    if not (short := ledger.operations(copies.short)):
+    too_few = ledger.operations(copies.too_few)
+    if not too_few:
         return not_applicable(
             name, "the system does not report its copies, and every write could reach enough nodes"
         )
-    stalled = any(copies.patterns[code].unflushed for code in set(copies.pattern[copies.short].tolist()))
+    stalled = any(copies.patterns[code].unflushed for code in set(copies.pattern[copies.too_few].tolist()))
     acknowledged = plural(ledger.operations(ledger.acknowledged()), "acknowledged write")
-    summary = f"of {acknowledged}, {short} could reach too few {'disks' if stalled else 'nodes'}"
-    return result_of(name, summary, _findings(facts, copies), statistics={"short": short})
+    summary = f"of {acknowledged}, {too_few} could reach too few {'disks' if stalled else 'nodes'}"
+    return result_of(name, summary, _findings(facts, copies), statistics={"short": too_few})
 
 
 def _findings(facts: RunFacts, copies: Copies) -> Iterator[Finding]:

@@ -87,17 +87,15 @@ def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> D
         sentence = _describe_loss_without_election(facts, loss, ids)
         steps, decisive = _steps_without_election(facts, loss)
     if destroyer and classification.copies:
-        when = (
-            f"By {at(onset_ns)}"
-            if (onset_ns := loss.onsets_ns.get(destroyer.id))
-            else f"At {at(destroyer.from_ns)}"
-        )
+        onset_ns = loss.onsets_ns.get(destroyer.id)
+        when = f"By {at(onset_ns)}" if onset_ns else f"At {at(destroyer.from_ns)}"
         sentence = f"{when} {fault_name(destroyer)} destroyed the last copy. {sentence}"
+    example_first = sorted(ids, key=lambda id_: id_ != write.id)
     diagnosis = Diagnosis(
         clause=f"{classification.status}-loss",
         title=_title(facts, classification.status, len(ids)),
         sentence=sentence,
-        operations=sorted(ids, key=lambda id_: id_ != write.id),
+        operations=example_first,
         lost=True,
         lost_ns=certain_ns(facts, write, classification),
         site=site_of(facts, loss),
@@ -131,12 +129,13 @@ def loss_explanation(facts: RunFacts, lost: LostElement) -> Finding:
         (write.end_ns, f"acknowledged by {facts.primary_of(write) or 'an unknown node'}{entry}{degraded}"),
         *_copy_events(classification.copies, onsets_ns),
         *(_fault_event(injection, onsets_ns) for injection in facts.run.injections if injection.id in ids),
-        *map(_election_event, filter(None, [classification.election])),
     ]
+    if classification.election:
+        events.append(_election_event(classification.election))
     lines = [f"{at(time_ns)}: {text}" for time_ns, text in sorted(events, key=lambda event: event[0])]
     if not classification.copies:
         lines.append("it is unknown which nodes held the write")
-    if (error := facts.ledger.gone.get(write.key)) is not None:
+    if (error := facts.ledger.key_errors.get(write.key)) is not None:
         lines.append(f"in the end {facts.run.final_primary} reports that {write.key} does not exist: {error}")
     return Finding(
         verdict=VERDICTS[classification.status],
@@ -241,11 +240,9 @@ def _describe_required_copy(facts: RunFacts, loss: Attribution) -> str:
         text += ", and no crash explains the loss"
     elif loss.destroyer.has_effect(Effect.MEMORY_LOST):
         text += ". The write was either not on disk at that power cut, or was discarded afterwards"
-    return (
-        f"{text}. Losing the data of {listed(destroyed)} does not permit the loss."
-        if destroyed
-        else f"{text}."
-    )
+    if destroyed:
+        text += f". Losing the data of {listed(destroyed)} does not permit the loss"
+    return f"{text}."
 
 
 def _moved(step: ExplanationStep, onset_ns: int) -> ExplanationStep:
@@ -272,7 +269,7 @@ def _describe_aftermath(facts: RunFacts, faults: Sequence[Injection], loss: Attr
             if fault in facts.switchovers:
                 return f"{fault_name(fault)} began {when}"
             if fault in facts.promotions:
-                which = ", the least advanced replica," * (fault.aim == LEAST_ADVANCED)
+                which = ", the least advanced replica," if fault.aim == LEAST_ADVANCED else ""
                 return f"an operator promoted {successor.node}{which} {when}"
     return f"{successor.node} had taken over by {at(successor.end_ns)}, and the write was lost"
 
@@ -302,7 +299,7 @@ def _steps_without_election(
         text = f"{successor.node} acknowledges writes in place of {facts.primary_of(loss.write)}"
         steps.append(ExplanationStep(successor.end_ns, text))
     too_few_copies = loss.alone and loss.classification.cause is ViolationKind.COPY_REMAINED
-    decisive = steps[0 if too_few_copies or loss.deposed else -1]
+    decisive = steps[0] if too_few_copies or loss.deposed else steps[-1]
     for term in loss.failovers:
         if loss.deposed or not successor or term.node != successor.node:
             epoch = f" of epoch {term.epoch}" if term.epoch else ""
@@ -314,17 +311,17 @@ def _acknowledgement_step(facts: RunFacts, loss: Attribution) -> ExplanationStep
     write = loss.write
     by_ns = loss.write.end_ns + facts.tolerance_ns
     primary = facts.primary_of(write) or "the system"
-    degraded = " as degraded" * write.degraded
+    degraded = " as degraded" if write.degraded else ""
     copies = loss.classification.copies
     disks = {copy.node for copy in copies if copy.disk_ns is not None and copy.disk_ns <= by_ns}
     if not disks:
         return ExplanationStep(write.end_ns, f"{primary} acknowledges {write.element}{degraded}")
-    where = f"on the disk{'s' * (len(disks) > 1)} of {listed(disks)}"
+    where = f"on the {'disks' if len(disks) > 1 else 'disk'} of {listed(disks)}"
     return ExplanationStep(write.end_ns, f"{write.element} is {where}; {primary} acknowledges it{degraded}")
 
 
 def _final_read_step(facts: RunFacts, write: LedgerRow) -> ExplanationStep:
-    error = f": {facts.ledger.gone[write.key]}" if write.key in facts.ledger.gone else ""
+    error = f": {facts.ledger.key_errors[write.key]}" if write.key in facts.ledger.key_errors else ""
     text = f"the final read of {facts.run.final_primary} lacks the write{error}"
     return ExplanationStep(facts.read_ns(write.key), text)
 

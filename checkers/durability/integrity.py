@@ -118,9 +118,9 @@ def _find_unwritten_values(facts: RunFacts) -> Iterator[_Damage]:
     for key, value in facts.ledger.unwritten:
         finding = violation(f"{key}={value} is in the final state, but nobody wrote it")
         yield _Damage(finding, key, None, f"{key}={value}, which no client wrote")
-    seen = facts.run.derived(AnomalousReads)
-    written = facts.ledger.absent() if seen.absent else {}
-    for (key, value), read in seen.absent.items():
+    anomalies = facts.run.derived(AnomalousReads)
+    written = facts.ledger.absent() if anomalies.absent else {}
+    for (key, value), read in anomalies.absent.items():
         if (key, value) not in written:
             finding = violation(f"{key}={value} was read, but nobody wrote it", str(read))
             yield _Damage(finding, key, None, f"{key}={value}, which no client wrote", read)
@@ -143,11 +143,11 @@ def _find_partial_writes(facts: RunFacts) -> Iterator[_Damage]:
     if not len(ledger.id):
         return
     starts = np.flatnonzero(np.concatenate([[True], ledger.id[1:] != ledger.id[:-1]]))
-    read = np.logical_and.reduceat(ledger.covered, starts)
+    all_read = np.logical_and.reduceat(ledger.covered, starts)
     any_present = np.logical_or.reduceat(ledger.present, starts)
-    every = np.logical_and.reduceat(ledger.present, starts)
+    all_present = np.logical_and.reduceat(ledger.present, starts)
     ends = np.append(starts[1:], len(ledger.id))
-    partial = np.flatnonzero(read & any_present & ~every)
+    partial = np.flatnonzero(all_read & any_present & ~all_present)
     groups = [tuple(map(ledger.write, range(starts[group], ends[group]))) for group in partial]
     reads = ledger.last_reads({write.key for writes in groups for write in writes})
     for writes in groups:
@@ -169,8 +169,8 @@ def _missed(
 ) -> bool:
     """Return whether a read lacked a `missing` write when a `present` write was already visible."""
     return any(
-        reads[gone.key] is reads[seen.key] or reads[gone.key].call_ns >= (reads[seen.key].return_ns or 0)
-        for gone in missing
+        reads[absent.key] is reads[seen.key] or reads[absent.key].call_ns >= (reads[seen.key].return_ns or 0)
+        for absent in missing
         for seen in present
     )
 
@@ -206,7 +206,10 @@ def _impossible_counters(facts: RunFacts) -> Iterator[Finding]:
     for op in history.called("increment"):
         key, amount = op.args[:2]
         least[key] += amount if op.outcome is Outcome.OK and _survives(facts, op) else 0
-        (failed if op.outcome is Outcome.FAIL else most)[key] += amount
+        if op.outcome is Outcome.FAIL:
+            failed[key] += amount
+        else:
+            most[key] += amount
     for key, read in sorted(facts.ledger.last_reads(set(least)).items()):
         final = read.value[read.args[0].index(key)] or 0
         if not least[key] <= final <= most[key]:
@@ -225,7 +228,6 @@ def _diagnose_counter(facts: RunFacts, key: str, final: int, possible: range, fa
     least = possible.start
     most = possible.stop - 1
     history = facts.run.history
-    refused = 0 < final - most <= failed
     if final < least:
         clause = "counted-increments"
         title = "a counter lacks acknowledged increments"
@@ -234,21 +236,24 @@ def _diagnose_counter(facts: RunFacts, key: str, final: int, possible: range, fa
         clause = "exactly-once"
         title = "a counter is higher than its increments allow"
         bound = f"all increments that may have happened add up to {most:,}"
+    possible_causes: tuple[str, ...] = ()
+    involved_ids = [[op.id for op in history.called("increment") if op.args[0] == key]]
+    if 0 < final - most <= failed:  # The increments that were reported as failed can explain the excess.
+        possible_causes = ("durability/failed-writes",)
+        involved_ids = []
+    elif final < least:
+        possible_causes = ("convergence",)
+    final_read = f"the final read of {facts.run.final_primary} shows that {key} is {final:,}"
     return Diagnosis(
         clause=clause,
         title=title,
         sentence=f"In the end {key} was {final:,} on {facts.run.final_primary}, although {bound}.",
         steps=(
             ExplanationStep(facts.run.stopped_ns, f"the clients have stopped; {bound}"),
-            decisive(
-                facts.read_ns(key),
-                f"the final read of {facts.run.final_primary} shows that {key} is {final:,}",
-            ),
+            decisive(facts.read_ns(key), final_read),
         ),
-        possible_causes=(
-            ("durability/failed-writes",) if refused else ("convergence",) if final < least else ()
-        ),
-        involved_ids=() if refused else [[op.id for op in history.called("increment") if op.args[0] == key]],
+        possible_causes=possible_causes,
+        involved_ids=involved_ids,
     )
 
 
@@ -273,7 +278,8 @@ class Integrity(Checker):
             return not_applicable(self.name, "the system has not checked its files")
         tools = names(dict.fromkeys(inspection.by for inspection in run.inspections.values()))
         damaged = {node: inspection for node, inspection in run.inspections.items() if inspection.damage}
-        if not damaged and run.settled is False and (unchecked := {*run.contract.nodes} - {*run.inspections}):
+        unchecked = set(run.contract.nodes) - set(run.inspections)
+        if not damaged and run.settled is False and unchecked:
             return inconclusive_result(
                 self.name, f"{tools} could not check the files of {names(unchecked)}", label="unchecked-files"
             )

@@ -64,11 +64,15 @@ class Durability(Checker):
         rows = np.flatnonzero(ledger.lost()).tolist()
         totals = LossTotals(LossClassifier(facts).classify(rows))
         sampled = SampledEpochs(facts)
-        rivals = (*_find_reused_epochs(facts), *sampled.violations())
+        epoch_findings = (*_find_reused_epochs(facts), *sampled.violations())
         others = (*integrity_violations(facts), *_find_missing_evidence(facts))
         explanation = partial(loss_explanation, facts)
         diagnose = partial(loss_diagnosis, facts)
-        findings = (*rivals, *totals.findings(explanation, diagnose, what="acknowledged and lost"), *others)
+        findings = (
+            *epoch_findings,
+            *totals.findings(explanation, diagnose, what="acknowledged and lost"),
+            *others,
+        )
         statistics = {
             "acknowledged": ledger.operations(ledger.acknowledged()),
             "degraded": ledger.operations(ledger.acknowledged() & ledger.degraded),
@@ -76,12 +80,10 @@ class Durability(Checker):
         }
         if statistics["looked_for"]:
             statistics |= {**totals.counts(), **totals.rpo(ledger, run.injections)}
-        summary = (
-            _summary(run, statistics)
-            + _missing_key_error(facts, rows)
-            + f"; {len(sampled.epochs)} epochs checked" * bool(sampled.epochs)
-            + _summarize_other_violations((*rivals, *others))
-        )
+        summary = _summary(run, statistics) + _missing_key_error(facts, rows)
+        if sampled.epochs:
+            summary += f"; {len(sampled.epochs)} epochs checked"
+        summary += _summarize_other_violations((*epoch_findings, *others))
         applies = bool(findings or statistics["looked_for"])
         return result_of(self.name, summary, findings, statistics=statistics, applies=applies)
 
@@ -90,15 +92,15 @@ def _find_reused_epochs(facts: RunFacts) -> Iterator[Finding]:
     for before, after in facts.lineage.forgotten:
         if not facts.may_forget(before, after):
             twice = "twice" if before.epoch == after.epoch else f"after epoch {before.epoch}"
-            lost = facts.lost_its_disk(before, after)
+            lost_disk = facts.lost_its_disk(before, after)
             reason = (
                 f"its disk was destroyed, but {names(after.heard)} voted for the node, so a voter should have "
                 "remembered the earlier epoch"
-                if lost
+                if lost_disk
                 else "no fault destroyed the node's disk, so it should have remembered the earlier epoch"
             )
             title = f"{after.node} began epoch {after.epoch} {twice}"
-            kind = "forgotten-with-the-disk" if lost else "forgotten"
+            kind = "forgotten-with-the-disk" if lost_disk else "forgotten"
             when = f"at {at(before.at_ns)} and at {at(after.at_ns)}"
             yield violation(
                 title,
@@ -182,8 +184,8 @@ def _summary(run: RecordedRun, statistics: dict[str, Any]) -> str:
 def _missing_key_error(facts: RunFacts, rows: Sequence[int]) -> str:
     """Quote the final primary's error if writes were lost together with their key or table."""
     ledger = facts.ledger
-    keys = (ledger.keys[code] for code in dict.fromkeys(ledger.key[rows].tolist()) if ledger.gone)
-    error = next((ledger.gone[key] for key in keys if key in ledger.gone), None)
+    keys = (ledger.keys[code] for code in dict.fromkeys(ledger.key[rows].tolist()) if ledger.key_errors)
+    error = next((ledger.key_errors[key] for key in keys if key in ledger.key_errors), None)
     return "" if error is None else f"; in the end {facts.run.final_primary} reports: {error}"
 
 
@@ -229,7 +231,7 @@ class LossTotals:
         counts = {}
         counted = np.zeros(0, np.int64)
         for status in LossStatus:
-            ids = np.concatenate((counted, *(group.ids for group in self._with(status))))
+            ids = np.concatenate((counted, *(group.ids for group in self._groups_with(status))))
             new = np.setdiff1d(ids, counted)
             counts[str(status)] = len(new)
             counted = np.concatenate((counted, new))
@@ -255,13 +257,13 @@ class LossTotals:
         `what` describes the writes in a summary's title, such as "acknowledged and lost". `diagnose` is called
         once for each group, with its first loss and the ids of all its operations.
         """
-        left = EXPLANATIONS
+        explanations_left = EXPLANATIONS
         for status in LossStatus:
-            for group in self._with(status):
+            for group in self._groups_with(status):
                 diagnosis = diagnose(group.first[0], array("q", dict.fromkeys(group.ids)))
                 diagnosis = replace(diagnosis, rules=dict(group.rules))
-                findings = list(map(explanation, group.first[:left]))
-                left -= len(findings)
+                findings = list(map(explanation, group.first[:explanations_left]))
+                explanations_left -= len(findings)
                 others = islice(zip(group.epochs, group.offsets, strict=True), len(findings), None)
                 if entries := [entry if min(entry) >= 0 else (None, None) for entry in others]:
                     findings.append(summarize_remaining(VERDICTS[status], f"{what}, {status}", entries))
@@ -276,22 +278,23 @@ class LossTotals:
         """
         survived = ledger.acknowledged() & ledger.present
         causes: set[int] = set()
-        start_ns = newest = 0
+        start_ns = newest_row = 0
         for index in np.argsort(ledger.return_ns[np.asarray(self._rows)], kind="stable"):
             row = self._rows[index]
             cause = self._causes[index]
             at_ns = int(ledger.return_ns[row])
             if causes and cause >= 0 and cause not in causes:
-                between = (ledger.call_ns > ledger.return_ns[newest]) & (ledger.return_ns < at_ns)
+                between = (ledger.call_ns > ledger.return_ns[newest_row]) & (ledger.return_ns < at_ns)
                 if (survived & between & (ledger.node == ledger.node[row])).any():
-                    yield _stopped_serving_ns(ledger, injections, newest, causes) - start_ns
+                    yield _stopped_serving_ns(ledger, injections, newest_row, causes) - start_ns
                     causes = set()
-            start_ns = start_ns if causes else at_ns
-            newest = row
+            if not causes:
+                start_ns = at_ns
+            newest_row = row
             causes.add(cause)
-        yield _stopped_serving_ns(ledger, injections, newest, causes) - start_ns if causes else 0
+        yield _stopped_serving_ns(ledger, injections, newest_row, causes) - start_ns if causes else 0
 
-    def _with(self, status: LossStatus) -> Iterator[_LossGroup]:
+    def _groups_with(self, status: LossStatus) -> Iterator[_LossGroup]:
         return (group for key, group in self._groups.items() if key[0] is status)
 
     def _add(self, loss: LostElement) -> None:

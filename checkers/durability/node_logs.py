@@ -55,7 +55,7 @@ from harness.api import (
 from harness.api.injection import UNRELIABLE_DISK
 from harness.text import plural
 
-_AFTER = {Effect.BIT_FLIPPED: "after-a-flipped-bit", Effect.DISK_FAILED: DISK_ERROR}
+_KIND_AFTER_EFFECT = {Effect.BIT_FLIPPED: "after-a-flipped-bit", Effect.DISK_FAILED: DISK_ERROR}
 
 
 class Retention(Checker):
@@ -167,18 +167,23 @@ class _DurableLog:
         epoch, last = self._end()
         end = f"entry {started.log_offset} of epoch {started.log_epoch}"
         log = f"a log that ends with {end}" if started.log_offset else "an empty log"
-        gone = (ledger.epoch <= epoch) & (ledger.offset > started.log_offset) & (ledger.offset <= last)
+        removed = (ledger.epoch <= epoch) & (ledger.offset > started.log_offset) & (ledger.offset <= last)
         kind = next(
-            (kind for effect, kind in _AFTER.items() if self._faults_with(started.at_ns, (effect,))), ""
+            (
+                kind
+                for effect, kind in _KIND_AFTER_EFFECT.items()
+                if self._faults_with(started.at_ns, (effect,))
+            ),
+            "",
         )
         diagnosis = Diagnosis(
             clause="durable-entries",
             title=f"{node} restarted without entries that it had reported as durable",
             sentence=f"At {at(started.at_ns)} {node} started with {log}, although it had reported entry {last} "
             f"of epoch {epoch} on its disk.",
-            operations=ledger.id[gone].tolist(),
+            operations=ledger.id[removed].tolist(),
             possible_causes=("copies",),
-            involved_ids=[ledger.id[gone].tolist()],
+            involved_ids=[ledger.id[removed].tolist()],
         )
         return self._with_explanation(diagnosis, started.at_ns, f"starts with {log}", kind)
 
@@ -233,9 +238,7 @@ class Truncation(Checker):
                 self.name, "nodes that truncate their logs do not report which primary they follow"
             )
         facts = RunFacts(run)
-        findings = [
-            finding for event in truncations if (finding := _check_truncation(facts, event)) is not None
-        ]
+        findings = list(filter(None, (_check_truncation(facts, event) for event in truncations)))
         findings.sort(key=lambda finding: finding.verdict is not Verdict.FAILED)
         wrong = sum(finding.verdict is Verdict.FAILED for finding in findings)
         summary = (
@@ -254,12 +257,14 @@ def _check_truncation(facts: RunFacts, truncation: Truncated) -> Finding | None:
     last = truncation.last if reach is None else min(truncation.last, reach)
     if last < truncation.first:
         return None
-    gone = (ledger.epoch == truncation.epoch) & (ledger.offset >= truncation.first) & (ledger.offset <= last)
+    removed = (
+        (ledger.epoch == truncation.epoch) & (ledger.offset >= truncation.first) & (ledger.offset <= last)
+    )
     acknowledged = ledger.acknowledged() & (ledger.return_ns <= truncation.at_ns + facts.tolerance_ns)
-    certain = gone & acknowledged & (ledger.return_ns <= truncation.at_ns - facts.tolerance_ns)
+    certain = removed & acknowledged & (ledger.return_ns <= truncation.at_ns - facts.tolerance_ns)
     if truncation.follows is not None and reach is not None and certain.any():
         return _wrong_truncation(facts, truncation, facts.lineage.elections[truncation.follows], certain)
-    if not (acknowledged & (gone | (ledger.epoch < 0))).any():
+    if not (acknowledged & (removed | (ledger.epoch < 0))).any():
         return None
     unknown = "the log of its primary" if reach is None else "whether the writes were acknowledged by then"
     return inconclusive_finding(
@@ -270,9 +275,9 @@ def _check_truncation(facts: RunFacts, truncation: Truncated) -> Finding | None:
     )
 
 
-def _wrong_truncation(facts: RunFacts, truncation: Truncated, primary: Elected, gone: Mask) -> Finding:
-    write = next(facts.ledger.writes(gone))
-    count = plural(facts.ledger.operations(gone), "acknowledged write")
+def _wrong_truncation(facts: RunFacts, truncation: Truncated, primary: Elected, removed: Mask) -> Finding:
+    write = next(facts.ledger.writes(removed))
+    count = plural(facts.ledger.operations(removed), "acknowledged write")
     elected = f"{primary.node} became primary of epoch {primary.epoch}"
     log = f"; its log ended with offset {primary.log_offset} of epoch {primary.log_epoch}"
     explanation = [
@@ -289,7 +294,7 @@ def _wrong_truncation(facts: RunFacts, truncation: Truncated, primary: Elected, 
         title=title,
         sentence=f"At {at(truncation.at_ns)} {_describe_truncation(truncation)} to follow {primary.node}, "
         "although a node may delete only what its primary lacks.",
-        operations=facts.ledger.id[gone].tolist(),
+        operations=facts.ledger.id[removed].tolist(),
     )
     diagnosis = with_explanation(
         diagnosis, *write_steps(facts, write), *faults, decisive(truncation.at_ns, deletes)

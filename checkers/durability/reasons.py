@@ -93,20 +93,26 @@ def reason(facts: RunFacts, write: LedgerRow, classification: Classification) ->
     election = classification.election
     template = TEMPLATES[rule] + (_IF_OTHERS.get(rule, "") if match.others else "")
     degraded = write.degraded and facts.contract.copies.degrades
+    required = "on the primary's disk, because it was degraded" if degraded else facts.contract.guarantee
+    primary = facts.primary_of(write) or "the primary"
+    injection = f"{match.injection.fault} in injection {match.injection.id}" if match.injection else None
+    basis = reason(facts, write, match.basis) if match.basis else None
+    winner = election.node if election else None
+    epoch = election.epoch if election else None
     return template.format(
         write=write,
-        primary=facts.primary_of(write) or "the primary",
-        winner=election and election.node,
-        epoch=election and election.epoch,
+        primary=primary,
+        winner=winner,
+        epoch=epoch,
         node=match.node,
         nodes=names(match.nodes),
         others=names(match.others),
         number=match.number,
         promotions=plural(match.number, "promotion"),
         time=seconds(match.at_ns),
-        injection=match.injection and f"{match.injection.fault} in injection {match.injection.id}",
-        basis=match.basis and reason(facts, write, match.basis),
-        required="on the primary's disk, because it was degraded" if degraded else facts.contract.guarantee,
+        injection=injection,
+        basis=basis,
+        required=required,
         guarantee=facts.run.guarantee,
         undeclared=checker.describe_undeclared(facts.run),
     )

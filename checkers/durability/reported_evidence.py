@@ -32,9 +32,12 @@ class ReportedLoss:
         self.primary = facts.primary_of(write)
         medium = facts.contract.copies.replica_storage
         final_epoch = facts.final_primary_epoch
-        self.stored = {copy: at_ns for copy in copies if (at_ns := copy.since_ns(medium)) is not None}
+        self.stored: dict[Copy, int] = {}
         """The copies on the guaranteed medium, each with the time at which it reached that medium."""
-        self.too_few_copies = bool(count_copies(facts).short[write.row])
+        for copy in copies:
+            if (stored_ns := copy.since_ns(medium)) is not None:
+                self.stored[copy] = stored_ns
+        self.too_few_copies = bool(count_copies(facts).too_few[write.row])
         self.in_final_log: bool | None = None
         """Whether the final primary's log must contain the write. None if an election was not reported."""
         self.dropped_by: Elected | None = None
@@ -97,9 +100,11 @@ class DroppedWrite:
         self.precedent: Classification | None = None
         """The classification for the last of `earlier_elections`, which the classifier sets."""
         for copy in loss.stored:
-            if copy.lost_by(elected_ns) and copy.loss is not CopyLoss.TRUNCATED:
+            if not copy.lost_by(elected_ns):
+                self.intact.append(copy)
+            elif copy.loss is not CopyLoss.TRUNCATED:
                 self.destroyed.append(copy)
-            elif copy.lost_by(elected_ns) and (earlier := self._reason_to_truncate(copy)):
+            elif earlier := self._reason_to_truncate(copy):
                 self.earlier_elections.append(earlier)
             else:
                 self.intact.append(copy)

@@ -39,7 +39,7 @@ class Review(Struct, frozen=True, kw_only=True):
     black_box: BlackBoxLoss | None = None
     """The black-box evidence, which `rules` classified. None if the loss was classified by node events."""
     rules: Rules[BlackBoxLoss] = {}
-    at_worst: Classification | None = None
+    worst_case: Classification | None = None
     """The result if the faults without declared effects had all effects. None if there are no such faults."""
 
     @classmethod
@@ -48,7 +48,10 @@ class Review(Struct, frozen=True, kw_only=True):
     ) -> "Review":
         """Return the review of a loss. `lost_ns` is None if no change of primary can have caused the loss."""
         review = cls(facts=facts, trace=trace, classification=classification)
-        if lost_ns is None or not (switchover := _switchover_ending_term(facts, trace.write, lost_ns)):
+        if lost_ns is None:
+            return review
+        switchover = _switchover_ending_term(facts, trace.write, lost_ns)
+        if not switchover:
             return review
         causes = tuple(dict.fromkeys((switchover.id, *classification.injections)))
         classification = replace(classification, injections=causes)
@@ -69,10 +72,14 @@ def primary_reported_no_copy(review: Review) -> Match | None:
     write = review.trace.write
     if review.black_box or review.classification.permit not in ABOUT_COPIES:
         return None
-    known = {copy.node for copy in review.classification.copies}
-    known.update(gone.node for gone in facts.destructions if gone.disk and gone.until_ns >= write.call_ns)
+    accounted_for = {copy.node for copy in review.classification.copies}
+    accounted_for.update(
+        destruction.node
+        for destruction in facts.destructions
+        if destruction.disk and destruction.until_ns >= write.call_ns
+    )
     primary = facts.primary_of(write)
-    if primary is None or primary in known or facts.nodes_with_faked_flushes(since_ns=write.call_ns):
+    if primary is None or primary in accounted_for or facts.nodes_with_faked_flushes(since_ns=write.call_ns):
         return None
     return Match()
 
@@ -100,7 +107,10 @@ def held_until_final_power_cut(review: Review) -> Match | None:
     That is the scenario's `final_power_cut`. The rule does not apply if that cut itself permits the loss.
     """
     loss = review.black_box
-    if not (loss and review.classification.permit and (at_cut := loss.at_final_cut())):
+    if not (loss and review.classification.permit):
+        return None
+    at_cut = loss.at_final_cut()
+    if not at_cut:
         return None
     permitted = at_cut.call_ns <= loss.horizon_ns and review.status_of(at_cut) is LossStatus.PERMITTED
     return None if permitted else Match(node=at_cut.origin)
@@ -168,7 +178,7 @@ def undeclared_fault(review: Review) -> Match | None:
 
     Example: A custom fault without `effects` runs on all nodes, so it may have destroyed their disks.
     """
-    if review.at_worst is None or review.at_worst.status is LossStatus.FORBIDDEN:
+    if review.worst_case is None or review.worst_case.status is LossStatus.FORBIDDEN:
         return None
     return Match() if review.classification.status is LossStatus.FORBIDDEN else None
 
@@ -184,13 +194,16 @@ def scenario_guarantee(review: Review) -> Match | None:
 
 
 def _switchover_ending_term(facts: RunFacts, write: LedgerRow, until_ns: int) -> Injection | None:
+    """Return the switchover that began by `until_ns` and ended the term in which the write was acknowledged."""
     for switchover in facts.switchovers:
         terms = facts.run.derived(Terms)
         primary = facts.primary_of(write)
         if switchover.from_ns > until_ns or primary in switchover.targets:
             continue
-        of_write = terms.at(primary, write.end_ns)
-        ended = terms.at(None, switchover.from_ns)
-        if of_write == ended and (of_write or write.call_ns <= (switchover.until_ns or FOREVER)):
+        term_of_write = terms.at(primary, write.end_ns)
+        ended_term = terms.at(None, switchover.from_ns)
+        if term_of_write == ended_term and (
+            term_of_write or write.call_ns <= (switchover.until_ns or FOREVER)
+        ):
             return switchover
     return None

@@ -1,6 +1,20 @@
 """Checks in the status samples that an epoch has at most one primary, and that a node's epoch never decreases.
 
-A status is weaker evidence than a node event, so these observations are not violations:
+The problem
+-----------
+
+An election is safe only if each node saves its epoch (Raft's term) and its vote before it acts on them. A node
+that forgets them in a crash can vote twice, so that one epoch gets two primaries. That rarely loses a write in a
+short run, but it shows in the role, epoch and log offset that each node is asked for four times a second.
+
+The samples of each node are joined into *periods* with the same role and epoch. The check then looks for two nodes
+with a period as primary in the same epoch, and for a node whose later period has a lower epoch.
+
+Invariants
+----------
+
+A finding requires samples that no correct server can have shown. A status is weaker evidence than a node event, so
+these observations are not violations:
 
 - The epoch 0, which a node shows while it starts, and an epoch that is the same throughout the run.
 - What an epoch that is derived from the log can explain. Such an epoch lags: a new primary shows its predecessor's
@@ -8,6 +22,30 @@ A status is weaker evidence than a node event, so these observations are not vio
 - The old role with the new epoch, or the reverse, because a status may not read both at the same moment.
 - The loss of an epoch that the node may not have used. A server must save an epoch only before it acts on it.
 - Anything after an operator's promotion, or after a fault that may have erased a saved epoch or vote.
+
+The later period of a finding must therefore be *current*, which means that its epoch does not lag. There are two
+kinds of evidence for that. Either the node acknowledged a write as the primary within the period, or the system's
+epochs are independent of its log, because some node's epoch increased while its log offset stayed the same.
+
+Example:
+-------
+In this run, all log offsets stay the same. `P2` stands for a primary in epoch 2, `r` for a replica, `u` for a node
+with an unknown role, such as a candidate, and `-` for no answer::
+
+    seconds   0.00  0.25  0.50  0.75  1.00  1.25  1.50  1.75
+    n1        P1    P1    -     -     -     -     u1    P2      n1 is killed at 0.3 s, and restarts at 1.4 s.
+    n2        r1    r1    u1    P2    P2    P2    u2    u2
+    n3        r1    r1    u1    u2    -     u2    u2    u2      n3 loses power at 0.8 s, and restarts at 1.1 s.
+
+n2 is the primary of epoch 2 from 0.75 s, and n1 at 1.75 s. The period of n1 is current, because epochs increased
+without a change of the offset, and n1 had not shown epoch 2 long before. A power cut must not erase a saved vote,
+so this is a violation: n3 probably voted for n2, forgot that, and voted for n1. Nothing is reported in these
+variants:
+
+- n3 loses its disk instead of its power, which erases the vote in a correct system too.
+- The offset grows whenever the epoch does. n1 may then be the primary of epoch 3, and show the epoch of its last
+  applied entry.
+
 """
 
 from collections.abc import Iterator
@@ -43,6 +81,10 @@ class _Period(Struct, frozen=True):
     advanced: bool
     """Whether the node's log offset increased during the period."""
 
+    def describe(self) -> str:
+        role = " as the primary" if self.role is Role.PRIMARY else ""
+        return f"{self.node} reports epoch {self.epoch}{role}"
+
 
 class SampledEpochs:
     """The epochs in the status samples of a run. `epochs` is empty if they cannot be checked."""
@@ -54,8 +96,11 @@ class SampledEpochs:
         end_ns = min((facts.forced_ns, *(promotion.from_ns for promotion in facts.promotions)))
         samples = [sample for sample in self._run.statuses if sample.role and sample.at_ns < end_ns]
         epochs = {sample.epoch for sample in samples if sample.epoch > 0}
-        self.epochs = epochs if len(epochs) > 1 and self._contract.failover.election_terms else set()
-        samples = sorted(samples, key=attrgetter("node")) if self.epochs else []
+        if len(epochs) <= 1 or not self._contract.failover.election_terms:
+            epochs = set()
+            samples = []
+        self.epochs = epochs
+        samples.sort(key=attrgetter("node"))
         # An epoch that increases while the log does not change is not derived from the log.
         self._independent_of_log = any(
             before.node == after.node and 0 < before.epoch < after.epoch and before.offset == after.offset
@@ -68,11 +113,11 @@ class SampledEpochs:
             advanced = (series[-1].offset or 0) > (series[0].offset or 0)
             period = _Period(node, role, epoch, series[0].at_ns, series[-1].at_ns, advanced)
             self._periods.setdefault(node, []).append(period)
-        self._terms = sorted(self._certain_terms(), key=attrgetter("first_ns"))
+        self._primary_periods = sorted(self._certain_primary_periods(), key=attrgetter("first_ns"))
 
     def violations(self) -> Iterator[Finding]:
         """Yield the first case of two primaries in one epoch, and the first decrease of each node's epoch."""
-        for first, second in combinations(self._terms, 2):
+        for first, second in combinations(self._primary_periods, 2):
             rivals = first.epoch == second.epoch and first.node != second.node
             if rivals and self._is_current(second) and not self._may_have_forgotten(second.first_ns):
                 title = f"epoch {first.epoch} had two primaries, {first.node} and {second.node}"
@@ -81,10 +126,10 @@ class SampledEpochs:
                 break
         yield from filter(None, map(self._find_decrease, self._periods))
 
-    def _certain_terms(self) -> Iterator[_Period]:
+    def _certain_primary_periods(self) -> Iterator[_Period]:
         """Yield the periods as primary, except those that may combine a role and an epoch from two moments."""
         for periods in self._periods.values():
-            doubtful = {
+            ambiguous = {
                 period
                 for before, after in pairwise(periods)
                 if before.role is after.role is Role.PRIMARY
@@ -92,10 +137,12 @@ class SampledEpochs:
                 for period in (before, after)
             }
             for period in periods:
-                if period.role is Role.PRIMARY and period.epoch > 0:
-                    yield from [period] if period not in doubtful or self._acknowledged(period) else ()
+                if period.role is not Role.PRIMARY or period.epoch <= 0:
+                    continue
+                if period not in ambiguous or self._acknowledged_write(period):
+                    yield period
 
-    def _acknowledged(self, period: _Period) -> bool:
+    def _acknowledged_write(self, period: _Period) -> bool:
         """Return whether the node acknowledged a write that certainly began and ended in its period as primary."""
         return period.role is Role.PRIMARY and any(
             period.first_ns + SAMPLE_NS <= operation.call_ns <= (operation.return_ns or 0) <= period.last_ns
@@ -109,27 +156,31 @@ class SampledEpochs:
         since_ns = min(shown.first_ns for shown in self._periods[period.node] if shown.epoch == period.epoch)
         # A winner enters its epoch just before it wins. An epoch that it showed long before may be lagging.
         lagging = period.role is Role.PRIMARY and period.first_ns - since_ns > 2 * SAMPLE_NS
-        return (self._independent_of_log and not lagging) or self._acknowledged(period)
+        return (self._independent_of_log and not lagging) or self._acknowledged_write(period)
 
     def _may_have_forgotten(self, by_ns: int) -> set[str]:
         """Return the nodes on which a fault may have erased an epoch or a vote without breaking a guarantee."""
-        flushes = (
+        flushes_guaranteed = (
             self._contract.copies.replica_storage is Medium.DISK and self._contract.mode is not Mode.ASYNC
         )
         faults = active_injections(self._run.injections, since_ns=0, until_ns=by_ns + SAMPLE_NS)
         return set(affected_nodes(faults, [Effect.DISK_FAILED])) | {
             destruction.node
             for destruction in self._facts.destructions
-            if destruction.from_ns <= by_ns + SAMPLE_NS and (destruction.disk or not flushes)
+            if destruction.from_ns <= by_ns + SAMPLE_NS and (destruction.disk or not flushes_guaranteed)
         }
 
     def _find_decrease(self, node: str) -> Finding | None:
+        """Return a violation if the node acted on an epoch, and later was in a lower one for long enough."""
         for used, lower in combinations(self._periods[node], 2):
             if not 0 < lower.epoch < used.epoch or node in self._may_have_forgotten(lower.first_ns):
                 continue
             until_ns = self._below_until_ns(used.epoch, lower)
             lasted = until_ns >= max(lower.first_ns + _LOADED_NS, used.last_ns + SAMPLE_NS)
-            if lasted and (use := self._describe_use(used, until_ns)) and self._is_current(lower):
+            if not lasted:
+                continue
+            use = self._describe_use(used, until_ns)
+            if use and self._is_current(lower):
                 title = f"the epoch of {node} decreased from {used.epoch} to {lower.epoch}"
                 cause = (
                     f"{node} {use}, so it had to save epoch {used.epoch}. It can now vote twice in an epoch."
@@ -145,14 +196,14 @@ class SampledEpochs:
 
     def _describe_use(self, period: _Period, by_ns: int) -> str:
         """Return the evidence that the node acted on the period's epoch before `by_ns`, or "" if there is none."""
-        if period in self._terms:
+        if period in self._primary_periods:
             return "was the primary"
         faults = active_injections(self._run.injections, since_ns=period.first_ns, until_ns=period.last_ns)
         slow = any(fault.has_effect(Effect.SLOWED, Effect.FLUSHES_STALLED, Effect.PAUSED) for fault in faults)
         followed = period.role is Role.REPLICA and period.last_ns - period.first_ns >= _SAVED_NS
         if followed and period.advanced and not slow:
             return "applied writes as a replica"
-        for term in self._terms:
+        for term in self._primary_periods:
             if term.epoch == period.epoch and term.first_ns < by_ns:
                 others = [node for node in self._contract.nodes if node != period.node]
                 if sum(self._may_have_voted(node, term) for node in others) <= len(self._contract.nodes) // 2:
@@ -176,10 +227,8 @@ class SampledEpochs:
         )
 
     def _violation(self, title: str, kind: str, first: _Period, second: _Period, cause: str) -> Finding:
-        earlier, later = (
-            f"{period.node} reports epoch {period.epoch}" + " as the primary" * (period.role is Role.PRIMARY)
-            for period in (first, second)
-        )
+        earlier = first.describe()
+        later = second.describe()
         sentence = f"At {at(first.first_ns)} {earlier}, but at {at(second.first_ns)} {later}. {cause}"
         nodes = (first.node,) if first.node == second.node else self._contract.nodes
         crashes = [fault for fault in self._run.injections if fault.has_effect(Effect.KILLED)]

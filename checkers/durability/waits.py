@@ -87,10 +87,10 @@ class _StalledSet(Struct, frozen=True, kw_only=True):
     """The number of stalls that blocked a write, and during which no write was acknowledged."""
     overlapped: int
     """The number of stalls that are samples of group commit."""
-    passed: int
+    unblocked: int
     """The number of stalls during which a write was both invoked and acknowledged."""
     waits: bool
-    short: bool
+    too_few_copies: bool
     """Whether a write that was acknowledged during a stall had too few copies."""
     ignored: bool
     """Whether a write acknowledged during a stall was ignored, because a failover or a timeout may explain it."""
@@ -123,7 +123,8 @@ def measure(run: RecordedRun) -> Measurement:
 def _measure_copy(unmeasured: MeasuredCopy, sets: Sequence[_StalledSet], contract: Contract) -> MeasuredCopy:
     copy = unmeasured.copy
     of_copy = [stall for stall in sets if stall.copy is copy]
-    result = (_measure_primary if copy is Copy.PRIMARY_DISK else _measure_replicas)(unmeasured, of_copy)
+    measure_from = _measure_primary if copy is Copy.PRIMARY_DISK else _measure_replicas
+    result = measure_from(unmeasured, of_copy)
     must_block = [stall for stall in of_copy if _must_block(stall, unmeasured, contract)]
     result = _compare_with_guarantee(result, unmeasured, of_copy, must_block)
     if result.state != "kept" or not result.measured:
@@ -167,7 +168,9 @@ def _guarantees(contract: Contract, primary: str | None) -> Iterator[MeasuredCop
     in_memory = contract.copies.count - 1
     on_disk = 0 if contract.copies.replica_storage is Medium.MEMORY else in_memory
     named = [node for node in contract.copies.required_nodes if node != primary]
-    for copy, count in ((Copy.REPLICA_MEMORY, in_memory), (Copy.REPLICA_DISK, on_disk)) if replicas else ():
+    if not replicas:
+        return
+    for copy, count in ((Copy.REPLICA_MEMORY, in_memory), (Copy.REPLICA_DISK, on_disk)):
         guarantee = _describe_replicas(count, replicas, named) if count else "no"
         yield MeasuredCopy(copy=copy, nodes=replicas, guaranteed=count, guarantee=guarantee)
 
@@ -180,7 +183,7 @@ def _describe_replicas(count: int, replicas: int, named: Sequence[str]) -> str:
 
 def _stalled_sets(facts: RunFacts) -> Iterator[_StalledSet]:
     ledger = facts.ledger
-    short = count_copies(facts).short
+    too_few = count_copies(facts).too_few
     acknowledged = ledger.acknowledged()
     fault_free = acknowledged.copy()
     stalls = dict[tuple[Copy, str | None], list[Injection]]()
@@ -196,37 +199,45 @@ def _stalled_sets(facts: RunFacts) -> Iterator[_StalledSet]:
     if not fault_free.any():
         return
     usual_ns = np.median((ledger.return_ns - ledger.call_ns)[fault_free])
-    for (copy, _), alike in stalls.items():
-        passed, late, ignored = (np.zeros_like(fault_free) for _ in range(3))
-        long_stalls = passed_stalls = overlapped = 0
-        for injection in alike:
-            from_ns, until_ns = _shared(injection.flushes_stalled, injection)
+    for (copy, _), injections in stalls.items():
+        acknowledged_in_stall = np.zeros_like(fault_free)
+        acknowledged_after_stall = np.zeros_like(fault_free)
+        ignored = np.zeros_like(fault_free)
+        blocked_stalls = unblocked_stalls = overlapped = 0
+        for injection in injections:
+            from_ns, until_ns = _common_interval(injection.flushes_stalled, injection)
             if copy is Copy.REPLICA_MEMORY:
                 from_ns, until_ns = proven_interval(injection) or (0, 0)
-            later_from_ns, later_until_ns = _shared(injection.later_flushes_stalled, injection)
-            within, ended = _writes_during(facts, from_ns, until_ns)
-            later, later_ended = _writes_during(facts, later_from_ns, later_until_ns)
+            later_from_ns, later_until_ns = _common_interval(injection.later_flushes_stalled, injection)
+            invoked, ended = _writes_during(facts, from_ns, until_ns)
+            invoked_later, later_ended = _writes_during(facts, later_from_ns, later_until_ns)
             ended |= later_ended
             released = acknowledged & (ledger.call_ns < later_from_ns) & (ledger.return_ns < later_until_ns)
             released_ns = ledger.return_ns[released].max(initial=0)
-            overlapped += bool((later & ~ended & (ledger.call_ns + usual_ns <= released_ns)).any())
-            unblocked = ended & acknowledged & (short | _is_regular(facts, injection, copy))
-            waited = within & ~ended & (until_ns - ledger.call_ns >= SLOWER * usual_ns)
-            passed = passed | unblocked
-            passed_stalls = passed_stalls + bool(unblocked.any())
+            if (invoked_later & ~ended & (ledger.call_ns + usual_ns <= released_ns)).any():
+                overlapped += 1
+            unblocked = ended & acknowledged & (too_few | _is_regular(facts, injection, copy))
+            waited = invoked & ~ended & (until_ns - ledger.call_ns >= SLOWER * usual_ns)
+            acknowledged_in_stall |= unblocked
+            if unblocked.any():
+                unblocked_stalls += 1
             ignored |= ended & acknowledged & ~unblocked
             if waited.any() and not (ended & acknowledged).any():
-                late = late | (waited & acknowledged)
-                long_stalls = long_stalls + 1
+                acknowledged_after_stall |= waited & acknowledged
+                blocked_stalls += 1
         yield _StalledSet(
             copy=copy,
-            nodes=frozenset(alike[0].targets),
-            stalls=len(alike),
-            blocked=long_stalls,
+            nodes=frozenset(injections[0].targets),
+            stalls=len(injections),
+            blocked=blocked_stalls,
             overlapped=overlapped,
-            passed=passed_stalls,
-            waits=bool(long_stalls >= STALLS and late.any() and not passed.any()),
-            short=bool((passed & short).any()),
+            unblocked=unblocked_stalls,
+            waits=bool(
+                blocked_stalls >= STALLS
+                and acknowledged_after_stall.any()
+                and not acknowledged_in_stall.any()
+            ),
+            too_few_copies=bool((acknowledged_in_stall & too_few).any()),
             ignored=bool(ignored.any()),
         )
 
@@ -240,7 +251,7 @@ def _stalled_copy(injection: Injection) -> Copy | None:
     return Copy.REPLICA_MEMORY if any(evidence.cut for evidence in injection.injected) else None
 
 
-def _shared(intervals: Mapping[str, tuple[int, int]], injection: Injection) -> tuple[int, int]:
+def _common_interval(intervals: Mapping[str, tuple[int, int]], injection: Injection) -> tuple[int, int]:
     """Return the intersection of the intervals of all targets. It may be empty."""
     starts_ns, ends_ns = zip(*(intervals.get(node, (0, 0)) for node in injection.targets), strict=True)
     return max(starts_ns), min(ends_ns)
@@ -249,7 +260,7 @@ def _shared(intervals: Mapping[str, tuple[int, int]], injection: Injection) -> t
 def _writes_during(facts: RunFacts, from_ns: int, until_ns: int) -> tuple[Mask, Mask]:
     """Return the writes that were invoked in an interval, and those of them that also ended in it."""
     ledger = facts.ledger
-    invoked = (ledger.call_ns >= from_ns) & (ledger.call_ns < until_ns) & facts.changed
+    invoked = (ledger.call_ns >= from_ns) & (ledger.call_ns < until_ns) & facts.changes_data
     return invoked, invoked & (ledger.return_ns >= 0) & (ledger.return_ns < until_ns)
 
 
@@ -265,24 +276,30 @@ def _is_regular(facts: RunFacts, injection: Injection, copy: Copy) -> Mask:
 
 def _measure_primary(unmeasured: MeasuredCopy, sets: Sequence[_StalledSet]) -> MeasuredCopy:
     """Measure whether writes wait for the primary's disk. `sets` is sorted by size and may include replicas."""
-    if sets and (sets[-1].passed or sets[0].short):
-        return _with_measurement(unmeasured, 0, "does NOT wait", sets[0 if sets[0].short else -1])
-    if sets and sets[0].waits and len(sets[0].nodes) == 1:
-        return _with_measurement(unmeasured, 1, "waits", sets[0])
-    if sets and sets[0].passed and sets[-1].waits:
-        return _with_measurement(unmeasured, 1, "waits for that disk or one more replica's", sets[-1])
+    if not sets:
+        return unmeasured
+    smallest = sets[0]
+    largest = sets[-1]
+    if largest.unblocked or smallest.too_few_copies:
+        return _with_measurement(
+            unmeasured, 0, "does NOT wait", smallest if smallest.too_few_copies else largest
+        )
+    if smallest.waits and len(smallest.nodes) == 1:
+        return _with_measurement(unmeasured, 1, "waits", smallest)
+    if smallest.unblocked and largest.waits:
+        return _with_measurement(unmeasured, 1, "waits for that disk or one more replica's", largest)
     return unmeasured
 
 
 def _measure_replicas(unmeasured: MeasuredCopy, sets: Sequence[_StalledSet]) -> MeasuredCopy:
     """Return the smallest number of required replicas that explains the results of all stalls."""
     replicas = unmeasured.nodes
-    passing = [stall for stall in sets if stall.passed]
-    if passing and len(passing[-1].nodes) == replicas:
+    unblocked = [stall for stall in sets if stall.unblocked]
+    if unblocked and len(unblocked[-1].nodes) == replicas:
         return _with_measurement(
-            unmeasured, 0, f"does {'NOT' if unmeasured.guaranteed else 'not'} wait", passing[-1]
+            unmeasured, 0, f"does {'NOT' if unmeasured.guaranteed else 'not'} wait", unblocked[-1]
         )
-    others = [stall for stall in sets if not any(stall.nodes <= wider.nodes for wider in passing)]
+    others = [stall for stall in sets if not any(stall.nodes <= wider.nodes for wider in unblocked)]
     waiting = [stall for stall in others if stall.waits]
     decided = all(any(part.nodes <= stall.nodes for part in waiting) for stall in others)
     if not waiting or not decided or len(sets) < 2 * replicas - 1:
@@ -299,7 +316,7 @@ def _measure_replicas(unmeasured: MeasuredCopy, sets: Sequence[_StalledSet]) -> 
 def _shows_any(count: int, replicas: int, sets: Sequence[_StalledSet]) -> bool:
     """Return whether every set of `count` replicas was enough, and every set with one replica fewer was not."""
     spare = replicas - count
-    enough = {stall.nodes for stall in sets if len(stall.nodes) == spare and stall.passed}
+    enough = {stall.nodes for stall in sets if len(stall.nodes) == spare and stall.unblocked}
     too_few = {stall.nodes for stall in sets if len(stall.nodes) == spare + 1 and stall.waits}
     return (len(enough), len(too_few)) == (math.comb(replicas, spare), math.comb(replicas, spare + 1))
 
@@ -307,7 +324,7 @@ def _shows_any(count: int, replicas: int, sets: Sequence[_StalledSet]) -> bool:
 def _with_measurement(
     unmeasured: MeasuredCopy, count: int, behaviour: str, shown_by: _StalledSet
 ) -> MeasuredCopy:
-    evidence = f"acknowledged in {shown_by.passed} of {shown_by.stalls} stalls"
+    evidence = f"acknowledged in {shown_by.unblocked} of {shown_by.stalls} stalls"
     return replace(unmeasured, state="kept", measured=count, behaviour=behaviour, evidence=evidence)
 
 
@@ -320,7 +337,7 @@ def _compare_with_guarantee(
     """Set the state of a measurement, which is "broken" if a write provably lacked a guaranteed copy."""
     fewer = result.measured is not None and result.measured < result.guaranteed
     for stalled in reversed(must_block):
-        if stalled.short:
+        if stalled.too_few_copies:
             if not fewer:
                 result = _with_measurement(
                     unmeasured, result.guaranteed - 1, f"does NOT wait for {listed(stalled.nodes)}", stalled

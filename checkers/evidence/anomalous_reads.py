@@ -67,7 +67,7 @@ class AnomalousReads:
         """The reads of keys that lost a write, by node and key. Reads known to be from replicas are left out."""
         self.any_shown = False
         """Whether any read returned an element while the workload was still running."""
-        self.saw_absent = array("q")
+        self.absent_read_ids = array("q")
         """The ids of all reads that showed an `absent` element."""
         self.refused: dict[Element, ReadSummary] = {}
         """The first read of each element whose write had failed."""
@@ -85,14 +85,15 @@ class AnomalousReads:
         incomplete_keys = {facts.ledger.keys[code] for code in codes}
         promoted = {node for injection in facts.promotions for node in injection.targets}
         for operation in run.history:
-            kinds = ("get", "peek") if operation.node in promoted else ("get",)
-            is_answered_read = operation.outcome is Outcome.OK and operation.f in kinds
-            if incomplete_keys and operation.node and is_answered_read:
+            if operation.outcome is not Outcome.OK:
+                continue
+            primary_reads = ("get", "peek") if operation.node in promoted else ("get",)
+            if incomplete_keys and operation.node and operation.f in primary_reads:
                 read_keys = operation.args[0] if operation.f == "peek" else operation.args[:1]
                 for key in incomplete_keys.intersection(read_keys):
                     self.reads[operation.node, key].append(ReadSummary.of(operation))
             shown: dict[str, list[int]] = {}
-            for key, value in run.workload.sees(operation) if operation.outcome is Outcome.OK else ():
+            for key, value in run.workload.sees(operation):
                 shown.setdefault(key, []).append(value)
             if shown and operation.call_ns < run.stopped_ns:
                 self.any_shown = True
@@ -103,12 +104,14 @@ class AnomalousReads:
         distinct = set(values)
         final = self._final.get(key)
         refused = self._refused.get(key)
-        if final is not None and (absent := distinct.difference(final)):
+        absent = None if final is None else distinct.difference(final)
+        if absent:
             _record_first_read(self.absent, key, absent, read)
-            self.saw_absent.append(read.id)
-            for value in absent if read.node else ():
-                shown = self.last_shown.setdefault((key, value), {})
-                shown[str(read.node)] = max(read.call_ns, shown.get(str(read.node), 0))
+            self.absent_read_ids.append(read.id)
+            if read.node:
+                for value in absent:
+                    shown_ns = self.last_shown.setdefault((key, value), {})
+                    shown_ns[read.node] = max(read.call_ns, shown_ns.get(read.node, 0))
         shows_pending = self._run.contract.reads.peek_shows_pending_writes
         may_be_pending = shows_pending and read.f == "peek" and read.call_ns < self._run.stopped_ns
         if refused is not None and not may_be_pending and not distinct.isdisjoint(refused):
@@ -151,8 +154,8 @@ class _Order:
             return None
         if tuple(values) == final[: len(values)]:
             return None
-        acked = self._acknowledged(key)
-        stable = [value for value in final if acked.get(value, read.call_ns) < read.call_ns]
+        acknowledged_ns = self._acknowledged(key)
+        stable = [value for value in final if acknowledged_ns.get(value, read.call_ns) < read.call_ns]
         known = set(stable)
         shown = [value for value in dict.fromkeys(values) if value in known]
         if shown == stable[: len(shown)]:

@@ -28,8 +28,8 @@ def lost_branches(run: RecordedRun) -> LostBranches:
     """Find the operations that wrote or read a lost value, or whose result came from a discarded log entry."""
     facts = RunFacts(run)
     ledger = facts.ledger
-    gone = ledger.covered & ~ledger.present & (ledger.outcome != FAIL)
-    lost = {(write.key, write.value): write for write in ledger.writes(gone)}
+    missing = ledger.covered & ~ledger.present & (ledger.outcome != FAIL)
+    lost = {(write.key, write.value): write for write in ledger.writes(missing)}
     ids = set()
     orphans = []
     for operation in run.history:
@@ -38,10 +38,12 @@ def lost_branches(run: RecordedRun) -> LostBranches:
         writes = run.workload.writes(operation)
         if _entry_dropped(facts, operation) or any(element in lost for element in writes):
             ids.add(operation.id)
-        elif lost and (seen := next(filter(None, map(lost.get, run.workload.sees(operation))), None)):
-            ids.add(operation.id)
-            if writes and all(key in ledger.final for key, _ in writes):
-                orphans.append((operation, seen))
+        elif lost:
+            lost_and_read = [lost[element] for element in run.workload.sees(operation) if element in lost]
+            if lost_and_read:
+                ids.add(operation.id)
+                if writes and all(key in ledger.final for key, _ in writes):
+                    orphans.append((operation, lost_and_read[0]))
     return LostBranches(frozenset(ids), tuple(orphans))
 
 

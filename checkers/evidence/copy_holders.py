@@ -1,8 +1,56 @@
 """Finds the nodes that had a copy of each write when it was acknowledged, and decides whether they were enough.
 
-When a write is acknowledged, each node's copy is on disk, in memory, absent or unknown. This is inferred from
-the injected faults and from the node events, which are the nodes' own reports of what they stored. A *degraded*
-acknowledgement is one that a primary sent while it was running with fewer copies than usual.
+The problem
+-----------
+
+A guarantee such as "on the disks of the primary and one replica" is about the moment of the acknowledgement, and
+nobody observes all nodes at that moment. Each node's copy is therefore inferred from two sources, as being on
+disk, in memory, absent or unknown:
+
+- The node events, which are the nodes' own reports of what they stored. Not every system has them.
+- The injected faults. `Reachability` divides the run into intervals in which no fault begins or ends, and computes
+  which nodes a write could reach. A flush stall shows that a node cannot have had the write on disk.
+
+`count_copies` does this for all acknowledged writes. `holder_sets` answers the opposite question for one write:
+which nodes must have had it, if the system is correct? A *degraded* acknowledgement is one that a primary sent
+while it was running with fewer copies than usual. It needs only the primary and the replicas that were in sync.
+
+Invariants
+----------
+
+- A copy is on disk if its node reported that before the acknowledgement, unless its flushes were stalled for the
+  whole write. A disk that fakes its flushes counts as storing every write, because the node cannot tell.
+- An unreported copy is absent only with evidence. Either the same process emitted an event after the
+  acknowledgement, so that none is missing, or the write could not reach the node. Otherwise the copy is unknown.
+- `Reachability` may include too many nodes, but never too few. A node is excluded only by faults that evidently
+  lasted from the write's invocation until its acknowledgement.
+- A write had *too few* copies only if the guarantee fails even when all unknown copies are counted. If the result
+  depends on the unknown copies, the write is *unproved*.
+
+A run can have millions of writes, but few distinct combinations of copies. The functions therefore compute one
+integer column for each property of the writes, and evaluate the guarantee once for each distinct row, or
+*pattern*.
+
+Example:
+-------
+Three nodes run in `semi_sync`, which guarantees a copy on the disks of the primary and of one replica::
+
+    0.500 s   A partition isolates n3, which emits no more events.
+    1.000 s   A client sends a write to the primary n1.
+    1.002 s   n1 reports the entry on its disk.
+    1.003 s   n2 reports the entry in its memory.
+    1.005 s   n1 acknowledges the write.
+    1.008 s   n2 reports the entry on its disk.
+
+The copy of n1 is on disk. That of n2 is only in memory, because the event at 1.008 s shows that no earlier report
+is missing. That of n3 is absent, because the write could not reach n3. So the write had too few copies. In
+contrast:
+
+- If n2 reports its flush at 1.004 s, the write has enough copies.
+- If n2 emits no event after 1.003 s, the report of a flush may be missing. Its copy is unknown, and the write is
+  unproved.
+- Without node events, the copies of n1 and n2 are unknown, and the only holder set is {n1, n2}.
+
 """
 
 from bisect import bisect_right
@@ -42,36 +90,45 @@ class Reachability:
 
     def __init__(self, run: RecordedRun) -> None:
         self._contract = run.contract
-        proved = [(fault, *during) for fault in run.injections if (during := proven_interval(fault))]
+        proven = []
+        for fault in run.injections:
+            if interval := proven_interval(fault):
+                proven.append((fault, *interval))
         destroyed = destructions(run.injections, kills=run.contract.copies.kill_destroys_replica_copy)
         cuts = {
-            fault.id: {link for evidence in fault.injected for link in evidence.cut} for fault, _, _ in proved
+            fault.id: {link for evidence in fault.injected for link in evidence.cut} for fault, _, _ in proven
         }
         self._machines = frozenset((*run.contract.nodes, *{sample.node for sample in run.statuses}))
         self._machines |= {end for links in cuts.values() for link in links for end in link} - {CLIENTS}
         if run.contract.copies.client_replicates:
             self._machines |= {CLIENTS}
-        times = {at_ns for _, *during in proved for at_ns in during}
-        times.update(at_ns for gone in destroyed for at_ns in (gone.from_ns, gone.until_ns + 1))
+        times = {at_ns for _, from_ns, until_ns in proven for at_ns in (from_ns, until_ns)}
+        times.update(
+            at_ns for destruction in destroyed for at_ns in (destruction.from_ns, destruction.until_ns + 1)
+        )
         self.changes_ns = sorted(times)
         self._intervals = []
         for at_ns in (-1, *self.changes_ns):
-            active = [injection for injection, from_ns, until_ns in proved if from_ns <= at_ns < until_ns]
+            active = [injection for injection, from_ns, until_ns in proven if from_ns <= at_ns < until_ns]
             killed = {node for fault in active if fault.has_effect(Effect.KILLED) for node in fault.targets}
             paused = {node for fault in active if fault.has_effect(Effect.PAUSED) for node in fault.targets}
             closed = {link for injection in active for link in cuts[injection.id]}
             closed.update((source, node) for node in killed for source in self._machines)
-            destroying = [gone for gone in destroyed if gone.from_ns <= at_ns <= gone.until_ns]
+            destroying = [
+                destruction
+                for destruction in destroyed
+                if destruction.from_ns <= at_ns <= destruction.until_ns
+            ]
             self._intervals.append(
                 _Interval(
                     closed=frozenset(closed),
                     down=frozenset(killed | paused),
-                    wiped=frozenset(gone.node for gone in destroying if gone.disk),
-                    powerless=frozenset(gone.node for gone in destroying),
+                    wiped=frozenset(destruction.node for destruction in destroying if destruction.disk),
+                    powerless=frozenset(destruction.node for destruction in destroying),
                 )
             )
-        self._between = cache(self._reached)
-        self._spread = cache(self._remaining_holders)
+        self._cached_reached = cache(self._reached)
+        self._cached_remaining_holders = cache(self._remaining_holders)
 
     def reached(self, origin: str, since_ns: int, until_ns: int) -> Nodes:
         """Return the nodes that a write sent to `origin` at `since_ns` may have reached by `until_ns`.
@@ -80,14 +137,14 @@ class Reachability:
         moment, and a node counts as up if it was up at any moment. Any node can relay a write. Clients can
         do so only if the contract has `client_replicates`.
         """
-        return self._between(origin, self._index(since_ns), self._index(until_ns))
+        return self._cached_reached(origin, self._index(since_ns), self._index(until_ns))
 
     def confirmed(self, origin: str, since_ns: int, until_ns: int) -> Nodes:
         """Return the nodes that the write may have reached and that could also have replied to `origin`."""
         reached = self.reached(origin, since_ns, until_ns)
         return frozenset(node for node in reached if origin in self.reached(node, since_ns, until_ns))
 
-    def left(
+    def remaining_holders(
         self, origin: str | None, since_ns: int, until_ns: int, *, without: Nodes = frozenset()
     ) -> Nodes:
         """Return the nodes that may, at `until_ns`, still have a write that was sent to `origin` at `since_ns`.
@@ -95,7 +152,7 @@ class Reachability:
         This assumes that running nodes replicate the write until a fault destroys their copy. The nodes in
         `without` are assumed never to receive it. An `origin` of None means any node.
         """
-        return self._spread(origin, self._index(since_ns), self._index(until_ns), without)
+        return self._cached_remaining_holders(origin, self._index(since_ns), self._index(until_ns), without)
 
     def _index(self, at_ns: int) -> int:
         return bisect_right(self.changes_ns, at_ns)
@@ -108,25 +165,30 @@ class Reachability:
         return reached & frozenset(self._contract.nodes)
 
     def _remaining_holders(self, origin: str | None, first: int, last: int, without: Nodes) -> Nodes:
-        data = frozenset(self._contract.nodes) - without
-        held = frozenset({origin}) if origin else data - self._intervals[first].down
+        data_nodes = frozenset(self._contract.nodes) - without
+        holders = frozenset({origin}) if origin else data_nodes - self._intervals[first].down
         for interval in self._intervals[first : last + 1]:
-            gone = interval.wiped
+            destroyed = interval.wiped
             if self._contract.copies.replica_storage is Medium.MEMORY and origin:
                 # In this mode replicas need not flush, so a power failure destroys every copy but the primary's.
-                gone |= interval.powerless - {origin}
-            held |= _descendants(held - interval.down - gone, self._machines - gone, interval.closed) & data
-            held -= gone
-        return held
+                destroyed |= interval.powerless - {origin}
+            holders |= (
+                _descendants(holders - interval.down - destroyed, self._machines - destroyed, interval.closed)
+                & data_nodes
+            )
+            holders -= destroyed
+        return holders
 
 
 @cache
 def _descendants(sources: Nodes, nodes: Nodes, closed: Iterable[Link]) -> Nodes:
     """Return `sources` and all nodes that they can reach over open links."""
     links = [link for link in permutations(nodes | sources, 2) if link not in closed]
-    near = sources.union(to for origin, to in links if origin in sources)
-    if all(to in near for origin, to in links if origin in near):  # Avoids a slow import in most runs.
-        return near
+    neighbors = sources.union(target for origin, target in links if origin in sources)
+    if all(
+        target in neighbors for origin, target in links if origin in neighbors
+    ):  # Avoids a slow import in most runs.
+        return neighbors
     import networkx
 
     graph = networkx.DiGraph(links)
@@ -139,6 +201,10 @@ InSyncSets = tuple[frozenset[str], ...]
 The write must be on the primary and on every member of at least one of these sets.
 """
 
+_PRIMARY_ALONE: InSyncSets = (frozenset(),)
+"""No replica is in sync, so only the primary's own copy is required."""
+
+# The bit flags for the state of one node's copy.
 _DISK = 1
 _MEMORY = 2
 _UNKNOWN = 4
@@ -188,7 +254,7 @@ class Copies(Struct, frozen=True, kw_only=True):
     """The acknowledged rows whose reply gave an epoch and an offset."""
     untraced: Mask
     """The other acknowledged rows."""
-    short: Mask
+    too_few: Mask
     """The rows that certainly had too few copies."""
     unproved: Mask
     """The rows with an epoch and an offset that may or may not have had enough copies."""
@@ -215,27 +281,30 @@ def _copies(run: RecordedRun) -> Copies:
     traced = acknowledged & (ledger.epoch >= 0) & (ledger.offset >= 0)
     rows = np.flatnonzero(acknowledged)
     rows = rows[np.lexsort((ledger.offset[rows], ledger.epoch[rows]))]
-    reached, reach = _reached(facts, rows)
-    within = {node: np.array([node in nodes for nodes in reach], np.bool_) for node in contract.nodes}
-    columns = {node: _state(facts, rows, node, traced[rows], within[node][reached]) for node in within}
-    primary, primaries = _primaries(facts, rows)
-    in_sync_sets, demands = _demands(facts, rows)
-    first, code = _distinct([*columns.values(), primary, in_sync_sets], len(rows))
+    reach_codes, reachable_sets = _reachable_nodes(facts, rows)
+    states = {}
+    for node in contract.nodes:
+        in_set = np.array([node in nodes for nodes in reachable_sets], np.bool_)
+        states[node] = _copy_states(facts, rows, node, traced[rows], in_set[reach_codes])
+    primary_codes, primaries = _primaries(facts, rows)
+    requirement_codes, requirements = _in_sync_requirements(facts, rows)
+    examples, pattern_codes = _distinct_rows([*states.values(), primary_codes, requirement_codes], len(rows))
     patterns = tuple(
-        _holders(columns, row, primaries[primary[row]], demands[in_sync_sets[row]]) for row in first
+        _holders(states, row, primaries[primary_codes[row]], requirements[requirement_codes[row]])
+        for row in examples
     )
-    proved = np.array([holders.enough(contract) for holders in patterns], np.bool_)
-    possible = np.array([holders.perhaps_enough(contract) for holders in patterns], np.bool_)
-    short = np.zeros_like(traced)
+    enough = np.array([holders.enough(contract) for holders in patterns], np.bool_)
+    perhaps_enough = np.array([holders.perhaps_enough(contract) for holders in patterns], np.bool_)
+    too_few = np.zeros_like(traced)
+    too_few[rows] = ~perhaps_enough[pattern_codes]
     unproved = np.zeros_like(traced)
+    unproved[rows] = (perhaps_enough & ~enough)[pattern_codes] & traced[rows]
     pattern = np.full(len(traced), -1, dtype=np.int64)
-    pattern[rows] = code
-    short[rows] = ~possible[code]
-    unproved[rows] = (possible & ~proved)[code] & traced[rows]
+    pattern[rows] = pattern_codes
     return Copies(
         traced=traced,
         untraced=acknowledged & ~traced,
-        short=short,
+        too_few=too_few,
         unproved=unproved,
         pattern=pattern,
         patterns=patterns,
@@ -251,15 +320,17 @@ def holder_sets(
     """
     contract = facts.contract
     reach = facts.run.derived(Reachability)
-    copies, members = (1, ()) if degraded else (contract.copies.count, contract.copies.required_nodes)
-    in_sync_sets = []
+    count, required_nodes = (1, ()) if degraded else (contract.copies.count, contract.copies.required_nodes)
+    sets = []
     for primary in _possible_origins(facts, node, call_ns, until_ns):
-        certain = frozenset(() if contract.copies.any_majority and not degraded else (primary, *members))
+        certain = frozenset(
+            () if contract.copies.any_majority and not degraded else (primary, *required_nodes)
+        )
         possible = reach.reached(primary, call_ns, until_ns)
         if certain <= possible:
-            more = combinations(sorted(possible - certain), max(0, copies - len(certain)))
-            in_sync_sets += [(primary, certain.union(others)) for others in more]
-    return tuple(in_sync_sets)
+            completions = combinations(sorted(possible - certain), max(0, count - len(certain)))
+            sets += [(primary, certain.union(others)) for others in completions]
+    return tuple(sets)
 
 
 def _possible_origins(facts: RunFacts, node: str | None, call_ns: int, until_ns: int) -> Sequence[str]:
@@ -275,7 +346,7 @@ def _possible_origins(facts: RunFacts, node: str | None, call_ns: int, until_ns:
     return facts.contract.nodes if inherited or node not in facts.contract.nodes else (str(node),)
 
 
-def _reached(facts: RunFacts, rows: Ints) -> tuple[Ints, list[Nodes]]:
+def _reachable_nodes(facts: RunFacts, rows: Ints) -> tuple[Ints, list[Nodes]]:
     """Return the nodes that each write could reach before its reply, as indexes into a list of node sets.
 
     If the system has no node events, a node counts only if it could also reply to the primary. If several nodes
@@ -284,20 +355,26 @@ def _reached(facts: RunFacts, rows: Ints) -> tuple[Ints, list[Nodes]]:
     ledger = facts.ledger
     reach = facts.run.derived(Reachability)
     changes_ns = sorted({*reach.changes_ns, *facts.run.derived(Terms).changes_ns})
-    times = [np.searchsorted(changes_ns, ns[rows], "right") for ns in (ledger.call_ns, ledger.return_ns)]
+    interval_codes = [
+        np.searchsorted(changes_ns, ns[rows], "right") for ns in (ledger.call_ns, ledger.return_ns)
+    ]
     masks = ((node, _unflushed(facts, rows, node)) for node in facts.contract.nodes)
-    held = {node: mask.astype(np.int64) for node, mask in masks if mask.any()}
-    first, code = _distinct([*times, ledger.node[rows] + 1, *held.values()], len(rows))
-    within = reach.reached if facts.run.reports else reach.confirmed
-    table = []
-    for index in first:
+    stalled_writes = {node: mask.astype(np.int64) for node, mask in masks if mask.any()}
+    examples, codes = _distinct_rows(
+        [*interval_codes, ledger.node[rows] + 1, *stalled_writes.values()], len(rows)
+    )
+    nodes_reached = reach.reached if facts.run.reports else reach.confirmed
+    reachable_sets = []
+    for index in examples:
         write = ledger.write(int(rows[index]))
-        unflushed = frozenset(node for node in held if held[node][index])
+        unflushed = frozenset(node for node in stalled_writes if stalled_writes[node][index])
         origins = _possible_origins(facts, write.node, write.call_ns, write.end_ns)
-        sets = (within(origin, write.call_ns, write.end_ns) for origin in origins)
+        sets = (nodes_reached(origin, write.call_ns, write.end_ns) for origin in origins)
         sender = {write.node} if write.node and len(origins) > 1 else set()
-        table.append(max((nodes | sender for nodes in sets), key=partial(_rank, facts.contract, unflushed)))
-    return code, table
+        reachable_sets.append(
+            max((nodes | sender for nodes in sets), key=partial(_rank, facts.contract, unflushed))
+        )
+    return codes, reachable_sets
 
 
 def _rank(contract: Contract, unflushed: Nodes, nodes: Nodes) -> tuple[bool, bool, int]:
@@ -307,19 +384,19 @@ def _rank(contract: Contract, unflushed: Nodes, nodes: Nodes) -> tuple[bool, boo
     return enough, bool(disks), len(nodes)
 
 
-def _state(facts: RunFacts, rows: Ints, node: str, traced: Mask, reached: Mask) -> Ints:
+def _copy_states(facts: RunFacts, rows: Ints, node: str, traced: Mask, reached: Mask) -> Ints:
     """Return bit flags for the state of `node`'s copy of each write when the write was acknowledged."""
-    call = facts.ledger.call_ns[rows]
-    returned = facts.ledger.return_ns[rows] + facts.tolerance_ns
-    on_disk = _first_report(facts, rows, node, Medium.DISK) <= returned
-    in_memory = _first_report(facts, rows, node, Medium.MEMORY) <= returned
+    call_ns = facts.ledger.call_ns[rows]
+    return_ns = facts.ledger.return_ns[rows] + facts.tolerance_ns
+    on_disk = _first_report(facts, rows, node, Medium.DISK) <= return_ns
+    in_memory = _first_report(facts, rows, node, Medium.MEMORY) <= return_ns
     unflushed = _unflushed(facts, rows, node)
     in_memory |= on_disk
     on_disk &= ~unflushed
     for lie in facts.lying_disks:
         if lie.node == node:
-            on_disk |= (call <= lie.until_ns) & (returned >= lie.from_ns)
-    unknown = (facts.reports.silent_since(node, returned) | ~traced) & ~on_disk & reached
+            on_disk |= (call_ns <= lie.until_ns) & (return_ns >= lie.from_ns)
+    unknown = (facts.reports.silent_since(node, return_ns) | ~traced) & ~on_disk & reached
     state: Ints = _DISK * on_disk + _MEMORY * (in_memory | on_disk) + _UNKNOWN * unknown
     state += _UNFLUSHED * (unflushed & ~on_disk)
     return state
@@ -327,18 +404,18 @@ def _state(facts: RunFacts, rows: Ints, node: str, traced: Mask, reached: Mask) 
 
 def _unflushed(facts: RunFacts, rows: Ints, node: str) -> Mask:
     """Return the writes that were invoked and acknowledged within one stall of a node's flushes."""
-    spans = sorted(
+    stalls = sorted(
         stalled[node]
         for injection in facts.run.injections
         for stalled in (injection.flushes_stalled, injection.later_flushes_stalled)
         if node in stalled
     )
-    if not spans:
+    if not stalls:
         return np.zeros(len(rows), np.bool_)
-    from_ns, until_ns = np.array([(-1, -1), *spans]).T
-    last = np.searchsorted(from_ns, facts.ledger.call_ns[rows], "right") - 1
-    within: Mask = facts.ledger.return_ns[rows] < np.maximum.accumulate(until_ns)[last]
-    return within & facts.changed[rows]
+    from_ns, until_ns = np.array([(-1, -1), *stalls]).T
+    last_begun = np.searchsorted(from_ns, facts.ledger.call_ns[rows], "right") - 1
+    within: Mask = facts.ledger.return_ns[rows] < np.maximum.accumulate(until_ns)[last_begun]
+    return within & facts.changes_data[rows]
 
 
 def _first_report(facts: RunFacts, rows: Ints, node: str, medium: Medium) -> Ints:
@@ -372,27 +449,27 @@ def _only_primary(facts: RunFacts) -> str | None:
     return leaders.pop() if len(leaders) == 1 and facts.contract.mode is not Mode.QUORUM else None
 
 
-def _demands(facts: RunFacts, rows: Ints) -> tuple[Ints, list[InSyncSets]]:
+def _in_sync_requirements(facts: RunFacts, rows: Ints) -> tuple[Ints, list[InSyncSets]]:
     """Return the in-sync sets that each write requires, as indexes into a list of `InSyncSets`."""
     codes = np.zeros(len(rows), dtype=np.int64)
-    known: dict[InSyncSets, int] = {(): 0}
+    code_of: dict[InSyncSets, int] = {(): 0, _PRIMARY_ALONE: 1}
     if facts.contract.copies.degrades_silently:
-        codes[facts.ledger.return_ns[rows] >= facts.first_disruption_ns] = known.setdefault((frozenset(),), 1)
+        codes[facts.ledger.return_ns[rows] >= facts.first_disruption_ns] = code_of[_PRIMARY_ALONE]
     for from_ns, until_ns in facts.run.derived(sole_member_intervals):
         within = (facts.ledger.return_ns[rows] >= from_ns) & (facts.ledger.call_ns[rows] <= until_ns)
-        codes[within] = known.setdefault((frozenset(),), 1)
+        codes[within] = code_of[_PRIMARY_ALONE]
     if facts.contract.copies.degrades:
         for index in np.flatnonzero(facts.ledger.degraded[rows]).tolist():
-            in_sync_sets = _demand(facts, facts.ledger.write(int(rows[index])))
-            codes[index] = known.setdefault(in_sync_sets, len(known))
-    return codes, list(known)
+            in_sync_sets = _in_sync_sets_during(facts, facts.ledger.write(int(rows[index])))
+            codes[index] = code_of.setdefault(in_sync_sets, len(code_of))
+    return codes, list(code_of)
 
 
-def _demand(facts: RunFacts, write: LedgerRow) -> InSyncSets:
+def _in_sync_sets_during(facts: RunFacts, write: LedgerRow) -> InSyncSets:
     states = facts.reports.degraded_states(
         facts.primary_of(write), write.epoch, from_ns=write.call_ns, until_ns=write.end_ns
     )
-    return tuple(dict.fromkeys(frozenset(nodes) for nodes in states)) or (frozenset(),)
+    return tuple(dict.fromkeys(frozenset(nodes) for nodes in states)) or _PRIMARY_ALONE
 
 
 def _holders(states: Mapping[str, Ints], row: int, primary: str | None, in_sync_sets: InSyncSets) -> Holders:
@@ -410,11 +487,13 @@ def _holders(states: Mapping[str, Ints], row: int, primary: str | None, in_sync_
     )
 
 
-def _distinct(columns: Sequence[Ints], length: int) -> tuple[list[int], Ints]:
+def _distinct_rows(columns: Sequence[Ints], length: int) -> tuple[list[int], Ints]:
     """Deduplicate a table. Return the first index of each distinct row, and each row's index into that list."""
-    first = np.zeros(min(length, 1), np.int64)
-    code = np.zeros(length, np.int64)
-    for column in columns if length else ():
-        combined = code * (int(column.max()) + 1) + column
-        _, first, code = np.unique(combined, return_index=True, return_inverse=True)
-    return first.tolist(), code
+    first_indexes = np.zeros(1, np.int64)
+    codes = np.zeros(length, np.int64)
+    if not length:
+        return [], codes
+    for column in columns:
+        combined = codes * (int(column.max()) + 1) + column
+        _, first_indexes, codes = np.unique(combined, return_index=True, return_inverse=True)
+    return first_indexes.tolist(), codes

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from checkers.evidence.arrays import Ints
 from checkers.evidence.facts import RunFacts
+from checkers.evidence.fault_effects import Destruction
 from checkers.evidence.node_events import NEVER
 from harness.api import Medium
 
@@ -59,6 +60,7 @@ class _Incident(Struct, frozen=True, kw_only=True):
     until: int
     first: int = 0
     last: int = NEVER
+    """`first` and `last` are the range of offsets that the incident affects."""
     injection: int | None = None
 
 
@@ -73,22 +75,22 @@ def copy_lifetimes(facts: RunFacts, epoch: int, offsets: Ints) -> list[tuple[Cop
 
 def _copies_on_node(facts: RunFacts, node: str, epoch: int, offsets: Ints) -> Iterator[tuple[int, Copy]]:
     """Yield pairs of an index into `offsets` and a copy of that entry on `node`."""
-    numbers = offsets.tolist()
-    memory = [NEVER] * len(numbers)
-    disk = [NEVER] * len(numbers)
+    offset_list = offsets.tolist()
+    memory_ns = [NEVER] * len(offset_list)
+    disk_ns = [NEVER] * len(offset_list)
     after = -1
     for incident in (*_incidents(facts, node, epoch), None):
         until = NEVER if incident is None else incident.until
         in_memory = _first_stored(facts, node, epoch, offsets, medium=Medium.MEMORY, within=(after, until))
         on_disk = _first_stored(facts, node, epoch, offsets, medium=Medium.DISK, within=(after, until))
         after = until
-        for index, offset in enumerate(numbers):
-            disk[index] = min(disk[index], on_disk[index])
-            memory[index] = min(memory[index], in_memory[index], disk[index])
-            if memory[index] == NEVER:
+        for index, offset in enumerate(offset_list):
+            disk_ns[index] = min(disk_ns[index], on_disk[index])
+            memory_ns[index] = min(memory_ns[index], in_memory[index], disk_ns[index])
+            if memory_ns[index] == NEVER:
                 continue
-            on_disk_ns = None if disk[index] == NEVER else disk[index]
-            copy = Copy(node=node, memory_ns=memory[index], disk_ns=on_disk_ns)
+            on_disk_ns = None if disk_ns[index] == NEVER else disk_ns[index]
+            copy = Copy(node=node, memory_ns=memory_ns[index], disk_ns=on_disk_ns)
             if incident is None:
                 yield index, copy
             elif _destroys(incident, copy, offset):
@@ -96,7 +98,7 @@ def _copies_on_node(facts: RunFacts, node: str, epoch: int, offsets: Ints) -> It
                     copy, loss=incident.loss, lost_ns=incident.from_ns, injection=incident.injection
                 )
                 yield index, lost
-                disk[index] = memory[index] = NEVER
+                disk_ns[index] = memory_ns[index] = NEVER
 
 
 def _incidents(facts: RunFacts, node: str, epoch: int) -> list[_Incident]:
@@ -120,11 +122,7 @@ def _incidents(facts: RunFacts, node: str, epoch: int) -> list[_Incident]:
         )
     incidents += [
         _Incident(
-            loss=CopyLoss.DAMAGED
-            if destruction.damage
-            else CopyLoss.WIPED
-            if destruction.disk
-            else CopyLoss.UNFLUSHED,
+            loss=_loss_by(destruction),
             from_ns=destruction.from_ns,
             until=facts.reports.position(destruction.until_ns),
             injection=destruction.injection,
@@ -133,6 +131,12 @@ def _incidents(facts: RunFacts, node: str, epoch: int) -> list[_Incident]:
         if destruction.node == node
     ]
     return sorted(incidents, key=lambda incident: incident.until)
+
+
+def _loss_by(destruction: Destruction) -> CopyLoss:
+    if destruction.damage:
+        return CopyLoss.DAMAGED
+    return CopyLoss.WIPED if destruction.disk else CopyLoss.UNFLUSHED
 
 
 def _first_stored(
@@ -145,10 +149,10 @@ def _first_stored(
     """
     after, until = within
     first_ns = np.full(len(offsets), NEVER, dtype=np.int64)
-    for later in facts.reports.epochs(node, medium):
-        reach = facts.lineage.reach(later, epoch)
+    for later_epoch in facts.reports.epochs(node, medium):
+        reach = facts.lineage.reach(later_epoch, epoch)
         if reach is not None and reach >= 0:
-            stored = facts.reports.first_stored(node, medium, later, offsets, after=after, until=until)
+            stored = facts.reports.first_stored(node, medium, later_epoch, offsets, after=after, until=until)
             first_ns = np.where(offsets <= reach, np.minimum(first_ns, stored), first_ns)
     return [int(time_ns) for time_ns in first_ns.tolist()]
 

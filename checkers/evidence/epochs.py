@@ -71,7 +71,9 @@ class Lineage(Struct, frozen=True, kw_only=True):
     def chain(self, epoch: int) -> tuple[int, ...]:
         """Return the epochs that contributed entries to the log of `epoch`, newest first."""
         epochs = [epoch]
-        while (election := self.elections.get(epochs[-1])) and 0 < election.log_epoch < epochs[-1]:
+        while election := self.elections.get(epochs[-1]):
+            if not 0 < election.log_epoch < epochs[-1]:
+                break
             epochs.append(election.log_epoch)
         return tuple(epochs)
 

@@ -53,14 +53,14 @@ class RunFacts:
         return self.run.derived(_ledger)
 
     @cached_property
-    def changed(self) -> Mask:
+    def changes_data(self) -> Mask:
         """The writes whose pair of key and value is unique. A repeated write might not change any data."""
         ledger = self.ledger
         order = np.lexsort((ledger.value, ledger.key))
-        twice = (np.diff(ledger.key[order]) == 0) & (np.diff(ledger.value[order]) == 0)
-        changed = np.ones(len(order), np.bool_)
-        changed[order[1:][twice]] = changed[order[:-1][twice]] = False
-        return changed
+        equals_next = (np.diff(ledger.key[order]) == 0) & (np.diff(ledger.value[order]) == 0)
+        unique = np.ones(len(order), np.bool_)
+        unique[order[1:][equals_next]] = unique[order[:-1][equals_next]] = False
+        return unique
 
     @cached_property
     def first_disruption_ns(self) -> int:
@@ -77,7 +77,8 @@ class RunFacts:
             cut = any(evidence.cut for evidence in injection.injected)
             lasted_s = (end_ns - injection.from_ns) / 1e9
             # After a partition heals, traffic resumes only when TCP retransmits. TCP's delay doubles from 0.2 s.
-            brief = (1.5 * (2 * lasted_s + 0.2) if cut else 2 * lasted_s) < self.run.shortest_timeout_s
+            outage_with_margin_s = 1.5 * (2 * lasted_s + 0.2) if cut else 2 * lasted_s
+            brief = outage_with_margin_s < self.run.shortest_timeout_s
             stalled = injection.flushes_stalled or injection.later_flushes_stalled
             overlaps_next = following and following.from_ns <= end_ns
             if not (cut or stalled) or not brief or overlaps_next:
@@ -111,11 +112,11 @@ class RunFacts:
     def lost_its_disk(self, before: Elected, after: Elected) -> bool:
         """Return whether a fault may have destroyed a node's disk between two elections that the node won."""
         return any(
-            gone.disk
-            and gone.node == before.node
-            and gone.from_ns <= after.at_ns + self.tolerance_ns
-            and gone.until_ns >= before.at_ns - self.tolerance_ns
-            for gone in self.destructions
+            destruction.disk
+            and destruction.node == before.node
+            and destruction.from_ns <= after.at_ns + self.tolerance_ns
+            and destruction.until_ns >= before.at_ns - self.tolerance_ns
+            for destruction in self.destructions
         )
 
     def promotion_of(self, election: Elected) -> Injection | None:
@@ -143,8 +144,8 @@ class RunFacts:
         """
         logs = self.run.derived(_surviving_writes_by_log)
         calls_ns, rows = logs.get(None) or logs.get(key) or ((), ())
-        place = bisect_right(calls_ns, after_ns)
-        return self.ledger.write(int(rows[place])) if place < len(rows) else None
+        index = bisect_right(calls_ns, after_ns)
+        return self.ledger.write(int(rows[index])) if index < len(rows) else None
 
     @cached_property
     def survived(self) -> Mask:
@@ -246,7 +247,8 @@ def _surviving_writes_by_log(run: RecordedRun) -> dict[str | None, tuple[Ints, I
     survived = ledger.acknowledged() & ledger.present
     by_key = {}
     one_log = any(sample.offset is not None for sample in run.statuses)
-    for key, rows in [(None, np.arange(len(survived)))] if one_log else run.derived(_rows_by_key).items():
+    logs = [(None, np.arange(len(survived)))] if one_log else run.derived(_rows_by_key).items()
+    for key, rows in logs:
         if not ledger.present[rows].all():
             ordered = rows[survived[rows]]
             ordered = ordered[np.argsort(ledger.call_ns[ordered], kind="stable")]

@@ -96,9 +96,9 @@ def endpoint_switched(facts: RunFacts, final_primary: str) -> Sequence[Takeover]
     takeovers = []
     for switch in switches:
         if switch.injection_proven and switch.healing_ns is not None:
-            busy = (abs(returns_ns - switch.from_ns) <= RECENT_ACK_NS).any()
+            recently_acknowledged = (abs(returns_ns - switch.from_ns) <= RECENT_ACK_NS).any()
             former = ", ".join(switch.targets)
-            objection = None if busy else Objection.NO_WRITE_BEFORE
+            objection = None if recently_acknowledged else Objection.NO_WRITE_BEFORE
             takeovers.append(
                 Takeover(former=former, successor=None, at_ns=switch.healing_ns, objection=objection)
             )

@@ -39,13 +39,14 @@ def destructions(injections: Sequence[Injection], *, kills: bool = False) -> tup
     If an injection failed halfway or damaged a disk, its interval extends until the fault was healed. Healing can
     itself destroy data, because it may replace a damaged disk with a blank one.
     """
-    destructions = [
-        destruction
+    candidates = (
+        _destruction(injection, node, injections, kills=kills)
         for injection in injections
         for node in injection.targets
-        if (destruction := _destruction(injection, node, injections, kills=kills)) is not None
-    ]
-    return tuple(sorted(destructions, key=lambda destruction: (destruction.until_ns, destruction.node)))
+    )
+    return tuple(
+        sorted(filter(None, candidates), key=lambda destruction: (destruction.until_ns, destruction.node))
+    )
 
 
 def _destruction(
@@ -64,7 +65,7 @@ def _destruction(
     return Destruction(
         node=node,
         from_ns=injection.from_ns,
-        until_ns=_first(*ends_ns, injection.until_ns),
+        until_ns=_first_known(*ends_ns, injection.until_ns),
         disk=damage or injection.has_effect(Effect.DISK_LOST),
         injection=injection.id,
         damage=damage,
@@ -73,7 +74,7 @@ def _destruction(
 
 
 def _lost_power_during(lie: Injection, node: str, injections: Sequence[Injection]) -> bool:
-    active = active_injections(injections, since_ns=lie.from_ns, until_ns=_first(lie.until_ns))
+    active = active_injections(injections, since_ns=lie.from_ns, until_ns=_first_known(lie.until_ns))
     return any(injection.has_effect(Effect.MEMORY_LOST) and node in injection.targets for injection in active)
 
 
@@ -88,7 +89,7 @@ class LyingDisk(Struct, frozen=True, kw_only=True):
 def lying_disks(injections: Iterable[Injection]) -> tuple[LyingDisk, ...]:
     """Return the intervals in which each disk faked its flushes. An interval ends when the fault is healed."""
     return tuple(
-        LyingDisk(node=node, from_ns=injection.from_ns, until_ns=_first(injection.until_ns))
+        LyingDisk(node=node, from_ns=injection.from_ns, until_ns=_first_known(injection.until_ns))
         for injection in injections
         if injection.has_effect(Effect.FLUSHES_LIED)
         for node in injection.targets
@@ -103,14 +104,16 @@ def sole_member_intervals(run: RecordedRun) -> list[tuple[int, int]]:
     """
     if not run.contract.copies.quorum_shrinks:
         return []
-    joined_ns = [each.at_ns for each in run.statuses if each.role is Role.PRIMARY and not each.degraded]
+    joined_ns = [
+        sample.at_ns for sample in run.statuses if sample.role is Role.PRIMARY and not sample.degraded
+    ]
     # A server that aborts may leave the cluster shortly before its process exits.
     leaving = [(crash.at_ns - _STATUS_DELAY_NS, crash.at_ns) for crash in run.unexpected_exits]
     for injection in run.injections:
         if injection.has_effect(Effect.SHUT_DOWN, Effect.STOP_TIMED_OUT, Effect.FORCED):
-            leaving.append((injection.from_ns, _first(injection.injected_ns)))
+            leaving.append((injection.from_ns, _first_known(injection.injected_ns)))
         elif injection.has_effect(Effect.DISK_FAILED):
-            leaving.append((injection.from_ns, _first(injection.until_ns)))
+            leaving.append((injection.from_ns, _first_known(injection.until_ns)))
     return [
         (from_ns, next((at_ns for at_ns in joined_ns if at_ns > left_ns + _STATUS_DELAY_NS), FOREVER))
         for from_ns, left_ns in leaving
@@ -121,7 +124,7 @@ def proven_interval(injection: Injection) -> tuple[int, int] | None:
     """Return the interval in which a fault was certainly active, or None if nothing proves that it took effect."""
     if not injection.injection_proven or injection.effective_ns is None:
         return None
-    return injection.effective_ns, _first(injection.healing_ns)
+    return injection.effective_ns, _first_known(injection.healing_ns)
 
 
 def possibly_down_nodes(injections: Iterable[Injection], at_ns: int) -> frozenset[str]:
@@ -138,7 +141,7 @@ def crashed_nodes(run: RecordedRun, since_ns: int, until_ns: int) -> frozenset[s
             Effect.KILLED, Effect.PARTLY_KILLED, Effect.MEMORY_LOST, Effect.DISK_LOST
         )
         lasting = injection.has_effect(Effect.DISK_FAILED, *UNRELIABLE_DISK)
-        if lasting or (sudden and _first(injection.injected_ns) >= since_ns):
+        if lasting or (sudden and _first_known(injection.injected_ns) >= since_ns):
             nodes.update(injection.targets)
     return frozenset(nodes)
 
@@ -147,7 +150,11 @@ def active_injections(
     injections: Iterable[Injection], *, since_ns: int, until_ns: int = FOREVER
 ) -> list[Injection]:
     """Return the injections that were active at any time during the interval."""
-    return [fault for fault in injections if fault.from_ns <= until_ns and _first(fault.until_ns) >= since_ns]
+    return [
+        fault
+        for fault in injections
+        if fault.from_ns <= until_ns and _first_known(fault.until_ns) >= since_ns
+    ]
 
 
 def suspect_injections(
@@ -165,5 +172,6 @@ def suspect_injections(
     return on_node or tuple(acted[:1])
 
 
-def _first(*times: int | None) -> int:
+def _first_known(*times: int | None) -> int:
+    """Return the first argument that is not None, or FOREVER."""
     return next((time for time in times if time is not None), FOREVER)

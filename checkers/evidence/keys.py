@@ -59,16 +59,17 @@ def keys(run: RecordedRun) -> Iterator[Mapping[str, Sequence[KeyAccess]]]:
 
     The keys are yielded in batches to limit memory use in a long run. Each key appears in exactly one batch.
     """
-    left = Counter(key for key, _ in _accesses(run))
+    remaining = Counter(key for key, _ in _accesses(run))
     accesses: dict[str, list[KeyAccess]] = {}
-    finished = 0
+    complete_count = 0
     for key, access in _accesses(run):
         accesses.setdefault(key, []).append(access)
-        left[key] -= 1
-        finished += 0 if left[key] else len(accesses[key])
-        if finished >= BATCH:
-            yield {key: accesses.pop(key) for key in tuple(accesses) if not left[key]}
-            finished = 0
+        remaining[key] -= 1
+        if not remaining[key]:
+            complete_count += len(accesses[key])
+        if complete_count >= BATCH:
+            yield {key: accesses.pop(key) for key in tuple(accesses) if not remaining[key]}
+            complete_count = 0
     yield accesses
 
 
@@ -84,15 +85,15 @@ def _accesses(run: RecordedRun) -> Iterator[tuple[str, KeyAccess]]:
 
 def parts(operation: Operation) -> Iterator[tuple[str, KeyAction]]:
     """Yield each action of an operation with its key. Omit a transaction's reads if its reply is malformed."""
-    known = operation.outcome is Outcome.OK
+    answered = operation.outcome is Outcome.OK
     if operation.f == "txn":
-        answers = answers_of(operation) if known else None
-        for place, (f, key, *args) in enumerate(operation.args[0]):
-            if answers or not known or f != "get":
-                yield key, _part(f, args, answers[place] if answers else None)
+        answers = answers_of(operation) if answered else None
+        for index, (f, key, *args) in enumerate(operation.args[0]):
+            if answers or not answered or f != "get":
+                yield key, _part(f, args, answers[index] if answers else None)
     elif operation.f in _MODEL_NAMES:
         key, *args = operation.args
-        yield key, _part(operation.f, args, operation.value if known else None)
+        yield key, _part(operation.f, args, operation.value if answered else None)
 
 
 def answers_of(transaction: Operation) -> list[Any] | None:
@@ -149,14 +150,21 @@ _WRONG_DATA = ("durability", "convergence", "dirty-read", "recency", "sessions")
 
 def link_to_causes(run: RecordedRun, result: CheckResult) -> CheckResult:
     """Mark each violation as a consequence of other checkers' findings about the same writes and reads."""
-    shared = {id(each.diagnosis): each.diagnosis for each in result.findings if each.diagnosis is not UNSET}
-    for key, old in shared.items():
-        shared[key] = replace(
-            old,
-            possible_causes=(*_WRONG_DATA, *old.possible_causes),
-            involved_ids=_add_involved_writes(run, old.involved_ids),
+    # Findings that share one diagnosis object must still share one afterwards.
+    diagnoses = {
+        id(finding.diagnosis): finding.diagnosis
+        for finding in result.findings
+        if finding.diagnosis is not UNSET
+    }
+    for identity, diagnosis in diagnoses.items():
+        diagnoses[identity] = replace(
+            diagnosis,
+            possible_causes=(*_WRONG_DATA, *diagnosis.possible_causes),
+            involved_ids=_add_involved_writes(run, diagnosis.involved_ids),
         )
-    findings = (replace(each, diagnosis=shared.get(id(each.diagnosis), UNSET)) for each in result.findings)
+    findings = (
+        replace(finding, diagnosis=diagnoses.get(id(finding.diagnosis), UNSET)) for finding in result.findings
+    )
     return replace(result, findings=tuple(findings))
 
 
@@ -175,7 +183,7 @@ def _misread_writes(facts: RunFacts, read: Operation) -> Iterator[int]:
     shown = Counter(facts.run.workload.sees(read))
     for key in {key for key, part in parts(read) if part.f == "read"}:
         rows = facts.rows_of(key)
-        times = np.array([shown[key, value] for value in ledger.value[rows].tolist()], np.int64)
+        times_shown = np.array([shown[key, value] for value in ledger.value[rows].tolist()], np.int64)
         due = (ledger.outcome[rows] == OK) & (ledger.return_ns[rows] < read.call_ns)
-        wrong = (times > 1) | ~ledger.present[rows] | (ledger.outcome[rows] == FAIL)
-        yield from ledger.id[rows[np.where(times > 0, wrong, due)]].tolist()
+        wrong_if_shown = (times_shown > 1) | ~ledger.present[rows] | (ledger.outcome[rows] == FAIL)
+        yield from ledger.id[rows[np.where(times_shown > 0, wrong_if_shown, due)]].tolist()

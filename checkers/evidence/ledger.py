@@ -82,7 +82,7 @@ class Ledger(Struct, frozen=True, kw_only=True):
     final: Mapping[str, tuple[int, ...]]
     unwritten: tuple[Element, ...]
     """Elements of the final state that no client wrote."""
-    gone: Mapping[str, str]
+    key_errors: Mapping[str, str]
     """The final primary's error message for each key that no longer exists."""
     lists: frozenset[str]
     """The keys that hold lists, in which the order of the values matters."""
@@ -166,18 +166,22 @@ def read_ledger(run: RecordedRun) -> Ledger:
     del numbers
     final = {key: tuple(values) for read in reads for key, values in _shown(run, read).items()}
     present, unwritten = _compare(keys, columns["key"], columns["value"], final)
+    outcome = columns.pop("outcome").astype(np.int8)
+    degraded = columns.pop("degraded").astype(np.bool_)
+    key_was_read = np.array([key in final for key in keys], np.bool_)
+    key_errors = {key: read.error for read in reads if read.error is not None for key in read.args[0]}
     return Ledger(
         keys=tuple(keys),
         nodes=tuple(nodes),
-        outcome=columns.pop("outcome").astype(np.int8),
-        degraded=columns.pop("degraded").astype(np.bool_),
+        outcome=outcome,
+        degraded=degraded,
         replied_epoch=columns["epoch"],
         present=present,
-        covered=np.array([key in final for key in keys], np.bool_)[columns["key"]],
+        covered=key_was_read[columns["key"]],
         final_reads=tuple(reads),
         final=final,
         unwritten=unwritten,
-        gone={key: read.error for read in reads if read.error is not None for key in read.args[0]},
+        key_errors=key_errors,
         lists=frozenset(lists),
         **columns,
     )
@@ -200,20 +204,22 @@ def appended_keys(operation: Operation) -> tuple[str, ...]:
 def _compare(
     codes: Mapping[str, int], key: Ints, value: Ints, final: Mapping[str, tuple[int, ...]]
 ) -> tuple[Mask, tuple[Element, ...]]:
+    """Return which written elements the final state contains, and its elements that nobody wrote."""
     shown_key = array("q")
     shown_value = array("q")
-    label = {codes.get(name, len(codes) + index): name for index, name in enumerate(final)}
-    for code, name in label.items():
+    key_names = {codes.get(name, len(codes) + index): name for index, name in enumerate(final)}
+    for code, name in key_names.items():
         shown_key.extend([code] * len(final[name]))
         shown_value.extend(final[name])
     values = np.array(shown_value, np.int64)
     distinct, ranks = np.unique(np.concatenate([value, values]), return_inverse=True)
+    # Encode each pair of key and value as one integer, so that numpy can compare the two sets.
     pairs = np.concatenate([key, np.array(shown_key, np.int64)]) * len(distinct) + ranks
     written = pairs[: len(key)]
     shown_pairs = pairs[len(key) :]
     unwritten = tuple(
-        (label[shown_key[place]], shown_value[place])
-        for place in np.flatnonzero(~np.isin(shown_pairs, written)).tolist()
+        (key_names[shown_key[index]], shown_value[index])
+        for index in np.flatnonzero(~np.isin(shown_pairs, written)).tolist()
     )
     present: Mask = np.isin(written, shown_pairs)
     return present, unwritten

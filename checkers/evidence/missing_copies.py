@@ -28,22 +28,23 @@ def group_missing_copies(facts: RunFacts, copies: Copies) -> Iterator[tuple[Mask
     If all these writes were acknowledged in one kind of situation, they form one group. Otherwise they are grouped
     by whether the primary's or a replica's copy was missing.
     """
-    if not copies.short.any():
+    if not copies.too_few.any():
         return
-    row = _example(facts, copies.short)
-    covered = dict[str, Mask]()
-    by_kind = dict[str, ExplanationStep]()
-    for step, rows in _situations(facts, copies) if facts.run.reports else ():
-        covered[step.kind] = rows | covered.get(step.kind, rows)
-        if rows[row]:
-            by_kind[step.kind] = step
-    for kind, step in by_kind.items():
-        if covered[kind][copies.short].all():
-            yield copies.short, _diagnosis(facts, copies, copies.short, step)
+    example_row = _example(facts, copies.too_few)
+    rows_by_kind = dict[str, Mask]()
+    step_by_kind = dict[str, ExplanationStep]()
+    if facts.run.reports:
+        for step, rows in _situations(facts, copies):
+            rows_by_kind[step.kind] = rows | rows_by_kind.get(step.kind, rows)
+            if rows[example_row]:
+                step_by_kind[step.kind] = step
+    for kind, step in step_by_kind.items():
+        if rows_by_kind[kind][copies.too_few].all():
+            yield copies.too_few, _diagnosis(facts, copies, copies.too_few, step)
             return
     on_primary = _where(copies, [holders.primary not in holders.perhaps_disk for holders in copies.patterns])
     stalled = _where(copies, [_is_shown_by_stall(facts, holders) for holders in copies.patterns])
-    rest = copies.short & ~stalled
+    rest = copies.too_few & ~stalled
     for mask in (stalled & on_primary, stalled & ~on_primary, rest & on_primary, rest & ~on_primary):
         if mask.any():
             yield mask, _diagnosis(facts, copies, mask, None)
@@ -62,12 +63,13 @@ def late_copies(facts: RunFacts, write: LedgerRow, holders: Holders) -> list[tup
 def describe_stall(facts: RunFacts, write: LedgerRow, holders: Holders) -> str:
     """Return a clause that says why the nodes in `holders.unflushed` cannot have flushed a write."""
     nodes = listed(holders.unflushed)
-    if holders.unflushed <= {
+    fully_stalled = {
         node
         for injection in facts.run.injections
         for node, (from_ns, until_ns) in injection.flushes_stalled.items()
         if from_ns <= write.call_ns and write.end_ns < until_ns
-    }:
+    }
+    if holders.unflushed <= fully_stalled:
         return f"no flush could finish on {nodes}"
     return f"only a flush that began before the write could finish on {nodes}"
 
@@ -82,12 +84,14 @@ def _situations(facts: RunFacts, copies: Copies) -> Iterator[tuple[ExplanationSt
             step = ExplanationStep(injection.from_ns, text, DISK_ERROR)
             yield step, _where(copies, lacking) & (ledger.return_ns >= injection.from_ns)
     changes = [event for event in facts.run.events if isinstance(event, SteppedDown | Degraded | Restored)]
-    for place, event in enumerate(changes):
+    for index, event in enumerate(changes):
         since = (ledger.epoch == event.epoch) & (ledger.return_ns >= event.at_ns - facts.tolerance_ns)
         if isinstance(event, SteppedDown):
             yield ExplanationStep(event.at_ns, f"{event.node} steps down", "after-stepping-down"), since
         elif isinstance(event, Degraded):
-            end_ns = next((each.at_ns for each in changes[place + 1 :] if each.node == event.node), FOREVER)
+            end_ns = next(
+                (later.at_ns for later in changes[index + 1 :] if later.node == event.node), FOREVER
+            )
             rows = since & (ledger.call_ns <= end_ns)
             text = f"{event.node} continues with fewer copies"
             if facts.contract.copies.degrades:
@@ -103,8 +107,9 @@ def _is_shown_by_stall(facts: RunFacts, holders: Holders) -> bool:
 
 
 def _where(copies: Copies, patterns: Sequence[bool]) -> Mask:
+    """Return the writes with too few copies whose item in `patterns` is true."""
     marked: Mask = np.array(patterns)[copies.pattern]
-    return copies.short & marked
+    return copies.too_few & marked
 
 
 def _example(facts: RunFacts, mask: Mask) -> int:
@@ -113,64 +118,67 @@ def _example(facts: RunFacts, mask: Mask) -> int:
     return int((full if full.any() else mask).argmax())
 
 
+def _describe_shortage(facts: RunFacts, write: LedgerRow, holders: Holders) -> tuple[str, str]:
+    """Return the kind of the finding, and a clause that says which copies were missing."""
+    contract = facts.contract
+    if _is_shown_by_stall(facts, holders):
+        kind = "primary-not-flushed" if holders.primary in holders.unflushed else "replica-copy-missing"
+        return kind, f"while {describe_stall(facts, write, holders)}"
+    if not facts.run.reports:
+        unreachable = set(contract.nodes) - holders.unknown
+        return "acknowledged-while-cut-off", f"although {listed(unreachable)} could not have confirmed a copy"
+    if holders.primary not in holders.perhaps_disk:
+        return "primary-not-flushed", "before the write was on its own disk"
+    if contract.copies.replica_storage is Medium.DISK:
+        where = " on disk"
+        certain = holders.disk
+        possible = holders.perhaps_disk
+    else:
+        where = ""
+        certain = holders.memory
+        possible = holders.memory | holders.unknown
+    if holders.unknown:  # Some copies are uncertain, so name the nodes that certainly had none.
+        return "replica-copy-missing", f"before {listed(set(contract.nodes) - possible)} had it{where}"
+    return "replica-copy-missing", f"when only {listed(certain)} had it{where}"
+
+
 def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: ExplanationStep | None) -> Diagnosis:
     ledger = facts.ledger
     contract = facts.contract
     write = ledger.write(_example(facts, mask))
     holders = copies.holders(write.row)
     guarantee = "on the primary and on every node in sync" if holders.in_sync_sets else contract.guarantee
-    if stalled := _is_shown_by_stall(facts, holders):
-        kind = "primary-not-flushed" if holders.primary in holders.unflushed else "replica-copy-missing"
-        state = f"while {describe_stall(facts, write, holders)}"
-    elif not facts.run.reports:
-        away = set(contract.nodes) - holders.unknown
-        kind = "acknowledged-while-cut-off"
-        state = f"although {listed(away)} could not have confirmed a copy"
-    elif holders.primary not in holders.perhaps_disk:
-        kind = "primary-not-flushed"
-        state = "before the write was on its own disk"
-    elif holders.unknown:  # Some copies are uncertain, so name the nodes that certainly had none.
-        on_disk = contract.copies.replica_storage is Medium.DISK
-        may_hold = holders.perhaps_disk if on_disk else holders.memory | holders.unknown
-        lacking = set(contract.nodes) - may_hold
-        kind = "replica-copy-missing"
-        state = f"before {listed(lacking)} had it{' on disk' * on_disk}"
-    elif contract.copies.replica_storage is Medium.DISK:
-        kind = "replica-copy-missing"
-        state = f"when only {listed(holders.disk)} had it on disk"
-    else:
-        kind = "replica-copy-missing"
-        state = f"when only {listed(holders.memory)} had it"
-    what = f"{write.element}{' as degraded' * write.degraded} {state}"
-    late = [
+    kind, shortage = _describe_shortage(facts, write, holders)
+    degraded = " as degraded" if write.degraded else ""
+    what = f"{write.element}{degraded} {shortage}"
+    late_flushes = [
         ExplanationStep(at_ns, f"{node} flushes the write")
         for at_ns, node, medium in late_copies(facts, write, holders)
         if medium is Medium.DISK
     ]
-    acted = (injection for injection in facts.run.injections if injection.injection_proven)
-    faults = active_injections(acted, since_ns=write.call_ns, until_ns=write.end_ns)[-2:]
+    proven = (injection for injection in facts.run.injections if injection.injection_proven)
+    faults = active_injections(proven, since_ns=write.call_ns, until_ns=write.end_ns)[-2:]
     # If `situation` already describes a fault, do not list that fault again.
-    context = [step for step in map(fault_step, faults) if not situation or step.at_ns != situation.at_ns]
+    steps = [step for step in map(fault_step, faults) if not situation or step.at_ns != situation.at_ns]
+    if situation:
+        steps.append(situation)
     primary = holders.primary or "the system"
+    steps += [
+        ExplanationStep(write.call_ns, f"a client writes {write.element}"),
+        decisive(write.end_ns, f"{primary} acknowledges {what}", "" if situation else kind),
+        *late_flushes[:2],
+    ]
     count = share_of(ledger.operations(mask), ledger.operations(ledger.acknowledged()), "acknowledged write")
     diagnosis = Diagnosis(
         clause="degraded-ack" if holders.in_sync_sets and not situation else "ack",
         title=f"{count} had fewer copies than {contract.mode} guarantees",
         sentence=f"At {at(write.end_ns)} {primary} acknowledged {what}; {contract.mode} guarantees that "
         f"the write is {guarantee}.",
-        steps=in_order(
-            (
-                *context,
-                *filter(None, [situation]),
-                ExplanationStep(write.call_ns, f"a client writes {write.element}"),
-                decisive(write.end_ns, f"{primary} acknowledges {what}", "" if situation else kind),
-                *late[:2],
-            )
-        ),
+        steps=in_order(steps),
         injections=tuple(fault.id for fault in faults),
         operations=[write.id, *ledger.id[mask].tolist()],
     )
-    if facts.run.reports or stalled:
+    if facts.run.reports or _is_shown_by_stall(facts, holders):
         return diagnosis
     # If these writes were also lost, the report shows this diagnosis as part of the finding about lost writes.
     predicate = "acknowledged while too few nodes could be reached"

@@ -102,7 +102,8 @@ class NodeEventIndex:
         The events are known to be complete only if the same process emitted a later event.
         """
         at_ns = np.array(self._times.get(node, ()), dtype=np.int64)
-        broken = np.zeros(len(at_ns) + 1, dtype=np.bool_)
-        broken[[*self._starts.get(node, ()), -1]] = True
-        silent: Mask = broken[np.searchsorted(at_ns, times_ns, side="right")]
+        # Events may be missing before each start of a process, and after the last event.
+        gap_before = np.zeros(len(at_ns) + 1, dtype=np.bool_)
+        gap_before[[*self._starts.get(node, ()), -1]] = True
+        silent: Mask = gap_before[np.searchsorted(at_ns, times_ns, side="right")]
         return silent

@@ -63,14 +63,14 @@ class Terms:
         self.terms = sorted(terms, key=lambda term: term.first_ns)
         self.degraded_ns = min((status.at_ns for status in run.statuses if status.degraded), default=FOREVER)
         self._answers: dict[str, list[StatusSample]] = defaultdict(list)
-        self._as_replica: dict[str, list[int]] = defaultdict(list)
+        self._not_primary_ns: dict[str, list[int]] = defaultdict(list)
         for sample in run.statuses:
             if sample.role is not None:
                 self._answers[sample.node].append(sample)
             if sample.role in (Role.REPLICA, Role.UNKNOWN):
-                self._as_replica[sample.node].append(sample.at_ns)
+                self._not_primary_ns[sample.node].append(sample.at_ns)
         promotions = (
-            replace(promotion, epoch=self._epoch(run, promotion)) for promotion in _promotions(facts)
+            replace(promotion, epoch=self._epoch_after(run, promotion)) for promotion in _promotions(facts)
         )
         self.promotions = sorted(promotions, key=lambda promotion: promotion.from_ns)
         self.changes_ns = {
@@ -89,28 +89,31 @@ class Terms:
 
     def is_sampled_primary(self, node: str, at_ns: int) -> bool:
         """Return whether a sample taken shortly after `at_ns` shows the node as the primary."""
-        sample = self._next(node, at_ns)
+        sample = self._next_answer(node, at_ns)
         return sample is not None and sample.role is Role.PRIMARY and sample.at_ns <= at_ns + 2 * SAMPLE_NS
 
     def stepped_down(self, node: str, since_ns: int, until_ns: int) -> bool:
         """Return whether a sample shows that a node was not the primary at some time in the interval."""
-        times = self._as_replica[node]
-        place = bisect_left(times, since_ns)
-        return place < len(times) and times[place] <= until_ns
+        times = self._not_primary_ns[node]
+        index = bisect_left(times, since_ns)
+        return index < len(times) and times[index] <= until_ns
 
-    def heard_of(self, node: str, promotion: Promotion, by_ns: int) -> bool:
+    def knew_of(self, node: str, promotion: Promotion, by_ns: int) -> bool:
         """Return whether a node's status samples show that it knew of a promotion by `by_ns`."""
+        if node == promotion.node:
+            return True
         answers = self._answers[node]
-        before = bisect_right(answers, by_ns, key=attrgetter("at_ns"))
-        if node == promotion.node or promotion.epoch is None or not before:
-            return node == promotion.node
+        answer_count = bisect_right(answers, by_ns, key=attrgetter("at_ns"))
+        if promotion.epoch is None or not answer_count:
+            return False
         if promotion.epoch:
-            return answers[before - 1].epoch >= promotion.epoch
+            return answers[answer_count - 1].epoch >= promotion.epoch
+        # The system has no epochs, so only the node's role can show what it knew.
         return self.stepped_down(node, promotion.until_ns, by_ns)
 
-    def outdated(self, node: str, term: Term, at_ns: int) -> bool:
+    def is_outdated(self, node: str, term: Term, at_ns: int) -> bool:
         """Return whether the former primary `node` was unaware of `term`, according to a sample near `at_ns`."""
-        sample = self._next(node, at_ns - SAMPLE_NS)
+        sample = self._next_answer(node, at_ns - SAMPLE_NS)
         if sample is None or sample.at_ns > at_ns + SAMPLE_NS or node == term.node:
             return False
         return sample.epoch < term.epoch and self.at(node, at_ns) is not None
@@ -126,15 +129,16 @@ class Terms:
             )
         )
 
-    def _next(self, node: str, at_ns: int) -> StatusSample | None:
+    def _next_answer(self, node: str, at_ns: int) -> StatusSample | None:
         answers = self._answers[node]
-        place = bisect_left(answers, at_ns, key=attrgetter("at_ns"))
-        return answers[place] if place < len(answers) else None
+        index = bisect_left(answers, at_ns, key=attrgetter("at_ns"))
+        return answers[index] if index < len(answers) else None
 
-    def _epoch(self, run: RecordedRun, promotion: Promotion) -> int | None:
-        sample = self._next(promotion.node, promotion.until_ns)
-        whole = sample and promotion.node not in crashed_nodes(run, promotion.until_ns, sample.at_ns)
-        return sample.epoch if sample and whole else None
+    def _epoch_after(self, run: RecordedRun, promotion: Promotion) -> int | None:
+        sample = self._next_answer(promotion.node, promotion.until_ns)
+        if sample is None or promotion.node in crashed_nodes(run, promotion.until_ns, sample.at_ns):
+            return None
+        return sample.epoch
 
 
 def _terms_by_elections(facts: RunFacts) -> Iterator[Term]:

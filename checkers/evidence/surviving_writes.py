@@ -108,8 +108,10 @@ def _key_writes(facts: RunFacts, key: str) -> KeyWrites:
         ledger.value, ledger.process, ledger.call_ns, ledger.return_ns, ledger.replied_epoch, ledger.offset,
         ledger.id, ledger.node, ledger.outcome,
     )  # fmt: skip
-    writes = [
-        SurvivingWrite(
+    table = zip(*(column[rows].tolist() for column in columns), strict=True)
+    writes = []
+    for value, process, call_ns, return_ns, epoch, offset, id_, node, outcome in table:
+        write = SurvivingWrite(
             key=key,
             value=value,
             process=process,
@@ -120,10 +122,7 @@ def _key_writes(facts: RunFacts, key: str) -> KeyWrites:
             id=id_,
             node=None if node < 0 else ledger.nodes[node],
         )
-        for value, process, call_ns, return_ns, epoch, offset, id_, node, outcome in zip(
-            *(column[rows].tolist() for column in columns), strict=True
-        )
-    ]
+        writes.append(write)
     acknowledged = sorted((op for op in writes if op.return_ns < FOREVER), key=attrgetter("return_ns"))
     return KeyWrites({write.value: write for write in writes}, acknowledged)
 
@@ -132,16 +131,17 @@ def without_final_state(checker: str, run: RecordedRun) -> CheckResult | None:
     """Return None if the run has a final state. Otherwise return the result that `checker` should report."""
     if run.left_down:
         return not_applicable(checker, NO_RECOVERY)
-    return (
-        inconclusive_result(checker, NO_FINAL_STATE, uncertainty=Uncertainty.NO_FINAL_STATE)
-        if run.final_primary is None
-        else None
-    )
+    if run.final_primary is None:
+        return inconclusive_result(checker, NO_FINAL_STATE, uncertainty=Uncertainty.NO_FINAL_STATE)
+    return None
 
 
 def unless_unread(run: RecordedRun, result: CheckResult) -> CheckResult:
     """Return `result`, but make a pass inconclusive if the final reads left out an acknowledged write's key."""
-    if result.outcome != Verdict.PASSED or run.left_down or not (unread := RunFacts(run).ledger.unread()):
+    if result.outcome != Verdict.PASSED or run.left_down:
+        return result
+    unread = RunFacts(run).ledger.unread()
+    if not unread:
         return result
     return inconclusive_result(
         result.checker,
@@ -177,12 +177,14 @@ def miss_diagnosis(
     read, write = misses[0]
     node = read.node or "a node"
     answered_ns = read.return_ns or read.call_ns
-    ids = list(dict.fromkeys(write.id for write, _ in misses))
+    ids = list(dict.fromkeys(stale_read.id for stale_read, _ in misses))
     faults = last_fault(run.injections, [read.node, write.node], answered_ns)
     elections = [
         election for election in RunFacts(run).lineage.elections.values() if election.at_ns <= answered_ns
     ][1:]
-    early = ("copies",) if all(write.node == missed.node for write, missed in misses) else ()
+    # A node that misses a write that it acknowledged itself may have acknowledged it too early.
+    same_node = all(stale_read.node == missed.node for stale_read, missed in misses)
+    early = ("copies",) if same_node else ()
     acknowledger = write.node or "the system"
     since = ""
     written = ExplanationStep(write.call_ns, f"a client writes {write}")
@@ -195,7 +197,7 @@ def miss_diagnosis(
         sentence=f"At {at(answered_ns)} {node} answered {role} without {write}{since}.",
         operations=ids,
         possible_causes=("convergence", "durability/list-order", "durability/atomicity", "recency", *early),
-        involved_ids=[(write.id, missed.id) for write, missed in misses],
+        involved_ids=[(stale_read.id, missed.id) for stale_read, missed in misses],
     )
     elected = (ExplanationStep(election.at_ns, becomes_primary(election)) for election in elections[-1:])
     asked = ExplanationStep(read.call_ns, f"a client reads {write.key}")

@@ -128,7 +128,8 @@ def fault_step(injection: Injection) -> ExplanationStep:
         seen = "has no effect" if injection.idle else "is attempted, but no evidence shows an effect"
         return ExplanationStep(injection.from_ns, f"{fault_name(injection)}{detail} {seen}")
     if what := _describe_blocked_links(injection) or _describe_effects(injection):
-        text = what + f": {injection.fault}" * (not injection.has_effect(*_SELF_EXPLANATORY)) + detail
+        name = "" if injection.has_effect(*_SELF_EXPLANATORY) else f": {injection.fault}"
+        text = what + name + detail
     else:
         text = f"{fault_name(injection)} begins{detail}"
     if detail and injection.has_effect(Effect.KILLED) and injection.injected_ns is not None:
@@ -138,9 +139,10 @@ def fault_step(injection: Injection) -> ExplanationStep:
 
 
 def _describe_effects(injection: Injection) -> str:
-    for effects, texts in _EFFECTS.items():
+    for effects, (for_one, for_several) in _EFFECTS.items():
         if injection.targets and all(map(injection.has_effect, effects)):
-            return texts[len(injection.targets) > 1].format(listed(injection.targets))
+            template = for_several if len(injection.targets) > 1 else for_one
+            return template.format(listed(injection.targets))
     return ""
 
 
@@ -149,23 +151,24 @@ def _describe_blocked_links(injection: Injection) -> str:
 
     The fault's targets do not determine these links. For example, a bridge partition leaves its target connected.
     """
-    left = {link for evidence in injection.injected for link in evidence.cut}
+    links = {link for evidence in injection.injected for link in evidence.cut}
     parts = []
-    while left:
-        ends = Counter(end for link in sorted(left) for end in link)
-        node = max(ends, key=lambda end: (ends[end], end in injection.targets))
-        out = {b for a, b in left if a == node}
-        into = {a for a, b in left if b == node}
+    while links:
+        link_counts = Counter(end for link in sorted(links) for end in link)
+        node = max(link_counts, key=lambda end: (link_counts[end], end in injection.targets))
+        outgoing = {target for source, target in links if source == node}
+        incoming = {source for source, target in links if target == node}
         for text, others in (
-            ("between {node} and {others}", out & into),
-            ("from {node} to {others}", out - into),
-            ("from {others} to {node}", into - out),
+            ("between {node} and {others}", outgoing & incoming),
+            ("from {node} to {others}", outgoing - incoming),
+            ("from {others} to {node}", incoming - outgoing),
         ):
             if others:
                 parts.append(text.format(node=node, others=names(others)))
-        left = {link for link in left if node not in link}
-    more = ["on further links"] * (len(parts) > LINKS)
-    return f"the network blocks traffic {'; '.join(parts[:LINKS] + more)}" if parts else ""
+        links = {link for link in links if node not in link}
+    if len(parts) > LINKS:
+        parts[LINKS:] = ["on further links"]
+    return f"the network blocks traffic {'; '.join(parts)}" if parts else ""
 
 
 def fault_name(injection: Injection) -> str:
@@ -174,7 +177,7 @@ def fault_name(injection: Injection) -> str:
         return f"the switchover to {listed(injection.targets)}"
     if injection.has_effect(Effect.SHUT_DOWN):
         remarks = "; ".join(dict.fromkeys(filter(None, (item.remark for item in injection.injected))))
-        return f"the clean shutdown of {listed(injection.targets)}" + (remarks and f" ({remarks})")
+        return f"the clean shutdown of {listed(injection.targets)}" + (f" ({remarks})" if remarks else "")
     where = f" on {listed(injection.targets)}" if injection.targets else ""
     return f"the fault '{injection.fault}'{where}"
 
@@ -193,7 +196,9 @@ def becomes_primary(election: Elected) -> str:
     """Describe how a node became primary."""
     if election.cause is Cause.ELECTION:
         return f"{election.node} becomes primary with the votes of {listed(election.heard)}"
-    return f"{election.node} becomes primary" + " by an operator's order" * (election.cause is Cause.OPERATOR)
+    if election.cause is Cause.OPERATOR:
+        return f"{election.node} becomes primary by an operator's order"
+    return f"{election.node} becomes primary"
 
 
 def write_steps(facts: "RunFacts", write: "LedgerRow") -> tuple[ExplanationStep, ExplanationStep]:

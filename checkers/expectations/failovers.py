@@ -43,13 +43,16 @@ def fenced(run: RecordedRun) -> Answer:
     `residual_s` is the time from that election to the last acknowledgement of a lost write.
     """
     facts = RunFacts(run)
-    returned = [(former, election) for election in _takeovers(run) if (former := _came_back(facts, election))]
+    returned = []
+    for election in _takeovers(run):
+        if former := _came_back(facts, election):
+            returned.append((former, election))
     if not returned:
         return not_shown("no former primary came back after its successor had been elected")
     late = [
         (write, election)
         for former, election in returned
-        for write in _after(facts, former, election)
+        for write in _late_writes(facts, former, election)
         if not facts.ledger.present[write.row]
     ]
     lease_only = Permit.FAILOVER_SUFFIX in run.contract.permits
@@ -84,13 +87,14 @@ def _came_back(facts: RunFacts, election: Elected) -> str | None:
         if not injection.has_effect(*_CAME_BACK) or injection.until_ns is None:
             continue
         affected = former in injection.targets or injection.has_effect(Effect.NETWORK_CUT)
-        surely_ns = injection.from_ns + facts.tolerance_ns, injection.until_ns - facts.tolerance_ns
-        if affected and surely_ns[0] < election.at_ns < surely_ns[1]:
+        from_ns = injection.from_ns + facts.tolerance_ns
+        until_ns = injection.until_ns - facts.tolerance_ns
+        if affected and from_ns < election.at_ns < until_ns:
             return former
     return None
 
 
-def _after(facts: RunFacts, former: str, election: Elected) -> list[LedgerRow]:
+def _late_writes(facts: RunFacts, former: str, election: Elected) -> list[LedgerRow]:
     """Return the writes that the former primary certainly acknowledged in its old epoch after the election."""
     ledger = facts.ledger
     late = ledger.acknowledged() & ledger.covered & (ledger.return_ns > election.at_ns + facts.tolerance_ns)
@@ -111,30 +115,33 @@ def failover(run: RecordedRun, *, expected: bool) -> Answer:
     run = _before_final_cut(run) if run.final_cut_ns else run
     if expected:
         return _failover_shown(run)
-    seen = None
     if run.reports:
-        for election in _takeovers(run)[:1]:
-            seen = f"{election.node} became primary of epoch {election.epoch} at {at(election.at_ns)}"
+        if takeovers := _takeovers(run):
+            first = takeovers[0]
+            return broken(f"{first.node} became primary of epoch {first.epoch} at {at(first.at_ns)}")
     else:
-        wrote = (op for op in run.history if op.outcome is Outcome.OK and run.workload.writes(op))
-        nodes = {op.node for op in wrote if op.node is not None}
-        seen = f"{names(nodes)} acknowledged writes" if len(nodes) > 1 else None
-    return broken(seen) if seen else (not_shown if run.cut_short else met)("no other node became the primary")
+        writes = (op for op in run.history if op.outcome is Outcome.OK and run.workload.writes(op))
+        nodes = {op.node for op in writes if op.node is not None}
+        if len(nodes) > 1:
+            return broken(f"{names(nodes)} acknowledged writes")
+    answer = not_shown if run.cut_short else met
+    return answer("no other node became the primary")
 
 
 def _before_final_cut(run: RecordedRun) -> RecordedRun:
     """Some scenarios end by cutting the power of all nodes. Return the part of the run before that."""
     cut_ns = run.final_cut_ns
-    history = run.history
+    injections = [fault for fault in run.injections if (fault.healing_ns or fault.from_ns) < cut_ns]
+    last_call_ns = max((op.call_ns for op in run.history if op.process >= 0), default=0)
     return replace(
         run,
-        history=history.until(cut_ns),
-        injections=[fault for fault in run.injections if (fault.healing_ns or fault.from_ns) < cut_ns],
+        history=run.history.until(cut_ns),
+        injections=injections,
         events=[event for event in run.events if event.at_ns < cut_ns],
         statuses=[status for status in run.statuses if status.at_ns < cut_ns],
         final_primary=run.last_primary,
         last_primary=None,
-        stopped_ns=max((op.call_ns for op in history if op.process >= 0), default=0),
+        stopped_ns=last_call_ns,
         final_cut_ns=0,
     )
 
@@ -162,16 +169,22 @@ def suffix(run: RecordedRun) -> Answer:
     facts = RunFacts(run)
     ledger = facts.ledger
     traced = count_copies(facts).traced & ledger.covered
-    survived = {epoch: last for epoch, (_, last) in ledger.offset_ranges(traced & facts.survived).items()}
-    lost = {epoch: first for epoch, (first, _) in ledger.offset_ranges(traced & ~ledger.present).items()}
-    if not lost:
+    last_survived = {
+        epoch: last for epoch, (_, last) in ledger.offset_ranges(traced & facts.survived).items()
+    }
+    first_lost = {
+        epoch: first for epoch, (first, _) in ledger.offset_ranges(traced & ~ledger.present).items()
+    }
+    if not first_lost:
         return not_shown("no write with a known log entry was lost")
-    for epoch, first in lost.items():
-        last = survived.get(epoch)
+    for epoch, first in first_lost.items():
+        last = last_survived.get(epoch)
         if last is not None and last > first:
             return broken(f"offset {first} of epoch {epoch} was lost, but the later offset {last} survived")
-    proper = [epoch for epoch in lost if epoch in survived]
-    if not proper:
+    partly_lost = [epoch for epoch in first_lost if epoch in last_survived]
+    if not partly_lost:
         return not_shown("only whole epochs were lost, not the suffix of an epoch")
-    epoch = proper[0]
-    return met(f"epoch {epoch} survived up to offset {survived[epoch]} and was lost from {lost[epoch]} on")
+    epoch = partly_lost[0]
+    return met(
+        f"epoch {epoch} survived up to offset {last_survived[epoch]} and was lost from {first_lost[epoch]} on"
+    )

@@ -55,8 +55,10 @@ def writes_during(value: During, run: RecordedRun, _: Results, *, flow: bool) ->
         return not_shown(f"no write was attempted during {during}")
     acknowledged = [write for write in writes if write.outcome is Outcome.OK]
     if not acknowledged:
-        answer = not_shown if run.cut_short else broken if flow else met
-        return answer(f"no write was acknowledged during {during} ({len(writes)} attempted)")
+        seen = f"no write was acknowledged during {during} ({len(writes)} attempted)"
+        if run.cut_short:
+            return not_shown(seen)
+        return broken(seen) if flow else met(seen)
     seen = f"{plural(len(acknowledged), 'write')} acknowledged during {during}"
     first = acknowledged[0]
     if flow:
@@ -77,13 +79,14 @@ def latency(value: Ratio, run: RecordedRun, _: Results) -> Answer:
     within = _latencies_ns(_writes(run, windows))
     if min(len(before), len(within)) < SAMPLES:
         return not_shown(f"too few acknowledged writes: {len(before)} before, {len(within)} during {during}")
-    was_ns = median(before)
-    became_ns = median(within)
-    ratio = became_ns / max(was_ns, 1)
-    seen = f"median latency of writes {seconds(round(was_ns))} before, {seconds(round(became_ns))} during {during}"
+    before_ns = median(before)
+    during_ns = median(within)
+    ratio = during_ns / max(before_ns, 1)
+    seen = f"median latency of writes {seconds(round(before_ns))} before"
+    seen += f", {seconds(round(during_ns))} during {during}"
     statistics = {
-        "latency_before_s": was_ns / 1e9,
-        "latency_during_s": became_ns / 1e9,
+        "latency_before_s": before_ns / 1e9,
+        "latency_during_s": during_ns / 1e9,
         "latency_ratio": ratio,
     }
     if at_least is not None and ratio < at_least:

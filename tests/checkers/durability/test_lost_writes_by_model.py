@@ -36,7 +36,7 @@ def disagreements(world: World) -> list[str]:
         expected = world.ruling(lost[value])
         if losses[value].status != expected:
             wrong.append(f"{value}: checker {losses[value].status} ({losses[value].rule}), model {expected}")
-    short = {write.value for write in facts.ledger.writes(copies.short)}
+    short = {write.value for write in facts.ledger.writes(copies.too_few)}
     if short != {ack.entry.value for ack in world.acks if ack.short}:
         wrong.append(
             f"short: checker {sorted(short)}, model {[a.entry.value for a in world.acks if a.short]}"

@@ -2,6 +2,7 @@
 
 import pytest
 
+from checkers.durability import sampled_epochs
 from harness.analysis.grouping import group_findings
 from harness.api import Failover, Medium, Mode, Role, StatusSample, contract_for
 from tests.support.checkers.durability import check
@@ -62,6 +63,20 @@ def test_two_primaries_in_one_epoch_are_explained_with_the_preceding_crashes():
         (ms(800), "n3 loses power"),
         (ms(1750), "n1 reports epoch 2 as the primary"),
     ]
+
+
+@pytest.mark.parametrize(
+    ("fault", "offset", "expected"),
+    [
+        ("power-cut", lambda epoch, at: 7, [RIVALS]),
+        ("disk-loss", lambda epoch, at: 7, []),
+        ("power-cut", from_log, []),
+    ],
+)
+def test_the_example_in_the_modules_docstring(fault, offset, expected):
+    rows = [line.split() for line in sampled_epochs.__doc__.splitlines() if line.startswith("    n")]
+    shown = {row[0]: " ".join(row[1:9]) for row in rows}
+    assert keys(quorum(("kill", "n1", 300, 1400), (fault, "n3", 800, 1100)), shown, offset) == expected
 
 
 @pytest.mark.parametrize("fault", ["disk-loss", "bit-rot", "flush-error", "promote"])

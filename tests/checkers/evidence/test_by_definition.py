@@ -290,7 +290,7 @@ def test_copy_counts_at_each_acknowledgement_match_a_brute_force_model(tolerance
             if epoch in forks and write.offset <= forks[epoch].log_offset and epoch > 1:
                 epoch = forks[epoch].log_epoch  # a primary that answers for what it inherited
             expected = CopyModel(run, write, (epoch, write.offset), tolerance_ms * MS).verdict()
-            found = "short" if copies.short[row] else "perhaps" if copies.unproved[row] else "enough"
+            found = "short" if copies.too_few[row] else "perhaps" if copies.unproved[row] else "enough"
             assert found == expected, (seed, write)
             seen[expected, write.degraded] += 1
     assert len(seen) == 6 and min(seen.values()) > 20, seen

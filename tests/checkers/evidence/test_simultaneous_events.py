@@ -40,4 +40,4 @@ def test_a_lying_flush_covers_its_first_and_last_instant(
     script.stored("n3", (1, 2), at=returned + 5)
     script.injection("lying-flush", "n3", at=10, until=30)
     copies = count_copies(RunFacts(script.run()))
-    assert copies.short.tolist() == [not covered]
+    assert copies.too_few.tolist() == [not covered]

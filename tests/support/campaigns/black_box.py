@@ -159,7 +159,7 @@ def compare(generated: Scenario) -> list[Comparison]:
         pairs = [
             (truth[lost.write.row], lost.classification) for lost in LossClassifier(blind).classify(rows)
         ]
-        short = count_copies(blind).short
+        short = count_copies(blind).too_few
         false_positives = {
             own.rule
             for true, own in pairs
@@ -167,7 +167,7 @@ def compare(generated: Scenario) -> list[Comparison]:
         }
         # In a one-way partition, a bug may acknowledge copies that exist but were never confirmed.
         unconfirmed = seed % 2 and any("one-way" in each.detail for each in run.injections)
-        if (short & ~copies.short & ~copies.unproved).any() and not unconfirmed:
+        if (short & ~copies.too_few & ~copies.unproved).any() and not unconfirmed:
             false_positives.add("too few copies")
         if rows and named and not seed % 2:
             false_positives.update(true.rule for true, _ in pairs if true.status is LossStatus.FORBIDDEN)
@@ -178,8 +178,8 @@ def compare(generated: Scenario) -> list[Comparison]:
                 seed=seed,
                 named=named,
                 losses=Counter((true.status, own.status, true.kind) for true, own in pairs),
-                short=int(copies.short.sum()),
-                found=int((short & copies.short).sum()),
+                short=int(copies.too_few.sum()),
+                found=int((short & copies.too_few).sum()),
                 false_positives=tuple(sorted(false_positives)),
             )
         )

@@ -68,11 +68,12 @@ class Downtime:
         if name not in self._held:
             return self._ended.get(name, Evidence(what=f"{name} had not been touched", shown=True))
         machine = world.machine(name)
-        again = "" if await database_pids(world.system, machine) else " again"
-        if not again and name not in self._spared:
+        running = bool(await database_pids(world.system, machine))
+        if running and name not in self._spared:
             # Either the injection was interrupted, or the adapter was starting a process at the same moment.
             await database_pids(world.system, machine, kill=True)
-            again = " again"
+            running = False
+        again = "" if running else " again"
         self._held.discard(name)
         self._to_start.add(name)
         started = await world.release(name)
@@ -213,7 +214,8 @@ class TriggeredFault(Fault):
         """
         narrowing = sorted(options.keys() & {"file", "after"})
         if checked.at is None:
-            for name in sorted(options.keys() & {"count", "within_s", *narrowing}):
+            if dependent := options.keys() & {"count", "within_s", *narrowing}:
+                name = min(dependent)
                 raise SettingError(
                     name, f"{name} needs the option `at`, which names the step", self._crash_points
                 )
@@ -245,7 +247,9 @@ def draw_crash(draws: Draws, nodes: int) -> InjectionSpec:
         for_s = draws.choice(SOON_S) if draws.chance(0.5) else None
         return InjectionSpec(target=draws.choice(ONE + MANY), for_s=for_s)
     target = draws.choice(ONE)
-    steps = ("write", "flush", "flushed", "send", "any") + (("reply",) if target == "primary" else ())
+    steps = ["write", "flush", "flushed", "send", "any"]
+    if target == "primary":
+        steps.append("reply")
     point = draws.choice(steps)
     count = 1 + draws.below(draws.choice((6, 6, 60)))
     options = {"at": point, "count": count, "within_s": draws.choice((1.5, 2.5))}

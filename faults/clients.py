@@ -92,6 +92,9 @@ async def _has_competing_primary(world: World, name: str) -> bool:
     epochs = {}
     for node in world.system.contract().nodes:
         with contextlib.suppress(NodeError):
-            if (status := await status_of(world.system, node)).role is Role.PRIMARY:
+            status = await status_of(world.system, node)
+            if status.role is Role.PRIMARY:
                 epochs[node] = status.epoch
-    return name in epochs and epochs.pop(name) <= max(epochs.values(), default=-1)
+    if name not in epochs:
+        return False
+    return any(epoch >= epochs[name] for node, epoch in epochs.items() if node != name)

@@ -76,13 +76,14 @@ class DiskLoss(NodeFault):
         target = as_capability(world.machine(name), WipeableDisk)
         async with world.alone(name, "disk"):
             before = await target.disk_identity()
-            ran = set(await world.machine(name).alive())
+            pids_before = set(await world.machine(name).alive())
             await self._replace(world, name)
             after = await target.disk_identity()
-        left = ran & set(await world.machine(name).alive())
+        remaining_pids = pids_before & set(await world.machine(name).alive())
+        survived = f"{name}: {len(remaining_pids)} of {len(pids_before)} processes survived"
         return (
             Evidence(what=f"{name}: disk {before} was replaced by {after}", shown=before != after),
-            Evidence(what=f"{name}: {len(left)} of {len(ran)} processes survived", shown=not left),
+            Evidence(what=survived, shown=not remaining_pids),
         )
 
 
@@ -157,10 +158,10 @@ class BrokenDisk(NodeFault):
     def __init__(self, options: Mapping[str, Any]) -> None:
         super().__init__(options)
         self._shown_by: Callable[[DiskProbe], bool] | None = None
-        self._before: dict[str, int] = {}
-        self._use: dict[str, int] = {}
-        self._seen: set[str] = set()
-        self._alone: dict[str, bool] = {}
+        self._hits_before: dict[str, int] = {}
+        self._use_before: dict[str, int] = {}
+        self._shown_by_probe: set[str] = set()
+        self._no_other_fault: dict[str, bool] = {}
         self._repairing: set[str] = set()
         self.spared: set[str] = set()
         """The nodes on which the fault is known to have had no effect."""
@@ -183,30 +184,33 @@ class BrokenDisk(NodeFault):
 
     async def _inject_on(self, world: World, name: str) -> tuple[Evidence, ...]:
         disk = as_capability(world.machine(name), FaultyDisk)
-        self._before[name] = (await disk.disk_fault_counts())[self.fault]
+        self._hits_before[name] = (await disk.disk_fault_counts())[self.fault]
         if isinstance(disk, CountsDiskUse):
-            self._use[name] = await disk.disk_use(self.fault)
+            self._use_before[name] = await disk.disk_use(self.fault)
         await disk.break_disk(self.key, self.fault, amount=self._amount)
-        if self._shown_by is None or (probe := await _probe(world, name)) is None:
+        if self._shown_by is None:
+            return ()
+        probe = await _probe(world, name)
+        if probe is None:
             return ()
         if self._shows(probe):
-            self._seen.add(name)
-        return (Evidence(what=f"{name}: {_describe(probe)}", shown=name in self._seen),)
+            self._shown_by_probe.add(name)
+        return (Evidence(what=f"{name}: {_describe(probe)}", shown=name in self._shown_by_probe),)
 
     def _shows(self, probe: DiskProbe) -> bool:
         return self._shown_by is not None and self._shown_by(probe)
 
     async def _wait_for_effect(self, world: World, name: str) -> None:
         loop = asyncio.get_running_loop()
-        end = loop.time() + self._within_s
-        while loop.time() < end:
+        deadline_s = loop.time() + self._within_s
+        while loop.time() < deadline_s:
             if await self._count_hits(world, name):
                 return
             await asyncio.sleep(_POLL_S)
 
     async def _count_hits(self, world: World, name: str) -> int:
         counts = await as_capability(world.machine(name), FaultyDisk).disk_fault_counts()
-        return counts[self.fault] - self._before[name]
+        return counts[self.fault] - self._hits_before[name]
 
     async def _collect_evidence(self, world: World, name: str) -> Evidence:
         if not await self._count_hits(world, name):
@@ -214,7 +218,7 @@ class BrokenDisk(NodeFault):
             await self._remove_fault(world, name)
         count = await self._count_hits(world, name)
         what = f"{name}: {self.fault}, {plural(count, 'time')}"
-        if not count and (name in self._seen or await self._unused(world, name)):
+        if not count and (name in self._shown_by_probe or await self._unused(world, name)):
             self.spared.add(name)
             return idle(what, name)
         return Evidence(what=what, shown=count > 0)
@@ -222,23 +226,24 @@ class BrokenDisk(NodeFault):
     async def _unused(self, world: World, name: str) -> bool:
         """Return whether the server is known to have made no disk request that the fault could affect."""
         disk = as_capability(world.machine(name), FaultyDisk)
-        return isinstance(disk, CountsDiskUse) and await disk.disk_use(self.fault) == self._use[name]
+        return isinstance(disk, CountsDiskUse) and await disk.disk_use(self.fault) == self._use_before[name]
 
     async def _heal_on(self, world: World, name: str) -> tuple[Evidence, ...]:
-        alone = await self._remove_fault(world, name)
+        no_other_fault = await self._remove_fault(world, name)
         unseen = Evidence(what=f"{name} has no power; its disk was not checked", shown=True)
         if await is_off(world, name) and name not in self._repairing:
             return (unseen,)
-        repairs = await self._repair(world, name) if alone else ()
+        repairs = await self._repair(world, name) if no_other_fault else ()
         probe = await _probe(world, name)
-        for _ in range(_MORE_PROBES if alone else 0):
-            if probe is not None and self._shows(probe):
-                probe = await _probe(world, name)
+        if no_other_fault:
+            for _ in range(_MORE_PROBES):
+                if probe is not None and self._shows(probe):
+                    probe = await _probe(world, name)
         if probe is None:
             return (*repairs, unseen)
         healthy = not probe.error and not self._shows(probe)
         evidence = Evidence(what=f"{name}: {_describe(probe)}", shown=healthy)
-        if not alone:
+        if not no_other_fault:
             evidence = Evidence(what=f"{name}: healed; another fault still affects its disk", shown=True)
         return (*repairs, evidence, *await self.restart(world, name))
 
@@ -261,9 +266,11 @@ class BrokenDisk(NodeFault):
 
     async def _remove_fault(self, world: World, name: str) -> bool:
         """End the fault on a node, and return False if another fault still affects the disk. Idempotent."""
-        if name not in self._alone:
-            self._alone[name] = await as_capability(world.machine(name), FaultyDisk).heal_disk(self.key)
-        return self._alone[name]
+        if name not in self._no_other_fault:
+            self._no_other_fault[name] = await as_capability(world.machine(name), FaultyDisk).heal_disk(
+                self.key
+            )
+        return self._no_other_fault[name]
 
 
 class FlushError(BrokenDisk):
@@ -423,8 +430,8 @@ class FlushStall(NodeFault):
         return Evidence(what=what, shown=True, node=name, stall=stall)
 
     async def _heal_on(self, world: World, name: str) -> Evidence:
-        alone = await as_capability(world.machine(name), StallsFlushes).release_flushes(self.key)
-        state = "flushes finish again" if alone else "healed; another fault still stalls its flushes"
+        no_other_fault = await as_capability(world.machine(name), StallsFlushes).release_flushes(self.key)
+        state = "flushes finish again" if no_other_fault else "healed; another fault still stalls its flushes"
         return Evidence(what=f"{name}: {state}", shown=True)
 
 
@@ -444,7 +451,9 @@ class LyingFlush(BrokenDisk):
 
     async def restart(self, world: World, name: str) -> tuple[Evidence, ...]:
         """Restart the server. If it refuses to start and the fault affected its disk, give it a blank disk."""
-        return (await (ensure_running if name in self.spared else restart_or_replace_disk)(world, name),)
+        if name in self.spared:
+            return (await ensure_running(world, name),)
+        return (await restart_or_replace_disk(world, name),)
 
 
 async def restart_or_replace_disk(world: World, name: str, *, wait_s: float = 0.0) -> Evidence:
@@ -456,7 +465,8 @@ async def restart_or_replace_disk(world: World, name: str, *, wait_s: float = 0.
     if await _keeps_running(world, name):
         return Evidence(what=f"{name} runs", shown=True)
     await world.hold(name)
-    if (released := await world.release(name)) and await _keeps_running(world, name):
+    released = await world.release(name)
+    if released and await _keeps_running(world, name):
         return Evidence(what=f"{name} runs again", shown=True)
     if not released or name in await world.down():
         if wait_s and await _is_released(world, name, wait_s):
@@ -488,12 +498,12 @@ async def _runs(world: World, name: str) -> bool:
 async def _keeps_running(world: World, name: str) -> bool:
     """Return whether the server keeps running. A server may exit soon after it starts if its disk is damaged."""
     loop = asyncio.get_running_loop()
-    end = loop.time() + _EXIT_WAIT_S
+    deadline_s = loop.time() + _EXIT_WAIT_S
     while await _runs(world, name):
         try:
             await status_of(world.system, name)
         except NodeError:
-            if loop.time() > end:
+            if loop.time() > deadline_s:
                 return True
             await asyncio.sleep(_POLL_S)
         else:

@@ -219,17 +219,17 @@ class Partition(TriggeredFault):
     in_matrix = _PARTITIONS
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        read = _Options.read(options)
-        self._read_step(options, read)
-        self._shape = read.shape
-        self._direction = read.direction
-        self._seed = read.seed
+        parsed = _Options.read(options)
+        self._read_step(options, parsed)
+        self._shape = parsed.shape
+        self._direction = parsed.direction
+        self._seed = parsed.seed
         if "direction" in options and self._shape is not Shape.ONE_WAY:
             raise SettingError("direction", f"direction applies only to the shape one-way, not {self._shape}")
-        self._brief = read.brief
+        self._brief = parsed.brief
         self._probing: asyncio.Task[tuple[Evidence, ...]] | None = None
         self._links: frozenset[Link] = frozenset()
-        self._before: Mapping[Link, int] = {}
+        self._dropped_before: Mapping[Link, int] = {}
 
     def target(self) -> str | None:
         return DEFAULT_TARGETS[self._shape]
@@ -241,24 +241,23 @@ class Partition(TriggeredFault):
             return (idle(f"the shape {self._shape} blocks no link among {', '.join(nodes)}"),)
         switch = as_capability(world.cluster, Switch)
         # The counts of dropped packets may not start at zero, because another fault may block the same links.
-        self._before = await switch.dropped()
+        self._dropped_before = await switch.dropped()
         await switch.cut(self.key, self._links)
         if self._brief:
             self._probing = asyncio.create_task(self._probe_briefly(world))
             return ()
-        others = probes.pairs(itertools.permutations((*nodes, CLIENTS), 2)) - probes.pairs(self._links)
+        open_pairs = probes.pairs(itertools.permutations((*nodes, CLIENTS), 2)) - probes.pairs(self._links)
         began_s = asyncio.get_running_loop().time()
-        cut, heard = await asyncio.gather(
+        cut, answers = await asyncio.gather(
             probes.blocked(world, "cut", self._links, seed=self._seed),
-            probes.probe_open(world, others, within_s=_OPEN_S, seed=self._seed),
+            probes.probe_open(world, open_pairs, within_s=_OPEN_S, seed=self._seed),
         )
-        return (
-            replace(cut, observed_ms=int((asyncio.get_running_loop().time() - began_s) * 1000)),
-            *([probes.evidence("open", heard)] if heard else []),
-        )
+        cut = replace(cut, observed_ms=int((asyncio.get_running_loop().time() - began_s) * 1000))
+        return (cut, probes.evidence("open", answers)) if answers else (cut,)
 
     async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
-        return (*(await self._probing if self._probing else ()), *await self._count_dropped(world))
+        pings = await self._probing if self._probing else ()
+        return (*pings, *await self._count_dropped(world))
 
     async def _probe_briefly(self, world: World) -> tuple[Evidence, ...]:
         try:
@@ -268,7 +267,7 @@ class Partition(TriggeredFault):
 
     async def _count_dropped(self, world: World) -> tuple[Evidence, ...]:
         now = await as_capability(world.cluster, Switch).dropped()
-        counts = {link: now.get(link, 0) - self._before.get(link, 0) for link in sorted(self._links)}
+        counts = {link: now.get(link, 0) - self._dropped_before.get(link, 0) for link in sorted(self._links)}
         if not counts:
             return ()
         total = sum(counts.values())

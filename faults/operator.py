@@ -63,7 +63,7 @@ class Promote(Fault):
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._force = _PromoteOptions.read(options).force
-        self.effects = (Effect.PROMOTED, *((Effect.FORCED,) if self._force else ()))
+        self.effects = (Effect.PROMOTED, Effect.FORCED) if self._force else (Effect.PROMOTED,)
 
     def target(self) -> str | None:
         return "replica"
@@ -77,20 +77,22 @@ class Promote(Fault):
         """
         name = _single_target(targets)
         manual = self._force or world.system.contract().failover.kind is Failover.MANUAL
-        before = (await _role(world, name))[1] if manual else 0
+        epoch_before = 0
+        if manual:
+            _, epoch_before = await _role_and_epoch(world, name)
         try:
             await _retry_until_received(world, name, lambda: world.system.promote(name, force=self._force))
         except OperationFailed as error:
             return (idle(f"{name} was not promoted: {error}", name),)
         loop = asyncio.get_running_loop()
-        end = loop.time() + _PROMOTED_S
+        deadline_s = loop.time() + _PROMOTED_S
         while True:
-            role, epoch = await _role(world, name)
+            role, epoch = await _role_and_epoch(world, name)
             if role is Role.PRIMARY:
                 return (Evidence(what=f"{name} reports that it is the primary, epoch {epoch}", shown=True),)
-            if manual and role is Role.UNKNOWN and epoch > before:
+            if manual and role is Role.UNKNOWN and epoch > epoch_before:
                 return (Evidence(what=f"{name} has begun epoch {epoch}, and does not serve yet", shown=True),)
-            if loop.time() > end:
+            if loop.time() > deadline_s:
                 what = f"{name} reports that it is {role} after {_PROMOTED_S:g} s"
                 return (Evidence(what=what, shown=False),)
             await asyncio.sleep(_POLL_S)
@@ -118,7 +120,7 @@ class Switchover(Fault):
         nodes = world.system.contract().nodes
 
         async def primaries() -> set[str]:
-            roles = await together(_role(world, node) for node in nodes)
+            roles = await together(_role_and_epoch(world, node) for node in nodes)
             return {node for node, (role, _) in zip(nodes, roles, strict=True) if role is Role.PRIMARY}
 
         before = await primaries()
@@ -135,13 +137,16 @@ class Switchover(Fault):
             if Permit.SWITCHOVER_SUFFIX not in world.system.contract().permits:
                 self.effects = ()  # the request failed, so a new primary may be the result of a failover
         loop = asyncio.get_running_loop()
-        end = loop.time() + _PROMOTED_S + world.cluster.patience_s / 4
-        while not (new := await primaries() - before):
-            if loop.time() > end:
+        deadline_s = loop.time() + _PROMOTED_S + world.cluster.patience_s / 4
+        while True:
+            new_primaries = await primaries() - before
+            if new_primaries:
+                break
+            if loop.time() > deadline_s:
                 what = f"no node has taken over after the switchover {by}{error_suffix}"
                 return (Evidence(what=what, shown=False),)
             await asyncio.sleep(_POLL_S)
-        successor = name if name in new else min(new)
+        successor = name if name in new_primaries else min(new_primaries)
         what = f"{successor} reports that it is the primary, after a switchover {by}{error_suffix}"
         evidence = Evidence(what=what, shown=True, node=successor, remark=by)
         return (evidence,) if successor == name else (evidence, idle(f"{name} was not chosen", name))
@@ -164,10 +169,10 @@ class Operate(Fault):
     """
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        read = _OperateOptions.read(options)
-        self._method = read.method
-        self._args = read.args
-        self.inject_s = read.within_s
+        parsed = _OperateOptions.read(options)
+        self._method = parsed.method
+        self._args = parsed.args
+        self.inject_s = parsed.within_s
 
     def bind(self, system: System) -> None:
         """Raise SettingError if the system lacks the method, or if the method does not accept the arguments."""
@@ -212,15 +217,15 @@ def _single_target(targets: tuple[str, ...]) -> str:
 async def _retry_until_received(world: World, name: str, promote: Callable[[], Awaitable[None]]) -> None:
     """Retry a promotion for up to `_PROMOTED_S` while the node is unreachable, since it may still be starting."""
     loop = asyncio.get_running_loop()
-    end = loop.time() + _PROMOTED_S
+    deadline_s = loop.time() + _PROMOTED_S
     answers = False
     while True:
         try:
             return await promote()
         except (NodeError, OperationFailed):
-            if answers or loop.time() >= end:
+            if answers or loop.time() >= deadline_s:
                 raise
-        role, _ = await _role(world, name)
+        role, _ = await _role_and_epoch(world, name)
         if role is Role.PRIMARY:  # the promotion succeeded, but the reply did not arrive
             return None
         answers = role is not Role.UNKNOWN
@@ -228,7 +233,7 @@ async def _retry_until_received(world: World, name: str, promote: Callable[[], A
             await asyncio.sleep(_POLL_S)
 
 
-async def _role(world: World, name: str) -> tuple[Role, int]:
+async def _role_and_epoch(world: World, name: str) -> tuple[Role, int]:
     try:
         status = await status_of(world.system, name)
     except NodeError:
@@ -256,13 +261,13 @@ class FailoverCommand(Fault):
     effects = (Effect.FAILED_OVER,)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        read = _Options.read(options)
-        if not read.command:
+        parsed = _Options.read(options)
+        if not parsed.command:
             raise SettingError("command", "command must be a list of words, such as [./failover.sh, db1]")
-        self._within_s = read.within_s
-        self._argv = [str(word) for word in read.command]
+        self._within_s = parsed.within_s
+        self._argv = [str(word) for word in parsed.command]
         self._outcome = "the command is still running"
-        self._changed: str | None = None
+        self._takeover: str | None = None
         self._tasks: list[asyncio.Task[None]] = []
 
     def target(self) -> str | None:
@@ -271,7 +276,8 @@ class FailoverCommand(Fault):
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         system = world.system
         before = await system.identity(targets[0])
-        if before != (again := await system.identity(targets[0])):
+        again = await system.identity(targets[0])
+        if again != before:
             raise NodeError(f"the server's identity changed from {before} to {again} before any failover")
         jobs = (self._run(), self._watch(system, targets[0], before))
         self._tasks = [asyncio.create_task(job) for job in jobs]
@@ -279,8 +285,8 @@ class FailoverCommand(Fault):
 
     async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         limit = f"within {self._within_s:g} s" if self._tasks[1].done() else "before the injection ended"
-        seen = self._changed or f"no other server took over {limit} (a restart is not a failover)"
-        return (Evidence(what=f"{seen}; {self._outcome}", shown=self._changed is not None),)
+        seen = self._takeover or f"no other server took over {limit} (a restart is not a failover)"
+        return (Evidence(what=f"{seen}; {self._outcome}", shown=self._takeover is not None),)
 
     async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         for error in [await cancel_and_wait(task) for task in self._tasks]:
@@ -318,8 +324,8 @@ class FailoverCommand(Fault):
     async def _watch(self, system: System, node: str, before: str) -> None:
         loop = asyncio.get_running_loop()
         began = loop.time()
-        while self._changed is None and loop.time() - began < self._within_s:
+        while self._takeover is None and loop.time() - began < self._within_s:
             await asyncio.sleep(_POLL_COMMAND_S)
             with contextlib.suppress(NodeError):  # no server accepts writes yet
                 if (now := await system.identity(node)) != before:
-                    self._changed = f"server {now} replaced {before} after {loop.time() - began:.1f} s"
+                    self._takeover = f"server {now} replaced {before} after {loop.time() - began:.1f} s"

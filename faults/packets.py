@@ -44,7 +44,9 @@ _DEFAULT = PacketFaults(delay_ns=20 * _MS, jitter_ns=20 * _MS, loss=0.02, duplic
 
 def links_of(world: World, targets: tuple[str, ...], *, clients: bool) -> tuple[Link, ...]:
     """Return the links that begin or end at a target. Links to the clients are included only with `clients`."""
-    places = (*world.cluster.machines, *((CLIENTS,) if clients else ()))
+    places = list(world.cluster.machines)
+    if clients:
+        places.append(CLIENTS)
     return tuple(link for link in itertools.permutations(places, 2) if not set(targets).isdisjoint(link))
 
 
@@ -106,15 +108,15 @@ class Flaky(Fault):
     in_matrix = _FLAKY_LINKS
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        read = _FlakyOptions.read(options)
-        self._clients = read.clients
+        parsed = _FlakyOptions.read(options)
+        self._clients = parsed.clients
         given = PacketFaults(
-            delay_ns=round(read.delay_ms * _MS),
-            jitter_ns=round(read.jitter_ms * _MS),
-            loss=read.loss,
-            duplicate=read.duplicate,
-            reorder=read.reorder,
-            bytes_per_s=read.rate_kbps * 125,
+            delay_ns=round(parsed.delay_ms * _MS),
+            jitter_ns=round(parsed.jitter_ms * _MS),
+            loss=parsed.loss,
+            duplicate=parsed.duplicate,
+            reorder=parsed.reorder,
+            bytes_per_s=parsed.rate_kbps * 125,
         )
         self._faults = _DEFAULT if options.keys() <= {"clients"} else given
         self._links: tuple[Link, ...] = ()
@@ -201,11 +203,11 @@ class Clog(TriggeredFault):
     in_fuzzing = FuzzSpec(injection=_draw_clog, triggered=True)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        read = _ClogOptions.read(options)
-        self._read_step(options, read)
-        self._clients = read.clients
-        self._pause_s = read.swizzle_ms / 1000
-        self._seed = read.seed
+        parsed = _ClogOptions.read(options)
+        self._read_step(options, parsed)
+        self._clients = parsed.clients
+        self._pause_s = parsed.swizzle_ms / 1000
+        self._seed = parsed.seed
         self._links: tuple[Link, ...] = ()
         self._before: dict[Link, int] = {}
 
@@ -214,12 +216,13 @@ class Clog(TriggeredFault):
         if not self._links:
             return (idle("there is no link to clog"),)
         clog = as_capability(world.cluster, Cloggable)
-        for place, nodes in enumerate(self._clog_order(targets)):
-            if place:
+        for index, nodes in enumerate(self._clog_order(targets)):
+            if index:
                 await asyncio.sleep(self._pause_s)
             await clog.clog(self._key(nodes), links_of(world, nodes, clients=self._clients))
             # A link between two targets is clogged twice. Keep the packet count from the first time.
-            self._before = {**await clog.held(), **self._before}
+            for link, count in (await clog.held()).items():
+                self._before.setdefault(link, count)
         return (await probes.blocked(world, "clogged", self._links),)
 
     async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
@@ -234,8 +237,8 @@ class Clog(TriggeredFault):
     async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         if not self._links:
             return (Evidence(what="no link had been clogged", shown=True),)
-        for place, nodes in enumerate(self._release_order(targets)):
-            if place:
+        for index, nodes in enumerate(self._release_order(targets)):
+            if index:
                 await asyncio.sleep(self._pause_s)
             await as_capability(world.cluster, Cloggable).unclog(self._key(nodes))
         return (await probes.reopened(world, self._links),)
@@ -271,16 +274,16 @@ class Reset(Fault):
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         cluster = as_capability(world.cluster, ResetsConnections)
         counts = []
-        ran = 0
-        left = 0
+        connection_count = 0
+        remaining_count = 0
         for one, other in sorted(probes.pairs(links_of(world, targets, clients=self._clients))):
             before = set(await cluster.connections(one, other))
             await cluster.reset(one, other)
             counts.append(f"{one} - {other} {len(before)}")
-            ran += len(before)
-            left += len(before & set(await cluster.connections(one, other)))
-        what = f"connections before the reset: {', '.join(counts)}; {left} of these survived"
-        return (Evidence(what=what, shown=not left) if ran else idle(what),)
+            connection_count += len(before)
+            remaining_count += len(before & set(await cluster.connections(one, other)))
+        what = f"connections before the reset: {', '.join(counts)}; {remaining_count} of these survived"
+        return (Evidence(what=what, shown=not remaining_count) if connection_count else idle(what),)
 
     async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         return (Evidence(what="there is nothing to undo", shown=True),)

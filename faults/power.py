@@ -51,7 +51,7 @@ class PowerCut(base.TriggeredFault, NodeFault):
             if checked.at:
                 raise SettingError("volatile_cache", "volatile_cache cannot be combined with the option `at`")
             self.needs += (FaultyDisk,)
-        self._cached: set[str] = set()
+        self._with_cache: set[str] = set()
 
     async def suits(self, world: World, name: str) -> bool:
         """Return whether the machine has power and, if a crash point is set, a running process."""
@@ -66,29 +66,31 @@ class PowerCut(base.TriggeredFault, NodeFault):
         return await super().inject(world, targets)
 
     async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
-        return await together(self._is_off(world, name) for name in targets if name in self._touched)
+        return await together(self._power_evidence(world, name) for name in targets if name in self._touched)
 
     async def _add_cache(self, world: World, name: str) -> None:
         machine = world.machine(name)
         unsupported = isinstance(machine, WriteCache) and WriteCache.__name__ in world.cluster.missing
         if not await self.suits(world, name) or unsupported:
             return
-        self._cached.add(name)
+        self._with_cache.add(name)
         await as_capability(machine, FaultyDisk).break_disk(self.key, DiskFault.VOLATILE)
         if isinstance(machine, WriteCache):
             await asyncio.sleep(machine.caching_s)
 
     def _assumed_disk(self, name: str) -> Evidence:
-        has, outcome = ("a", "are lost") if name in self._cached else ("no", "may survive")
-        what = f"Acked assumed that the disk of {name} has {has} volatile cache: unflushed direct writes {outcome}"
-        return Evidence(what=what, shown=True, remark="with a volatile disk cache" * (name in self._cached))
+        assumed = f"Acked assumed that the disk of {name} has"
+        if name in self._with_cache:
+            what = f"{assumed} a volatile cache: unflushed direct writes are lost"
+            return Evidence(what=what, shown=True, remark="with a volatile disk cache")
+        return Evidence(what=f"{assumed} no volatile cache: unflushed direct writes may survive", shown=True)
 
     async def _inject_on(self, world: World, name: str) -> tuple[Evidence, ...]:
         target = as_capability(world.machine(name), PowerControl)
         if not await target.powered():
-            self._cached.discard(name)
+            self._with_cache.discard(name)
             return (idle(f"{name} was already powered off", name),)
-        ran = len(await world.machine(name).alive())
+        process_count = len(await world.machine(name).alive())
         self._touched.add(name)
         if self._point is None:
             await target.cut_power()
@@ -97,11 +99,12 @@ class PowerCut(base.TriggeredFault, NodeFault):
             self._downtime.spare(name)
             return (idle(self._point.missed(name), name),)
         answers = await world.cluster.reach(CLIENTS, name)
-        network = f"{name} had {ran} processes, and now {'answers' if answers else 'does not answer'} pings"
+        reaction = "answers" if answers else "does not answer"
+        network = f"{name} had {process_count} processes, and now {reaction} pings"
         disk = () if isinstance(world.cluster, HasSimulatedTime) else (self._assumed_disk(name),)
-        return await self._is_off(world, name), Evidence(what=network, shown=not answers), *disk
+        return await self._power_evidence(world, name), Evidence(what=network, shown=not answers), *disk
 
-    async def _is_off(self, world: World, name: str) -> Evidence:
+    async def _power_evidence(self, world: World, name: str) -> Evidence:
         powered = await as_capability(world.machine(name), PowerControl).powered()
         alive = await world.machine(name).alive()
         what = f"{name} has {'power' if powered else 'no power'} and {len(alive)} processes"
@@ -110,9 +113,9 @@ class PowerCut(base.TriggeredFault, NodeFault):
     async def _heal_on(self, world: World, name: str) -> tuple[Evidence, ...]:
         evidence_items = []
         # An interrupted injection may have added the volatile cache. Only a power cut removes that cache.
-        if name in self._cached - self._touched:
+        if name in self._with_cache - self._touched:
             await self._inject_on(world, name)
-        self._cached.discard(name)
+        self._with_cache.discard(name)
         if name in self._touched:
             target = as_capability(world.machine(name), PowerControl)
             await target.restore_power()

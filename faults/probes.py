@@ -20,7 +20,7 @@ Pair = tuple[str, str]
 
 def pairs(links: Iterable[Link]) -> set[Pair]:
     """Return the endpoints of the links as pairs, ignoring direction. `CLIENTS` is always second in a pair."""
-    return {(b, a) if (a == CLIENTS, a) > (b == CLIENTS, b) else (a, b) for a, b in links}
+    return {(b, a) if _sort_key(a) > _sort_key(b) else (a, b) for a, b in links}
 
 
 def sample(among: Collection[Pair], *, seed: int = 0) -> Sequence[Pair]:
@@ -35,19 +35,19 @@ async def probe_open(world: World, among: set[Pair], *, within_s: float, seed: i
     pings, so each retry sends more pings and waits longer.
     """
     loop = asyncio.get_running_loop()
-    end = loop.time() + within_s
-    heard = dict[Pair, bool]()
+    deadline_s = loop.time() + within_s
+    answered = dict[Pair, bool]()
     for attempt in itertools.count():
-        off = {name for name in world.cluster.machines if await is_off(world, name)}
-        apart = await _blocked_pairs(world)
-        wanted = sample({p for p in among - apart if off.isdisjoint(p)}, seed=seed)
-        silent = [pair for pair in wanted if not heard.get(pair)]
+        powered_off = {name for name in world.cluster.machines if await is_off(world, name)}
+        blocked_pairs = await _blocked_pairs(world)
+        wanted = sample({pair for pair in among - blocked_pairs if powered_off.isdisjoint(pair)}, seed=seed)
+        silent = [pair for pair in wanted if not answered.get(pair)]
         answers = await together(
             _probe(world, silent, timeout_s=_FIRST_S * 2**attempt) for _ in range(2**attempt)
         )
-        heard |= {pair: any(answer[pair] for answer in answers) for pair in silent}
-        if all(heard[pair] for pair in wanted) or loop.time() > end:
-            return {pair: heard[pair] for pair in wanted}
+        answered |= {pair: any(answer[pair] for answer in answers) for pair in silent}
+        if all(answered[pair] for pair in wanted) or loop.time() > deadline_s:
+            return {pair: answered[pair] for pair in wanted}
     raise AssertionError("the loop returns at its deadline")
 
 
@@ -86,6 +86,10 @@ async def _blocked_pairs(world: World) -> set[Pair]:
     cluster = world.cluster
     cut = pairs(await cluster.dropped()) if isinstance(cluster, Switch) else set[Pair]()
     return cut | (pairs(await cluster.held()) if isinstance(cluster, Cloggable) else set())
+
+
+def _sort_key(endpoint: str) -> tuple[bool, str]:
+    return endpoint == CLIENTS, endpoint
 
 
 def _listing(among: Collection[Pair]) -> str:

@@ -78,13 +78,13 @@ class Kill(_ProcessFault, base.TriggeredFault, NodeFault):
     _crash_points = tuple(Point)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        read = _KillOptions.read(options)
-        self._read_step(options, read)
-        self._process = read.process
-        self._keep_coordinator = read.keep_coordinator
-        if self._keep_coordinator and (self._process or read.at):
+        parsed = _KillOptions.read(options)
+        self._read_step(options, parsed)
+        self._process = parsed.process
+        self._keep_coordinator = parsed.keep_coordinator
+        if self._keep_coordinator and (self._process or parsed.at):
             raise SettingError("keep_coordinator", "keep_coordinator cannot be combined with process or at")
-        if self._process and read.at:
+        if self._process and parsed.at:
             raise SettingError("process", "`process` cannot be combined with `at`, which kills all processes")
         if self._process:
             self.needs += (NamedProcesses,)
@@ -106,17 +106,19 @@ class Kill(_ProcessFault, base.TriggeredFault, NodeFault):
         machine = as_capability(world.machine(name), NamedProcesses)
         loop = asyncio.get_running_loop()
         before = machine.supervised().values()
-        end = loop.time() + _RESPAWN_WAIT_S
+        deadline_s = loop.time() + _RESPAWN_WAIT_S
         while True:
             released = await world.restore_process(name, self)
-            if started := [each.name for each in machine.supervised().values() if each not in before]:
+            if started := [
+                process.name for process in machine.supervised().values() if process not in before
+            ]:
                 what = f"{name}: Acked started {', '.join(started)} again"
                 return Evidence(what=what, shown=bool(await world.machine(name).alive()))
             if pids := sorted(await machine.find_processes(self._process)):
                 return Evidence(what=f"{name}: {self._process} runs again, {listing(pids)}", shown=True)
             if not released:
                 return Evidence(what=f"{name} released; another fault still keeps it down", shown=True)
-            if loop.time() > end:
+            if loop.time() > deadline_s:
                 what = f"{name}: no parent process has restarted {self._process}, and Acked cannot start it"
                 return Evidence(what=what, shown=False)
             await asyncio.sleep(_EXIT_POLL_S)
@@ -164,16 +166,18 @@ class Stop(_ProcessFault, NodeFault):
 
     async def _inject_on(self, world: World, name: str) -> Evidence:
         await self._downtime.begin(world, name)
-        if not (pids := await database_pids(world.system, world.machine(name))):
-            evidence = idle(f"nothing ran on {name}", name)
-        elif (why := await self._shut_down(world, name)) is None:
-            evidence = Evidence(what=f"{name} has shut down: {listing(sorted(pids))} gone", shown=True)
-        else:
-            self.effects = (Effect.KILLED, Effect.STOP_TIMED_OUT)
-            left = await database_pids(world.system, world.machine(name), kill=True)
-            gone = await _exit_evidence(world, name, left or pids)
-            evidence = Evidence(what=f"{why}, so Acked killed it. {gone.what}", shown=gone.shown, remark=why)
-        return evidence
+        pids = await database_pids(world.system, world.machine(name))
+        if not pids:
+            return idle(f"nothing ran on {name}", name)
+        failure = await self._shut_down(world, name)
+        if failure is None:
+            return Evidence(what=f"{name} has shut down: {listing(sorted(pids))} gone", shown=True)
+        self.effects = (Effect.KILLED, Effect.STOP_TIMED_OUT)
+        remaining_pids = await database_pids(world.system, world.machine(name), kill=True)
+        killed = await _exit_evidence(world, name, remaining_pids or pids)
+        return Evidence(
+            what=f"{failure}, so Acked killed it. {killed.what}", shown=killed.shown, remark=failure
+        )
 
     async def _heal_on(self, world: World, name: str) -> tuple[Evidence, ...]:
         release = await world.system.upgrade(name)
@@ -208,8 +212,8 @@ class Stop(_ProcessFault, NodeFault):
 
 
 async def _exit_evidence(world: World, name: str, victims: Collection[int]) -> Evidence:
-    if left := sorted(set(victims) & set(await world.machine(name).alive())):
-        return Evidence(what=f"{name}: {listing(left)} survived", shown=False)
+    if remaining_pids := sorted(set(victims) & set(await world.machine(name).alive())):
+        return Evidence(what=f"{name}: {listing(remaining_pids)} survived", shown=False)
     return Evidence(what=f"{name}: {listing(sorted(victims))} gone", shown=True)
 
 
@@ -285,22 +289,23 @@ class Slow(_ProcessFault):
     in_matrix = single_faults("primary", "replica", "holder")
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        read = _SlowOptions.read(options)
-        self._share = read.share
-        self._period_s = read.period_s
+        parsed = _SlowOptions.read(options)
+        self._share = parsed.share
+        self._period_s = parsed.period_s
         self._slowed: dict[str, _PauseCycle] = {}
 
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         for name in targets:
             self._slowed[name] = _PauseCycle(world, name, self, share=self._share, period_s=self._period_s)
-        await together(slowed.first() for slowed in self._slowed.values())
+        await together(slowed.wait_for_first_round() for slowed in self._slowed.values())
         return ()
 
     async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         return tuple(slowed.evidence() for slowed in self._slowed.values())
 
     async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
-        slowed, self._slowed = self._slowed, {}
+        slowed = self._slowed
+        self._slowed = {}
         await together(slowdown.end() for slowdown in slowed.values())
         return await together(_resume(world, name, by=self) for name in targets)
 
@@ -315,12 +320,14 @@ class _PauseCycle:
         self._target = as_capability(world.machine(name), Pausable)
         self._share = share
         self._period_s = period_s
-        self._rounds = self._ran = self._seen_paused = self._resumes = self._seen_running = 0
-        self._first = asyncio.Event()
+        self._rounds = self._rounds_with_processes = self._seen_paused = self._resumes = (
+            self._seen_running
+        ) = 0
+        self._first_round_done = asyncio.Event()
         self._task = asyncio.create_task(self._cycle())
 
-    async def first(self) -> None:
-        first = asyncio.create_task(self._first.wait())
+    async def wait_for_first_round(self) -> None:
+        first = asyncio.create_task(self._first_round_done.wait())
         try:
             await asyncio.wait([first, self._task], return_when=asyncio.FIRST_COMPLETED)
         finally:
@@ -329,7 +336,7 @@ class _PauseCycle:
     def evidence(self) -> Evidence:
         if self._task.done():
             return Evidence(what=f"{self._name}: the slowdown failed: {self._task.exception()}", shown=False)
-        if not self._ran:
+        if not self._rounds_with_processes:
             return idle(f"nothing ran on {self._name}", self._name)
         if not self._resumes:
             return idle(f"{self._name} was paused by another fault the whole time", self._name)
@@ -349,13 +356,16 @@ class _PauseCycle:
         while True:
             await self._world.pause(self._name, self._by)
             self._rounds += 1
-            self._ran += bool(await machine.alive())
-            self._seen_paused += await self._target.stopped()
+            if await machine.alive():
+                self._rounds_with_processes += 1
+            if await self._target.stopped():
+                self._seen_paused += 1
             await asyncio.sleep(self._share * self._period_s)
             if await self._world.resume(self._name, self._by):
                 self._resumes += 1
-                self._seen_running += bool(await machine.alive()) and not await self._target.stopped()
-            self._first.set()
+                if await machine.alive() and not await self._target.stopped():
+                    self._seen_running += 1
+            self._first_round_done.set()
             await asyncio.sleep((1 - self._share) * self._period_s)
 
 
@@ -363,9 +373,9 @@ async def _resume(world: World, name: str, *, by: object) -> Evidence:
     if not await world.resume(name, by):
         return Evidence(what=f"{name}: healed; another fault still keeps it stopped", shown=True)
     loop = asyncio.get_running_loop()
-    end = loop.time() + _RESUME_WAIT_S
+    deadline_s = loop.time() + _RESUME_WAIT_S
     while await as_capability(world.machine(name), Pausable).stopped():
-        if loop.time() > end:
+        if loop.time() > deadline_s:
             return Evidence(what=f"{name} is still paused", shown=False)
         await asyncio.sleep(_RESUME_POLL_S)
     return Evidence(what=f"{name} is no longer paused", shown=True)

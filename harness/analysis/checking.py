@@ -70,7 +70,9 @@ def run_checkers(
     the workload requires a checker that does not apply.
     `usual` lists the checkers that the system chooses, if any.
     """
-    if usual is None and (usual := run.workload.checkers) is None:
+    if usual is None:
+        usual = run.workload.checkers
+    if usual is None:
         usual = tuple(checker.name for checker in _built_in() if _fits(checker, run))
     needed = [CheckerSpec(name=run.workload.needed_checker)] if run.workload.needed_checker else []
     wanted = {checker.name: checker for checker in (*needed, *asked)}

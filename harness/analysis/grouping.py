@@ -35,7 +35,9 @@ def group_findings(
     their verdict, then by the number of lost writes, and then in the order of the checks. Diagnoses are removed
     from the returned results, because they may be large.
     """
-    symptoms = [each for index, check in enumerate(new, len(checks)) for each in _symptoms(index, check)]
+    symptoms = [
+        symptom for index, check in enumerate(new, len(checks)) for symptom in _symptoms(index, check)
+    ]
     for symptom in symptoms:
         symptom.parent = _find_parent(symptom, symptoms)
     groups: dict[tuple[Verdict, str, Uncertainty], list[_Symptom]] = {}
@@ -96,18 +98,18 @@ class _Symptom:
 
 def _symptoms(index: int, check: CheckResult) -> Iterator[_Symptom]:
     symptoms: dict[tuple[Verdict, str, Uncertainty, int], _Symptom] = {}
-    for place, finding in enumerate(check.findings):
+    for finding_index, finding in enumerate(check.findings):
         if finding.verdict is Verdict.PASSED and finding.diagnosis is UNSET:
             continue
-        shared = *_kind(finding), id(finding.diagnosis)
-        if shared not in symptoms:
+        identity = *_kind(finding), id(finding.diagnosis)
+        if identity not in symptoms:
             diagnosis = (
                 _default_diagnosis(check, finding) if finding.diagnosis is UNSET else finding.diagnosis
             )
-            symptoms[shared] = _Symptom(
+            symptoms[identity] = _Symptom(
                 check.checker, finding.verdict, diagnosis, finding.label, finding.uncertainty
             )
-        symptoms[shared].findings.append((index, place))
+        symptoms[identity].findings.append((index, finding_index))
     # Ignore findings that are more severe than the verdict of their check.
     allowed = _MOST_SEVERE_FIRST[_MOST_SEVERE_FIRST.index(check.verdict) :]
     yield from (symptom for symptom in symptoms.values() if symptom.verdict in allowed)
@@ -129,7 +131,8 @@ def _default_diagnosis(check: CheckResult, first: Finding) -> Diagnosis:
     _, *more = (finding.title for finding in undiagnosed if _kind(finding) == _kind(first))
     sentence = f"The check '{check.checker}' reports this"
     if more:
-        sentence += f", and {plural(len(more), 'more finding')}{', such as' * (len(more) > 1)}: {more[0]}"
+        sentence += f", and {plural(len(more), 'more finding')}"
+        sentence += f", such as: {more[0]}" if len(more) > 1 else f": {more[0]}"
     steps = () if first.verdict is Verdict.ERROR else steps_of(first.lines)
     return Diagnosis(clause="", title=str(first.title), sentence=f"{sentence}.", steps=steps)
 
@@ -163,11 +166,20 @@ def _cause(symptoms: Sequence[_Symptom]) -> RootCause:
     followers = [symptom for symptom in symptoms if symptom.parent]
     followers.sort(key=lambda symptom: not symptom.diagnosis.lost)
     root = roots[0]
-    diagnosis = roots[0].diagnosis
+    diagnosis = root.diagnosis
     losses = [symptom for symptom in symptoms if symptom.diagnosis.lost]
     loss = next((symptom.diagnosis for symptom in (root, *losses) if symptom.diagnosis.lost), None)
     abbreviate = str if root.verdict is Verdict.ERROR else brief
-    return RootCause(
+    steps = tuple(replace(step, text=abbreviate(step.text)) for step in diagnosis.steps)
+    consequences = (symptom.diagnosis for symptom in followers if symptom.diagnosis.title != diagnosis.title)
+    findings = tuple(indexes for symptom in (*roots, *followers) for indexes in symptom.findings)
+    injections = dict.fromkeys(id_ for symptom in (root, *losses) for id_ in symptom.diagnosis.injections)
+    operation_ids = (id_ for symptom in roots for id_ in symptom.operations)
+    lost_ids = (id_ for symptom in losses for id_ in symptom.operations)
+    rules = Counter[str]()
+    for symptom in losses or roots:
+        rules += Counter(symptom.diagnosis.rules)
+    cause = RootCause(
         verdict=root.verdict,
         checker=root.checker,
         clause=diagnosis.clause,
@@ -175,20 +187,20 @@ def _cause(symptoms: Sequence[_Symptom]) -> RootCause:
         uncertainty=root.uncertainty,
         title=abbreviate(diagnosis.title),
         sentence=abbreviate(diagnosis.sentence),
-        steps=tuple(replace(step, text=abbreviate(step.text)) for step in diagnosis.steps),
-        consequences=_consequences(
-            symptom.diagnosis for symptom in followers if symptom.diagnosis.title != diagnosis.title
-        ),
-        findings=tuple(place for symptom in (*roots, *followers) for place in symptom.findings),
-        injections=tuple(dict.fromkeys(id_ for item in (root, *losses) for id_ in item.diagnosis.injections)),
+        steps=steps,
+        consequences=_consequences(consequences),
+        findings=findings,
+        injections=tuple(injections),
         operation=next(map(int, diagnosis.operations), None),
-        operations=format_ids(id_ for symptom in roots for id_ in symptom.operations),
-        lost=format_ids(id_ for symptom in losses for id_ in symptom.operations),
-        lost_write=next(map(int, loss.operations), None) if loss else None,
-        lost_ns=loss.lost_ns if loss else None,
-        site=loss.site if loss else None,
+        operations=format_ids(operation_ids),
+        lost=format_ids(lost_ids),
         without_power=diagnosis.without_power,
-        rules=dict(sum((Counter(symptom.diagnosis.rules) for symptom in losses or roots), Counter[str]())),
+        rules=dict(rules),
+    )
+    if loss is None:
+        return cause
+    return replace(
+        cause, lost_write=next(map(int, loss.operations), None), lost_ns=loss.lost_ns, site=loss.site
     )
 
 
@@ -197,7 +209,8 @@ def _consequences(diagnoses: Iterable[Diagnosis]) -> tuple[str, ...]:
     titles = []
     for diagnosis in diagnoses:
         if diagnosis.consequence:
-            counts[diagnosis.consequence[1:]] += diagnosis.consequence[0]
+            count, one, many = diagnosis.consequence
+            counts[one, many] += count
         else:
             titles.append(brief(diagnosis.title))
     counted = (f"{count:,} {one if count == 1 else many}" for (one, many), count in counts.items())

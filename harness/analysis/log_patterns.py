@@ -62,9 +62,14 @@ def find_warnings(run: RecordedRun, directory: Path, mask: Mask) -> list[str]:
     seen = {pattern_of(crash.last_line) for crash in run.unexpected_exits}
     warnings = list[str]()
     for name, log in logs_in(directory / LOGS).items():
+        if Path(name).parts[0] in broken:
+            continue
         with contextlib.suppress(DamagedError):  # the verdict does not depend on the logs
-            for number, line in () if Path(name).parts[0] in broken else _alarming_lines(log):
-                if len(warnings) < EXAMPLES and (pattern := pattern_of(mask.text(line))) not in seen:
+            for number, line in _alarming_lines(log):
+                if len(warnings) >= EXAMPLES:
+                    return warnings
+                pattern = pattern_of(mask.text(line))
+                if pattern not in seen:
                     seen.add(pattern)
                     quote = mask.text(line.strip())[:_LONGEST]
                     warnings.append(escape_invisible(f"{WARNING}{quote} ({LOGS}/{name}:{number})"))
@@ -79,7 +84,8 @@ def _alarming_lines(log: Iterable[str]) -> Iterator[tuple[int, str]]:
         exception = _EXCEPTION.match(start) and _STACK_TRACE.search(heading) and not _ROUTINE.search(start)
         if exception or _ALARMING.search(start):
             yield number, line
-        heading = heading if start[:1].isspace() else start
+        if not start[:1].isspace():
+            heading = start
 
 
 def search(logs: Mapping[str, Iterable[str]], patterns: Sequence[re.Pattern[str]], mask: Mask) -> CheckResult:
@@ -89,14 +95,14 @@ def search(logs: Mapping[str, Iterable[str]], patterns: Sequence[re.Pattern[str]
     """
     counts = {pattern.pattern: 0 for pattern in patterns}
     examples: dict[str, list[str]] = {pattern.pattern: [] for pattern in patterns}
-    lines = 0
-    cut = []
+    line_count = 0
+    gaps = []
     for name, log in logs.items():
         for number, line in enumerate(log, start=1):
             if line.startswith(LOG_CUT):
-                cut.append(f"{name}:{number}: {mask.text(line.rstrip())[:_LONGEST]}")
+                gaps.append(f"{name}:{number}: {mask.text(line.rstrip())[:_LONGEST]}")
                 continue
-            lines += 1
+            line_count += 1
             for pattern in patterns:
                 if pattern.search(line):
                     counts[pattern.pattern] += 1
@@ -108,15 +114,15 @@ def search(logs: Mapping[str, Iterable[str]], patterns: Sequence[re.Pattern[str]
         for pattern, count in counts.items()
         if count
     ]
-    if not lines:
+    if not line_count:
         findings.append(inconclusive_finding("there is no log to search"))
-    if cut:
-        title = f"lines are missing from {plural(len(cut), 'log')} and could not be searched"
-        findings.append(inconclusive_finding(title, *cut))
+    if gaps:
+        title = f"lines are missing from {plural(len(gaps), 'log')} and could not be searched"
+        findings.append(inconclusive_finding(title, *gaps))
     matches = sum(counts.values())
-    summary = f"searched {plural(lines, 'line')} in {plural(len(logs), 'log')}: {matches} matched"
+    summary = f"searched {plural(line_count, 'line')} in {plural(len(logs), 'log')}: {matches} matched"
     anomalies = ("log-pattern",) if matches else ()
-    statistics = {"lines": lines, "found": counts}
+    statistics = {"lines": line_count, "found": counts}
     return result_of(NAME, summary, findings, statistics=statistics, anomalies=anomalies)
 
 

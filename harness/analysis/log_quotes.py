@@ -98,7 +98,8 @@ def _quotes_near(
             else:
                 best[kind] = min(best.get(kind, quote), quote, key=priority)
     unusual = [quote for kind, quote in best.items() if kind not in usual]
-    return tuple(sorted(sorted(unusual, key=priority)[:QUOTES], key=attrgetter("at_ns")))
+    chosen = sorted(unusual, key=priority)[:QUOTES]
+    return tuple(sorted(chosen, key=attrgetter("at_ns")))
 
 
 def _is_notable(text: str) -> bool:

@@ -71,17 +71,21 @@ def check_preconditions(
 
 def of_crash_points(points: Sequence[CrashPoint]) -> PreconditionResult:
     """Return whether a search has cut the power at a crash point of a server that had finished starting."""
-    later = [point for point in points if point.role != SETUP]
-    tested = [point.role for point in later for _ in set(point.tested)]
+    after_setup = [point for point in points if point.role != SETUP]
+    tested = [point.role for point in after_setup for _ in set(point.tested)]
     met = bool(set(tested) - {STARTING})
-    share = f"{'only ' * (len(tested) < 2 * len(later))}{len(tested)} of the {2 * len(later)} moments"
+    moments = 2 * len(after_setup)  # one before and one after each operation
+    share = f"{len(tested)} of the {moments} moments"
+    if len(tested) < moments:
+        share = f"only {share}"
     text = f"the power was cut at {share} just before or after a file operation"
     if not points:
         text = "the servers made no traceable file operation on their disks"
     elif not met:
         text += ", and never after a server had started"
     elif not any(
-        point.at in (Point.CREATE, Point.RENAME, Point.DELETE) and point.role != STARTING for point in later
+        point.at in (Point.CREATE, Point.RENAME, Point.DELETE) and point.role != STARTING
+        for point in after_setup
     ):
         text += (
             "; no running server created, renamed or deleted a file, so snapshots were probably not tested"
@@ -97,12 +101,14 @@ def tally(
     declined = [fault for fault in injections if fault.never_injected and OPERATOR_WAITS in str(fault.error)]
     began = Counter(fault.fault for fault in (*faults, *declined) if fault.repeats is None)
     missing = Counter(step.fault for step in planned) - began
+    idle = tuple(fault.fault for fault in faults if fault.idle and fault.step not in optional)
+    unproved = tuple(fault.fault for fault in faults if not (fault.idle or _is_proved(fault)))
     return FaultTally(
         waited=bool(declined),
         proved=sum(map(_is_proved, faults)),
         skipped=tuple(missing.elements()),
-        idle=tuple(fault.fault for fault in faults if fault.idle and fault.step not in optional),
-        unproved=tuple(fault.fault for fault in faults if not (fault.idle or _is_proved(fault))),
+        idle=idle,
+        unproved=unproved,
     )
 
 
@@ -142,13 +148,14 @@ def _plan_findings(
             title = f"nothing shows that {_label(injection)} was healed"
             yield inconclusive_finding(
                 title,
-                *_missed(injection.healed),
+                *_negative_evidence(injection.healed),
                 label=f"not-healed/{injection.fault}",
                 uncertainty=Uncertainty.TIMEOUT,
             )
     faults = [injection for injection in injections if not injection.compared]
-    if (generated or optional) and faults and all(each.idle or _is_late(each, stopped_ns) for each in faults):
-        missed = (what for injection in faults for what in _missed(injection.injected))
+    all_ineffective = all(fault.idle or _is_late(fault, stopped_ns) for fault in faults)
+    if (generated or optional) and faults and all_ineffective:
+        missed = (what for injection in faults for what in _negative_evidence(injection.injected))
         yield inconclusive_finding(
             "no fault had any effect while the clients ran", *missed, uncertainty=Uncertainty.UNTESTED
         )
@@ -176,7 +183,7 @@ def _is_late(injection: Injection, stopped_ns: int | None) -> bool:
 def _recovery_findings(state: RunState | None, *, expected: bool) -> Iterator[Finding]:
     if state is None or state.stopped_ns is None:
         return
-    if state.primaries[1:]:
+    if len(state.primaries) > 1:
         names = " and ".join(state.primaries)
         yield inconclusive_finding(
             f"split brain: {names} remained primaries after the faults were healed", label="split-brain"
@@ -226,7 +233,7 @@ def _injection_findings(injection: Injection, *, late: bool, generated: bool) ->
     ):
         yield inconclusive_finding(
             f"nothing shows that {what} took effect",
-            *_missed(injection.injected),
+            *_negative_evidence(injection.injected),
             uncertainty=Uncertainty.UNTESTED,
         )
     elif late and not generated and not injection.compared:
@@ -240,5 +247,5 @@ def _label(injection: Injection) -> str:
     return f"{injection.fault} on {nodes}" if nodes else injection.fault
 
 
-def _missed(evidence_items: Sequence[Evidence]) -> tuple[str, ...]:
+def _negative_evidence(evidence_items: Sequence[Evidence]) -> tuple[str, ...]:
     return tuple(evidence.what for evidence in evidence_items if not evidence.shown)

@@ -97,6 +97,8 @@ def analyze(recording: Recording, *, limits: Limits | None = None, live: bool = 
 
 def unchecked_result(scenario: Scenario, state: RunState, verdict: Verdict) -> RunResult:
     """Return a result without checks, as for a run that was skipped or failed to start."""
+    inapplicable = scenario.does_not_apply or (state.skipped and scenario.crash_points_s)
+    setup_failed = state.error is not None and (state.started_ns is None or state.port_conflict)
     return RunResult(
         name=scenario.name,
         verdict=verdict,
@@ -107,11 +109,11 @@ def unchecked_result(scenario: Scenario, state: RunState, verdict: Verdict) -> R
         nodes=scenario.nodes,
         faults=preconditions.tally(scenario.faults if state.skipped else (), ()),
         skipped=state.skipped,
-        applies=not (scenario.does_not_apply or (state.skipped and scenario.crash_points_s)),
+        applies=not inapplicable,
         interrupted=state.interrupted,
         error=state.error,
         error_type=state.error_type,
-        setup_failed=state.error is not None and (state.started_ns is None or state.port_conflict),
+        setup_failed=setup_failed,
         warnings=state.warnings,
         caveats=state.caveats,
         unexpected_exits=state.unexpected_exits,
@@ -143,6 +145,14 @@ def build_recorded_run(recording: Recording, state: RunState, limits: Limits) ->
         history = without_positions(history)
     contract = recording.system.contract().under(recording.injections)
     others_possible = assembly.is_endpoints(scenario.backend) or assembly.is_deployment(scenario.system)
+    only_server = contract.nodes[0] if scenario.nodes == 1 and not others_possible else None
+    impossible_effects = {
+        effect: state.left_out[number]
+        for number, step in enumerate(scenario.faults)
+        if number in state.left_out
+        for effect in assembly.fault(step, recording.system).effects or ()
+    }
+    cut_short = state.cut_short or state.stopped_ns is None
     return RecordedRun(
         contract=contract,
         workload=recording.workload,
@@ -153,7 +163,7 @@ def build_recorded_run(recording: Recording, state: RunState, limits: Limits) ->
         reports=reports.complete,
         statuses=() if reports.complete else recording.statuses,
         final_primary=state.final_primary,
-        only_server=contract.nodes[0] if scenario.nodes == 1 and not others_possible else None,
+        only_server=only_server,
         first_primary=state.first_primary,
         last_primary=state.last_primary,
         recovered=state.recovered,
@@ -171,18 +181,13 @@ def build_recorded_run(recording: Recording, state: RunState, limits: Limits) ->
         external_kills_possible=not assembly.is_simulator(scenario.backend),
         sealed=state.sealed,
         shortest_timeout_s=shortest_timeout_s(recording.system),
-        impossible={
-            effect: state.left_out[number]
-            for number, step in enumerate(scenario.faults)
-            if number in state.left_out
-            for effect in assembly.fault(step, recording.system).effects or ()
-        },
+        impossible=impossible_effects,
         guarantee=scenario.guarantee,
         limits=limits,
         stopped_ns=stopped_ns,
         final_cut_ns=state.final_cut_ns,
         reread_ns=state.reread_ns,
-        cut_short=state.cut_short or state.stopped_ns is None,
+        cut_short=cut_short,
         recovery_expected=scenario.recovery_expected,
     )
 
@@ -208,18 +213,19 @@ def _check_before_truncation(run: RecordedRun, recording: Recording) -> Mapping[
 def _run_checks(run: RecordedRun, recording: Recording, *, killed: bool) -> RunResult:
     scenario = recording.scenario
     state = recording.state
-    early = _check_before_truncation(run, recording)
-    facts = tuple(dict.fromkeys(step_preconditions.of_run(run, recording)))
+    checks_before_limit = _check_before_truncation(run, recording)
+    precondition_results = tuple(dict.fromkeys(step_preconditions.of_run(run, recording)))
     if scenario.crash_points_s and state:
-        facts += (preconditions.of_crash_points(state.crash_points),)
+        precondition_results += (preconditions.of_crash_points(state.crash_points),)
     measured = statistics.measure(run.history, run.workload, run.injections, state)
     optional = {number for number, step in enumerate(recording.steps) if step.optional}
+    final_steps = (FINAL_CUT,) if run.final_cut_ns else ()
     precondition_check = preconditions.check_preconditions(
         state,
         run.injections,
         acknowledged=measured.by_clients,
-        preconditions=facts,
-        planned=len(recording.steps) + bool(run.final_cut_ns),
+        preconditions=precondition_results,
+        planned=len(recording.steps) + len(final_steps),
         optional=optional,
         generated=scenario.generated,
         recovery_expected=run.recovery_expected,
@@ -233,7 +239,7 @@ def _run_checks(run: RecordedRun, recording: Recording, *, killed: bool) -> RunR
     installed = tuple(name for name in installed if not plugins.is_file(name))
     usual = recording.system.choose_checkers(run.guarantee)
     for check in checking.run_checkers(run, scenario.checkers, installed, usual):
-        earlier = early.get(check.checker, check)
+        earlier = checks_before_limit.get(check.checker, check)
         checks.append(earlier if earlier.verdict is Verdict.FAILED or not check.applies else check)
     if run.unexpected_exits or run.absences:
         check_servers = partial(servers.check_servers, acknowledged=measured.acknowledged)
@@ -244,20 +250,20 @@ def _run_checks(run: RecordedRun, recording: Recording, *, killed: bool) -> RunR
         checks.append(
             run_catching_errors("expectations", partial(checker.apply_undeclared_faults, answered, run))
         )
-    uncut = scenario.final_power_cut and not run.final_cut_ns
-    if uncut and all(check.verdict is Verdict.PASSED for check in checks):
+    final_cut_missing = scenario.final_power_cut and not run.final_cut_ns
+    if final_cut_missing and all(check.verdict is Verdict.PASSED for check in checks):
         checks[0] = inconclusive_result(
             preconditions.NAME, "the final power cut did not take place", uncertainty=Uncertainty.UNTESTED
         )
     result = _conclude(scenario, state or RunState(), measured, checks, run)
-    why = next((fact.text for fact in facts if not fact.applies), "")
+    why = next((precondition.text for precondition in precondition_results if not precondition.applies), "")
     if why and result.verdict is Verdict.PASSED:
         result = replace(result, verdict=Verdict.INCONCLUSIVE, skipped=why, applies=False)
-    faults = preconditions.tally(
-        scenario.faults + (FINAL_CUT,) * bool(run.final_cut_ns), run.injections, optional
-    )
+    faults = preconditions.tally(scenario.faults + final_steps, run.injections, optional)
     failovers = check_expectations({"failover": "shown"}, run, ()).statistics
-    result = replace(result, faults=faults, preconditions=facts, failovers=failovers.get("failovers", 0))
+    result = replace(
+        result, faults=faults, preconditions=precondition_results, failovers=failovers.get("failovers", 0)
+    )
     return replace(result, failover_rule=failovers.get("failover_rule", ""))
 
 
@@ -269,9 +275,13 @@ def _conclude(
     run: RecordedRun,
 ) -> RunResult:
     verdict = Verdict.PASSED if state.error is None else Verdict.ERROR
-    cut = ("the last line of the history was cut off and is left out",) if run.history.truncated else ()
+    truncation_warning = (
+        ("the last line of the history was cut off and is left out",) if run.history.truncated else ()
+    )
     stopped_ns = state.stopped_ns or run.stopped_ns
-    probed = next((check.statistics.get("measurement") for check in checks if check.checker == "waits"), None)
+    measurement = next(
+        (check.statistics.get("measurement") for check in checks if check.checker == "waits"), None
+    )
     result = replace(
         with_checks(unchecked_result(scenario, state, verdict), checks),
         acknowledged=measured.acknowledged,
@@ -281,10 +291,10 @@ def _conclude(
         rto=measured.rto,
         outages=measured.outages,
         latency=measured.latency,
-        measurement=msgspec.convert(probed, Measurement | None),
+        measurement=msgspec.convert(measurement, Measurement | None),
         stretches=measured.stretches,
         injections=tuple(run.injections),
-        warnings=(*state.warnings, *cut),
+        warnings=(*state.warnings, *truncation_warning),
     )
     if run.absences:  # the other checks only repeat that they lack a server
         result = replace(result, causes=tuple(cause for cause in result.causes if not _is_redundant(cause)))

@@ -79,33 +79,43 @@ def check_servers(run: RecordedRun, *, acknowledged: int) -> CheckResult:
     verdict = merge((Verdict.PASSED, *(finding.verdict for finding in findings)))
     titles = (finding.title for finding in findings if finding.verdict is verdict)
     summary = next(titles, f"{plural(len(run.unexpected_exits), 'exit')}, but no crash")
-    tolerated = [ending for ending in run.unexpected_exits if _classify_exit(run, ending) == TOLERATED_CRASH]
+    tolerated = [
+        server_exit
+        for server_exit in run.unexpected_exits
+        if _classify_exit(run, server_exit) == TOLERATED_CRASH
+    ]
     return result_of(CHECK, summary, findings, statistics={"tolerated_crashes": len(tolerated)})
 
 
-def _classify_exit(run: RecordedRun, ending: UnexpectedExit) -> str | None:
+def _classify_exit(run: RecordedRun, server_exit: UnexpectedExit) -> str | None:
     """Return the clause of the finding for an exit, or None if the exit is no finding."""
-    if ending.intended:
+    if server_exit.intended:
         return None
-    if _permitting_fault(run, ending):
-        return TOLERATED_CRASH if ending.crashed_by else None
-    if ending.shortage:
+    if _permitting_fault(run, server_exit):
+        return TOLERATED_CRASH if server_exit.crashed_by else None
+    if server_exit.shortage:
         return HOST_SHORTAGE
     # Acked causes a SIGPIPE if it kills the reader of a pipe.
-    if ending.crashed_by and not (ending.crashed_by == "SIGPIPE" and _is_during_kill(run, ending)):
+    if server_exit.crashed_by and not (
+        server_exit.crashed_by == "SIGPIPE" and _is_during_kill(run, server_exit)
+    ):
         return CRASH
-    if run.first_primary is None or _is_normal_operation(run, ending):  # a failed start is the run's error
+    if run.first_primary is None or _is_normal_operation(
+        run, server_exit
+    ):  # a failed start is the run's error
         return None
     return UNEXPLAINED_EXIT if run.external_kills_possible else CRASH
 
 
-def _permitting_fault(run: RecordedRun, ending: UnexpectedExit) -> Injection | None:
+def _permitting_fault(run: RecordedRun, server_exit: UnexpectedExit) -> Injection | None:
     """Return the last fault after which the server on this node may stop."""
     for fault in reversed(run.injections):
-        if fault.from_ns > ending.at_ns or set(fault.effects or ()).isdisjoint(MAY_STOP_A_SERVER):
+        if fault.from_ns > server_exit.at_ns or set(fault.effects or ()).isdisjoint(MAY_STOP_A_SERVER):
             continue
         # A server can notice a fault without a failed request, for example by asking for the free space.
-        if ending.node in fault.targets or (ending.node in fault.spared and _is_active(fault, ending.at_ns)):
+        if server_exit.node in fault.targets or (
+            server_exit.node in fault.spared and _is_active(fault, server_exit.at_ns)
+        ):
             return fault
     return None
 
@@ -119,34 +129,36 @@ def _kills_of(run: RecordedRun, node: str) -> list[Injection]:
     return [kill for kill in kills if node in kill.targets]
 
 
-def _is_during_kill(run: RecordedRun, ending: UnexpectedExit) -> bool:
-    kills = _kills_of(run, ending.node)
-    return any(kill.from_ns <= ending.at_ns <= (kill.healing_ns or ending.at_ns) for kill in kills)
+def _is_during_kill(run: RecordedRun, server_exit: UnexpectedExit) -> bool:
+    kills = _kills_of(run, server_exit.node)
+    return any(kill.from_ns <= server_exit.at_ns <= (kill.healing_ns or server_exit.at_ns) for kill in kills)
 
 
-def _is_normal_operation(run: RecordedRun, ending: UnexpectedExit) -> bool:
-    if ending.process == MACHINE:
+def _is_normal_operation(run: RecordedRun, server_exit: UnexpectedExit) -> bool:
+    if server_exit.process == MACHINE:
         return False
-    if _is_during_kill(run, ending) or ending.process == CONTAINER:
+    if _is_during_kill(run, server_exit) or server_exit.process == CONTAINER:
         return True
     next_fault_ns = min(
-        (fault.from_ns for fault in _kills_of(run, ending.node) if fault.from_ns > ending.at_ns),
+        (fault.from_ns for fault in _kills_of(run, server_exit.node) if fault.from_ns > server_exit.at_ns),
         default=math.inf,
     )
-    if server_failures.was_stopped_by_signal(ending):
+    if server_failures.was_stopped_by_signal(server_exit):
         # Only a manager can have brought the server back before Acked started it.
-        return ending.node not in run.restarted and _answered(run, ending.node, ending.at_ns, next_fault_ns)
-    repairs = (repair for repair in run.repairs if repair.node == ending.node)
-    return _was_starting(run, ending) and any(
-        ending.at_ns <= repair.at_ns < next_fault_ns for repair in repairs
+        return server_exit.node not in run.restarted and _answered(
+            run, server_exit.node, server_exit.at_ns, next_fault_ns
+        )
+    repairs = (repair for repair in run.repairs if repair.node == server_exit.node)
+    return _was_starting(run, server_exit) and any(
+        server_exit.at_ns <= repair.at_ns < next_fault_ns for repair in repairs
     )
 
 
-def _was_starting(run: RecordedRun, ending: UnexpectedExit) -> bool:
+def _was_starting(run: RecordedRun, server_exit: UnexpectedExit) -> bool:
     """Return whether a server exited after a restart, before it had answered."""
-    restarts_ns = [kill.healing_ns for kill in _kills_of(run, ending.node) if kill.healing_ns]
-    restart_ns = max((at_ns for at_ns in restarts_ns if at_ns <= ending.at_ns), default=None)
-    return restart_ns is not None and not _answered(run, ending.node, restart_ns, ending.at_ns)
+    restarts_ns = [kill.healing_ns for kill in _kills_of(run, server_exit.node) if kill.healing_ns]
+    restart_ns = max((at_ns for at_ns in restarts_ns if at_ns <= server_exit.at_ns), default=None)
+    return restart_ns is not None and not _answered(run, server_exit.node, restart_ns, server_exit.at_ns)
 
 
 def _answered(run: RecordedRun, node: str, from_ns: int, until_ns: float) -> bool:
@@ -157,11 +169,11 @@ def _answered(run: RecordedRun, node: str, from_ns: int, until_ns: float) -> boo
 
 def _exit_findings(run: RecordedRun) -> Iterator[Finding]:
     groups: dict[tuple[str, str], list[UnexpectedExit]] = {}
-    for ending in run.unexpected_exits:
-        clause = _classify_exit(run, ending)
-        if clause and not _is_reported_as_absence(run, ending, clause):
-            signature = "" if clause == HOST_SHORTAGE else _signature(ending)
-            groups.setdefault((clause, signature), []).append(ending)
+    for server_exit in run.unexpected_exits:
+        clause = _classify_exit(run, server_exit)
+        if clause and not _is_reported_as_absence(run, server_exit, clause):
+            signature = "" if clause == HOST_SHORTAGE else _signature(server_exit)
+            groups.setdefault((clause, signature), []).append(server_exit)
     for (clause, signature), exits in groups.items():
         first = exits[0]
         faults = [fault for fault in _faults(run) if fault.from_ns <= first.at_ns]
@@ -169,8 +181,9 @@ def _exit_findings(run: RecordedRun) -> Iterator[Finding]:
         verb = "crashed" if clause in (CRASH, TOLERATED_CRASH) else "stopped"
         title = f"a server {verb}: {first.description}"
         sentence = _explain_exit_finding(run, first, clause)
-        if exits[1:]:
-            sentence += f" This happened {len(exits)} times, on {_names([ending.node for ending in exits])}."
+        if len(exits) > 1:
+            nodes = _names([server_exit.node for server_exit in exits])
+            sentence += f" This happened {len(exits)} times, on {nodes}."
         outcome = decisive(first.at_ns, first.description, signature)
         diagnosis = Diagnosis(
             clause=clause,
@@ -183,36 +196,36 @@ def _exit_findings(run: RecordedRun) -> Iterator[Finding]:
         yield Finding(verdict=_EXIT_VERDICTS[clause], title=title, diagnosis=diagnosis)
 
 
-def _is_reported_as_absence(run: RecordedRun, ending: UnexpectedExit, clause: str) -> bool:
+def _is_reported_as_absence(run: RecordedRun, server_exit: UnexpectedExit, clause: str) -> bool:
     """Return whether the finding for a crash loop already covers this exit."""
     for absence in run.absences:
-        if absence.kind is AbsenceKind.EXITED and absence.node == ending.node:
+        if absence.kind is AbsenceKind.EXITED and absence.node == server_exit.node:
             last = _last_exit(run, absence)
-            same_error = last is not None and _signature(last) == _signature(ending)
+            same_error = last is not None and _signature(last) == _signature(server_exit)
             is_violation = _classify_absence(run, absence)[0] in ABSENCE_CLAUSES.values()
             return same_error and (is_violation or clause not in (CRASH, TOLERATED_CRASH))
     return False
 
 
-def _explain_exit_finding(run: RecordedRun, ending: UnexpectedExit, clause: str) -> str:
-    if fault := _permitting_fault(run, ending):
+def _explain_exit_finding(run: RecordedRun, server_exit: UnexpectedExit, clause: str) -> str:
+    if fault := _permitting_fault(run, server_exit):
         return f"A server may stop after {fault.fault} on its own node, so this is no violation."
     if clause == HOST_SHORTAGE:
-        return f"The cause may be {ending.shortage}."
+        return f"The cause may be {server_exit.shortage}."
     if clause == CRASH:
-        return f"No fault had affected the disk or the clock of {ending.node}."
-    if cause := server_failures.explain_exit(ending):
+        return f"No fault had affected the disk or the clock of {server_exit.node}."
+    if cause := server_failures.explain_exit(server_exit):
         return f"The cause may be {cause}."
     return "Acked does not know why. If the server exits by design, declare that in `intended_exits`."
 
 
-def _signature(ending: UnexpectedExit) -> str:
+def _signature(server_exit: UnexpectedExit) -> str:
     """Return the end of the finding's key: how the process ended, and the first words of its error."""
-    if ending.crashed_by.startswith("SIG"):  # the last output before a signal is arbitrary
-        return ending.crashed_by.lower()
-    if server_failures.was_stopped_by_signal(ending):
+    if server_exit.crashed_by.startswith("SIG"):  # the last output before a signal is arbitrary
+        return server_exit.crashed_by.lower()
+    if server_failures.was_stopped_by_signal(server_exit):
         return "signal"
-    return f"{ending.crashed_by or 'exit'}/{_key_words(ending.last_line)}"
+    return f"{server_exit.crashed_by or 'exit'}/{_key_words(server_exit.last_line)}"
 
 
 def _key_words(line: str) -> str:
@@ -282,11 +295,10 @@ def _classify_absence(run: RecordedRun, absence: Absence) -> tuple[str, str]:
     # A server may exit or wait because a peer is missing, so the explanations of all absent servers count.
     down = [other for other in run.absences if other.kind is not AbsenceKind.NOT_REPLICATING]
     related = [absence, *down]
-    exits = [ending for other in related if (ending := _last_exit(run, other))]
-    shortages = [absence.shortage] + [ending.shortage for ending in exits]
-    causes = [other.other_cause or other.shortage for other in related] + [
-        server_failures.explain_exit(ending) for ending in exits
-    ]
+    exits = list(filter(None, (_last_exit(run, other) for other in related)))
+    shortages = [absence.shortage] + [server_exit.shortage for server_exit in exits]
+    causes = [other.other_cause or other.shortage for other in related]
+    causes += [server_failures.explain_exit(server_exit) for server_exit in exits]
     absent = [other.node for other in down]
     if uncovered := server_failures.why_not_covered(
         absence.node, absence.kind, _faults(run), run.contract, absent=absent
@@ -302,7 +314,10 @@ def _classify_absence(run: RecordedRun, absence: Absence) -> tuple[str, str]:
 def _last_exit(run: RecordedRun, absence: Absence) -> UnexpectedExit | None:
     if absence.kind is not AbsenceKind.EXITED:
         return None
-    return next((ending for ending in reversed(run.unexpected_exits) if ending.node == absence.node), None)
+    return next(
+        (server_exit for server_exit in reversed(run.unexpected_exits) if server_exit.node == absence.node),
+        None,
+    )
 
 
 def _faults(run: RecordedRun) -> list[Injection]:

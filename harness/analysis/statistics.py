@@ -48,16 +48,16 @@ def measure(
     counts = dict.fromkeys(Outcome, 0)
     calls = array("q")
     returns = array("q")
-    own_returns = array("q")
+    harness_returns = array("q")
     unanswered = array("q")
     degraded = array("b")
-    busy_ns = 0
+    clients_stopped_ns = 0
     # The harness sends its own writes to detect recovery. Ignore those that follow a forced promotion.
     helped_ns = min((injection.from_ns for injection in injections if injection.compared), default=None)
     for operation in history:
         is_client = operation.process >= 0
         if is_client:
-            busy_ns = max(busy_ns, operation.return_ns or operation.call_ns)
+            clients_stopped_ns = max(clients_stopped_ns, operation.return_ns or operation.call_ns)
         if not workload.writes(operation):
             continue
         counts[operation.outcome] += 1
@@ -67,42 +67,42 @@ def measure(
                 returns.append(operation.return_ns)
                 degraded.append(operation.degraded)
             elif helped_ns is None or operation.return_ns < helped_ns:
-                own_returns.append(operation.return_ns)
+                harness_returns.append(operation.return_ns)
         elif is_client:
             unanswered.append(operation.call_ns)
-    called = np.asarray(calls)
-    returned = np.asarray(returns)
+    calls_ns = np.asarray(calls)
+    returns_ns = np.asarray(returns)
 
     def stretch(name: str, from_ns: int, until_ns: int) -> InjectionStatistics:
-        tried = np.concatenate((called, np.asarray(unanswered)))
-        answered = (called >= from_ns) & (returned <= until_ns)
+        tried = np.concatenate((calls_ns, np.asarray(unanswered)))
+        answered = (calls_ns >= from_ns) & (returns_ns <= until_ns)
         return InjectionStatistics(
             injection=name,
             seconds=max(0, until_ns - from_ns) / 1e9,
             called=int(((tried >= from_ns) & (tried <= until_ns)).sum()),
             acknowledged=int(answered.sum()),
             degraded=int(np.asarray(degraded)[answered].sum()),
-            latency=_latency(returned[answered] - called[answered]),
+            latency=_latency(returns_ns[answered] - calls_ns[answered]),
         )
 
     def waited(begin_ns: int, by_ns: int) -> bool:
         """Return whether a write was invoked by `by_ns` and was still unacknowledged after `begin_ns`."""
         unanswered_ns = np.asarray(unanswered)
-        slow = (called <= by_ns) & (returned > begin_ns)
+        slow = (calls_ns <= by_ns) & (returns_ns > begin_ns)
         return bool(slow.any() or ((unanswered_ns >= begin_ns) & (unanswered_ns <= by_ns)).any())
 
-    acks_ns = np.sort(np.concatenate((returned, np.asarray(own_returns))))
+    acks_ns = np.sort(np.concatenate((returns_ns, np.asarray(harness_returns))))
     faults = [
         fault for fault in injections if fault.injected_ns is not None and not (fault.idle or fault.compared)
     ]
-    outages = tuple(_outages(acks_ns, np.sort(np.asarray(unanswered)), busy_ns, faults, waited))
+    outages = tuple(_outages(acks_ns, np.sort(np.asarray(unanswered)), clients_stopped_ns, faults, waited))
     return Statistics(
         acknowledged=counts[Outcome.OK],
         failed_operations=counts[Outcome.FAIL],
         unknown=counts[Outcome.INFO],
         stretches=tuple(stretch(*span) for span in _spans(injections, state)),
         by_clients=len(returns),
-        latency=_latency(returned - called),
+        latency=_latency(returns_ns - calls_ns),
         rto=_rto(outages, faults),
         outages=outages,
     )
@@ -111,9 +111,10 @@ def measure(
 def _spans(injections: Sequence[Injection], state: RunState | None) -> Iterator[tuple[str, int, int]]:
     if state is None or state.stopped_ns is None:
         return
-    for name, injection in {
+    last_by_name = {
         injection.name: injection for injection in injections if injection.name and injection.injection_proven
-    }.items():
+    }
+    for name, injection in last_by_name.items():
         if injection.injected_ns is not None and injection.healing_ns is not None:
             yield name, injection.injected_ns, min(injection.healing_ns, state.stopped_ns)
 
@@ -130,37 +131,37 @@ def _latency(spans_ns: "NDArray[np.int64]") -> Latency:
 def _outages(
     acks_ns: "NDArray[np.int64]",
     unanswered_ns: "NDArray[np.int64]",
-    busy_ns: int,
+    clients_stopped_ns: int,
     faults: Sequence[Injection],
     waited: Callable[[int, int], bool],
 ) -> Iterator[Outage]:
     """Yield the long gaps between acknowledgements, and the gap after the last acknowledgement.
 
-    `busy_ns` is the time at which the clients stopped. `unanswered_ns` contains the sorted invocation times of the
-    unacknowledged writes. A gap that did not start with a fault may be just a pause in the workload, so it counts
-    only if a write was pending during the gap.
+    `clients_stopped_ns` is the time at which the clients stopped. `unanswered_ns` contains the sorted invocation
+    times of the unacknowledged writes. A gap that did not start with a fault may be just a pause in the workload,
+    so it counts only if a write was pending during the gap.
     """
     import numpy as np
 
-    gaps = np.diff(acks_ns)
-    shortest = max(OUTAGE_NS, OUTAGE_GAPS * int(np.median(gaps)) if len(gaps) else 0)
-    ends_ns = np.append(acks_ns[1:], busy_ns)
-    spans = np.minimum(ends_ns, busy_ns) - acks_ns
+    gaps_ns = np.diff(acks_ns)
+    shortest_ns = max(OUTAGE_NS, OUTAGE_GAPS * int(np.median(gaps_ns)) if len(gaps_ns) else 0)
+    ends_ns = np.append(acks_ns[1:], clients_stopped_ns)
+    spans_ns = np.minimum(ends_ns, clients_stopped_ns) - acks_ns
     refusals = np.searchsorted(unanswered_ns, ends_ns) - np.searchsorted(unanswered_ns, acks_ns)
-    long = spans >= shortest
-    refused = (spans >= OUTAGE_NS) & (refusals >= OUTAGE_WRITES)
+    long = spans_ns >= shortest_ns
+    refused = (spans_ns >= OUTAGE_NS) & (refusals >= OUTAGE_WRITES)
     for index in np.flatnonzero(long | refused):
-        begin = int(acks_ns[index])
-        end = int(ends_ns[index])
-        ended = bool(index < len(gaps))
-        begun = (fault for fault in faults if fault.from_ns < end)
-        active = [fault for fault in begun if fault.until_ns is None or fault.until_ns > begin]
-        injected_ns = [fault.from_ns for fault in active if abs(fault.from_ns - begin) <= OUTAGE_NS]
-        stalled = long[index] and ((injected_ns and ended) or waited(begin, end - shortest))
+        begin_ns = int(acks_ns[index])
+        end_ns = int(ends_ns[index])
+        ended = bool(index < len(gaps_ns))
+        begun = (fault for fault in faults if fault.from_ns < end_ns)
+        active = [fault for fault in begun if fault.until_ns is None or fault.until_ns > begin_ns]
+        injected_ns = [fault.from_ns for fault in active if abs(fault.from_ns - begin_ns) <= OUTAGE_NS]
+        stalled = long[index] and ((injected_ns and ended) or waited(begin_ns, end_ns - shortest_ns))
         if stalled or (refused[index] and active):
-            from_ns = max(injected_ns, default=begin)
+            from_ns = max(injected_ns, default=begin_ns)
             names = (f"{fault.fault} of {', '.join(fault.targets)}".removesuffix(" of ") for fault in active)
-            seconds = (end - from_ns) / 1e9
+            seconds = (end_ns - from_ns) / 1e9
             yield Outage(from_ns=from_ns, seconds=seconds, faults=tuple(dict.fromkeys(names)), ended=ended)
 
 
@@ -169,5 +170,11 @@ def _rto(outages: Sequence[Outage], faults: Sequence[Injection]) -> float | None
 
     Outages after healing count too, because a system may not replace its primary until the fault is healed.
     """
-    since = [gap for gap in outages if gap.faults or any(f.from_ns <= gap.from_ns for f in faults)]
-    return max((gap.seconds for gap in since), default=None) if all(gap.ended for gap in since) else None
+    since_first_fault = [
+        outage
+        for outage in outages
+        if outage.faults or any(fault.from_ns <= outage.from_ns for fault in faults)
+    ]
+    if not all(outage.ended for outage in since_first_fault):
+        return None
+    return max((outage.seconds for outage in since_first_fault), default=None)

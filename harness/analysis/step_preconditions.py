@@ -74,7 +74,8 @@ def evaluate(
     named = {fault.name: fault for fault in observed.injections if fault.injected_ns is not None}
     if any(name not in named for name in precondition.names):
         return None
-    origin = named[name] if (name := precondition.after or precondition.since) else injection
+    origin_name = precondition.after or precondition.since
+    origin = named[origin_name] if origin_name else injection
     from_ns: int | None = 0
     when = "before the first step" if injection.id == 0 else f"before {_label(injection)}"
     if precondition.after:
@@ -113,7 +114,9 @@ class _Window:
     @cached_property
     def replaced_ns(self) -> int:
         """The time at which another node first reported the primary role, or else the end of the window."""
-        claims = (each for each in self.samples if each.role is Role.PRIMARY and each.node not in self.nodes)
+        claims = (
+            sample for sample in self.samples if sample.role is Role.PRIMARY and sample.node not in self.nodes
+        )
         return min((sample.at_ns for sample in claims), default=self.until_ns)
 
     @cached_property
@@ -127,7 +130,9 @@ class _Window:
     def last_offset(self) -> int | None:
         """Return the last offset that the node reported before the window, if any."""
         earlier = (sample for sample in reversed(self.observed.samples) if sample.at_ns < self.from_ns)
-        return next((each.offset for each in earlier if each.node in self.nodes and each.offset), None)
+        return next(
+            (sample.offset for sample in earlier if sample.node in self.nodes and sample.offset), None
+        )
 
     def went_elsewhere(self, write: Operation) -> bool:
         """Return whether a write went to a node outside `nodes`. If its node is unknown, guess from its time."""
@@ -191,10 +196,10 @@ def _replaced(window: _Window) -> PreconditionResult:
     """
     earlier = (sample for sample in window.observed.samples if sample.at_ns <= window.until_ns)
     last_epoch = max((sample.epoch for sample in earlier if sample.node in window.nodes), default=0)
-    primaries = (later for later in window.samples if later.role is Role.PRIMARY)
-    if new := next((later for later in primaries if later.epoch > last_epoch), None):
-        after_s = window.seconds(new.at_ns)
-        return window.fact(f"{new.node} replaced {window.who} {after_s:.1f} s {window.when}", met=True)
+    primaries = (sample for sample in window.samples if sample.role is Role.PRIMARY)
+    if successor := next((sample for sample in primaries if sample.epoch > last_epoch), None):
+        after_s = window.seconds(successor.at_ns)
+        return window.fact(f"{successor.node} replaced {window.who} {after_s:.1f} s {window.when}", met=True)
     if not window.precondition.count:
         count = len(window.acknowledged())
         writes = (
@@ -264,8 +269,8 @@ def _usual_latency_s(window: _Window) -> float:
 def _stepped_down_s(window: _Window) -> float | None:
     """Return how many seconds into the window the primary stepped down, or None if it did not."""
     answers = window.answers
-    led_ns = max((sample.at_ns for sample in answers if sample.role is Role.PRIMARY), default=-1)
-    denials = [sample.at_ns for sample in answers if sample.at_ns > led_ns]
+    last_primary_ns = max((sample.at_ns for sample in answers if sample.role is Role.PRIMARY), default=-1)
+    denials = [sample.at_ns for sample in answers if sample.at_ns > last_primary_ns]
     return window.seconds(denials[0]) if len(denials) >= STEPPED_DOWN_SAMPLES else None
 
 
@@ -281,7 +286,7 @@ def _returned(window: _Window) -> PreconditionResult:
     return window.counted(text, count)
 
 
-def _ran(window: _Window) -> PreconditionResult:
+def _ran_long_enough(window: _Window) -> PreconditionResult:
     """Check that a server ran long enough. Measure from its first response, which shows that it has started."""
     wanted_s = window.precondition.seconds
     took_s = window.seconds(window.until_ns)
@@ -324,7 +329,8 @@ def _took_effect(window: _Window) -> PreconditionResult:
     if missed := ", ".join(node for node in injection.intended_targets if node not in affected):
         text = f"nothing shows that the {injection.fault} affected the server on {missed}"
         return window.fact(text, met=False)
-    text = f"the {injection.fault} affected the {'servers' if affected[1:] else 'server'} on {', '.join(affected)}"
+    servers = "servers" if len(affected) > 1 else "server"
+    text = f"the {injection.fault} affected the {servers} on {', '.join(affected)}"
     return window.counted(text, len(affected))
 
 
@@ -356,12 +362,13 @@ def _longer_log(window: _Window) -> PreconditionResult:
     sent = (
         write for write in window.observed.writes if window.injection.from_ns <= write.call_ns <= until_ns
     )
-    old = sum(write.outcome is Outcome.INFO or window.end_ns(write) > until_ns for write in sent)
-    new = len(window.acknowledged())
-    text = f"clients left {plural(old, 'write')} pending {window.when}, and a successor acknowledged {new}"
-    if new >= max(old, 1):
+    pending_count = sum(write.outcome is Outcome.INFO or window.end_ns(write) > until_ns for write in sent)
+    successor_count = len(window.acknowledged())
+    text = f"clients left {plural(pending_count, 'write')} pending {window.when}"
+    text += f", and a successor acknowledged {successor_count}"
+    if successor_count >= max(pending_count, 1):
         return window.fact(f"{text}, so the old log was not longer", met=False, applies=False)
-    return window.fact(text, met=new > 0)
+    return window.fact(text, met=successor_count > 0)
 
 
 def _label(injection: Injection) -> str:
@@ -377,7 +384,7 @@ _EVALUATORS: Mapping[PreconditionKind, Callable[[_Window], PreconditionResult]] 
     PreconditionKind.SUCCESSOR: _successor,
     PreconditionKind.REPLACED: _replaced,
     PreconditionKind.RETURNED: _returned,
-    PreconditionKind.RAN: _ran,
+    PreconditionKind.RAN: _ran_long_enough,
     PreconditionKind.CAUGHT_UP: _caught_up,
     PreconditionKind.REBUILDING: _rebuilding,
     PreconditionKind.TOOK_EFFECT: _took_effect,

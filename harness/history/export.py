@@ -99,9 +99,10 @@ def _call_value(operation: Operation) -> Any:
         return [_micro(step) for step in args[0]]
     if not _is_keyed(operation):
         return args[0] if len(args) == 1 else list(args)
-    key = args[0]
-    rest = list(args[1:])
-    return [key, None if not rest else rest[0] if len(rest) == 1 else rest]
+    key, *rest = args
+    if not rest:
+        return [key, None]
+    return [key, rest[0] if len(rest) == 1 else rest]
 
 
 def _return_value(operation: Operation) -> Any:

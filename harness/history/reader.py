@@ -39,7 +39,8 @@ def _read_operations(lines: Iterable[bytes], path: Path) -> tuple[list[Operation
     returned = dict[int, Operation]()
     truncated = False
     for number, text in enumerate(lines, 2):
-        if truncated := not text.endswith(b"\n"):
+        if not text.endswith(b"\n"):
+            truncated = True
             break
         try:
             line = decode(text)
@@ -74,9 +75,10 @@ def _complete(call: Operation, line: Line, mask: Callable[[str], str]) -> Operat
         raise ValueError("a return needs the fields `return` and `outcome`")
     if line.return_ns < call.call_ns:
         raise ValueError("an operation returns before its call")
+    node = call.node if line.node is None else sys.intern(line.node)
     return replace(
         call,
-        node=call.node if line.node is None else sys.intern(line.node),
+        node=node,
         return_ns=line.return_ns,
         outcome=line.outcome,
         value=line.value,

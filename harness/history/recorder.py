@@ -217,10 +217,15 @@ class Recorder:
     def call(self, invocation: Invocation, *, process: int, call_ns: int) -> int:
         """Record a call and return its id; ids count from 0, without gaps."""
         id_ = self._next_id
-        f = invocation.f
-        args = invocation.args
-        node = invocation.node
-        self._write(Line(id=id_, process=process, f=f, args=args, node=node, call_ns=call_ns))
+        line = Line(
+            id=id_,
+            process=process,
+            f=invocation.f,
+            args=invocation.args,
+            node=invocation.node,
+            call_ns=call_ns,
+        )
+        self._write(line)
         self._next_id += 1
         return id_
 

@@ -36,6 +36,9 @@ def render(result: BatchResult, info: RunInfo | None, with_pages: Collection[str
     if result.failed_scenarios_directory:
         failed = Path(result.directory, result.failed_scenarios_directory)
         commands.append(("Repeat the failed test cases", batch_text.rerun_command(failed)))
+    modes = [] if result.configuration else list(tables.modes(result.test_cases))
+    directories = {run.name: run.directory for run in examples}
+    states = {case.name: case.state for case in result.test_cases}
     return pages.render(
         "batch.html",
         result=result,
@@ -45,14 +48,14 @@ def render(result: BatchResult, info: RunInfo | None, with_pages: Collection[str
         headline=re.split(r"([\w.-]+)", result.headline),
         problems=list(batch_text.problems(result, Path())),
         counts=tables.counts(result),
-        modes=[] if result.configuration else list(tables.modes(result.test_cases)),
+        modes=modes,
         losses=tables.losses(result.test_cases),
         waits_for=tables.waits_for(result.probes),
         backends=summary.compared_backends(examples),
         side_by_side=summary.side_by_side(examples),
         info=info,
         addresses=addresses,
-        directories={run.name: run.directory for run in examples},
-        states={case.name: case.state for case in result.test_cases},
+        directories=directories,
+        states=states,
         commands=commands,
     )

@@ -29,7 +29,8 @@ GAPS = "Why the result is incomplete"
 
 
 def _losses(result: BatchResult, directory: Path) -> Iterator[Section]:
-    if not (config := result.configuration):
+    config = result.configuration
+    if not config:
         yield Section(ANSWER, result.answer.sentences if result.answer else ())
         return
     yield configuration(config)
@@ -51,7 +52,8 @@ def configuration(config: ConfigAnswer, *, with_setup: bool = True) -> Section:
 
 def fix(result: BatchResult, directory: Path) -> Iterator[Section]:
     """Yield the section that quotes the file with the suggested fix, if there is one."""
-    if result.configuration and (snippet := result.configuration.snippet):
+    snippet = result.configuration.snippet if result.configuration else None
+    if snippet:
         yield Section(f"Suggested fix: {directory / snippet.file}", tuple(snippet.text.strip().splitlines()))
 
 
@@ -80,13 +82,16 @@ def reasons(explanation: Explanation) -> Iterator[tuple[str, str]]:
     for change in dict.fromkeys(cause.change for cause in explanation.causes):
         for cause in (cause for cause in explanation.causes if cause.change == change):
             yield "why", ": ".join(filter(None, (cause.setting, cause.effect)))
-            yield from [("log", cause.log)] if cause.log else ()
+            if cause.log:
+                yield "log", cause.log
         yield "fix", change or "no setting prevents this"
     if not explanation.causes:
         yield "fix", "Acked knows of no setting that causes this"
     elif any(cause.change for cause in explanation.causes):
-        trial = explanation.trial
-        yield "tried" if trial else "untried", trial or "the change has not been tested"
+        if explanation.trial:
+            yield "tried", explanation.trial
+        else:
+            yield "untried", "the change has not been tested"
 
 
 def sections(result: BatchResult, directory: Path) -> Iterator[Section]:
@@ -146,8 +151,14 @@ def tables(result: BatchResult) -> Iterator[Section]:
     examples = overview.examples(result.test_cases)
     if backends := compared_backends(examples):
         rows = (
-            (title, *(_in_short(on[backend]) if backend in on else "not run" for backend in backends))
-            for title, on in side_by_side(examples).items()
+            (
+                title,
+                *(
+                    _in_short(by_backend[backend]) if backend in by_backend else "not run"
+                    for backend in backends
+                ),
+            )
+            for title, by_backend in side_by_side(examples).items()
         )
         yield Section("Side by side", columns=("test case", *backends), rows=tuple(rows))
     if comparison := result.comparison:
@@ -187,7 +198,9 @@ def shrinking(shortest: Counterexample) -> str:
 def describe_occurrences(finding: BatchFinding) -> str:
     """Describe the runs in which a finding occurred, and the number of writes that they lost."""
     named = finding.seeds[: overview.MOST_NAMED]
-    seeds = f"seed{'s' * (len(named) > 1)} {', '.join(map(str, named))}" + ", …" * (finding.runs > len(named))
+    seeds = f"{'seeds' if len(named) > 1 else 'seed'} {', '.join(map(str, named))}"
+    if finding.runs > len(named):
+        seeds += ", …"
     lost = f", which lost {plural(finding.lost, 'acknowledged write')}" if finding.lost else ""
     return f"In {plural(finding.runs, 'run')} of {finding.system or 'the system'} ({seeds}){lost}"
 
@@ -218,13 +231,14 @@ def _finding(finding: BatchFinding, directory: Path, home: Path) -> Iterator[str
         yield f"To reproduce: {rerun_command(directory / finding.schedule)}"
     if shortest := finding.shortest:
         yield f"{shrinking(shortest)}. To reproduce: {rerun_command(directory / shortest.file)}"
-    if (run := (shortest and shortest.run) or finding.example.directory) and (home / run).is_dir():
+    run = shortest.run if shortest and shortest.run else finding.example.directory
+    if run and (home / run).is_dir():
         yield f"Page: {os.path.normpath(directory / run / 'report.html')}"
 
 
 def _test_cases_alike(test_cases: Sequence[TestCaseResult], directory: Path) -> str:
     test_case = test_cases[0]
-    run = test_cases[0].example
+    run = test_case.example
     text = ". ".join(filter(None, (test_case.headline, test_case.why)))
     if run and run.first_attempt:
         text = ("" if run.flaky else f"{text.rstrip('.')}. ") + summary_text.first_attempt(run.first_attempt)
@@ -268,7 +282,7 @@ def section(probes: Sequence[ProbeAnswer]) -> Section:
     rows: list[tuple[str, ...]] = []
     for probe in probes:
         for index, copy in enumerate(probe.measurement.copies):
-            measured = copy.behaviour + f" ({copy.evidence})" * (copy.measured is not None)
+            measured = copy.behaviour if copy.measured is None else f"{copy.behaviour} ({copy.evidence})"
             rows.append(("" if index else probe.title, copy.copy, copy.guarantee, measured))
     lines = (*conclusions(probes), *notes(probes))
     return Section(TITLE, lines, ("mode", "copy", "guaranteed", "measured"), tuple(rows))
@@ -276,15 +290,16 @@ def section(probes: Sequence[ProbeAnswer]) -> Section:
 
 def conclusions(probes: Sequence[ProbeAnswer]) -> Iterator[str]:
     """Yield each probe's conclusion and, if measured, how long the primary blocked without its replicas."""
-    usual = [probe for probe in probes if probes[1:] and _is_as_guaranteed(probe)]
+    several = len(probes) > 1
+    usual = [probe for probe in probes if several and _is_as_guaranteed(probe)]
     if usual:
         yield f"Measured as guaranteed: {', '.join(probe.title for probe in usual)}."
     for probe in probes:
-        who = f"In {probe.title}, this server" if probes[1:] else "This server"
+        who = f"In {probe.title}, this server" if several else "This server"
         if probe not in usual:
             yield f"{who} {probe.measurement.conclusion}."
         if probe.without_replicas:
-            yield f"{probe.title}: " * bool(probes[1:]) + probe.without_replicas
+            yield f"{probe.title}: {probe.without_replicas}" if several else probe.without_replicas
 
 
 def unmeasured(probes: Sequence[ProbeAnswer]) -> Iterable[str]:
@@ -297,7 +312,8 @@ def notes(probes: Sequence[ProbeAnswer]) -> Iterator[str]:
     """Yield the limitations of the measurements, without duplicates."""
     yield from unmeasured(probes)
     yield from dict.fromkeys(f"{text.rstrip('.')}." for probe in probes for text in probe.measurement.caveats)
-    yield from [_MORE] if any(probe.measurement.exceeds for probe in probes) else ()
+    if any(probe.measurement.exceeds for probe in probes):
+        yield _MORE
     yield _LIMIT
 
 

@@ -33,7 +33,9 @@ def from_runs(runs: Iterable[RunSummary]) -> Confidence:
     writes = sum(run.looked_for for run in counted)
     lost = sum(run.lost or 0 for run in counted)
     failovers = sum(run.failovers for run in counted)
-    tally = f"{lost:,} of {writes:,} writes lost" + f" over {plural(failovers, 'failover')}" * bool(failovers)
+    tally = f"{lost:,} of {writes:,} writes lost"
+    if failovers:
+        tally += f" over {plural(failovers, 'failover')}"
     lost_at_first = sum(run.first_attempt.lost or 0 for run in runs if run.first_attempt)
     clean = not lost and not lost_at_first and not any(run.verdict is Verdict.FAILED for run in runs)
     sentence = None
@@ -61,7 +63,12 @@ def from_runs(runs: Iterable[RunSummary]) -> Confidence:
         failovers=failovers,
         tally=tally if counted else "No write was checked in a conclusive run",
         sentence=sentence,
-        weaknesses=(*weaknesses, *_of_runs(runs), *_of_faults(runs), *_of_checks(runs)),
+        weaknesses=(
+            *weaknesses,
+            *_weaknesses_of_runs(runs),
+            *_weaknesses_of_faults(runs),
+            *_weaknesses_of_checks(runs),
+        ),
     )
 
 
@@ -103,7 +110,7 @@ def _each_seed_once(runs: Sequence[RunSummary]) -> Sequence[RunSummary]:
     return [*(run for run in runs if not is_simulator(run.backend)), *by_seed.values()]
 
 
-def _of_runs(runs: Sequence[RunSummary]) -> Iterator[str]:
+def _weaknesses_of_runs(runs: Sequence[RunSummary]) -> Iterator[str]:
     for count, what in (
         (sum(bool(run.skipped) for run in runs), "had to be skipped"),
         (sum(not run.skipped and not _has_verdict(run) for run in runs), "could not be checked"),
@@ -116,12 +123,13 @@ def _of_runs(runs: Sequence[RunSummary]) -> Iterator[str]:
             yield f"{'The run' if count == 1 else 'All runs'} {what}."
     if unread := sum(run.acknowledged - run.looked_for for run in runs):
         yield f"The final reads did not look for {unread:,} of the acknowledged writes."
-    if 0 < (longest_s := max((run.clients_s for run in runs), default=0)) < SHORT_S:
+    longest_s = max((run.clients_s for run in runs), default=0)
+    if 0 < longest_s < SHORT_S:
         span = f"only {longest_s:.1f} s" if len(runs) == 1 else f"less than {SHORT_S:g} s in each run"
         yield f"The clients worked for {span}. A bug that needs more time or data would not be found."
 
 
-def _of_faults(runs: Sequence[RunSummary]) -> Iterator[str]:
+def _weaknesses_of_faults(runs: Sequence[RunSummary]) -> Iterator[str]:
     for names, what in (
         ([name for run in runs for name in run.faults.skipped], "skipped"),
         ([name for run in runs for name in run.faults.idle], "without effect"),
@@ -135,7 +143,7 @@ def _of_faults(runs: Sequence[RunSummary]) -> Iterator[str]:
             yield f"{plural(len(names), 'fault')} {verb} {what}: {', '.join(sorted(set(names)))}."
 
 
-def _of_checks(runs: Sequence[RunSummary]) -> Iterator[str]:
+def _weaknesses_of_checks(runs: Sequence[RunSummary]) -> Iterator[str]:
     checks = [check for run in runs for check in run.checks]
     if never := {check.checker for check in checks} - {check.checker for check in checks if check.applies}:
         yield f"{plural(len(never), 'check')} did not apply: {', '.join(sorted(never))}."

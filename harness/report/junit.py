@@ -48,7 +48,8 @@ def _of_test_case(test_case: TestCaseResult) -> ET.Element:
         message = f"{test_case.state}: {message}"
     outcome = _outcome(None if skipped else test_case.state.verdict, message, run)
     element = _case(test_case.group, test_case.name, test_case.seconds, outcome)
-    if test_case.state is TestCaseState.FLAKY and run and (first := run.first_attempt):
+    if test_case.state is TestCaseState.FLAKY and run and run.first_attempt:
+        first = run.first_attempt
         tag = "flakyError" if first.verdict is Verdict.ERROR else "flakyFailure"
         element.insert(0, _element(tag, type=first.verdict, message=summary_text.first_attempt(first)))
     return element
@@ -76,8 +77,9 @@ def _document(suites: Mapping[str, Sequence[ET.Element]]) -> bytes:
     root = _element("testsuites", **_totals([case for cases in suites.values() for case in cases]))
     for name, cases in suites.items():
         if cases:
-            root.append(suite := _element("testsuite", name=name, **_totals(cases)))
+            suite = _element("testsuite", name=name, **_totals(cases))
             suite.extend(cases)
+            root.append(suite)
     ET.indent(root)
     return bytes(ET.tostring(root, encoding="utf-8", xml_declaration=True)) + b"\n"
 

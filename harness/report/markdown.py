@@ -86,23 +86,24 @@ def of_batch(result: BatchResult) -> bytes:
     directory = Path(Path(result.directory).name)
     sections = (part for part in batch_text.sections(result, directory) if part.lines or part.rows)
     test_cases = batch_text.all_test_cases(result)
-    return document(
-        (
-            title(result.verdict, result.headline),
-            bullets(f"Warning: {caveat}" for caveat in batch_text.caveats(result)),
-            bullets(f"Note: {line}" for line in result.repairs),
-            text(result.about),
-            text(overview.describe_totals(result)),
-            text(result.protocol),
-            *(block for section in sections for block in _section(section)),
-            *collapsed(test_cases.title, table(test_cases.columns, test_cases.rows)),
-        )
-    )
+    blocks = [
+        title(result.verdict, result.headline),
+        bullets(f"Warning: {caveat}" for caveat in batch_text.caveats(result)),
+        bullets(f"Note: {line}" for line in result.repairs),
+        text(result.about),
+        text(overview.describe_totals(result)),
+        text(result.protocol),
+    ]
+    for section in sections:
+        blocks += _section(section)
+    blocks += collapsed(test_cases.title, table(test_cases.columns, test_cases.rows))
+    return document(blocks)
 
 
 def _section(section: Section) -> Iterator[str]:
     yield f"### {text(section.title)}"
-    yield from [table(section.columns, section.rows)] if section.rows else ()
+    if section.rows:
+        yield table(section.columns, section.rows)
     yield bullets(section.lines)
 
 

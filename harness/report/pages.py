@@ -75,9 +75,9 @@ def _engine() -> jinja2.Environment:
         loss=summary_text.loss,
         repairs=summary_text.repairs,
         saturation=summary_text.saturation,
-        upper_first=lambda text: text[:1].upper() + text[1:],
+        upper_first=_upper_first,
         left_out=summary_text.left_out,
-        clock=lambda at_ns: "-" if at_ns is None else f"{at_ns / 1e9:.3f} s",
+        clock=_format_time,
         unexpected_exits=machine.describe_unexpected_exits,
         plural=plural,
         brief=brief,
@@ -92,6 +92,14 @@ def _script(name: str) -> Markup:
     return Markup((resources.files("harness.report") / "templates" / name).read_text("utf-8"))  # noqa: S704
 
 
+def _upper_first(text: str) -> str:
+    return text[:1].upper() + text[1:]
+
+
+def _format_time(at_ns: int | None) -> str:
+    return "-" if at_ns is None else f"{at_ns / 1e9:.3f} s"
+
+
 def _script_hash(script: str) -> str:
     return f"sha256-{base64.b64encode(hashlib.sha256(script.encode()).digest()).decode()}"
 
@@ -101,11 +109,11 @@ def _findings_of(cause: RootCause, checks: Sequence[CheckResult]) -> Mapping[str
     by_checker = {cause.checker: list[Finding]()}
     for number, check in enumerate(checks):
         by_checker[check.checker] = [
-            finding for at, finding in enumerate(check.findings) if (number, at) in grouped
+            finding for index, finding in enumerate(check.findings) if (number, index) in grouped
         ]
     return {checker: findings for checker, findings in by_checker.items() if findings}
 
 
 def _without_cause(number: int, check: CheckResult, causes: Sequence[RootCause]) -> list[Finding]:
     grouped = {place for cause in causes for place in cause.findings}
-    return [finding for at, finding in enumerate(check.findings) if (number, at) not in grouped]
+    return [finding for index, finding in enumerate(check.findings) if (number, index) not in grouped]

@@ -117,13 +117,13 @@ def write_run(recording: Recording, result: RunResult | None = None) -> Path:
 
 def render_run(page: RunPage) -> str:
     """Return the page of a run."""
-    certain = confidence.from_runs([summary.summarize(page.result, directory=None)])
+    estimate = confidence.from_runs([summary.summarize(page.result, directory=None)])
     return pages.render(
         "run.html",
         page=page,
         timeline=page.timeline,
         result=page.result,
-        confidence=certain,
+        confidence=estimate,
         texts=TEXTS,
         runbook=runbook.STEPS,
     )
@@ -132,7 +132,7 @@ def render_run(page: RunPage) -> str:
 def load(recording: Recording, result: RunResult | None = None) -> RunPage:
     """Read the contents of a run's page; raises DamagedError for a damaged file."""
     directory = recording.directory
-    info = recording.directory / "run.json"
+    info_path = directory / "run.json"
     result = result or json_lines.read_record(directory / RESULTS_FILE, RunResult)
     scenario = _available(lambda: recording.scenario)
     system = _available(lambda: recording.system)
@@ -147,14 +147,17 @@ def load(recording: Recording, result: RunResult | None = None) -> RunPage:
                 chart = sequence.build_chart(recording, result.causes)
             except (AckedError, OSError) as error:  # the page is useful without the chart
                 sequence_error = str(error)
+    info = json_lines.read_record(info_path, RunInfo) if info_path.is_file() else None
+    contract = system.contract() if system else None
+    started_ns = state.started_ns if state else None
     return RunPage(
         result=result,
         scenario=recording.mask.record(scenario),
-        info=json_lines.read_record(info, RunInfo) if info.is_file() else None,
-        contract=system.contract() if system else None,
+        info=info,
+        contract=contract,
         knows_mode=bool(system and system.knows_mode),
         timeline=timeline,
-        started_ns=state.started_ns if state else None,
+        started_ns=started_ns,
         commands=tuple(commands(directory, scenario)),
         files=files_of(directory),
         in_batch=(directory.parent.parent / PROGRESS_FILE).exists(),

@@ -57,8 +57,10 @@ def operation_rows(history: Iterable[Operation], workload: Workload, stopped_ns:
     final: list[Operation] = []
     others: list[Operation] = []
     for operation in history:
-        last = stopped_ns is not None and is_final_read(operation, node=operation.node, stopped_ns=stopped_ns)
-        (final if last else others).append(operation)
+        if stopped_ns is not None and is_final_read(operation, node=operation.node, stopped_ns=stopped_ns):
+            final.append(operation)
+        else:
+            others.append(operation)
     others.sort(key=lambda operation: operation.call_ns)
     for operation in others:
         number = operation.id
@@ -87,7 +89,8 @@ def _final_reads(reads: Sequence[Operation], workload: Workload) -> Iterator[Row
         own = list((values - shared).elements())
         parts = [f"{shared.total()} values common to all"] if shared else []
         parts += own[:MOST_VALUES]
-        parts += [f"{len(own) - MOST_VALUES} more"] if len(own) > MOST_VALUES else []
+        if len(own) > MOST_VALUES:
+            parts.append(f"{len(own) - MOST_VALUES} more")
         text = f"final read: {', '.join(parts) or 'nothing'}"
         yield Row(at_ns=at_ns[node], who=node, kind="read", text=brief(text))
 
@@ -97,7 +100,7 @@ def _response(operation: Operation, workload: Workload) -> str:
         case Outcome.OK:
             index = (operation.epoch, operation.offset)
             where = "" if None in index else " {}:{}".format(*index)
-            value = _value(operation, blind=bool(workload.writes(operation)))
+            value = _value(operation, is_write=bool(workload.writes(operation)))
             shown = f" = {value}" if value else ""
             degraded = ", degraded" if operation.degraded else ""
             return f"{operation.f} ok, {operation.node}{where}{degraded}{shown}"
@@ -107,11 +110,11 @@ def _response(operation: Operation, workload: Workload) -> str:
             return f"{operation.f} unknown"
 
 
-def _value(operation: Operation, *, blind: bool) -> str:
+def _value(operation: Operation, *, is_write: bool) -> str:
     """Format the value of a response. For a transaction, show only what it read. For a plain write, return ""."""
     value = operation.value
     asked = operation.args[0] if operation.args else None
-    if value is None and blind:
+    if value is None and is_write:
         return ""
     if _is_transaction(asked) and _is_transaction(value) and len(asked) == len(value):
         read = [step for step, before in zip(value, asked, strict=True) if before[-1] is None]
@@ -222,7 +225,8 @@ def build_chart(recording: Recording, causes: Iterable[RootCause]) -> Chart:
         moments_ns += [operation.call_ns, end_ns, *_copied_ns(operation, events)]
     faults = list(fault_rows(recording.injections))
     stopped_ns = recording.state.stopped_ns if recording.state else None
-    if long := max(len(operations), len(events)) > MOST_EVENTS:
+    is_long = max(len(operations), len(events)) > MOST_EVENTS
+    if is_long:
         centres_ns = [*moments_ns, *(row.at_ns for row in faults)]
         called = _nearest(operations, attrgetter("call_ns"), centres_ns)
         returned = _nearest(operations, lambda op: op.return_ns or op.call_ns, centres_ns)
@@ -232,12 +236,14 @@ def build_chart(recording: Recording, causes: Iterable[RootCause]) -> Chart:
     changes = node_rows(events) if events else role_changes(recording.statuses)
     rows = [*faults, *operation_rows(operations, recording.workload, stopped_ns), *changes]
     rows.sort(key=lambda row: row.at_ns)
-    rows = collapse_repeats(rows) if events and not long else rows
-    rows = mark_cause(rows, violations[0]) if violations else rows
-    shown = excerpt(rows, moments_ns, EXCERPT_ROWS) if long or len(rows) > MOST_ROWS else rows
+    if events and not is_long:
+        rows = collapse_repeats(rows)
+    if violations:
+        rows = mark_cause(rows, violations[0])
+    shown = excerpt(rows, moments_ns, EXCERPT_ROWS) if is_long or len(rows) > MOST_ROWS else rows
     return Chart(
         columns=(CLIENTS, *recording.scenario.machine_names),
-        rows=tuple(Gap(rows=None) if long and isinstance(row, Gap) else row for row in shown),
+        rows=tuple(Gap(rows=None) if is_long and isinstance(row, Gap) else row for row in shown),
         violations=violations,
     )
 
@@ -257,9 +263,9 @@ def _nearest(items: Sequence[T], time_of: Callable[[T], int], centres_ns: Sequen
     ordered = sorted(items, key=time_of)
     chosen = set[int]()
     for centre_ns in centres_ns:
-        place = bisect_left(ordered, centre_ns, key=time_of)
-        chosen.update(range(max(0, place - MOST_ROWS), min(len(ordered), place + MOST_ROWS)))
-    return tuple(ordered[place] for place in sorted(chosen))
+        index = bisect_left(ordered, centre_ns, key=time_of)
+        chosen.update(range(max(0, index - MOST_ROWS), min(len(ordered), index + MOST_ROWS)))
+    return tuple(ordered[index] for index in sorted(chosen))
 
 
 def mark_cause(rows: Sequence[Row], cause: RootCause) -> list[Row]:
@@ -289,8 +295,10 @@ def mark_cause(rows: Sequence[Row], cause: RootCause) -> list[Row]:
             rows[last] = replace(rows[last], kind="wrong")
             mark(last, text)
     what, certain_ns = ("violation", broken_ns) if cause.lost_ns is None else ("loss", cause.lost_ns)
-    if certain_ns is not None and (before := bisect_left(rows, certain_ns, key=lambda row: row.at_ns)):
-        mark(before - 1, f"the last row before the {what} became certain")
+    if certain_ns is not None:
+        rows_before = bisect_left(rows, certain_ns, key=lambda row: row.at_ns)
+        if rows_before:
+            mark(rows_before - 1, f"the last row before the {what} became certain")
     return rows
 
 
@@ -331,21 +339,24 @@ def excerpt(rows: Sequence[Row], moments_ns: Iterable[int], most: int) -> tuple[
     times_ns = [row.at_ns for row in rows]
     cited = {row.operation for row in rows if row.kind == "wrong"}
     pinned = {
-        at for at, row in enumerate(rows) if row.marks or row.kind == "decisive" or row.operation in cited
+        index
+        for index, row in enumerate(rows)
+        if row.marks or row.kind == "decisive" or row.operation in cited
     }
     explanation = sorted(pinned | {bisect_left(times_ns, at_ns) for at_ns in moments_ns})
     faults = sorted(
-        (at for at, row in enumerate(rows) if row.kind == "fault"), key=lambda at: _distance(explanation, at)
+        (index for index, row in enumerate(rows) if row.kind == "fault"),
+        key=lambda index: _distance(explanation, index),
     )
-    injections = list(dict.fromkeys(rows[at].injection for at in faults))[:MOST_FAULTS]
-    faults = sorted(at for at in faults if rows[at].injection in injections)
+    injections = list(dict.fromkeys(rows[index].injection for index in faults))[:MOST_FAULTS]
+    faults = sorted(index for index in faults if rows[index].injection in injections)
 
-    def far(index: int) -> tuple[bool, int]:
+    def priority(index: int) -> tuple[bool, int]:
         # Distances to faults count double, so that more rows are shown near the violation than near the faults.
         nearest = min(_distance(explanation, index), 2 * _distance(faults, index) + 1)
         return index not in pinned, 1 if rows[index].kind == "read" else nearest
 
-    nearest = set(sorted(range(len(rows)), key=far)[:most])
+    nearest = set(sorted(range(len(rows)), key=priority)[:most])
     parts: list[Row | Gap] = []
     for shown, indices in groupby(range(len(rows)), key=nearest.__contains__):
         if shown:
@@ -380,22 +391,26 @@ def format_chart(chart: Chart, width: int = sys.maxsize) -> str:
 
 def rows(chart: Chart, width: int) -> Iterator[str]:
     """Yield the chart's lines. If the columns do not fit into `width`, prefix each line with its node instead."""
-    size = min(WIDTH, (width - _TIME) // len(chart.columns) - 1)
+    column_width = min(WIDTH, (width - _TIME) // len(chart.columns) - 1)
     words = (word for row in chart.rows if isinstance(row, Row) and row.who for word in row.text.split())
-    listed = size < WIDTH and size < max((_NARROWEST, *map(len, words)))
-    yield "   time s" + ("" if listed else "  " + _side_by_side(chart.columns, size))
+    single_column = column_width < WIDTH and column_width < max((_NARROWEST, *map(len, words)))
+    yield "   time s" + ("" if single_column else "  " + _side_by_side(chart.columns, column_width))
     for row in chart.rows:
         if isinstance(row, Gap):
             yield f"{'…':>9}  ({row.text})"
             continue
         time = f"{row.at_ns / 1e9:9.4f}  "
         if row.who is None:
-            yield time + f"─── {row.text} ".ljust((size + 1) * len(chart.columns), "─")
-        elif listed:
+            yield time + f"─── {row.text} ".ljust((column_width + 1) * len(chart.columns), "─")
+        elif single_column:
             yield f"{time}{row.who:<7}  {row.text}"
         else:
-            for part in textwrap.wrap(row.text, size, break_long_words=False, break_on_hyphens=False) or [""]:
-                yield time + _side_by_side([part if name == row.who else "│" for name in chart.columns], size)
+            for part in textwrap.wrap(
+                row.text, column_width, break_long_words=False, break_on_hyphens=False
+            ) or [""]:
+                yield time + _side_by_side(
+                    [part if name == row.who else "│" for name in chart.columns], column_width
+                )
                 time = " " * _TIME
         yield from (f"{'':{_TIME}}▲ {mark}" for mark in row.marks)
 

@@ -40,8 +40,8 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
     checked = bool(result.checks) and bool(operations or not result.error)
     yield from finding(result)
     yield from (f"  note: {line}" for line in repairs(result))
-    if (server := result.server) and not short:
-        yield f"  server: SHA-256 {server.sha256[:12]}, from {server.source}"
+    if result.server and not short:
+        yield f"  server: SHA-256 {result.server.sha256[:12]}, from {result.server.source}"
     if result.error:
         first, *details = result.error.strip().split("\n")
         if first != result.headline:
@@ -53,7 +53,8 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
         yield ""
         writes = plural(result.acknowledged, "write")
         yield f"  {writes} acknowledged, {result.failed_operations:,} failed, {result.unknown:,} unknown"
-        yield f"  {losses(result)}" + f", {plural(result.failovers, 'failover')}" * bool(result.failovers)
+        failovers = f", {plural(result.failovers, 'failover')}" if result.failovers else ""
+        yield f"  {losses(result)}{failovers}"
         yield f"  RPO {rpo(result.rpo)}; RTO {seconds(result.rto)}"
         yield f"  latency {latency(result.latency)}"
         if result.saturation:
@@ -63,7 +64,7 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
             yield from (f"  {line}" for line in preconditions(result))
         if missing := left_out(result):
             yield f"  warning: {missing}"
-        yield from (_checks_by_outcome if short else _check_lines)(result.checks)
+        yield from _checks_by_outcome(result.checks) if short else _check_lines(result.checks)
         if result.verdict is not Verdict.FAILED and not short:
             estimate = confidence.from_runs([summarize(result, directory=None)])
             yield " ".join((f"  confidence     {estimate.sentence or estimate.tally}.", *estimate.weaknesses))
@@ -83,10 +84,10 @@ def finding(result: RunResult) -> Iterator[str]:
             yield f"{'permitted' if permitted else cause.verdict}: {cause.title}"
         if cause.sentence not in ("", *(earlier.sentence for earlier in result.causes[:number])):
             yield f"  {cause.sentence}"
-        for step in () if permitted else cause.steps:
-            time = "" if step.at_ns is None else f"{step.at_ns / 1e9:6.3f} s  "
-            yield f"  {'>' if step.decisive else ' '} {time}{step.text}"
         if not permitted:
+            for step in cause.steps:
+                time = "" if step.at_ns is None else f"{step.at_ns / 1e9:6.3f} s  "
+                yield f"  {'>' if step.decisive else ' '} {time}{step.text}"
             yield from (f"  log: {quote}" for quote in cause.logged)
         if cause.consequences:
             yield f"  Other effects of this cause: {'; '.join(cause.consequences)}."
@@ -189,7 +190,9 @@ def left_out(run: RunResult | RunSummary) -> str:
     """Describe the planned faults and promotions that did not happen, or return "" if there are none."""
     faults = dict.fromkeys((*run.faults.skipped, *run.faults.idle))
     parts = [f"the planned fault '{fault}' did not happen" for fault in faults]
-    return ", ".join(parts + ["the operator waited for the old primary"] * run.faults.waited)
+    if run.faults.waited:
+        parts.append("the operator waited for the old primary")
+    return ", ".join(parts)
 
 
 def lost(result: RunResult | RunSummary) -> str:

@@ -95,11 +95,11 @@ def modes(test_cases: Sequence[TestCaseResult]) -> Iterator[ModeSummary]:
     # Some scenarios delay writes, so the modes are comparable only in the same scenarios.
     timed = [{row for row, run in runs.items() if run.latency.p50} for runs in columns.values()]
     for mode, runs in columns.items():
-        shared = [p50 for row in set.intersection(*timed) if (p50 := runs[row].latency.p50)]
+        medians_s = list(filter(None, (runs[row].latency.p50 for row in set.intersection(*timed))))
         yield ModeSummary(
             mode=mode,
             required_copies=next(iter(runs.values())).required_copies,
-            latency_s=median(shared) if shared else None,
+            latency_s=median(medians_s) if medians_s else None,
             losing=sum(bool(run.lost) for run in runs.values()),
             checked=sum(run.lost is not None for run in runs.values()),
         )
@@ -114,7 +114,8 @@ def waits_for(probes: Sequence[ProbeAnswer]) -> Table:
     copies = [
         copy for probe in probes for copy in probe.measurement.copies if copy.guaranteed and copy.samples
     ]
-    if not (samples := min((copy.samples for copy in copies), default=0)):
+    samples = min((copy.samples for copy in copies), default=0)
+    if not samples:
         return table
     percent = detectable_percent(samples)
     note = f"At least {samples} stalls per guarantee (would detect a miss rate above {percent}%)"

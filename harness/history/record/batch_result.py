@@ -83,15 +83,19 @@ class Totals(Struct, frozen=True, kw_only=True):
     @classmethod
     def of(cls, runs: Sequence[RunSummary]) -> Self:
         """Add up the runs."""
+        lost = sum(run.lost or 0 for run in runs)
+        permitted = sum(run.permitted or 0 for run in runs)
+        forbidden = sum(run.forbidden or 0 for run in runs)
+        lost_before_retry = sum(run.first_attempt.lost or 0 for run in runs if run.first_attempt)
         return cls(
             runs=len(runs),
             acknowledged=sum(run.acknowledged for run in runs),
             looked_for=sum(run.looked_for for run in runs),
-            lost=sum(run.lost or 0 for run in runs),
-            permitted=sum(run.permitted or 0 for run in runs),
-            forbidden=sum(run.forbidden or 0 for run in runs),
+            lost=lost,
+            permitted=permitted,
+            forbidden=forbidden,
             failovers=sum(run.failovers for run in runs),
-            lost_before_retry=sum(run.first_attempt.lost or 0 for run in runs if run.first_attempt),
+            lost_before_retry=lost_before_retry,
         )
 
 

@@ -120,19 +120,20 @@ class EvidenceRecorder:
             return
         text = line.decode("utf-8", "backslashreplace")
         received_ns = monotonic_ns - self._origin_ns
-        heard = self._encode(NodeOutputLine(recv=received_ns, line=text, exact=self._exact))
-        if self._limited and not self._has_room(node, len(heard) + 1):
-            heard = self._encode(NodeOutputLine(recv=monotonic_ns - self._origin_ns, line="", cut=True))
+        encoded = self._encode(NodeOutputLine(recv=received_ns, line=text, exact=self._exact))
+        if self._limited and not self._has_room(node, len(encoded) + 1):
+            encoded = self._encode(NodeOutputLine(recv=received_ns, line="", cut=True))
             self.cut.add(node)
         try:
-            file.append(heard)
+            file.append(encoded)
         except DirectoryError as error:
             self.error = self.error or error
 
     def _has_room(self, node: str, size: int) -> bool:
         limit = self._limit_mb << 20
         before = self._sizes[node]
-        after = self._sizes[node] = before + size
+        after = before + size
+        self._sizes[node] = after
         if after > limit:
             self._warn(
                 f"the node events of {node} have reached their limit of {self._limit_mb} MB (log_limit_mb), so "
@@ -172,10 +173,12 @@ def read(directory: Path, nodes: tuple[str, ...], system: System, origin: Origin
     of_nodes = [_of_node(directory, node, system, origin) for node in nodes]
     events = sorted((event for reported in of_nodes for event in reported.events), key=attrgetter("at_ns"))
     errors_ns = sorted(reported.clock_error_ns for reported in of_nodes)
-    if (cut_ns := min((log.cut_ns for log in of_nodes if log.cut_ns is not None), default=None)) is None:
-        return RecordedEvents(tuple(events), sum(errors_ns[-2:]), complete=True)
+    clock_error_ns = sum(errors_ns[-2:])  # The time between two events has the errors of both nodes.
+    cut_ns = min((reported.cut_ns for reported in of_nodes if reported.cut_ns is not None), default=None)
+    if cut_ns is None:
+        return RecordedEvents(tuple(events), clock_error_ns, complete=True)
     before_cut = tuple(event for event in events if event.at_ns < cut_ns)
-    return RecordedEvents(clock_error_ns=sum(errors_ns[-2:]), cut_ns=cut_ns, before_cut=before_cut)
+    return RecordedEvents(clock_error_ns=clock_error_ns, cut_ns=cut_ns, before_cut=before_cut)
 
 
 def _of_node(directory: Path, node: str, system: System, origin: Origin) -> RecordedEvents:
@@ -186,21 +189,23 @@ def _of_node(directory: Path, node: str, system: System, origin: Origin) -> Reco
     events: list[NodeEvent] = []
     last_ns = -1 << 62
     worst_ns = 0
-    for number, heard in json_lines.read(path, NodeOutputLine):
-        if heard.cut:
-            return RecordedEvents(tuple(events), worst_ns, cut_ns=heard.recv)
+    for number, output in json_lines.read(path, NodeOutputLine):
+        if output.cut:
+            return RecordedEvents(tuple(events), worst_ns, cut_ns=output.recv)
         try:
-            event = system.report(node, heard.line.encode(), origin.monotonic_ns)
+            event = system.report(node, output.line.encode(), origin.monotonic_ns)
         except Exception as error:
             raise DamagedError(
                 f"{path}:{number}: the adapter cannot parse this node event: {type(error).__name__}: {error}"
             ) from error
         if event is None:
             continue
-        at_ns = heard.recv if heard.exact else event.at_ns
+        at_ns = output.recv if output.exact else event.at_ns
         if alignment is not None:
-            aligned_ns, error_ns = alignment.of(event.at_ns, heard_ns=heard.recv)
-            at_ns = last_ns = max(last_ns, min(aligned_ns, heard.recv))
+            aligned_ns, error_ns = alignment.of(event.at_ns, heard_ns=output.recv)
+            # An event happened before it arrived, and not before the node's previous event.
+            at_ns = max(last_ns, min(aligned_ns, output.recv))
+            last_ns = at_ns
             worst_ns = max(worst_ns, error_ns)
         events.append(event if at_ns == event.at_ns else replace(event, at_ns=at_ns))
     return RecordedEvents(tuple(events), worst_ns, complete=True)
@@ -228,13 +233,13 @@ class Alignment:
         """
         index = bisect_left(self._shown_ns, shown_ns)
         near = range(max(0, index - _NEAREST), min(len(self._samples), index + _NEAREST))
-        error_ns, best = min((self._bound(at, shown_ns), at) for at in near)
+        error_ns, best = min((self._bound(nearby, shown_ns), nearby) for nearby in near)
         if 0 < index < len(self._samples):
             error_ns = max(error_ns, self._contradiction(index))
         return shown_ns - self._samples[best].ahead_ns, error_ns
 
-    def _bound(self, at: int, shown_ns: int) -> int:
-        return self._samples[at].error_ns + _drift_ns(abs(shown_ns - self._shown_ns[at]))
+    def _bound(self, index: int, shown_ns: int) -> int:
+        return self._samples[index].error_ns + _drift_ns(abs(shown_ns - self._shown_ns[index]))
 
     def _contradiction(self, index: int) -> int:
         """Return the change of offset from sample `index - 1` to `index`, or 0 if drift can explain it."""
@@ -250,14 +255,14 @@ class Alignments:
 
     def __init__(self, samples: Sequence[ClockSample]) -> None:
         by_time = sorted(samples, key=lambda sample: sample.at_ns)
-        of_starts = [list(of_one) for _, of_one in groupby(by_time, key=lambda sample: sample.start)]
-        self._begun_ns = [of_one[0].at_ns for of_one in of_starts]
-        self._alignments = [Alignment(of_one) for of_one in of_starts]
+        boots = [list(boot_samples) for _, boot_samples in groupby(by_time, key=lambda sample: sample.start)]
+        self._begun_ns = [boot_samples[0].at_ns for boot_samples in boots]
+        self._alignments = [Alignment(boot_samples) for boot_samples in boots]
 
     def of(self, shown_ns: int, *, heard_ns: int) -> tuple[int, int]:
         """Like `Alignment.of`, for an event that arrived at `heard_ns`."""
-        start = max(0, bisect_right(self._begun_ns, heard_ns) - 1)
-        return self._alignments[start].of(shown_ns)
+        boot = max(0, bisect_right(self._begun_ns, heard_ns) - 1)
+        return self._alignments[boot].of(shown_ns)
 
 
 def _drift_ns(passed_ns: int) -> int:

@@ -193,13 +193,15 @@ class InjectionLog:
 
     def record(self, injection: Injection) -> None:
         """Store the new state of an injection, with its secrets masked."""
-        text = self._mask.text
+        mask = self._mask.text
+        injected = tuple(replace(evidence, what=mask(evidence.what)) for evidence in injection.injected)
+        healed = tuple(replace(evidence, what=mask(evidence.what)) for evidence in injection.healed)
         injection = replace(
             injection,
-            detail=text(injection.detail),
-            error=injection.error and text(injection.error),
-            injected=tuple(replace(evidence, what=text(evidence.what)) for evidence in injection.injected),
-            healed=tuple(replace(evidence, what=text(evidence.what)) for evidence in injection.healed),
+            detail=mask(injection.detail),
+            error=injection.error and mask(injection.error),
+            injected=injected,
+            healed=healed,
         )
         self._newest[injection.id] = injection
         try:

@@ -129,7 +129,10 @@ def remove_leftovers(root: Path) -> None:
         remove_abandoned(run)
         for disks in [path for path in (run / MACHINES, *run.glob(f"*/*/{MACHINES}")) if path.is_dir()]:
             with contextlib.suppress(OSError), lock_if_unused(disks.parent) as free:  # it may be gone by now
-                if free and (manifest := Manifest(disks.parent)).original:
+                if not free:
+                    continue
+                manifest = Manifest(disks.parent)
+                if manifest.original:
                     manifest.remove(disks)
 
 

@@ -150,20 +150,25 @@ class RunSummary(Struct, frozen=True, kw_only=True):
 
 def summarize(result: RunResult, *, directory: Path | None) -> RunSummary:
     """Return the summary of a result."""
-    checks = map(CheckLine.of, result.checks)
-    shared = set(RunResult.__struct_fields__).intersection(RunSummary.__struct_fields__)
-    fields = {name: getattr(result, name) for name in shared}
-    fields.update(checks=tuple(checks), seconds=round(sum(result.seconds.values()), 3))
-    causes = tuple(replace(cause, findings=(), operations="", lost="") for cause in result.causes)
     # A server is expected to exit after a disk error.
-    broken = affected_nodes(result.injections, [Effect.DISK_FAILED])
+    failed_disks = affected_nodes(result.injections, [Effect.DISK_FAILED])
     unexpected_exits = tuple(
-        crash for crash in result.unexpected_exits if crash.node not in broken or crash.status < 0
+        crash for crash in result.unexpected_exits if crash.node not in failed_disks or crash.status < 0
     )
-    fields.update(headline=result.headline, causes=causes, unexpected_exits=unexpected_exits)
-    fields.update(only_maintenance=only_maintenance(result.injections) and not result.unexpected_exits)
-    place = None if directory is None else str(directory)
-    return RunSummary(directory=place, **fields)
+    shared_names = set(RunResult.__struct_fields__).intersection(RunSummary.__struct_fields__)
+    fields = {name: getattr(result, name) for name in shared_names}
+    fields.update(
+        checks=tuple(map(CheckLine.of, result.checks)),
+        seconds=round(sum(result.seconds.values()), 3),
+        headline=result.headline,
+        causes=tuple(replace(cause, findings=(), operations="", lost="") for cause in result.causes),
+        unexpected_exits=unexpected_exits,
+    )
+    return RunSummary(
+        directory=None if directory is None else str(directory),
+        only_maintenance=only_maintenance(result.injections) and not result.unexpected_exits,
+        **fields,
+    )
 
 
 class CommandFailure(Struct, frozen=True, kw_only=True):

@@ -113,13 +113,12 @@ def _axis(
 ) -> TimeAxis | None:
     if not len(history):
         return None
-    times_ns = [
-        min(op.call_ns for op in history) if started_ns is None else started_ns,
-        max(op.return_ns or op.call_ns for op in history),
-        *(op.call_ns for op in _lost_writes(history, causes)),
-        *(injection.until_ns or injection.from_ns for injection in injections),
-        *(step.at_ns for cause in causes for step in cause.steps if step.at_ns is not None),
-    ]
+    if started_ns is None:
+        started_ns = min(op.call_ns for op in history)
+    times_ns = [started_ns, max(op.return_ns or op.call_ns for op in history)]
+    times_ns += (op.call_ns for op in _lost_writes(history, causes))
+    times_ns += (injection.until_ns or injection.from_ns for injection in injections)
+    times_ns += (step.at_ns for cause in causes for step in cause.steps if step.at_ns is not None)
     start_ns = min(times_ns)
     end_ns = max(times_ns)
     if not 0 <= start_ns <= end_ns < _LATEST_NS:
@@ -139,17 +138,14 @@ def _timeline(history: History, axis: TimeAxis, result: RunResult, facts: NodeFa
     rows = [*explanation, *of_nodes.values(), *lanes.of_faults(injections, axis.end_ns)]
     lags = lanes.lag_lines(facts.samples, of_nodes, axis.start_ns, axis.end_ns)
     cited = _rows(history, (str(cause.operation) for cause in causes if cause.operation is not None))
+    named = np.concatenate((cited, _rows(history, (cause.operations for cause in causes))))
+    findings_ns = plotted.at_ns[cited].tolist()
+    findings_ns += (moment.from_ns for row in explanation for moment in row.moments)
+    faults_ns = [
+        at_ns for fault in injections for at_ns in (fault.from_ns, fault.until_ns) if at_ns is not None
+    ]
     singles, texts = operations.select_detailed(
-        history,
-        plotted,
-        named=np.concatenate((cited, _rows(history, (cause.operations for cause in causes)))),
-        findings_ns=[
-            *plotted.at_ns[cited].tolist(),
-            *(moment.from_ns for row in explanation for moment in row.moments),
-        ],
-        faults_ns=[
-            at_ns for span in injections for at_ns in (span.from_ns, span.until_ns) if at_ns is not None
-        ],
+        history, plotted, named=named, findings_ns=findings_ns, faults_ns=faults_ns
     )
     first_slice_ns, slice_ns, counts = operations.count_operations(plotted, without=singles)
     details = {
@@ -169,12 +165,13 @@ def _timeline(history: History, axis: TimeAxis, result: RunResult, facts: NodeFa
         "texts": texts,
     }
     totals = np.bincount(plotted.layer[plotted.at_ns >= axis.start_ns], minlength=len(LAYERS)).tolist()
+    outcomes = {layer: (name, total) for (layer, name), total in zip(LAYERS.items(), totals, strict=True)}
     return Timeline(
         axis=axis,
         tracks=rows,
         lagging=lags.nodes if lags else (),
         names=plotted.names,
-        outcomes={layer: (name, total) for (layer, name), total in zip(LAYERS.items(), totals, strict=True)},
+        outcomes=outcomes,
         operations=len(history),
         singles=len(singles),
         details=base64.b64encode(zlib.compress(msgspec.json.encode(details))).decode(),
@@ -185,12 +182,12 @@ def _timeline(history: History, axis: TimeAxis, result: RunResult, facts: NodeFa
 def _explanation(history: History, causes: Sequence[RootCause]) -> list[Track]:
     """Return a lane that marks the events that led to the first violation. It also marks the other violations."""
     pins = []
-    for place, cause in enumerate(causes[:MOST_PINS]):
+    for index, cause in enumerate(causes[:MOST_PINS]):
         timed = [
             (number, step.at_ns, step) for number, step in enumerate(cause.steps, 1) if step.at_ns is not None
         ]
         decisive = "tl-pin tl-decisive" if cause.verdict is Verdict.FAILED else "tl-pin"
-        if timed and not place:
+        if timed and index == 0:
             for number, at_ns, step in timed[:MOST_PINS]:
                 look = decisive if step.decisive else "tl-pin"
                 pins.append(TrackSpan(at_ns, at_ns, look, str(number), safe_label(brief(step.text))))
@@ -254,7 +251,7 @@ class _Logs:
         match event:
             case events.Stored():
                 epoch = max(epoch, event.epoch)
-                self._reach(event, event.epoch, max(event.last, self._ends.get(event.node, 0)))
+                self._move_end(event, event.epoch, max(event.last, self._ends.get(event.node, 0)))
             case events.Applied():
                 self._applied[event.node] = event.offset
             case events.Started():
@@ -262,17 +259,17 @@ class _Logs:
                 role = follower
                 epoch = event.log_epoch
                 degraded = False
-                self._reach(event, event.log_epoch, event.log_offset)
+                self._move_end(event, event.log_epoch, event.log_offset)
             case events.Truncated():
                 epoch = event.follows or epoch
-                self._reach(event, event.epoch, event.first - 1)
+                self._move_end(event, event.epoch, event.first - 1)
             case events.Elected():
                 role = Role.PRIMARY
                 epoch = event.epoch
                 self._epoch = event.epoch
                 self._inherited = event.log_offset
                 self._ends = {node: min(end, event.log_offset) for node, end in self._ends.items()}
-                del self._written[self._after(event.log_offset) :]
+                del self._written[self._count_written_up_to(event.log_offset) :]
             case events.SteppedDown():
                 role = follower
                 degraded = False
@@ -294,15 +291,16 @@ class _Logs:
             if (applied := self._applied.get(node, furthest)) < furthest:
                 end = min(end, applied)
             written = self._written
-            lacking = self._after(end)
+            lacking = self._count_written_up_to(end)
             lag_s = (written[-1][1] - written[lacking][1]) / 1e9 if lacking < len(written) else 0.0
         return StatusSample(at_ns=at_ns, node=node, role=role, epoch=epoch, lag_s=lag_s, degraded=degraded)
 
-    def _reach(self, event: events.NodeEvent, epoch: int, offset: int) -> None:
+    def _move_end(self, event: events.NodeEvent, epoch: int, offset: int) -> None:
         if event.node in self._ends:
-            end = self._ends[event.node] = offset if epoch >= self._epoch else min(offset, self._inherited)
+            end = offset if epoch >= self._epoch else min(offset, self._inherited)
+            self._ends[event.node] = end
             if not self._written or end > self._written[-1][0]:
                 self._written.append((end, event.at_ns))
 
-    def _after(self, offset: int) -> int:
+    def _count_written_up_to(self, offset: int) -> int:
         return bisect_right(self._written, offset, key=lambda written: written[0])

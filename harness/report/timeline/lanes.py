@@ -75,7 +75,9 @@ def of_faults(injections: Sequence[Injection], end_ns: int) -> list[Track]:
 
 def _band(injection: Injection, end_ns: int) -> TrackSpan:
     end_ns = injection.from_ns if injection.never_injected else end_ns
-    remark = "" if injection.injection_proven else "(idle)" if injection.idle else "(no evidence)"
+    remark = ""
+    if not injection.injection_proven:
+        remark = "(idle)" if injection.idle else "(no evidence)"
     label = " ".join(filter(None, (injection.fault, ", ".join(injection.intended_targets), remark)))
     label += f" · {injection.detail}" if injection.detail else ""
     until_ns = max(injection.from_ns, end_ns if injection.until_ns is None else injection.until_ns)
@@ -86,7 +88,11 @@ def _band(injection: Injection, end_ns: int) -> TrackSpan:
 BEHIND_S = 0.25
 """A replica with at least this much lag is shown as behind."""
 
-DOWN, CUT, DELETING, BEHIND = CONDITIONS = ("tl-down", "tl-cut", "tl-deleting", "tl-behind")
+DOWN = "tl-down"
+CUT = "tl-cut"
+DELETING = "tl-deleting"
+BEHIND = "tl-behind"
+CONDITIONS = (DOWN, CUT, DELETING, BEHIND)
 """The CSS classes of a node's abnormal conditions, the most severe first."""
 
 
@@ -107,7 +113,7 @@ def of_node(node: str, facts: NodeFacts, injections: Sequence[Injection], end_ns
     reported = [event for event in facts.reported if event.node == node]
     unexpected_exits = [crash for crash in facts.unexpected_exits if crash.node == node]
     roles = _periods([(sample.at_ns, *_role(sample)) for sample in samples], end_ns)
-    lags = [(s.at_ns, BEHIND if (s.lag_s or 0) >= BEHIND_S else "", "behind") for s in samples]
+    lags = [(sample.at_ns, BEHIND if (sample.lag_s or 0) >= BEHIND_S else "", "behind") for sample in samples]
     conditions = [*_fault_periods(node, facts.names, injections, end_ns), *_periods(lags, end_ns)]
     starts = [event.at_ns for event in reported if isinstance(event, events.Started)]
     if starts:
@@ -144,8 +150,12 @@ def _role(sample: StatusSample) -> tuple[str, str]:
     if sample.role is None:
         return DOWN, "no answer"
     role = "no role" if sample.role is Role.UNKNOWN else str(sample.role)
-    words = (role, f"epoch {sample.epoch}" * bool(sample.epoch), "degraded" * sample.degraded)
-    return f"tl-{sample.role}", " · ".join(filter(None, words))
+    words = [role]
+    if sample.epoch:
+        words.append(f"epoch {sample.epoch}")
+    if sample.degraded:
+        words.append("degraded")
+    return f"tl-{sample.role}", " · ".join(words)
 
 
 def _periods(states: Sequence[tuple[int, str, str]], end_ns: int) -> list[TrackSpan]:
@@ -180,14 +190,17 @@ def _fault_periods(
 def _partition_label(node: str, nodes: Sequence[str], injection: Injection) -> str:
     """Describe how a partition affects the node. If a minority is isolated, the majority gets no label."""
     links = {link for evidence in injection.injected for link in evidence.cut}
-    apart = {one: [b for b in nodes if (one, b) in links or (b, one) in links] for one in (*nodes, CLIENTS)}
-    minority = [one for one in nodes if 2 * len(apart[one]) >= len(nodes)]
-    others = apart[node] if node in minority or not minority else []
+    unreachable = {
+        source: [target for target in nodes if (source, target) in links or (target, source) in links]
+        for source in (*nodes, CLIENTS)
+    }
+    minority = [source for source in nodes if 2 * len(unreachable[source]) >= len(nodes)]
+    others = unreachable[node] if node in minority or not minority else []
     if others and len(others) == len(nodes) - 1:
         both_ways = all((node, other) in links and (other, node) in links for other in others)
         return "isolated" if both_ways else "isolated one way"
-    names = ", ".join([*others, CLIENTS] if node in apart[CLIENTS] else others)
-    return names and f"isolated from {names}"
+    names = ", ".join([*others, CLIENTS] if node in unreachable[CLIENTS] else others)
+    return f"isolated from {names}" if names else ""
 
 
 def _until_restart(period: TrackSpan, starts_ns: Sequence[int], end_ns: int) -> TrackSpan:
@@ -197,8 +210,8 @@ def _until_restart(period: TrackSpan, starts_ns: Sequence[int], end_ns: int) -> 
 
 
 def _next(times_ns: Sequence[int], after_ns: int, end_ns: int) -> int:
-    place = bisect_right(times_ns, after_ns)
-    return times_ns[place] if place < len(times_ns) else end_ns
+    index = bisect_right(times_ns, after_ns)
+    return times_ns[index] if index < len(times_ns) else end_ns
 
 
 def _truncations(reported: Sequence[events.NodeEvent]) -> Iterator[tuple[int, str]]:
@@ -213,7 +226,8 @@ def _rejoins(roles: Sequence[TrackSpan], dropped_ns: Sequence[int]) -> Iterator[
     """Yield the times at which a former primary became a replica and discarded writes that it had acknowledged."""
     counted = 0
     for role in roles:
-        if role.look == "tl-replica" and (count := bisect_right(dropped_ns, role.from_ns) - counted):
+        count = bisect_right(dropped_ns, role.from_ns) - counted
+        if role.look == "tl-replica" and count:
             counted += count
             yield role.from_ns, f"dropped {plural(count, 'acknowledged write')}"
 
@@ -232,12 +246,16 @@ def _moment(at_ns: int, text: str, *, severe: bool) -> TrackSpan:
 
 def _overlaid(periods: Sequence[TrackSpan], end_ns: int) -> list[TrackSpan]:
     """Flatten overlapping periods into one sequence that shows the most severe condition at each time."""
-    edges = sorted((at_ns, number) for number, p in enumerate(periods) for at_ns in (p.from_ns, p.until_ns))
+    edges = sorted(
+        (at_ns, number)
+        for number, period in enumerate(periods)
+        for at_ns in (period.from_ns, period.until_ns)
+    )
     active = set[int]()
     states = []
     for at_ns, together in groupby(edges, key=lambda edge: edge[0]):
         for _, number in together:
-            active ^= {number}
+            active ^= {number}  # The first edge of a period adds it, and the second removes it.
         states.append((at_ns, *_state([periods[number] for number in sorted(active)])))
     return _periods(states, end_ns)
 
@@ -270,18 +288,19 @@ def lag_lines(
     """Return the lag lines, or None if no lag is known. Downsampling keeps the highest lag of each interval."""
     measured = [sample for sample in samples if start_ns <= sample.at_ns <= end_ns and sample.node in lanes]
     times = sorted({sample.at_ns for sample in measured})
-    times = times[:: -1 - len(times) // MOST_TIMES][::-1]
+    stride = 1 + len(times) // MOST_TIMES
+    times = sorted(times[::-stride])  # Count from the end, so that the last time is kept.
     highest: dict[str, dict[int, float]] = {node: {} for node in lanes}
     for sample in measured:
-        place = bisect_left(times, sample.at_ns)
+        index = bisect_left(times, sample.at_ns)
         peaks = highest[sample.node]
-        peaks[place] = max(peaks.get(place, -1), -1 if sample.lag_s is None else sample.lag_s)
+        peaks[index] = max(peaks.get(index, -1), -1 if sample.lag_s is None else sample.lag_s)
     lines = {}
     for node, peaks in highest.items():
         lag_s = -1.0
         line = list[int | None]()
-        for place in range(len(times)):
-            lag_s = peaks.get(place, lag_s)
+        for index in range(len(times)):
+            lag_s = peaks.get(index, lag_s)
             line.append(round(lag_s * 1e4) * 100_000 if 0 <= lag_s < 1e9 else None)
         for period in lanes[node].periods:
             if period.look == DOWN:

@@ -151,7 +151,8 @@ def count_operations(plotted: PlottedOperations, without: Ints) -> tuple[int, in
     )
     if not len(at_ns):
         return 0, 1, zlib.compress(b"")
-    level = np.rint(np.log10(np.maximum(took_ns, 1)) * LEVELS_A_DECADE).astype(np.int64) + (took_ns >= 0)
+    level = np.rint(np.log10(np.maximum(took_ns, 1)) * LEVELS_A_DECADE).astype(np.int64)
+    level[took_ns >= 0] += 1  # Level 0 stands for no response.
     slice_ns = 10 ** len(str(int(np.ptp(at_ns)) // 300_000))
     while True:
         first = int(at_ns.min()) // slice_ns

@@ -55,8 +55,10 @@ class AgentMachine:
         self._caveat = ""
         self._changing_stalls = asyncio.Lock()
         self._disk_users = 0
+        """How many actions are in progress during which flushes must not be stalled."""
         self._record = partial(config.on_action, self.name)
         self._starts: dict[str, Callable[[], Awaitable[ProcessHandle]]] = {}
+        """For each supervised process, a function that starts it again."""
         self._supervised: dict[str, ProcessHandle] = {}
         self._skipped: Collection[str] = ()
 

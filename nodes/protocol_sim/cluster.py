@@ -102,8 +102,11 @@ class Cluster:
         self._current: Process | None = None
         self._connections: dict[tuple[str, str], _Connection] = {}
         self._cut_until: Counter[tuple[str, str]] = Counter()
+        """For each sorted pair of nodes, the time before which they cannot connect."""
         self._delays: dict[tuple[str, str], tuple[int, int]] = {}
+        """For each sender and receiver, when the delay of their messages ends, and how long it is."""
         self._arrival: Counter[tuple[str, str]] = Counter()
+        """For each sender and receiver, when the last message arrives. Later messages must not overtake it."""
         for name in self.names:
             self.start(name)
 

@@ -69,6 +69,7 @@ class Execution:
         self.injected: list[Fault] = []
         self._rng = self.cluster.streams.stream("load")
         self._armed: dict[str, list[Fault]] = {}
+        """The faults that wait for their trigger, by the name of its step."""
         self._notes: list[tuple[int, str]] = []
         self._last_triggered = "n1"
         self._quiet_until = self._healed_ns = 0
@@ -206,6 +207,7 @@ class Execution:
                     self._inject(fault, peer)
 
     def _inject(self, fault: Fault, peer: str | None = None) -> None:
+        """Choose the nodes that a fault targets, and apply it to each. `peer` is the other end of the trigger."""
         cluster = self.cluster
         triggering_node = self._last_triggered
         names = cluster.names
@@ -242,6 +244,7 @@ class Execution:
             self._apply(fault, name, primary, peer, rest or names)
 
     def _apply(self, fault: Fault, name: str, primary: str, peer: str, rest: list[str]) -> None:
+        """Apply a fault to the node `name`. `rest` lists the nodes on the other side of a network fault."""
         cluster = self.cluster
         action = fault.action
         for_ns = fault.for_ms * MS

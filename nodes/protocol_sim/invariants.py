@@ -52,10 +52,17 @@ class DiskFacts:
         self.name = name
         self.identity = disk.identity
         self.durable: set[Place] = {(0, 0)}
+        """The entries that have been durable on this disk at some time."""
         self.cached: set[Place] = set()
-        self.flushed = self.written = self.epoch = 0
+        """The entries that the node has written to its log, whether or not it has flushed them."""
+        self.flushed = self.written = 0
+        """The last index that the node has flushed, and the last index that it has written."""
+        self.epoch = 0
+        """The highest epoch in which the node has told another node that it takes part."""
         self.record = (0, 0)
+        """The version of the newest membership record that the node has confirmed."""
         self.checked: object = None
+        """The applied position and the state that were last compared, so that they are not compared again."""
         LogWatch(disk, self._became_durable)
 
     def _became_durable(self, entries: Range) -> None:

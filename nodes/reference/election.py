@@ -77,6 +77,7 @@ class Candidate(NodeRole):
         return self._count(now)
 
     def _count(self, now: int) -> RoleChange | None:
+        """If the votes suffice, start the real round after a trial, or become primary after the real round."""
         core = self._core
         if self._obstacle(now) is not None:
             return None

@@ -197,6 +197,7 @@ class Primary(NodeRole):
         core.flush()
         if core.settings.visibility is Visibility.ON_APPLY:
             self._apply(core.log.last, now)
+        # There may be a write to answer, or an entry to commit or to apply.
         waits = self._pending or not core.applied == core.commit == core.log.last
         lagging = [peer for peer, feed in self.feeds.items() if feed.stream and feed.sent < core.log.last]
         if not waits and not lagging:

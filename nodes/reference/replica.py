@@ -31,6 +31,7 @@ class Replica(NodeRole):
         self.waits_for = waits_for
         self.fresh_ns: int | None = None
         self._fresh_at: deque[tuple[int, int]] = deque(maxlen=1000)
+        """Pairs of a commit index and the time that becomes `fresh_ns` once that index has been applied."""
         self._stream: _Stream | None = None
         self._vouch_at: int | None = None
         """When the log is flushed up to this index, the node sets its `vouches` flag (see `rules`)."""

@@ -291,6 +291,7 @@ class Protection:
             self.propose(now, in_sync=in_sync)
 
     def _restore(self, now: int) -> None:
+        """Take the next step out of degraded mode: wait for all copies again, and then record that fact."""
         full = self.fully_copied(self.confirmed())
         if not self._catch_up_until:
             if full >= max(self._seen_end, self._start):

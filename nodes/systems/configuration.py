@@ -163,7 +163,7 @@ class Dialect(Struct, frozen=True, kw_only=True):
     def read_in_order(self, files: Sequence[Path]) -> Configuration:
         """Read exactly these files and their includes, in this order."""
         taken = []
-        others = []
+        omitted = []
         from_host = []
         warnings = []
         opened = list[Path]()
@@ -177,18 +177,20 @@ class Dialect(Struct, frozen=True, kw_only=True):
             elif self._is_harmless(line):
                 taken.append(line)
             else:
-                others.append(line)
+                omitted.append(line)
+        last_omitted = {line.name: line for line in omitted}
+        followed = tuple(name for name, line in last_omitted.items() if self._follows(line))
+        watched = tuple(self._filter_watched(line for line in lines if isinstance(line, ConfigLine)))
+        left_out = {line.name: line.origin for line in omitted}
         return Configuration(
             files=tuple(map(str, files)),
             taken=tuple(taken),
-            left_out={line.name: line.origin for line in others},
-            loose=tuple(line.name for line in others if line.loose),
-            followed=tuple(
-                name for name, line in {line.name: line for line in others}.items() if self._follows(line)
-            ),
+            left_out=left_out,
+            loose=tuple(line.name for line in omitted if line.loose),
+            followed=followed,
             from_host=tuple(from_host),
             warnings=tuple(dict.fromkeys(warnings)),
-            watched=tuple(self._filter_watched(line for line in lines if isinstance(line, ConfigLine))),
+            watched=watched,
         )
 
     def _follows(self, line: ConfigLine) -> bool:
@@ -203,10 +205,10 @@ class Dialect(Struct, frozen=True, kw_only=True):
         for line in lines:
             value = self.booleans[1] if line.value is None else line.value
             rules = {key: rule for key, rule in self.rules.items() if _matches(rule.names, line.name)}
-            met = next((key for key, rule in rules.items() if _matches(rule.values, value)), None)
+            matched_rule = next((key for key, rule in rules.items() if _matches(rule.values, value)), None)
             disables_rule = is_on(value) and any(line.name in rule.unless for rule in self.rules.values())
-            if met or disables_rule or not all(rule.repeats for rule in rules.values()):
-                yield replace(line, value=met)
+            if matched_rule or disables_rule or not all(rule.repeats for rule in rules.values()):
+                yield replace(line, value=matched_rule)
 
     def _lines(
         self, file: Path, named_at: str, opened: list[Path], copies: dict[Path, Path], home: Path
@@ -290,7 +292,9 @@ class Parameters:
         }
         """The last value of each option among the `lines`."""
         answers = files.answers if files else ()
-        current = {each.name: each.value for each in answers if each.written == self.written.get(each.name)}
+        current = {
+            answer.name: answer.value for answer in answers if answer.written == self.written.get(answer.name)
+        }
         self.values = {**dialect.durable, **self.written, **current}
         """The effective value of each option: the default, the written value, or what a server reported for it."""
         self.matched_rules = self._match_rules(
@@ -327,27 +331,27 @@ class Parameters:
         """Combine the adapter's `cluster` description and `warnings` with Acked's notes on the user's files."""
         files = self._files or Configuration(files=())
         rules = self._dialect.rules
-        read = (
+        beside_notes = (
             f"Acked also read {path}, which is next to your file and overrides it." for path in files.beside
         )
-        foreign = (
+        host_warnings = (
             f"{origin} includes an absolute path, which Acked read on this host and not on your server."
             for origin in files.from_host
         )
         rule_warnings = (
             f"{self.cite(name)} {rules[key].effect}." for name, key in self.matched_rules.items()
         )
-        return Deployment((*cluster, *read), (*files.warnings, *warnings, *rule_warnings, *foreign))
+        return Deployment(
+            (*cluster, *beside_notes), (*files.warnings, *warnings, *rule_warnings, *host_warnings)
+        )
 
     def describe(self, shown: Mapping[str, str], by_role: Collection[str] = ()) -> Sequence[ServerSetting]:
         """Implement `System.settings`.
 
         `shown` has the values that a server reports. `by_role` names the options that depend on a node's role.
         """
-        origins = {
-            **dict.fromkeys(by_role, "Acked, by the node's role"),
-            **{e.name: e.origin for e in self.lines},
-        }
+        origins = dict.fromkeys(by_role, "Acked, by the node's role")
+        origins |= {line.name: line.origin for line in self.lines}
         loose = (line.name for line in self.lines if line.loose)
         return [
             ServerSetting(
@@ -360,31 +364,37 @@ class Parameters:
     def _match_rules(self, config: SystemConfig, given: Collection[str]) -> dict[str, str]:
         """Return `matched_rules`, ignoring the options in `given`. Raises SettingError to reject a file."""
         watched = config.configuration.watched if config.configuration else ()
-        met = {}
+        matched_rules = {}
         last = {line.name: line for line in watched}
         harmless = {name for name, line in last.items() if line.value is None}
         for line in watched:
-            if not (rule := self._dialect.rules.get(line.value or "")) or line.name in given:
+            rule = self._dialect.rules.get(line.value or "")
+            if not rule or line.name in given:
                 continue
             in_force = (rule.repeats or line is last[line.name]) and harmless.isdisjoint(rule.unless)
             if in_force and (len(config.nodes) > 1 or not rule.replicas):
                 if rule.advice:
                     raise SettingError("config", f"{line.origin}: {line.name} {rule.effect}. {rule.advice}")
-                met[line.name] = str(line.value)
-        return met
+                matched_rules[line.name] = str(line.value)
+        return matched_rules
 
     def _parse_parameter(self, spelled: str, values: object) -> list[ConfigLine]:
         dialect = self._dialect
         lines = []
         name = dialect.canonical(spelled)
         loose = spelled.lower().startswith(("loose-", "loose_"))
-        for value in values if isinstance(values, list | tuple) else [values]:
+        listed = values if isinstance(values, list | tuple) else [values]
+        for value in listed:
             check_parameter(name, "" if value is None else value, dialect.reserved)
-            text = (
-                dialect.booleans[value] if isinstance(value, bool) else None if value is None else str(value)
-            )
-            lines.append(ConfigLine(name, text, "the scenario", loose))
+            lines.append(ConfigLine(name, self._spell(value), "the scenario", loose))
         return lines
+
+    def _spell(self, value: object) -> str | None:
+        """Return a parameter's value as the server spells it, or None for an option without a value."""
+        if isinstance(value, bool):
+            off, on = self._dialect.booleans
+            return on if value else off
+        return None if value is None else str(value)
 
 
 def parameters_of(fix: Fix) -> dict[str, object]:
@@ -396,9 +406,8 @@ def roles(nodes: Sequence[str], replica: str = "replica") -> str:
     """Describe the initial roles of the nodes. `replica` is the server's term for a replica, such as "standby"."""
     if len(nodes) == 1:
         return f"Cluster: the single server {nodes[0]}."
-    return (
-        f"Cluster: the primary {nodes[0]}, and the {replica}{'s' * (len(nodes) > 2)} {', '.join(nodes[1:])}."
-    )
+    noun = f"{replica}s" if len(nodes) > 2 else replica
+    return f"Cluster: the primary {nodes[0]}, and the {noun} {', '.join(nodes[1:])}."
 
 
 def is_on(value: object) -> bool:

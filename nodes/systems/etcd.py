@@ -146,9 +146,14 @@ class EtcdSystem(SystemWithBuild):
 
     async def status(self, node: str) -> api.NodeStatus:
         answer = await self._ask(node, "maintenance/status")
-        roles = {answer["header"]["member_id"]: api.Role.PRIMARY, None: api.Role.UNKNOWN}
+        if answer.get("leader") is None:
+            role = api.Role.UNKNOWN
+        elif answer["leader"] == answer["header"]["member_id"]:
+            role = api.Role.PRIMARY
+        else:
+            role = api.Role.REPLICA
         return api.NodeStatus(
-            role=roles.get(answer.get("leader"), api.Role.REPLICA),
+            role=role,
             epoch=int(answer.get("raftTerm", 0)),
             applied=int(answer.get("raftAppliedIndex", 0)),
             note="; ".join(answer.get("errors", ())),

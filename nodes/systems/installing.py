@@ -117,7 +117,9 @@ async def _from_conda_forge(source: ServerSource, version: str, staged: Path, di
                 virtual_packages=rattler.VirtualPackage.detect(),
                 channel_relations="disabled",
             )
-            hashes = {each.name.normalized: (each.file_name, (each.sha256 or b"").hex()) for each in records}
+            hashes = {
+                record.name.normalized: (record.file_name, (record.sha256 or b"").hex()) for record in records
+            }
             if unchecked := [file for file, sha256 in hashes.values() if not sha256]:
                 raise ValueError(f"the channel has no SHA-256 for {', '.join(unchecked)}")
             await rattler.install(
@@ -163,11 +165,11 @@ def _download(wanted: str, scratch: Path) -> Path:
     options = ("--disable-pip-version-check", "--no-deps", "--only-binary=:all:", f"--dest={scratch}")
     command = interpreter.command("-m", "pip", "download", *options, wanted)
     try:
-        done = subprocess.run(command, cwd=scratch, capture_output=True, timeout=_FETCH_S, check=False)
+        result = subprocess.run(command, cwd=scratch, capture_output=True, timeout=_FETCH_S, check=False)
     except subprocess.TimeoutExpired as error:
         raise MissingError(f"cannot fetch {wanted} within {_FETCH_S:g} s") from error
-    if done.returncode != 0:
-        lines = done.stderr.decode(errors="replace").splitlines()
+    if result.returncode != 0:
+        lines = result.stderr.decode(errors="replace").splitlines()
         errors = [line for line in lines if "err" in line.lower()][:2] or lines[-1:]
         raise MissingError(f"cannot fetch {wanted}: {' '.join(errors)}")
     return next(scratch.glob("*.whl"))

@@ -70,7 +70,8 @@ class LitestreamSystem(SystemWithBuild):
         return describe_given(self._parameters, presets=sqlite, defaults={"replica.sync-interval": "1s"})
 
     async def setup(self, cluster: api.Cluster) -> None:
-        machine = self._machine = cluster.machines[self.config.nodes[0]]
+        machine = cluster.machines[self.config.nodes[0]]
+        self._machine = machine
         await super().setup(cluster)
         sqlite = await Build("sqlite", {}).program(machine, "sqlite3")
         await output_of(machine, sqlite, "-init", "/dev/null", _database(machine), _SCHEMA)

@@ -103,9 +103,9 @@ class ManagedSystem(api.System):
     def __init__(self, config: api.SystemConfig) -> None:
         super().__init__(config)
         self.ports = {}
-        read = _Options.read(config.settings)
-        self._url = read.url
-        self._variable = read.url_env
+        options = _Options.read(config.settings)
+        self._url = options.url
+        self._variable = options.url_env
         if bool(self._url) == bool(self._variable):
             raise SettingError("url", "set either url or url_env")
         if self._url and _dialect_of(self._url) is None:
@@ -118,7 +118,7 @@ class ManagedSystem(api.System):
         self._created = False
         self._last_seen: tuple[str, str, float] | None = None
         """The name and start time of the last writable server, and the time at which Acked last queried it."""
-        self._namesake = ""
+        self._name_suffix = ""
 
     def contract(self) -> api.Contract:
         # Acked knows nothing about the provider's elections, fencing and timeouts. It therefore expects only the
@@ -155,16 +155,17 @@ class ManagedSystem(api.System):
         already running when the previous server last answered.
         """
         asked_s = time.monotonic()
-        if not (answer := await self._ask(self._dialect.identity)):
+        answer = await self._ask(self._dialect.identity)
+        if not answer:
             raise NodeError("the server is read-only")
         name, start, uptime = str(answer).rsplit("|", 2)
         last_name, last_start, last_asked_s = self._last_seen or (name, start, asked_s)
         if name != last_name:
-            self._namesake = ""
+            self._name_suffix = ""
         elif start != last_start and time.monotonic() - float(uptime) + _UPTIME_ERROR_S < last_asked_s:
-            self._namesake = f" (running since {start})"
+            self._name_suffix = f" (running since {start})"
         self._last_seen = name, start, asked_s
-        return name + self._namesake
+        return name + self._name_suffix
 
     async def version(self, node: str) -> str:
         return str(await self._ask(self._dialect.version))

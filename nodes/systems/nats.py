@@ -85,7 +85,8 @@ class NatsClient:
         )
 
     async def close(self) -> None:
-        connection, self._connection = self._connection, None
+        connection = self._connection
+        self._connection = None
         if connection is not None:
             with contextlib.suppress(NatsError, OSError, RuntimeError):
                 await connection.close()

@@ -85,7 +85,8 @@ class ProgramSystem(api.System):
     switchover_by = "the client program"
 
     def __init__(self, config: api.SystemConfig) -> None:
-        self._options = options = _Options.read(config.settings)
+        options = _Options.read(config.settings)
+        self._options = options
         optional = {"promote": self._promote, "compare": self._compare, "version": self._version}
         optional |= {"stop": self._stop, "switch_over": self._switch_over}
         _refuse_unknown("modes", options.modes, *api.Mode)
@@ -155,7 +156,8 @@ class ProgramSystem(api.System):
         """Start the server. Before a restart, the optional `rejoin` request can supply extra arguments."""
         own = self._placeholders_of(machine)
         blank = not await machine.exists(own["directory"])
-        if stale := machine.name in self._replaced and machine.name in self.pinned and not blank:
+        stale = machine.name in self._replaced and machine.name in self.pinned and not blank
+        if stale:
             own["primary"] = machine.address
         else:
             self._replaced.discard(machine.name)

@@ -103,9 +103,9 @@ def _settings(draws: Draws, nodes: int, wanted: SetupConstraints) -> dict[str, A
     settings: dict[str, Any] = {"segment_kb": draws.choice((4, 16))}
     settings["snapshot_kb"] = draws.choice((4, 4, 16, 1024))
     settings["retain_kb"] = draws.choice((0, 2, 16))
-    settings |= {
-        name: draws.choice(few) for name, few in _THRESHOLDS.items() if draws.chance(LOW_LIMIT_CHANCE)
-    }
+    for name, low_values in _THRESHOLDS.items():
+        if draws.chance(LOW_LIMIT_CHANCE):
+            settings[name] = draws.choice(low_values)
     if mode in (Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY) and nodes > 2 and draws.chance(0.3):
         settings["k"] = 2
     if mode not in (Mode.ASYNC, Mode.QUORUM) and draws.chance(0.4 if wanted.faults else 0.55):
@@ -231,7 +231,8 @@ class ReferenceSystem(api.System):
         _check(options, config)
         self.ports = options.chosen_ports(store=7400)
         self.timeouts = self._timeouts()
-        self.name += f" with the planted bug {options.bug}" if options.bug else ""
+        if options.bug:
+            self.name += f" with the planted bug {options.bug}"
         self._failover = options.failover
         self._timeout_s = options.timeout_ms / 1000
         self._data = config.nodes[:-1] if self._failover is Failover.WITNESS else config.nodes
@@ -322,8 +323,11 @@ class ReferenceSystem(api.System):
 
     async def compare(self, one: str, other: str) -> int:
         """Compare the ends of two logs as an election does: by the epoch of the last entry, then by length."""
-        ends: list[list[int]] = [(await self._status(node))["log"] for node in (one, other)]
-        return (ends[0] > ends[1]) - (ends[0] < ends[1])
+        first_end = (await self._status(one))["log"]
+        second_end = (await self._status(other))["log"]
+        if first_end == second_end:
+            return 0
+        return 1 if first_end > second_end else -1
 
     async def disconnect(self) -> None:
         self._connections.close()
@@ -345,7 +349,8 @@ class ReferenceSystem(api.System):
         if kind is None:
             return None
         try:
-            data["node"], data["at_ns"] = node, data.pop("at") - origin_ns
+            data["node"] = node
+            data["at_ns"] = data.pop("at") - origin_ns
             return msgspec.convert(data, kind)
         except (KeyError, TypeError, msgspec.ValidationError) as error:
             raise ValueError(f"an incomplete node event: {error}") from error

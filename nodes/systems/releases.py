@@ -89,8 +89,8 @@ class Build:
         self.upgrade_to: str | None = settings.get("upgrade_to")
         for name, value in (("version", version), ("upgrade_to", self.upgrade_to)):
             if value is not None and system not in INSTALLABLE:
-                way = ": set build to a directory" * (name == "version")
-                raise SettingError(name, f"Acked cannot install releases of {system}{way}")
+                advice = ": set build to a directory" if name == "version" else ""
+                raise SettingError(name, f"Acked cannot install releases of {system}{advice}")
             if value is not None and not (isinstance(value, str) and VERSION.fullmatch(value)):
                 raise SettingError(name, f'{name} must be a release in quotes, such as "16.4", not {value!r}')
         if version is not None and version == self.upgrade_to:
@@ -189,10 +189,10 @@ class Build:
         file = await output_of(machine, "stat", "--dereference", "--format=%d %i %s %z", path)
         # Cache the hash, because hashing mysqld takes half a second.
         key = repr(("sha256", type(machine), machine.address, path, file))
-        listed = sharing.recall(key) or sharing.keep(
-            key, await output_of(machine, "sha256sum", "--zero", path)
-        )
-        sha256 = listed[:64].decode(errors="replace")
+        output = sharing.recall(key)
+        if not output:
+            output = sharing.keep(key, await output_of(machine, "sha256sum", "--zero", path))
+        sha256 = output[:64].decode(errors="replace")
         origin = partial(ServerOrigin, program=path, sha256=sha256)
         if isinstance(self._release, Release):
             return origin(source=self._release.package, package_sha256=self._release.sha256)
@@ -210,13 +210,13 @@ class Build:
         machine, path = self._servers[node]
         output = (await machine.run([path, "--version"])).stdout.decode(errors="replace")
         version = VERSION.search(output.replace(path, ""))
-        way = "install that version in a directory, and add `--set settings.build=/DIRECTORY`"
+        advice = "install that version in a directory, and add `--set settings.build=/DIRECTORY`"
         if self._system in INSTALLABLE:
-            way = (
+            advice = (
                 f"""{how_to_install(self._system, "VERSION")}, and add `--set 'settings.version="VERSION"'`"""
             )
-        ran = f"{self._system} {version[0]}" if version else path
-        return f"Acked ran {ran}. If your configuration is for another version, {way}"
+        server = f"{self._system} {version[0]}" if version else path
+        return f"Acked ran {server}. If your configuration is for another version, {advice}"
 
     async def _why_unusable(self, machine: Machine, name: str, path: str) -> str | None:
         install = how_to_install(self._system)
@@ -267,8 +267,8 @@ def installed(system: str, version: str) -> Release | None:
     for root in roots():
         directory = root / f"{system}-{version}"
         if os.access(directory / RECORD, os.R_OK):
-            for way in dict.fromkeys((directory, directory.resolve())):
-                require_trusted_permissions(way)
+            for path in dict.fromkeys((directory, directory.resolve())):
+                require_trusted_permissions(path)
             release = json_lines.read_record(directory / RECORD, Release)
             # A release cannot be moved, because conda-forge's programs contain the path of their directory.
             if Path(release.directory) != directory:
@@ -316,21 +316,29 @@ def find_servers(system: str, settings: Mapping[str, Any] | None = None) -> Iter
     """
     if settings and settings.get("upgrade_to") and system in INSTALLABLE:
         yield from find_servers(system, {"version": settings["upgrade_to"]})
-    for name in (system, *ALSO_NEEDED.get(system, ())) if system in SOURCES else ():
+    if system not in SOURCES:
+        return
+    for name in (system, *ALSO_NEEDED.get(system, ())):
         source = SOURCES[name]
         program = source.programs[0]
         packaged = glob.glob(f"{source.debian_directory}/{program}") if source.debian_directory else []  # noqa: PTH207
-        own = max(packaged, default=None) or shutil.which(program, path=search_path())
-        own = None if own and Path(own).resolve().name == source.namesake else own
+        program_path = max(packaged, default=None) or shutil.which(program, path=search_path())
+        if program_path and Path(program_path).resolve().name == source.namesake:
+            program_path = None
         versions = _versions(name) if name == system else []
         version = None
         if settings is not None and name == system:
             version = settings.get("version")
-            fallback = [] if own or source.debian or "build" in settings else [source.default]
-            own, versions = (None, [version]) if version else (settings.get("build", own), fallback)
+            if version:
+                program_path = None
+                versions = [version]
+            else:
+                uses_default = not (program_path or source.debian or "build" in settings)
+                versions = [source.default] if uses_default else []
+                program_path = settings.get("build", program_path)
         try:
             releases = (f"version {version}" for version in versions if installed(name, version))
-            builds = [*filter(None, [own]), *releases]
+            builds = [*filter(None, [program_path]), *releases]
         except AckedError as error:
             yield Check(name, False, str(error))
         else:
@@ -361,9 +369,9 @@ async def _copy(directory: Path, machine: Machine, remote: str) -> None:
         await machine.put(Path(packed.name), archive)
     await output_of(machine, "mkdir", "-p", remote)
     options = ("--no-same-owner", "--same-permissions", f"--file={archive}", f"--directory={remote}")
-    done = await machine.run(["tar", "--extract", *options], timeout_s=_UNPACK_S)
-    if done.returncode != 0:
-        reason = done.stderr.decode(errors="replace").strip()
+    result = await machine.run(["tar", "--extract", *options], timeout_s=_UNPACK_S)
+    if result.returncode != 0:
+        reason = result.stderr.decode(errors="replace").strip()
         raise NodeError(f"{machine.name} cannot unpack {directory}: {reason}")
     await output_of(machine, "rm", archive)
 

@@ -80,9 +80,9 @@ class ZooKeeperClient:
     async def _call(self, method: str, path: str, **options: bool) -> Any:
         loop = asyncio.get_running_loop()
         done = asyncio.Event()
-        end = loop.time() + _CONNECT_S
+        deadline = loop.time() + _CONNECT_S
         while not self._driver.connected:
-            if loop.time() > end:
+            if loop.time() > deadline:
                 raise api.OperationFailed(f"cannot connect to {self._node}: {self._warning.text}")
             await asyncio.sleep(0.02)
 

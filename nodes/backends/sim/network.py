@@ -76,6 +76,7 @@ class Pipe:
         self._missing: list[_Segment] = []
         self._sent = 0
         self._tries = 0
+        """How many retransmissions were sent since one last arrived. Each one doubles the timeout."""
         self._timer_set = False
         self._dead = False
         self.unread = 0

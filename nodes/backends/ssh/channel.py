@@ -346,8 +346,11 @@ class AgentChannel:
         self._pending: dict[int, asyncio.Future[tuple[Any, int]]] = {}
         self._connection: AgentConnection | None = None
         self._in_sync = False
+        """Whether the backlog has been resent on the current connection, so that new messages may follow it."""
         self._instance: str | None = None
+        """The random name of the agent's process, which changes if the agent is replaced."""
         self._gone: str | None = None
+        """Why the agent cannot be called, or None while it can."""
         self._closed = False
         self._tasks: list[asyncio.Task[None]] = []
 

@@ -159,11 +159,15 @@ class HostNetwork(KeyedSwitch):
         self._agents = agents
         self._online = set(agents)
         self._cut_at = {name: set[Link]() for name in agents}
+        """The links that each host's firewall currently blocks."""
         self._dropped: dict[Link, int] = {}
         self._dropped_before_outage: dict[Link, int] = {}
         self._shaping = asyncio.Lock()
         self._faults: dict[str, dict[Link, PacketFaults]] = {}
+        """The packet faults of each injection, by its key."""
         self._shaped_at = {name: dict[Link, PacketFaults]() for name in agents}
+        """The combined packet faults that each host currently applies."""
+
         self._earlier_counts = defaultdict[Link, Counter[str]](Counter)
 
     async def host_down(self, name: str) -> None:

@@ -72,7 +72,7 @@ class Deployment:
         self._hosts = [
             endpoint for address in self.url.hosts for endpoint in cluster.resolve_endpoint(*address)
         ]
-        self._named = [container.name for name in options.nodes for container in cluster.resolve(name)]
+        self._named_nodes = [container.name for name in options.nodes for container in cluster.resolve(name)]
         self.ports: dict[str, int] = {}
         """The server's port on each node that has been found."""
         self._problems: dict[str, str] = {}
@@ -90,7 +90,7 @@ class Deployment:
                 await self._cluster.start_containers()
                 self._waiting_for = "no write through the URL has been acknowledged"
                 await self._write_marker()
-                while missing := [name for name in self._named if not await self.is_node(name)]:
+                while missing := [name for name in self._named_nodes if not await self.is_node(name)]:
                     self._waiting_for = (
                         f"a write did not appear on {missing[0]}: {self._problems[missing[0]]}"
                     )
@@ -117,35 +117,29 @@ class Deployment:
         connection, state = await self._retry_connect()
         await connection.close()
         nodes = [name for name in containers if name in self.ports]
-        if not (primaries := [name for name in nodes if await self.identity(name) == state.identity]):
+        primaries = [name for name in nodes if await self.identity(name) == state.identity]
+        if not primaries:
             reasons = "".join(f" {name}: {problem}." for name, problem in self._problems.items())
             raise await self._cluster.explain(
                 "Acked cannot find the container of the primary. The URL's account must be able to log in to "
                 f"every database node directly. You can name the nodes with --db-node.{reasons}"
             )
-        taken = {containers[name].service.host for name in nodes}
-        running = [each for each in containers.values() if each.address and await each.state() != "finished"]
-        proxies = [each for each in running if each.service.host not in taken and await self._is_proxy(each)]
-        taken |= {proxy.service.host for proxy in proxies}
-        others = [each.name for each in running if each.name == each.service.host and each.name not in taken]
+        proxies, others = await self._classify_containers(nodes)
         if failed := [name for name in others if not await containers[name].processes()]:
             raise await self._cluster.explain(
                 f"the container {failed[0]} is not running. If it is not needed, give it a Compose profile."
             )
-        for name in () if self._named else others:
-            if await self._is_unready_server(name):
-                raise await self._cluster.explain(
-                    f"the database server in {name} never became ready: {self._problems[name]}. "
-                    f"If it is not a replica, add {' '.join(f'--db-node {node}' for node in nodes)}."
-                )
-        discovered = replace(
-            self._options,
-            nodes=tuple(nodes),
-            proxies=tuple(proxy.name for proxy in proxies),
-            others=tuple(others),
-        )
+        if not self._named_nodes:
+            for name in others:
+                if await self._is_unready_server(name):
+                    raise await self._cluster.explain(
+                        f"the database server in {name} never became ready: {self._problems[name]}. "
+                        f"If it is not a replica, add {' '.join(f'--db-node {node}' for node in nodes)}."
+                    )
+        discovered = replace(self._options, nodes=tuple(nodes), proxies=tuple(proxies), others=tuple(others))
+        node_labels = [f"{name} (primary)" if name in primaries else name for name in nodes]
         roles = {
-            f"{self.url.database.title} nodes": [name + " (primary)" * (name in primaries) for name in nodes],
+            f"{self.url.database.title} nodes": node_labels,
             "Proxies": discovered.proxies,
             "Other containers": others,
         }
@@ -154,7 +148,8 @@ class Deployment:
             for name in others
             if name in self._problems and await self.servers(name)
         ]
-        if notes and not nodes[1:] and not self._named:  # otherwise, every failover would be "not applicable"
+        # With a single node, every failover would be "not applicable".
+        if notes and len(nodes) < 2 and not self._named_nodes:
             raise await self._cluster.explain(
                 f"{notes[0]}. If it is not a replica, add --db-node {nodes[0]}."
             )
@@ -233,9 +228,7 @@ class Deployment:
         problems = []
         for container, port in self._hosts:
             try:
-                if (
-                    container.held_down
-                ):  # for an application, the name of a stopped container does not resolve
+                if container.held_down:  # for an application, its name would not resolve
                     raise NodeError("the container is stopped")
                 async with asyncio.timeout(CONNECT_S if self._hosts[1:] else ANSWER_S):
                     return await self._connect_to_writer(container.address, port)
@@ -261,8 +254,9 @@ class Deployment:
             if time.monotonic() > began_s + 5 * settle_s:
                 return False
             await asyncio.sleep(_POLL_S)
-            if (now := await together(map(self._describe_replication, self.ports))) != before or None in now:
-                before = now
+            replication = await together(map(self._describe_replication, self.ports))
+            if replication != before or None in replication:
+                before = replication
                 changed_s = time.monotonic()
         return True
 
@@ -289,13 +283,16 @@ class Deployment:
     async def servers(self, name: str) -> list[int]:
         """Return the pids of the database server in a container, or all pids of a node with an unknown server."""
         programs = {pid: program_of(pid) for pid in await self._cluster.containers[name].processes()}
-        return [
+        server_pids = [
             pid
             for pid, (program, command) in programs.items()
             if program in self.url.database.programs
             and "[sentinel]" not in command
             and "--sentinel" not in command
-        ] or list(programs if name in self._named else ())
+        ]
+        if not server_pids and name in self._named_nodes:
+            return list(programs)
+        return server_pids
 
     async def is_node(self, name: str) -> bool:
         """Return whether a container's own server has returned the marker."""
@@ -307,6 +304,25 @@ class Deployment:
                 self.ports[name] = port
         return name in self.ports
 
+    async def _classify_containers(self, nodes: Sequence[str]) -> tuple[list[str], list[str]]:
+        """Return the proxies and the other long-running containers. Sidecars and nodes are in neither list."""
+        containers = self._cluster.containers
+        node_hosts = {containers[name].service.host for name in nodes}
+        running = [
+            container
+            for container in containers.values()
+            if container.address and await container.state() != "finished"
+        ]
+        candidates = [container for container in running if container.service.host not in node_hosts]
+        proxies = [container for container in candidates if await self._is_proxy(container)]
+        proxy_hosts = {proxy.service.host for proxy in proxies}
+        others = [
+            container.name
+            for container in candidates
+            if container.name == container.service.host and container.name not in proxy_hosts
+        ]
+        return [proxy.name for proxy in proxies], others
+
     async def _connect_to_writer(self, address: str, port: int) -> tuple[Connection, ServerState]:
         if self.url.sentinel:
             host, port = await self.url.ask_sentinel(address, port)
@@ -316,7 +332,8 @@ class Deployment:
                 raise NodeError(f"Sentinel names the master {host}, which is not a container") from None
         connection = self.url.database.connect(self.url, address, port)
         try:
-            if not (state := await connection.describe()).writable:
+            state = await connection.describe()
+            if not state.writable:
                 raise NodeError("the server is read-only")
         except BaseException:
             await connection.close()
@@ -388,7 +405,8 @@ class Deployment:
         for container in needed:
             if await container.processes():
                 continue
-            if (state := await container.state()).startswith("exited"):
+            state = await container.state()
+            if state.startswith("exited"):
                 raise NodeError(f"the container {container.name} {state}")
             if (restarts := await container.restarts()) >= _MOST_RESTARTS:
                 others = await together(map(self.servers, self._cluster.containers.keys() - {container.name}))
@@ -406,7 +424,7 @@ class Deployment:
     async def _has_failed_server(self) -> bool:
         """Return whether the container of a node has exited for good, or crashes at every start."""
         try:
-            await self._refuse_crashed([self._cluster.containers[name] for name in self._named])
+            await self._refuse_crashed([self._cluster.containers[name] for name in self._named_nodes])
         except NodeError:
             return True
         return False
@@ -421,7 +439,7 @@ class Deployment:
         """Wait for the containers that had finished during discovery, because they may configure the servers."""
         if (others := self._options.others) is None:
             return
-        lasting = (*self._named, *self._options.proxies, *others)
+        lasting = (*self._named_nodes, *self._options.proxies, *others)
         hosts = {container.service.host for name in lasting for container in self._cluster.resolve(name)}
         for other in self._cluster.containers.values():
             while other.address and other.service.host not in hosts and await other.state() != "finished":
@@ -432,7 +450,10 @@ class Deployment:
         """Wait for further nodes. By default, pg_basebackup waits for a checkpoint that outlasts `SETTLE_S`."""
         started_s = active_s = time.monotonic()
         while await self._look_for_nodes() and time.monotonic() < active_s + SETTLE_S:
-            for name in () if self._named else self._cluster.containers.keys() - self.ports.keys():
+            possible_replicas = (
+                () if self._named_nodes else self._cluster.containers.keys() - self.ports.keys()
+            )
+            for name in possible_replicas:
                 pids = await self._cluster.containers[name].processes()
                 if any(program_of(pid)[0] in CLONE_PROGRAMS for pid in pids):
                     active_s = time.monotonic()
@@ -448,12 +469,12 @@ class Deployment:
         """Look for the marker, and return whether another container may still become a node or finish."""
         containers = self._cluster.containers
         await self._refresh_marker()
-        await together(map(self.is_node, self._named or containers))
+        await together(map(self.is_node, self._named_nodes or containers))
         ports = {name: listening_ports(await container.processes()) for name, container in containers.items()}
-        of_nodes = {port for name in self.ports for port in ports[name]}
+        node_ports = {port for name in self.ports for port in ports[name]}
         for name in containers.keys() - self.ports.keys():
             # A replica that is being cloned listens on no port, or only on the port of its failover manager.
-            resembles_node = not ports[name] or ports[name] & of_nodes or await self.servers(name)
+            resembles_node = not ports[name] or ports[name] & node_ports or await self.servers(name)
             if (
                 resembles_node
                 and await containers[name].state() != "finished"
@@ -467,7 +488,8 @@ class Deployment:
         """Return whether a container without the marker has a server that is unstarted, starting or a replica."""
         containers = self._cluster.containers
         if servers := await self.servers(name):
-            if not (ports := listening_ports(servers)):
+            ports = listening_ports(servers)
+            if not ports:
                 return True
             with contextlib.suppress(*ERRORS):
                 connection = self.url.database.connect(self.url, containers[name].address, min(ports))
@@ -476,8 +498,9 @@ class Deployment:
             return bool(STARTING.search(self._problems[name]))
         pids = await containers[name].processes()
         # Sentinel and proxies may use the same script as the nodes, but they listen on other ports.
-        shared = [listening_ports(await containers[node].processes()) for node in self.ports]
-        if (ports := listening_ports(pids)) and all(map(ports.isdisjoint, shared)):
+        node_ports = [listening_ports(await containers[node].processes()) for node in self.ports]
+        ports = listening_ports(pids)
+        if ports and all(map(ports.isdisjoint, node_ports)):
             return False
         return any(starts_server(script_of(pid), self.url.database.programs) for pid in pids)
 

@@ -46,7 +46,7 @@ class Operator:
             node: _SERVERS[deployment.url.database](deployment, node, keys) for node in deployment.ports
         }
         self.primary = self.fenced = ""
-        self._usurper = ""
+        self._unexpected_primary = ""
 
     async def prepare(self) -> None:
         """Find the primary. Raises UsageError if the operator could not replace it, or is not needed."""
@@ -58,11 +58,12 @@ class Operator:
                         f"{name} runs the failover manager {program}. Leave out --failover manual."
                     )
         primaries = list(self._servers)
-        for node, server in self._servers.items() if primaries[1:] else ():
+        if len(primaries) > 1:
             try:
-                if await server.is_replica():
-                    await server.check_privileges()
-                    primaries.remove(node)
+                for node, server in self._servers.items():
+                    if await server.is_replica():
+                        await server.check_privileges()
+                        primaries.remove(node)
             except NodeError as error:
                 raise UsageError(
                     f"--failover manual needs the URL of an administrator, who may promote a replica: {error}"
@@ -79,8 +80,8 @@ class Operator:
         suspect = writable and node != self.primary and not await self._servers[node].is_replica()
         for claimant in (node if suspect else None, current):
             if claimant and claimant not in (self.primary, self.fenced):
-                self._usurper = claimant
-        self._refuse_usurper()
+                self._unexpected_primary = claimant
+        self._refuse_unexpected_primary()
 
     async def compare(self, one: str, other: str) -> int:
         """Return how far one replica is ahead of another. Raises NodeError."""
@@ -110,7 +111,7 @@ class Operator:
 
     async def _fence_for(self, successor: str) -> None:
         await asyncio.sleep(self._patience_s)
-        self._refuse_usurper()
+        self._refuse_unexpected_primary()
         await self.close()  # a replica may have restarted since these connections were opened
         old = self.primary
         places = {*self._cluster.machines, CLIENTS} - {self.primary}
@@ -128,10 +129,10 @@ class Operator:
     def _replicas(self) -> set[str]:
         return self._servers.keys() - {self.primary, self.fenced}
 
-    def _refuse_usurper(self) -> None:
-        if self._usurper:
+    def _refuse_unexpected_primary(self) -> None:
+        if self._unexpected_primary:
             raise UsageError(
-                f"{self._usurper} became a primary, although Acked had not promoted it. "
+                f"{self._unexpected_primary} became a primary, although Acked had not promoted it. "
                 "If the deployment fails over by itself, leave out --failover manual."
             )
 
@@ -225,7 +226,9 @@ class _MySQL(_Server):
     async def promote(self) -> None:
         # RESET discards the relay log, so a single sample of idle threads is not enough evidence.
         executed = None
-        while (link := await self._link()) and link["Exec_Source_Log_Pos"] != executed:
+        while link := await self._link():
+            if link["Exec_Source_Log_Pos"] == executed:
+                break
             executed = link["Exec_Source_Log_Pos"]
             await self._apply_relay_log()
             await asyncio.sleep(_IDLE_S)

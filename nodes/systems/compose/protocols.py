@@ -110,7 +110,8 @@ class Url:
 
     def __init__(self, text: str, primary_query: str = "") -> None:
         # Celery repeats the whole URL for each Sentinel.
-        if not (parts := _URL.fullmatch(re.sub(r"(/\d+)?;sentinel://([^@;]*@)?", ",", text))):
+        parts = _URL.fullmatch(re.sub(r"(/\d+)?;sentinel://([^@;]*@)?", ",", text))
+        if not parts:
             raise UsageError(_MALFORMED)
         if parts["scheme"] not in _DATABASES:
             raise UsageError(
@@ -132,7 +133,8 @@ class Url:
         self.hosts = self._read_hosts(hosts.split(","))
         user, colon, password = (parts["login"] or "").partition(":")
         if self.database is REDIS and not colon:
-            user, password = "", user
+            password = user  # as in redis://PASSWORD@host
+            user = ""
         self.user = self.take("user", "username") or unquote(user)
         self.password = self.take("password") or unquote(password)
         if not self.user and self.database is not REDIS:
@@ -147,22 +149,22 @@ class Url:
 
     def take(self, *names: str, allowed: str = ".*") -> str:
         """Remove the first of these parameters whose value matches `allowed`, and return the value or ""."""
-        given = (name for name in names if name in self.parameters)
-        return self.parameters.pop(
-            next((name for name in given if re.fullmatch(allowed, self.parameters[name])), ""), ""
-        )
+        for name in names:
+            if name in self.parameters and re.fullmatch(allowed, self.parameters[name]):
+                return self.parameters.pop(name)
+        return ""
 
     def query_for(self, address: str) -> str:
         """Return the user's query that identifies a primary, or "" if none applies to this server."""
         return "" if address == self.promoted_address else self.primary_query
 
     def _read_hosts(self, hosts: Sequence[str]) -> list[tuple[str, int]]:
-        ports = self.take("port", allowed=r"\d+(,\d+)*") or str(
-            26379 if self.sentinel else self.database.port
-        )
+        default_port = 26379 if self.sentinel else self.database.port
+        ports = self.take("port", allowed=r"\d+(,\d+)*") or str(default_port)
         endpoints = []
         for host, port in zip(hosts, itertools.cycle(ports.split(","))):
-            if not (match := _HOST.fullmatch(host)) or int(match[2] or port) >= 1 << 16:
+            match = _HOST.fullmatch(host)
+            if not match or int(match[2] or port) >= 1 << 16:
                 raise UsageError(_MALFORMED)
             endpoints.append((match[1] or "localhost", int(match[2] or port)))
         return endpoints
@@ -269,11 +271,10 @@ class _PostgresConnection(postgresql.PostgresClient):
         )
 
     async def create_table(self) -> None:
-        if (
-            self._schema
-            and not (await self.execute("SELECT to_regnamespace(%s) AS id", self._schema))[0]["id"]
-        ):
-            await self.execute(f"CREATE SCHEMA {self._schema}")  # as the application's migrations would
+        if self._schema:
+            rows = await self.execute("SELECT to_regnamespace(%s) AS id", self._schema)
+            if not rows[0]["id"]:
+                await self.execute(f"CREATE SCHEMA {self._schema}")  # as the application's migrations would
         await self.execute(postgresql.CREATE_TABLE.format(table=f"IF NOT EXISTS {self._table}"))
 
     async def append(self, key: str, element: int) -> Reply:

@@ -94,7 +94,8 @@ class Primaries:
             balanced = self.current in self.peers and self.writable.get(self.current)
             if balanced and now_s - self._reached_s < BALANCED_S:
                 return
-            self.current, self._epochs[node] = node, max(self._epochs.values(), default=0) + 1
+            self.current = node
+            self._epochs[node] = max(self._epochs.values(), default=0) + 1
         self._reached_s = now_s
 
     def status(self, node: str) -> api.NodeStatus:
@@ -138,14 +139,16 @@ class UrlClient:
             return replace(await connection.peek(keys), node=node)
 
     async def close(self) -> None:
-        connection, self._connection = self._connection, None
+        connection = self._connection
+        self._connection = None
         if connection:
             await connection.close()
 
     async def _call(self, request: Callable[[Connection], Awaitable[api.Reply]]) -> api.Reply:
         if self._connection is None or time.monotonic() >= self._expires_s:
             await self.close()
-            self._connection, self._expires_s = await self._connect(), time.monotonic() + self._lifetime_s
+            self._connection = await self._connect()
+            self._expires_s = time.monotonic() + self._lifetime_s
         try:
             return await request(self._connection)
         except BaseException:
@@ -222,8 +225,11 @@ class ComposeSystem(api.DeployedSystem):
         url = self._options.url
         name = self._options.url_env
         if url:  # another deployment of the same command may already use the variable
-            names = itertools.chain([name], map(f"{name}_{{}}".format, itertools.count(2)))
-            name = next(variable for variable in names if os.environ.setdefault(variable, url) == url)
+            numbered = (f"{name}_{number}" for number in itertools.count(2))
+            for variable in itertools.chain([name], numbered):
+                if os.environ.setdefault(variable, url) == url:
+                    name = variable
+                    break
         return {"compose": replace(self._options, url="", url_env=name)}
 
     async def setup(self, cluster: api.Cluster) -> None:
@@ -231,7 +237,8 @@ class ComposeSystem(api.DeployedSystem):
         assert isinstance(cluster, ComposeCluster), (
             "the field `compose` selects both the system and the backend"
         )
-        self._cluster, self.deployment = cluster, Deployment(self._options, cluster)
+        self._cluster = cluster
+        self.deployment = Deployment(self._options, cluster)
         self._returns = ReturnWatch(self._options, self.deployment, cluster, self.keys)
         await self.deployment.start(self.config.ready_s)
 
@@ -257,8 +264,11 @@ class ComposeSystem(api.DeployedSystem):
         keys = list(self.keys)
         for peer in self._primaries.peers - {primary}:
             with contextlib.suppress(*ERRORS):
-                theirs, own = [(await self.client(node).peek(keys)).value for node in (peer, primary)]
-                if any(map(set.difference, map(set, theirs), own)):
+                peer_lists = (await self.client(peer).peek(keys)).value
+                primary_lists = (await self.client(primary).peek(keys)).value
+                if any(
+                    set(theirs) - set(own) for theirs, own in zip(peer_lists, primary_lists, strict=False)
+                ):
                     return True
         return False
 
@@ -303,7 +313,8 @@ class ComposeSystem(api.DeployedSystem):
             until(f"the role of {node}", partial(self._ask, node)) for node in self._options.nodes
         )
         await self._prepare_operator()
-        if len(writable := {node for node, accepts in self._primaries.writable.items() if accepts}) > 1:
+        writable = {node for node, accepts in self._primaries.writable.items() if accepts}
+        if len(writable) > 1:
             self._primaries.peers = writable
         for node in self._options.nodes:
             self._cluster.machines[node].locate_data(await self.deployment.servers(node))
@@ -359,18 +370,21 @@ class ComposeSystem(api.DeployedSystem):
 
     def routed_client(self, process: int) -> UrlClient:
         """Return a client of the URL. The harness's own clients, which have negative ids, always reconnect."""
-        return UrlClient(
-            self, self._connect, None, 0.0 if process < 0 else RECONNECT_S if process % 2 else math.inf
-        )
+        if process < 0:
+            lifetime_s = 0.0
+        elif process % 2:
+            lifetime_s = RECONNECT_S
+        else:
+            lifetime_s = math.inf
+        return UrlClient(self, self._connect, None, lifetime_s)
 
     async def version(self, node: str) -> str:
         return f"with {self.deployment.url.database.title} {(await self._ask(node)).version}"
 
     async def settings(self, node: str) -> Sequence[api.ServerSetting]:
         """Return the image and the role of each container."""
-        roles = dict.fromkeys(self._options.proxies, "proxy") | dict.fromkeys(
-            self._options.nodes, "database node"
-        )
+        roles = dict.fromkeys(self._options.proxies, "proxy")
+        roles |= dict.fromkeys(self._options.nodes, "database node")
         return [
             api.ServerSetting(f"image of {name}", container.image, roles.get(name, "other container"))
             for name, container in self._cluster.containers.items()
@@ -439,7 +453,8 @@ class ComposeSystem(api.DeployedSystem):
 
     async def _connect_through_url(self) -> tuple[Connection, str]:
         connection, state = await self.deployment.connect()
-        if not (node := self.identities.get(state.identity)):
+        node = self.identities.get(state.identity)
+        if not node:
             await connection.close()
             raise api.OperationFailed("the URL leads to a server that Acked has not identified yet")
         self._primaries.reached(node, time.monotonic())

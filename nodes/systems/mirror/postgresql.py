@@ -72,11 +72,11 @@ class Postgres:
 
     async def inspect(self, machine: Machine, directory: str) -> Inspection:
         argv = (f"{self._programs[machine.name]}/pg_amcheck", "--heapallindexed", self._address(machine))
-        done = await machine.run(argv, timeout_s=COMMAND_S, env={"PGPASSWORD": self._password})
-        lines = (done.stdout + done.stderr).decode(errors="replace").splitlines()
-        if done.returncode not in (0, _DAMAGED) or any(map(_INTERRUPTED.search, lines)):
+        result = await machine.run(argv, timeout_s=COMMAND_S, env={"PGPASSWORD": self._password})
+        lines = (result.stdout + result.stderr).decode(errors="replace").splitlines()
+        if result.returncode not in (0, _DAMAGED) or any(map(_INTERRUPTED.search, lines)):
             raise NodeError(f"{machine.name}: pg_amcheck failed: {' '.join(lines[:2])}")
-        return Inspection(by="pg_amcheck", damage=tuple(lines) if done.returncode else ())
+        return Inspection(by="pg_amcheck", damage=tuple(lines) if result.returncode else ())
 
     def _address(self, machine: Machine) -> str:
         return f"{address_of(machine, self._port)} user=postgres"

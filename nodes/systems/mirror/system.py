@@ -82,9 +82,11 @@ class MirrorSystem(api.System):
 
     def __init__(self, config: api.SystemConfig) -> None:
         super().__init__(config)
-        self._options = options = _Options.read(config.settings)
+        options = _Options.read(config.settings)
+        self._options = options
         _check(options, config)
-        self.name += f" with the planted bug {options.bug}" if options.bug else ""
+        if options.bug:
+            self.name += f" with the planted bug {options.bug}"
         self._mode = config.mode
         self._sides = config.nodes[:2]
         self._witness = config.nodes[2]
@@ -128,9 +130,11 @@ class MirrorSystem(api.System):
     async def start(self, machine: api.Machine) -> None:
         is_witness = machine.name == self._witness
         home = machine.directory if is_witness else await self._application.home(machine)
-        mount = self._directories[machine.name] = f"{home}/mount"
+        mount = f"{home}/mount"
+        self._directories[machine.name] = mount
+        side_addresses = [self.machines[side].address for side in self._sides]
         fields = {
-            "sides": [self.machines[side].address for side in self._sides],
+            "sides": side_addresses,
             "witness": self.machines[self._witness].address,
             "port": self.ports["mirror"],
             "secret": self._secret,
@@ -164,14 +168,15 @@ class MirrorSystem(api.System):
         """Return a node's status. Its log position is the number of file changes in the current generation."""
         answer = await self._ask(node)
         state = answer["state"]
-        position = answer.get("position")
+        generation = WitnessRecord(*answer["record"]).generation if answer["record"] else 0
+        is_joining = state == State.RESYNCHRONISING and answer["attempts"] <= ATTEMPTS
         return api.NodeStatus(
             role=_ROLES[state],
-            epoch=WitnessRecord(*answer["record"]).generation if answer["record"] else 0,
-            applied=position,
+            epoch=generation,
+            applied=answer.get("position"),
             degraded=state == State.ALONE and self._mode is not api.Mode.ASYNC,
             counts=answer["current"],
-            joining=(node,) if state == State.RESYNCHRONISING and answer["attempts"] <= ATTEMPTS else (),
+            joining=(node,) if is_joining else (),
             note=answer["text"],
         )
 
@@ -216,7 +221,9 @@ class MirrorSystem(api.System):
                 ranks.append((record.generation, record.primary == self.machines[node].address))
             else:
                 ranks.append((0, False))
-        return (ranks[0] > ranks[1]) - (ranks[0] < ranks[1])
+        if ranks[0] == ranks[1]:
+            return 0
+        return 1 if ranks[0] > ranks[1] else -1
 
     async def open_copy(self, node: str) -> None:
         """Copy the secondary's files while no change is being applied, and start the application on the copy."""

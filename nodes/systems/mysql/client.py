@@ -91,7 +91,8 @@ class MySQLClient:
             self._insert_id = cursor.lastrowid  # the connection forgets it if the statement causes a warning
             return list(await cursor.fetchall())
         except BaseException as error:
-            if not isinstance(failure := definite_failure(error), Conflict):
+            failure = definite_failure(error)
+            if not isinstance(failure, Conflict):
                 await self.close()
             if failure:
                 raise failure from error

@@ -259,7 +259,7 @@ def unlisted_options(flavor: Flavor, files: Configuration, listing: str, version
     ]
 
 
-def _parse(groups: str, renamed: bool, file: Path, text: str) -> Iterator[ConfigLine | Include | str]:
+def _parse(groups: str, is_mysql: bool, file: Path, text: str) -> Iterator[ConfigLine | Include | str]:
     if file.name == _PERSISTED:
         yield from _parse_persisted(file, text)
         return
@@ -271,31 +271,37 @@ def _parse(groups: str, renamed: bool, file: Path, text: str) -> Iterator[Config
         if not line or line.startswith(("#", ";")):
             continue
         if re.match(r"[!?]|\W?include\w*\s+[^\s=]", line):  # a directive applies in every group
-            yield _parse_directive(renamed, file, origin, line)
+            yield _parse_directive(is_mysql, file, origin, line)
         elif match := re.match(r"\[(.*?)\]", line):
             group = match[1].rstrip().lower()  # the server does not read [ mysqld]
         elif group is None or line.startswith("["):
             raise UsageError(f"{origin}: syntax error; expected a group, such as [mysqld]")
-        elif read := re.fullmatch(groups, group):
-            if not (match := _LINE.fullmatch(line)):
+        elif server_group := re.fullmatch(groups, group):
+            match = _LINE.fullmatch(line)
+            if not match:
                 raise UsageError(f"{origin}: syntax error; expected name, or name = value")
             values = (match[part] for part in ("double", "single", "bare"))
             value = next((value.strip() for value in values if value is not None), None)
-            origin += f" in [{group}]" if read[1] else ""
-            name = _canonical(renamed, match["name"])
+            if server_group[1]:  # the group is for one version of the server
+                origin += f" in [{group}]"
+            name = _canonical(is_mysql, match["name"])
             loose = bool(match["loose"])
-            if loose and name in (_ONLY_MARIADB if renamed else _ONLY_MYSQL):
-                yield f"{origin}: {name} was ignored, because only {'MariaDB' if renamed else 'MySQL'} has it."
+            if loose and name in (_ONLY_MARIADB if is_mysql else _ONLY_MYSQL):
+                yield f"{origin}: {name} was ignored, because only {'MariaDB' if is_mysql else 'MySQL'} has it."
             else:
                 yield from _normalize(ConfigLine(name, value, origin, loose))
-        elif re.fullmatch(r"(mysqld|mariadbd?)[\w@.-]{1,64}", group, re.ASCII) and not re.fullmatch(
-            _OTHER_PROGRAMS, group
-        ):
+        elif _is_other_server_group(group):
             yield ConfigLine(f"{_OTHER_GROUP}{group}", "{}", origin)
         elif match := _LINE.fullmatch(line):
-            name = _canonical(renamed, match["name"])
+            name = _canonical(is_mysql, match["name"])
             if AFFECTS_DURABILITY.fullmatch(name) and "backup" not in group:  # a backup tool reads its own
                 yield f"{origin}: {name} was ignored, because [{group}] is not one of the server's groups."
+
+
+def _is_other_server_group(group: str) -> bool:
+    """Return whether a group is for a server that is started differently, as opposed to another program."""
+    names_server = re.fullmatch(r"(mysqld|mariadbd?)[\w@.-]{1,64}", group, re.ASCII)
+    return bool(names_server) and not re.fullmatch(_OTHER_PROGRAMS, group)
 
 
 def _parse_directive(is_mysql: bool, file: Path, origin: str, line: str) -> Include:
@@ -352,16 +358,17 @@ def _normalize(line: ConfigLine) -> Iterator[ConfigLine]:
         harmless = [part for part in parts if re.fullmatch(_PROVIDER_OPTION, part, re.ASCII)]
         yield replace(line, value=";".join(harmless))
         for part in parts:
-            if part not in harmless and (match := re.match(r"([a-z]{2,6}\.[a-z_]{1,40})=(.*)", part)):
+            match = re.match(r"([a-z]{2,6}\.[a-z_]{1,40})=(.*)", part)
+            if match and part not in harmless:
                 yield replace(line, name=match[1], value=match[2])
     else:
         yield line
 
 
-def _canonical(renamed: bool, name: str) -> str:
-    """Return an option's canonical name. For MySQL (`renamed`), "slave" becomes "replica" in most names."""
+def _canonical(is_mysql: bool, name: str) -> str:
+    """Return an option's canonical name. For MySQL (`is_mysql`), "slave" becomes "replica" in most names."""
     name = name.lower().replace("-", "_").removeprefix("loose_")
-    return name.replace("slave", "replica") if renamed and "semi_sync" not in name else name
+    return name.replace("slave", "replica") if is_mysql and "semi_sync" not in name else name
 
 
 def _semi_sync(source: str, replica: str, wait_point: str) -> dict[str, str]:
@@ -383,6 +390,7 @@ def _dialect(groups: str, replica: str, durable: Mapping[str, str], needed: Mapp
         "no-id": replace(_NO_REPLICA, names="server_id", values="0+"),  # MariaDB would change 0 to 1
         "no-grants": replace(_NO_REPLICA, names="skip_grant_tables"),  # it implies skip_networking
     }
+    rules = _RULES | only_mysql if is_mysql else _RULES
     return Dialect(
         parse=partial(_parse, groups, is_mysql),
         canonical=partial(_canonical, is_mysql),
@@ -391,7 +399,7 @@ def _dialect(groups: str, replica: str, durable: Mapping[str, str], needed: Mapp
         left_out=f"{_PREFIX}(?:{_LEFT_OUT})",
         needed={**_NEEDED, **following, **needed},
         reserved=("bind_address", "port", "socket", "datadir", "tmpdir", "server_id", "log_bin", "read_only"),
-        rules=_RULES | only_mysql if is_mysql else _RULES,
+        rules=rules,
         followed=("log_bin",),
         persisted=_PERSISTED if is_mysql else "",
         booleans=("0", "1"),
@@ -484,18 +492,19 @@ _GALERA_RULES = {
         )
     },
 }
+_GALERA_DURABLE = {
+    **{name: value for name, value in _DURABLE.items() if "relay" not in name},
+    **dict.fromkeys(("wsrep_on", "wsrep_dirty_reads", "log_slave_updates"), "OFF"),
+    **dict.fromkeys(("wsrep_slave_threads", "wsrep_retry_autocommit"), "1"),
+    **dict.fromkeys(("sync_binlog", "wsrep_sync_wait"), "0"),
+    PROVIDER_OPTIONS: "",
+}
 GALERA = replace(
     MARIADB,
     name="galera",
     dialect=replace(
         MARIADB.dialect,
-        durable={
-            **{name: value for name, value in _DURABLE.items() if "relay" not in name},
-            **dict.fromkeys(("wsrep_on", "wsrep_dirty_reads", "log_slave_updates"), "OFF"),
-            **dict.fromkeys(("wsrep_slave_threads", "wsrep_retry_autocommit"), "1"),
-            **dict.fromkeys(("sync_binlog", "wsrep_sync_wait"), "0"),
-            PROVIDER_OPTIONS: "",
-        },
+        durable=_GALERA_DURABLE,
         needed={
             **_NEEDED,
             "innodb_log_file_size": "8M",

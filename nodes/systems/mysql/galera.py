@@ -131,7 +131,8 @@ class GaleraSettings(BaseSettings):
         return replace(general, steps=(*steps, *general.steps), afterwards=afterwards)
 
     def _timeout(self, name: str) -> api.Timeout:
-        if not (match := _PERIOD.fullmatch(self.provider.get(name, _TIMEOUTS[name]))):
+        match = _PERIOD.fullmatch(self.provider.get(name, _TIMEOUTS[name]))
+        if not match:
             raise self.parameters.refusal(PROVIDER_OPTIONS, f"must give {name} as a period, such as PT5S")
         parts = zip(match.groups("0"), (86_400, 3600, 60, 1), strict=True)
         return api.Timeout(name, sum(float(count) * unit_s for count, unit_s in parts))
@@ -251,7 +252,8 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
         shown = {row["Variable_name"].removeprefix("wsrep_"): row["Value"] for row in rows}
         self._has_answered = True
         self.bootstraps = False
-        if 0 <= (committed := int(shown.get("last_committed", -1))) < 2**63:
+        committed = int(shown.get("last_committed", -1))
+        if 0 <= committed < 2**63:
             self.position = committed
         return shown
 
@@ -276,7 +278,9 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
             await self.account.run("sed", "-i", "s/^safe_to_bootstrap: 0/safe_to_bootstrap: 1/", _STATE)
             self._on_repair(self.machine.name, "set safe_to_bootstrap to 1 in grastate.dat")
         command = (*self._command("data"), *self._options)
-        command += (*await self._recover(command), *["--wsrep-new-cluster"] * self.bootstraps)
+        command += tuple(await self._recover(command))
+        if self.bootstraps:
+            command += ("--wsrep-new-cluster",)
         if self._marker.returncode is not None:
             return 0
         process = await self.account.start(self.programs[0], "BASH_ENV=$HOME/bash-env", *command)
@@ -296,8 +300,8 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
             self._on_repair(self.machine.name, f"deleted {', '.join(deleted)}, {why}")
 
     async def _state_matches(self, pattern: str) -> bool:
-        done = await self.machine.run(self.account.command("grep", "-q", pattern, _STATE))
-        return done.returncode == 0
+        result = await self.machine.run(self.account.command("grep", "-q", pattern, _STATE))
+        return result.returncode == 0
 
     async def _recover(self, command: Sequence[str]) -> list[str]:
         """Recover the position, and return the server option that sets it."""
@@ -382,18 +386,21 @@ class GaleraSystem(SqlSystem[GaleraServer]):
         quorum = shown.get("cluster_status") == "Primary"
         if not (quorum and shown["ready"] == "ON"):
             self._views[node] = set()
-            copying = any(self._views.values()) and await server.account.has(_TRANSFER)
+            some_node_is_ready = any(self._views.values())
+            copying = some_node_is_ready and await server.account.has(_TRANSFER)
+            position = None if server.position is None else max(0, server.position)
             return api.NodeStatus(
                 role=api.Role.UNKNOWN,
-                epoch=self._epoch * server.bootstraps,
-                flushed=None if server.position is None else max(0, server.position),
+                epoch=self._epoch if server.bootstraps else 0,
+                flushed=position,
                 counts=False,
                 joining=() if any(self._views.values()) else (node,),
                 needs_operator=not (quorum or copying or server.bootstraps),
                 note="receiving a state transfer" if copying else "waiting to join a quorum",
             )
         listed = shown["incoming_addresses"].split(",")
-        view = self._views[node] = {name for name, each in self._servers.items() if each.endpoint in listed}
+        view = {name for name, member in self._servers.items() if member.endpoint in listed}
+        self._views[node] = view
         # Do not change the writer in a split brain, where this node and the writer do not list each other.
         writers_view = self._views.get(self._writer, {node})
         if self._formed and (not writers_view or (self._writer not in view and node in writers_view)):
@@ -428,7 +435,8 @@ class GaleraSystem(SqlSystem[GaleraServer]):
         bootstrap_node = None
         try:
             await api.together(server.leave(status.flushed or 0) for server in self._servers.values())
-            self._write_to(bootstrap_node := node)
+            bootstrap_node = node
+            self._write_to(node)
             self.report_repair(node, "bootstrapped a new cluster from it, because the quorum was lost")
         finally:
             for name, server in self._servers.items():
@@ -456,4 +464,5 @@ class GaleraSystem(SqlSystem[GaleraServer]):
         await api.together(server.close() for server in self._servers.values())
 
     def _write_to(self, node: str) -> None:
-        self._writer, self._epoch = node, self._epoch + 1
+        self._writer = node
+        self._epoch += 1

@@ -48,11 +48,12 @@ def find_risks(settings: BinlogSettings) -> Iterator[Risk]:
         yield from _semi_sync_risks(settings)
         yield from _relay_log_risks(settings)
         yield from _untested_risks(settings)
-    yield Risk(
-        effect="Acked cannot see changes made with SET GLOBAL, or options on the server's command line."
-        + " Acked reads mysqld-auto.cnf (SET PERSIST) only if you name it or put it next to your file."
-        * (settings.flavor is MYSQL)
-    )
+    effect = "Acked cannot see changes made with SET GLOBAL, or options on the server's command line."
+    if settings.flavor is MYSQL:
+        effect += (
+            " Acked reads mysqld-auto.cnf (SET PERSIST) only if you name it or put it next to your file."
+        )
+    yield Risk(effect=effect)
 
 
 def _risk(
@@ -64,7 +65,8 @@ def _risk(
     safe_value: str | int = "",
     log: str = "",
 ) -> Risk:
-    source = settings.flavor.manual + _PAGES[page][settings.flavor is not MYSQL]
+    mysql_page, mariadb_page = _PAGES[page]
+    source = settings.flavor.manual + (mysql_page if settings.flavor is MYSQL else mariadb_page)
     fix = {} if safe_value == "" else {f"parameters.{name}": safe_value}
     skips = (Copy.PRIMARY_DISK,) if set(POWER_CUTS) <= set(fault_scenarios) else ()
     return Risk(
@@ -87,21 +89,27 @@ def flush_risks(settings: BaseSettings) -> Iterator[Risk]:
         )
         ahead = "fatal error 1236|more GTIDs than the (source|master)"
         yield _risk(settings, "sync_binlog", "binlog", effect, *POWER_CUTS, safe_value=1, log=ahead)
-    if (level := values[name := "innodb_flush_log_at_trx_commit"]) in ("0", "2"):
+    name = "innodb_flush_log_at_trx_commit"
+    level = values[name]
+    if level in ("0", "2"):
         effect = f"A commit returns before InnoDB has {'written' if level == '0' else 'flushed'} its log."
         fault_scenarios = RESTARTS if level == "0" else POWER_CUTS
         stopped = "Error_code: (MY-00)?(1032|1062)"
         yield _risk(settings, name, "innodb", effect, *fault_scenarios, safe_value=1, log=stopped)
-    if values[name := "innodb_flush_method"].lower() in ("nosync", "littlesync"):
+    name = "innodb_flush_method"
+    if values[name].lower() in ("nosync", "littlesync"):
         yield _risk(settings, name, "innodb", "InnoDB skips flushes.", *POWER_CUTS, safe_value="fsync")
-    if is_on(values.get(name := "debug_no_sync")):
+    name = "debug_no_sync"
+    if is_on(values.get(name)):
         yield _risk(settings, name, "innodb", "The server skips flushes.", *POWER_CUTS, safe_value=0)
-    if settings.has_binlog and values.get(name := "binlog_error_action", "").upper() == "IGNORE_ERROR":
+    name = "binlog_error_action"
+    if settings.has_binlog and values.get(name, "").upper() == "IGNORE_ERROR":
         effect = "After a disk error the primary stops logging, so no replica receives its later commits."
         fault_scenarios = ("flush-fails", "disk-fills")
         log = "turning logging off"
         yield _risk(settings, name, "binlog", effect, *fault_scenarios, safe_value="ABORT_SERVER", log=log)
-    if values[name := "innodb_doublewrite"].upper() in ("OFF", "FALSE", "0", "DETECT_ONLY"):
+    name = "innodb_doublewrite"
+    if values[name].upper() in ("OFF", "FALSE", "0", "DETECT_ONLY"):
         effect = "Recovery cannot repair a page that a power cut left half-written. Acked does not test this."
         yield _risk(settings, name, "innodb", effect, safe_value="ON")
 
@@ -130,21 +138,23 @@ def _semi_sync_risks(settings: BinlogSettings) -> Iterator[Risk]:
             skips = (Copy.REPLICA_MEMORY, Copy.REPLICA_DISK)
             risk = replace(risk, fault_scenarios=(*risk.fault_scenarios, "flush-pending"), skips=skips)
         yield risk
-    if not is_on(values[name := settings.of_source("wait_no_{}")]):
+    name = settings.of_source("wait_no_{}")
+    if not is_on(values[name]):
         effect = "The primary stops waiting as soon as too few replicas are connected."
         log = "replication switched OFF"
         yield _risk(settings, name, "semi-sync", effect, *PRIMARY_WITHOUT_REPLICAS, safe_value=1, log=log)
-    if values[name := "sync_relay_log"] != "1":
+    name = "sync_relay_log"
+    if values[name] != "1":
         effect = "A replica confirms a commit before it has flushed its relay log."
         yield _risk(settings, name, "replica", effect, LATE_POWER, "flush-pending", safe_value=1)
 
 
 def _relay_log_risks(settings: BinlogSettings) -> Iterator[Risk]:
     restarts = (LATE_RESTART, LATE_POWER, "replicas-down", "replicas-stopped", "flush-pending")
-    if settings.parameters.values[name := "sync_relay_log"] != "1":
+    if settings.parameters.values["sync_relay_log"] != "1":
         effect = "A power cut can corrupt the relay log. The replica then stops until the log is repaired."
         torn = "corrupted data in log event|Relay log read failure|Failed to (open|initialize) the relay log"
-        yield _risk(settings, name, "replica", effect, safe_value=1, log=torn)
+        yield _risk(settings, "sync_relay_log", "replica", effect, safe_value=1, log=torn)
     if not settings.semi_sync:  # without semi-sync, no commit depends on a relay log
         return
     if settings.flavor is not MYSQL:
@@ -153,16 +163,17 @@ def _relay_log_risks(settings: BinlogSettings) -> Iterator[Risk]:
             fault_scenarios=restarts,
             source="https://github.com/mariadb-corporation/mariadb-docs/pull/844",
         )
-    elif is_on(settings.parameters.values[name := "relay_log_recovery"]):
+    elif is_on(settings.parameters.values["relay_log_recovery"]):
         effect = "A replica discards its relay log on restart, including unapplied events."
-        yield _risk(settings, name, "replica", effect, *restarts, safe_value=0)
+        yield _risk(settings, "relay_log_recovery", "replica", effect, *restarts, safe_value=0)
 
 
 def _untested_risks(settings: BinlogSettings) -> Iterator[Risk]:
     values = settings.parameters.values
     replica = settings.flavor.replica
     is_mysql = settings.flavor is MYSQL
-    if settings.semi_sync and values[name := settings.of_source("wait_point")].upper() == "AFTER_COMMIT":
+    name = settings.of_source("wait_point")
+    if settings.semi_sync and values[name].upper() == "AFTER_COMMIT":
         effect = "Other clients can read a commit before a replica has it. A failover can lose what they saw."
         known_issue = "11c-mysql-after-commit" if is_mysql else "11a-mariadb-after-commit"
         risk = _risk(settings, name, "semi-sync", effect, safe_value="AFTER_SYNC")
@@ -235,17 +246,14 @@ def procedure(settings: BaseSettings, fix: Fix) -> Procedure:
         )
     if values.keys() & _SKIP_FLUSHES:
         steps.append(FLUSH_STEP)
-    return Procedure(
-        suffix=".cnf",
-        text="\n".join(("[mysqld]", *_lines(shared), "")),
-        steps=steps,
-        afterwards=[
-            *([] if restarts else ["No restart is needed."]),
-            *dict.fromkeys(filter(None, map(_AFTERWARDS.get, values))),
-            *(_AFTER_SEMI_SYNC if by_role else ()),
-            *([_MARIADB_DEADLOCK] if by_role and settings.flavor is not MYSQL else []),
-        ],
-    )
+    afterwards = [] if restarts else ["No restart is needed."]
+    afterwards += dict.fromkeys(filter(None, map(_AFTERWARDS.get, values)))
+    if by_role:
+        afterwards += _AFTER_SEMI_SYNC
+        if settings.flavor is not MYSQL:
+            afterwards.append(_MARIADB_DEADLOCK)
+    text = "\n".join(("[mysqld]", *_lines(shared), ""))
+    return Procedure(suffix=".cnf", text=text, steps=steps, afterwards=afterwards)
 
 
 def _semi_sync_steps(settings: BinlogSettings, values: Mapping[str, object]) -> Iterator[tuple[str, ...]]:

@@ -64,7 +64,8 @@ class BaseServer(abc.ABC, Generic[SettingsT]):
         version = await self._release()
         lines = self._settings.parameters.lines
         lines[:] = (line for line in lines if applies_to_version(line.origin, version))
-        if (files := self._settings.files) and not files.answers:
+        files = self._settings.files
+        if files and not files.answers:
             await self._check_options(files, version)
         await self._unpack_empty()
         await self.account.replace_data("new")
@@ -128,10 +129,12 @@ class BaseServer(abc.ABC, Generic[SettingsT]):
         return f"--datadir={self.account.home}/{data}", f"--tmpdir={self.account.home}"
 
     def _parameters(self) -> list[str]:
-        return [
-            f"--{'loose-' * line.loose}{line.name}{'' if line.value is None else f'={line.value}'}"
-            for line in self._settings.parameters.lines
-        ]
+        options = []
+        for line in self._settings.parameters.lines:
+            prefix = "--loose-" if line.loose else "--"
+            value = "" if line.value is None else f"={line.value}"
+            options.append(f"{prefix}{line.name}{value}")
+        return options
 
 
 class BinlogServer(BaseServer[BinlogSettings], SqlServer):
@@ -167,7 +170,7 @@ class BinlogServer(BaseServer[BinlogSettings], SqlServer):
         await self._apply_relay_log()
 
     async def promote(self) -> None:
-        waits = [f"SET GLOBAL {self._settings.source}_enabled = 1"] * self._settings.semi_sync
+        waits = [f"SET GLOBAL {self._settings.source}_enabled = 1"] if self._settings.semi_sync else []
         await self.execute("STOP REPLICA", "RESET REPLICA ALL", *waits, "SET GLOBAL read_only = 0")
 
     async def demote(self, successor: Machine) -> int:
@@ -185,7 +188,7 @@ class BinlogServer(BaseServer[BinlogSettings], SqlServer):
                 "connect_retry": CONNECT_RETRY_S,
             }
             # With semi-sync still enabled, a demoted primary would wait for replicas of its own.
-            waits = [f"SET GLOBAL {self._settings.source}_enabled = 0"] * self._settings.semi_sync
+            waits = [f"SET GLOBAL {self._settings.source}_enabled = 0"] if self._settings.semi_sync else []
             await self.execute("STOP REPLICA", "RESET REPLICA ALL", *waits, self._change_source(source))
         await self.execute("START REPLICA")
 

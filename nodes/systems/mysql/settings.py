@@ -86,12 +86,14 @@ class BaseSettings(SqlSettings):
                 yield f"{line.origin}: {line.name} was ignored: Acked ran {server}."
         # `describe` reports the switches of a missing semi-sync plugin as OFF. debug_no_sync is not a variable.
         shown = {"debug_no_sync": ""} | {answer.name: answer.value for answer in self.files.answers}
-        if ignored := [
+        last_lines = {line.name: line for line in self.parameters.lines}
+        ignored = [
             self.parameters.cite(name)
-            for name, line in {line.name: line for line in self.parameters.lines}.items()
+            for name, line in last_lines.items()
             if line.loose and AFFECTS_DURABILITY.fullmatch(name)
             if name not in shown or (shown[name] == "OFF" and is_on(self.parameters.written[name]))
-        ]:
+        ]
+        if ignored:
             yield f"{', '.join(ignored)}: Acked's {server} lacks this option or its plugin, and ignored it."
 
 
@@ -112,8 +114,12 @@ class BinlogSettings(BaseSettings):
         values = self.parameters.values
         replicas = len(config.nodes) - 1
         self.semi_sync = self.has_binlog and is_on(values[f"{self.source}_enabled"])
-        mode = Mode.SEMI_SYNC if values["sync_relay_log"] == "1" else Mode.SEMI_SYNC_MEMORY
-        mode = mode if self.semi_sync else Mode.ASYNC
+        if not self.semi_sync:
+            mode = Mode.ASYNC
+        elif values["sync_relay_log"] == "1":
+            mode = Mode.SEMI_SYNC
+        else:
+            mode = Mode.SEMI_SYNC_MEMORY
         point = values[f"{self.source}_wait_point"].upper()
         count = values[self.of_source("wait_for_{}_count")]
         k = int(count) if self.semi_sync and count.isdecimal() else 1
@@ -211,7 +217,8 @@ class BinlogSettings(BaseSettings):
 
 
 def _has_binlog(flavor: Flavor, config: SystemConfig) -> bool:
-    if not (files := config.configuration):
+    files = config.configuration
+    if not files:
         return flavor is not GALERA
     enabled = [line.value != NO_BINLOG for line in files.watched if line.name == "log_bin"]
     return enabled[-1] if enabled else flavor is MYSQL
@@ -220,7 +227,7 @@ def _has_binlog(flavor: Flavor, config: SystemConfig) -> bool:
 def _presets(flavor: Flavor, mode: Mode) -> dict[str, str]:
     """Return Acked's default options for a replication mode. They are more durable than the servers' defaults."""
     source = f"rpl_semi_sync_{flavor.source}"
-    waits = str(int(mode is not Mode.ASYNC))
+    waits = "0" if mode is Mode.ASYNC else "1"
     return {
         f"{source}_enabled": waits,
         f"rpl_semi_sync_{flavor.replica}_enabled": waits,

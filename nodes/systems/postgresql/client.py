@@ -194,7 +194,8 @@ class PostgresClient:
         try:
             return await connection.execute(statement, arguments, self._cancel_after_s)
         except BaseException as error:
-            if not isinstance(failure := definite_failure(error), Conflict):
+            failure = definite_failure(error)
+            if not isinstance(failure, Conflict):
                 await self.close()
             if failure:
                 raise failure from error
@@ -202,7 +203,8 @@ class PostgresClient:
 
     async def close(self) -> None:
         """Close the connection without canceling a running statement."""
-        connection, self._connection = self._connection, None
+        connection = self._connection
+        self._connection = None
         if connection is not None:
             connection.close()
 

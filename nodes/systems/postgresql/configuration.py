@@ -45,7 +45,8 @@ def _parse(file: Path, text: str) -> Iterator[ConfigLine | Include]:
         if not line or line.startswith("#"):
             continue
         origin = f"{file}:{number}"
-        if not (match := _LINE.fullmatch(line)):
+        match = _LINE.fullmatch(line)
+        if not match:
             raise UsageError(f"{origin}: syntax error; expected name = value, with text in single quotes")
         name = match["name"].lower()
         value = match["bare"] or re.sub(r"\\(.)|'(')", r"\1\2", match["quoted"]).strip()
@@ -147,7 +148,9 @@ DIALECT = Dialect(
 def commit_level(values: Mapping[str, str]) -> str:
     """Return `synchronous_commit` as the server would show it."""
     level = values[LEVEL].lower()
-    return "on" if is_on(level) else "off" if level in ("false", "no", "0") else level
+    if is_on(level):
+        return "on"
+    return "off" if level in ("false", "no", "0") else level
 
 
 def commit_risks(values: Mapping[str, str], failovers: tuple[str, ...] = FAILOVERS) -> Iterator[Risk]:

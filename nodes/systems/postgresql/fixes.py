@@ -42,10 +42,12 @@ def postgresql_procedure(settings: PostgresSettings, fix: Fix) -> Procedure:
     steps = [*checks, (append,), _reload(values)]
     if values.keys() & _NEED_RESTART:
         steps.append(("On every node in turn, restart the server. Restart the primary last.",))
+    if "fsync" in values:
+        steps.append(FLUSH_STEP)
     return Procedure(
         suffix=".conf",
         text="".join(line(name, value) for name, value in values.items()),
-        steps=steps + [FLUSH_STEP] * ("fsync" in values),
+        steps=steps,
         afterwards=_afterwards(values, blocks=bool(checks)),
     )
 
@@ -90,10 +92,12 @@ def patroni_procedure(settings: PostgresSettings, fix: Fix, *, chooses: bool) ->
             " that has the nosync tag as a synchronous standby:"
         )
         steps.append((instruction, _COUNT + _CONFIRMS))
+    if "fsync" in values:
+        steps.append(FLUSH_STEP)
     return Procedure(
         suffix=".yml",
         text=yaml.safe_dump({**own, "postgresql": {"parameters": values}} if values else own),
-        steps=steps + [FLUSH_STEP] * ("fsync" in values),
+        steps=steps,
         afterwards=_afterwards({**own, **values}, blocks=bool(checks)),
     )
 
@@ -102,7 +106,10 @@ def _check_standbys(
     settings: PostgresSettings, names: Collection[str], *, any_standby: bool
 ) -> Iterator[tuple[str, ...]]:
     """Yield a step that checks for enough standbys, if the fix makes commits wait for standbys."""
-    if count := 1 if any_standby else settings.standbys.count * (LEVEL in names):
+    if not any_standby and LEVEL not in names:
+        return
+    count = 1 if any_standby else settings.standbys.count
+    if count:
         yield (
             f"On the primary only, repeat this until it shows at least {count}."
             " With fewer standbys, the next steps would make commits block:",
@@ -120,8 +127,8 @@ def _reload(names: Collection[str]) -> tuple[str, ...]:
 
 
 def _afterwards(names: Collection[str], *, blocks: bool) -> list[str]:
-    return [
-        *["No restart is needed."] * _NEED_RESTART.isdisjoint(names),
-        *dict.fromkeys(filter(None, map(_AFTERWARDS.get, names))),
-        *[_BLOCKS] * blocks,
-    ]
+    remarks = ["No restart is needed."] if _NEED_RESTART.isdisjoint(names) else []
+    remarks += dict.fromkeys(filter(None, map(_AFTERWARDS.get, names)))
+    if blocks:
+        remarks.append(_BLOCKS)
+    return remarks

@@ -68,9 +68,11 @@ class PostgresNode:
         version = (await self.account.run(server, "--version")).partition(") ")[2]
         # Before version 13, a standby must restart to follow another primary, which Acked does not support.
         oldest = 12 if len(self._settings.contract.nodes) == 1 else 13
-        if (major := re.match(r"\d+", version)) and int(major[0]) < oldest:
+        major = re.match(r"\d+", version)
+        if major and int(major[0]) < oldest:
             raise MissingError(f"Acked needs PostgreSQL 13 or newer, or 12 on one node, not {version}")
-        if major and (upgrade := self._settings.build.upgrade_to) and not upgrade.startswith(f"{major[0]}."):
+        upgrade = self._settings.build.upgrade_to
+        if major and upgrade and not upgrade.startswith(f"{major[0]}."):
             raise MissingError(
                 f"PostgreSQL {upgrade} cannot read the data of {version}: set upgrade_to to {major[0]}.x"
             )
@@ -117,13 +119,15 @@ class PostgresNode:
         if row["standby"]:
             flushed = None if row["received"] is None else max(row["received"], applied)
             return NodeStatus(role=Role.REPLICA, epoch=epoch, applied=applied, flushed=flushed)
+        replicas = {nodes[name]: offset for name, offset in (row["replicas"] or {}).items()}
+        awaited = tuple(nodes[name] for name in row["awaited"] if name in nodes)
         return NodeStatus(
             role=Role.PRIMARY,
             epoch=epoch,
             applied=applied if row["inserted"] is None else record_end(row["inserted"]),
             flushed=applied,
-            replicas={nodes[name]: offset for name, offset in (row["replicas"] or {}).items()},
-            awaited=tuple(nodes[name] for name in row["awaited"] if name in nodes),
+            replicas=replicas,
+            awaited=awaited,
             degraded=row["alone"] and contract.copies.count > 1,
         )
 

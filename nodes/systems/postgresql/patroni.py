@@ -74,9 +74,12 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         self._own = patroni_configuration.own_settings(config, options.patroni, options.k, options.parameters)
         self._dynamic = {name: value for name, (value, _) in self._own.items()}
         self._chooses = bool(self._dynamic["synchronous_mode"])
-        if files and self._alone and self._chooses and self._dynamic[name := "synchronous_mode_strict"]:
+        """Whether Patroni chooses the synchronous standbys."""
+        strict = "synchronous_mode_strict"
+        if files and self._alone and self._chooses and self._dynamic[strict]:
             why = "makes commits wait for a standby, but the cluster has none. Add --nodes 2"
-            raise api.SettingError("config", f"{self._own[name][1]}: {name} {why}")
+            _, origin = self._own[strict]
+            raise api.SettingError("config", f"{origin}: {strict} {why}")
         managed = self._dynamic["synchronous_node_count"] if self._chooses else 0
         if files:
             managed = min(managed, len(config.nodes) - 1)  # Patroni caps the count in the same way
@@ -213,7 +216,8 @@ class PatroniSystem(SqlSystem[PostgresNode]):
             awaited = (await self.status(self._primary)).awaited if self._chooses else ()
             candidate = awaited[0] if awaited and node not in awaited else node
             answer = await self._run_patronictl("switchover", candidate)
-            if not (refusal := answer.partition("failed, details: 412, ")[2]):
+            refusal = answer.partition("failed, details: 412, ")[2]
+            if not refusal:
                 return
             await asyncio.sleep(_RECORD_S)
         raise api.OperationFailed(refusal)
@@ -250,7 +254,8 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         if k and self._chooses:
             yield f"A commit waits for {k} of the standbys, which Patroni chooses."
         elif k:
-            if (admitted := sum(map(names.may_confirm, nodes)) + len(names.unused())) < len(nodes) - 1:
+            admitted = sum(map(names.may_confirm, nodes)) + len(names.unused())
+            if admitted < len(nodes) - 1:
                 why = f"allows only {admitted} of {len(nodes) - 1} standbys to confirm commits"
                 raise self._settings.parameters.refusal(NAMES, f"{why}. Add --nodes {admitted + 1}")
             yield f"To match the names of its test nodes, Acked set {NAMES} = '{names.for_fixed_names()}'."
@@ -279,7 +284,7 @@ class PatroniSystem(SqlSystem[PostgresNode]):
 
     def _configuration(self, node: PostgresNode) -> dict[str, Any]:
         login = {"username": "postgres", "password": self._password}
-        rest, server = (endpoint(node.machine, self.ports[name]) for name in ("api", "server"))
+        rest_api, server = (endpoint(node.machine, self.ports[name]) for name in ("api", "server"))
         members = [endpoint(other.machine, self.ports["etcd_client"]) for other in self._servers.values()]
         parameters = dict(self._settings.parameters.written)
         if NAMES in parameters:
@@ -287,7 +292,7 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         return {
             "scope": "acked",
             "name": node.machine.name,
-            "restapi": {"listen": rest, "connect_address": rest, "authentication": login},
+            "restapi": {"listen": rest_api, "connect_address": rest_api, "authentication": login},
             "etcd" if self._etcd_v2 else "etcd3": {"hosts": members},
             "watchdog": {"mode": "off"},  # a real watchdog would reset the host
             "bootstrap": {

@@ -52,31 +52,35 @@ def read(files: Sequence[Path]) -> Configuration:
     """
     beside = DIALECT.find_persisted(files)
     files = [*files, *beside]
-    ours = [file for file in files if file.suffix != ".conf"]
-    last = [file for file in files if file.name.endswith(".auto.conf")]
-    first = [file for file in files if file not in (*ours, *last)]
+    patroni_files = [file for file in files if file.suffix != ".conf"]
+    auto_conf_files = [file for file in files if file.name.endswith(".auto.conf")]
+    conf_files = [file for file in files if file not in (*patroni_files, *auto_conf_files)]
     live, bootstrap, local = (
-        replace(DIALECT, parse=partial(_parse, part)).read_in_order(ours) for part in _PARTS
+        replace(DIALECT, parse=partial(_parse, part)).read_in_order(patroni_files) for part in _PARTS
     )
     dynamic = live if live.taken or live.left_out else bootstrap
-    layers = (DIALECT.read_in_order(first), dynamic, local, DIALECT.read_in_order(last))
+    layers = (DIALECT.read_in_order(conf_files), dynamic, local, DIALECT.read_in_order(auto_conf_files))
     left_out = {name: origin for layer in layers for name, origin in layer.left_out.items()}
-    if (name := "postgresql.custom_conf") in left_out and not first:
+    name = "postgresql.custom_conf"
+    if name in left_out and not conf_files:
         advice = "Copy that file to a name that ends in .conf, and pass the copy with --config"
         raise UsageError(f"{left_out[name]}: {name} names a file with more parameters. {advice}")
     warnings = [warning for layer in layers for warning in layer.warnings]
-    replaced = DIALECT.durable.keys() - {line.name for layer in layers for line in layer.taken}
+    taken = tuple(line for layer in layers for line in layer.taken)
+    replaced = DIALECT.durable.keys() - {line.name for line in taken}
     if ignored := [f"{line.origin}: {line.name}" for line in bootstrap.taken if line.name in replaced]:
         why = "it took another file for the output of `patronictl show-config`, which replaces bootstrap.dcs"
         warnings.append(f"{', '.join(ignored)}: Acked ignored this, because {why}.")
+    followed = tuple(
+        name for layer in layers for name in layer.followed if layer.left_out[name] == left_out[name]
+    )
+    from_host = tuple(origin for layer in layers for origin in layer.from_host)
     return Configuration(
         files=tuple(map(str, files)),
-        taken=tuple(line for layer in layers for line in layer.taken),
+        taken=taken,
         left_out=left_out,
-        followed=tuple(
-            name for layer in layers for name in layer.followed if layer.left_out[name] == left_out[name]
-        ),
-        from_host=tuple(origin for layer in layers for origin in layer.from_host),
+        followed=followed,
+        from_host=from_host,
         warnings=tuple(warnings),
         beside=tuple(map(str, beside)),
         watched=tuple(line for layer in layers for line in layer.watched),
@@ -84,22 +88,25 @@ def read(files: Sequence[Path]) -> Configuration:
 
 
 def _parse(part: str, file: Path, text: str) -> Iterator[ConfigLine]:
+    """Yield the lines of a YAML file that belong to `part`, which is one of `_PARTS`."""
     entries = partial(_entries, file)
     try:
         top = entries(yaml.compose(text, yaml.SafeLoader))
         bootstrap = entries(top.pop("bootstrap", None))
-        whole = bool(bootstrap or top.keys() & _LOCAL_KEYS)
-        dynamic = entries(bootstrap.pop("dcs", None)) if whole else top
+        is_patroni_yml = bool(bootstrap or top.keys() & _LOCAL_KEYS)
+        dynamic = entries(bootstrap.pop("dcs", None)) if is_patroni_yml else top
         server = entries((top if part == "local" else dynamic).get("postgresql"))
         parameters = {name.lower(): node for name, node in entries(server.pop("parameters", None)).items()}
-        tags, recovery = entries(top.pop("tags", None)), entries(server.pop("recovery_conf", None))
+        tags = entries(top.pop("tags", None))
+        recovery = entries(server.pop("recovery_conf", None))
         watchdog = entries(top.pop("watchdog", None))
     except (yaml.YAMLError, RecursionError) as error:
         mark = getattr(error, "problem_mark", None)
         raise UsageError(f"{file}:{mark.line + 1 if mark else 1}: this is not valid YAML") from None
-    if not whole and top.keys().isdisjoint((*_TAKEN, "postgresql")):
+    if not is_patroni_yml and top.keys().isdisjoint((*_TAKEN, "postgresql")):
         raise UsageError(f"{file}: expected a YAML mapping of Patroni's settings, such as ttl or bootstrap")
-    if whole is (part == "live"):
+    file_parts = ("bootstrap", "local") if is_patroni_yml else ("live",)
+    if part not in file_parts:
         return
     local = {"bootstrap.": bootstrap, "local.": top, "tags.": tags, "watchdog.": watchdog}
     own = local if part == "local" else {_OWN: dynamic}
@@ -245,7 +252,8 @@ def for_postgresql(config: SystemConfig, *, chooses: bool) -> SystemConfig:
     `chooses` means that Patroni picks the synchronous standbys, and ignores `synchronous_standby_names` in the
     files. In that case, SettingError is raised if ALTER SYSTEM has set this parameter.
     """
-    if not (files := config.configuration):
+    files = config.configuration
+    if not files:
         return config
     for line in files.taken:
         if chooses and line.name == NAMES and ".auto.conf:" in line.origin:
@@ -310,7 +318,8 @@ def risks(own: Mapping[str, Any], values: Mapping[str, str], *, alone: bool) -> 
         log="of the primary is behind recovery timeline",
         source="https://github.com/patroni/patroni/pull/2689",
     )
-    yield from configuration.OPERATIONAL_RISKS if own["synchronous_mode"] or values[NAMES] else ()
+    if own["synchronous_mode"] or values[NAMES]:
+        yield from configuration.OPERATIONAL_RISKS
     yield Risk(
         effect="Acked did not see the live configuration in Patroni's DCS, which replaces bootstrap.dcs. "
         "Save the output of `patronictl show-config` as a .yml file, and pass that file as well."

@@ -77,8 +77,8 @@ class PostgresSettings(SqlSettings):
         self.ports = options.chosen_ports(server=5432, **ports)
         mode = config.mode
         standbys = len(config.nodes) - 1
-        fixed = {Mode.ASYNC: 0, Mode.QUORUM: len(config.nodes) // 2, Mode.SYNC: standbys}
-        k = fixed.get(mode, options.k or 1)
+        fixed_k = {Mode.ASYNC: 0, Mode.QUORUM: len(config.nodes) // 2, Mode.SYNC: standbys}
+        k = fixed_k.get(mode, options.k or 1)
         presets = {**_PRESETS, LEVEL: "remote_write" if mode is Mode.SEMI_SYNC_MEMORY else "on"}
         if managed is None:
             presets[NAMES] = f"ANY {k} ({', '.join(config.nodes)})" if k else ""
@@ -90,11 +90,16 @@ class PostgresSettings(SqlSettings):
         if level not in _LEVELS and not config.configuration:
             raise SettingError("parameters", f"{LEVEL} cannot be {level!r}", _LEVELS)
         k = 0 if level in ("off", "local") or values[SENDERS] == "0" else managed or self.standbys.count
-        meant = Mode.ASYNC if not k else Mode.SEMI_SYNC_MEMORY if level == "remote_write" else Mode.SEMI_SYNC
+        if not k:
+            implied_mode = Mode.ASYNC
+        elif level == "remote_write":
+            implied_mode = Mode.SEMI_SYNC_MEMORY
+        else:
+            implied_mode = Mode.SEMI_SYNC
         if config.configuration:
-            mode = meant
-        if mode is not meant and (meant, k) != (Mode.SEMI_SYNC, fixed.get(mode)):
-            raise SettingError("parameters", f"these parameters imply the mode {meant}, not {mode}")
+            mode = implied_mode
+        if mode is not implied_mode and (implied_mode, k) != (Mode.SEMI_SYNC, fixed_k.get(mode)):
+            raise SettingError("parameters", f"these parameters imply the mode {implied_mode}, not {mode}")
         if options.k not in (None, k):
             raise SettingError("k", f"the mode and the parameters already imply k = {k}: leave k out")
         self.warnings = tuple(self._fit_files(k, standbys)) if config.configuration else ()
@@ -127,9 +132,11 @@ class PostgresSettings(SqlSettings):
             raise parameters.refusal(
                 "wal_level", f"is minimal, so no standby can connect. {SINGLE_NODE_ADVICE}"
             )
-        if not (written := parameters.written.get(SENDERS, "10")).isdecimal():
+        written = parameters.written.get(SENDERS, "10")
+        if not written.isdecimal():
             raise parameters.refusal(SENDERS, "must be a whole number")
-        if (senders := int(written)) < standbys:
+        senders = int(written)
+        if senders < standbys:
             why = f"lets {senders} of {standbys} standbys connect. Increase it, or add --nodes {senders + 1}"
             raise parameters.refusal(SENDERS, why)
         if senders < 3 * standbys:  # a standby can occupy three WAL senders while it is being cloned

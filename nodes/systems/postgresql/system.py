@@ -108,7 +108,8 @@ class PostgresServer(PostgresNode, BackedUpServer):
             await self.kill()  # a shutdown cannot be canceled
             raise
         control = await self.account.run("env", "LC_ALL=C", await self._tool("pg_controldata"), "data")
-        if not (match := re.search(r"state: +shut down\n.*\n.*checkpoint location: +(\w+)/(\w+)", control)):
+        match = re.search(r"state: +shut down\n.*\n.*checkpoint location: +(\w+)/(\w+)", control)
+        if not match:
             raise api.NodeError(f"{self.machine.name} has not shut down cleanly")
         return (int(match[1], 16) << 32) + int(match[2], 16) + _CHECKPOINT_BYTES
 
@@ -233,7 +234,8 @@ class PostgresSystem(BackedUpSystem[PostgresServer]):
     def risks(self) -> Iterator[api.Risk]:
         values = self._settings.parameters.values
         yield from (*commit_risks(values), *standby_risks(values))
-        yield from OPERATIONAL_RISKS if self.contract().copies.count > 1 else ()
+        if self.contract().copies.count > 1:
+            yield from OPERATIONAL_RISKS
         yield UNSEEN_SETTINGS_RISK
 
     def procedure(self, fix: api.Fix) -> api.Procedure:

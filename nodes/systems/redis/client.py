@@ -138,7 +138,8 @@ class RedisConnection:
     async def _read(self) -> Any:
         try:
             while (answer := self._parser.gets()) is _INCOMPLETE:
-                if not (data := await self._reader.read(1 << 16)):
+                data = await self._reader.read(1 << 16)
+                if not data:
                     raise ConnectionError("the server closed the connection")
                 self._parser.feed(data)
         except (hiredis.ProtocolError, UnicodeDecodeError) as error:

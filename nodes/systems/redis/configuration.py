@@ -226,7 +226,8 @@ def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator
             effect="A replica acknowledges writes that it does not replicate.",
             replicas=True,
         )
-    if is_on(values.get(name := "replica-ignore-disk-write-errors")):
+    name = "replica-ignore-disk-write-errors"
+    if is_on(values.get(name)):
         yield Risk(
             setting=name, effect="A replica continues although writes to its disk have failed.", replicas=True
         )
@@ -268,9 +269,8 @@ def procedure(system: str, fix: Fix, *, renames: bool) -> Procedure:
     """Return the steps that apply a fix to running servers. Set `renames` if the user's file renames commands."""
     values = parameters_of(fix)
     commands = (f"CONFIG SET {name} {value}" for name, value in values.items())
-    steps: list[tuple[str, ...]] = [
-        (f"On every node, run in {system}-cli{_WITHOUT_CONFIG * renames}:", *commands)
-    ]
+    advice = _WITHOUT_CONFIG if renames else ""
+    steps: list[tuple[str, ...]] = [(f"On every node, run in {system}-cli{advice}:", *commands)]
     append = f"On every node, append this file to {system}.conf"
     if values.pop("appendonly", None):
         warning = "If a server restarts with the line below before step 2 is complete, it loses all its data"
@@ -278,9 +278,11 @@ def procedure(system: str, fix: Fix, *, renames: bool) -> Procedure:
         steps.append((f"{append}, and then append the line below. {warning}:", "appendonly yes"))
     else:
         steps.append((f"{append}.",))
+    afterwards = [] if renames else ["No restart is needed."]
+    afterwards += filter(None, map(_AFTERWARDS.get, values))
     return Procedure(
         suffix=".conf",
         text="".join(line(name, value) for name, value in values.items()),
         steps=steps,
-        afterwards=[*["No restart is needed."] * (not renames), *filter(None, map(_AFTERWARDS.get, values))],
+        afterwards=afterwards,
     )

@@ -106,7 +106,11 @@ class RedisServer:
         }
         if primary.name != self.machine.name:
             own["replicaof"] = f"{primary.address} {self.port}"
-        given = ((each.name, each.value) for each in self._parameters.lines if each.name not in _PASSWORDS)
+        given = (
+            (directive.name, directive.value)
+            for directive in self._parameters.lines
+            if directive.name not in _PASSWORDS
+        )
         await write_file(self.machine, self._file, "".join(starmap(line, (*own.items(), *given))))
 
 
@@ -146,7 +150,7 @@ class SentinelGroup:
         else:
             primary = self._servers[self._newest[0]].machine
             await server.start(primary)
-            lines = (
+            lines = [
                 f"bind {machine.address}",
                 f"port {self._port}",
                 "protected-mode no",
@@ -154,8 +158,9 @@ class SentinelGroup:
                 f"sentinel monitor {_SERVICE} {primary.address} {server.port} {len(self._servers) // 2 + 1}",
                 f"sentinel down-after-milliseconds {_SERVICE} {self._silence_ms}",
                 f"sentinel failover-timeout {_SERVICE} {2 * self._silence_ms}",
-                *([f"sentinel auth-pass {_SERVICE} {quoted(server.password)}"] if server.password else []),
-            )
+            ]
+            if server.password:
+                lines.append(f"sentinel auth-pass {_SERVICE} {quoted(server.password)}")
             await write_file(machine, file, "\n".join(lines) + "\n")
         if not sentinel_runs:
             await machine.start("sentinel", [server.program, file, "--sentinel"])

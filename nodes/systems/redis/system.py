@@ -159,7 +159,8 @@ class RedisSystem(SystemWithBuild, api.ConfigurableSystem):
         """Return a server's settings. Raises UsageError if the user's files have an unknown directive."""
         server = self._servers[node]
         files = self.config.configuration
-        for name, origin in files.left_out.items() if files else ():
+        left_out = files.left_out if files else {}
+        for name, origin in left_out.items():
             if configuration.is_parameter(name) and not await server.ask("CONFIG", "GET", name):
                 raise api.UsageError(f"{origin}: the server has no directive {name}")
         shown = await server.ask("CONFIG", "GET", "*")
@@ -217,11 +218,12 @@ class RedisSystem(SystemWithBuild, api.ConfigurableSystem):
         """Raise SettingError if this cluster would reject all writes, or would never fail over."""
         parameters = self._parameters
         values = self._parameters.values
-        if values[name := "min-replicas-to-write"].isdecimal() and values["min-replicas-max-lag"] != "0":
+        name = "min-replicas-to-write"
+        if values[name].isdecimal() and values["min-replicas-max-lag"] != "0":
             parameters.require_replicas(name, int(values[name]), replicas)
-        if self._failover == "sentinel" and (name := "replica-priority") in parameters.matched_rules:
+        if self._failover == "sentinel" and "replica-priority" in parameters.matched_rules:
             why = "is 0, so Sentinel would promote no node. Pass the file of a server that can be promoted"
-            raise parameters.refusal(name, why)
+            raise parameters.refusal("replica-priority", why)
 
 
 class ValkeySystem(RedisSystem):

@@ -87,17 +87,17 @@ class ServiceAccount:
             await self.machine.find_processes(name, kill=True)
 
     async def _output(self, argv: tuple[str, ...], stdin: bytes = b"") -> bytes:
-        done = await self.machine.run(self.command(*argv), stdin=stdin, timeout_s=COMMAND_S, env=self._env)
-        if done.returncode != 0:
-            lines = (done.stderr or done.stdout).decode(errors="replace").splitlines()
+        result = await self.machine.run(self.command(*argv), stdin=stdin, timeout_s=COMMAND_S, env=self._env)
+        if result.returncode != 0:
+            lines = (result.stderr or result.stdout).decode(errors="replace").splitlines()
             lines = [line for line in lines if "warning" not in line.lower()] or lines
-            reason = " ".join(" ".join(lines[:4]).split()) or f"status {done.returncode}"
-            if done.returncode == _CANNOT_RUN:
+            reason = " ".join(" ".join(lines[:4]).split()) or f"status {result.returncode}"
+            if result.returncode == _CANNOT_RUN:
                 reason += (
                     f" (the user {self._user} must be able to run the program: move it, for example to /opt)"
                 )
             raise NodeError(f"{self.machine.name}: {argv[0]} failed: {reason}")
-        return done.stdout
+        return result.stdout
 
     def command(self, *argv: str) -> list[str]:
         """Return the argv that runs a program as the user."""
@@ -128,7 +128,8 @@ class DataDirectoryCache:
         # The key includes the machine's type, so that data from an untrusted remote host is never used locally.
         key = repr((type(account.machine), directory, *recipe))
         async with self._lock:
-            if not (archive := self._archives.get(key) or sharing.recall(key)):
+            archive = self._archives.get(key) or sharing.recall(key)
+            if not archive:
                 await initialize()
                 self._archives[key] = sharing.keep(key, await account.pack(directory))
                 return

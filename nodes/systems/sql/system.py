@@ -127,7 +127,9 @@ class OperatedSystem(SqlSystem[ServerT]):
     async def setup(self, cluster: api.Cluster) -> None:
         require_users(self.name, cluster)
         password = shared_password()
-        servers = await api.together(self._make_server(each, password) for each in cluster.machines.values())
+        servers = await api.together(
+            self._make_server(machine, password) for machine in cluster.machines.values()
+        )
         self._group = api.ReplicaGroup(
             servers, self._contract, silence_s=self._silence_s, on_repair=self.report_repair
         )
@@ -185,11 +187,10 @@ class BackedUpSystem(OperatedSystem[BackedUpT]):
         if not await server.account.has("backup"):
             raise api.OperationFailed("there is no backup: call back_up first")
         position = await self._group.replace_data(node, lambda: server.restore("backup"))
-        others = self._servers if node == self._group.primary else ()
-        return {
-            **dict.fromkeys(others, f"discarded its data, to be cloned from {node}"),
-            node: f"restarted from its backup, and is at log position {position}",
-        }
+        nodes = self._servers if node == self._group.primary else ()
+        outcomes = dict.fromkeys(nodes, f"discarded its data, to be cloned from {node}")
+        outcomes[node] = f"restarted from its backup, and is at log position {position}"
+        return outcomes
 
     async def reclone(self, node: str) -> str:
         """Replace the data of a replica by a fresh copy of the primary's data."""

@@ -169,6 +169,11 @@ class RunContext:
             self.simulated or isinstance(self.system, DeployedSystem)
         )
 
+    @property
+    def observed(self) -> bool:
+        """Whether the harness polls the nodes. It does not in a simulation, where polling would alter the run."""
+        return not self.simulated
+
     def next_injection_id(self) -> int:
         """Return an unused id for an injection that is not a step of the plan."""
         first = _STEERED_IDS if self.steering else len(self.plan)
@@ -181,7 +186,7 @@ class RunContext:
         machines = tuple(self.cluster.machines)
         # Limit the size of the nodes' event logs only if the checkers can use status samples instead.
         self.evidence.start(
-            spool, self.directory, machines, origin, exact=self.simulated, limited=not self.simulated
+            spool, self.directory, machines, origin, exact=self.simulated, limited=self.observed
         )
         self.history_file = spool.open(self.directory / HISTORY_FILE)
         self.injections = InjectionLog(spool.open(self.directory / INJECTIONS_FILE), self.observer, self.mask)

@@ -230,7 +230,7 @@ def _recording_errors(run: RunContext) -> Iterator[None]:
 async def _watching(run: RunContext, spool: Spool) -> AsyncIterator[None]:
     """Run background tasks that sample node status, detect CPU starvation, and simulate an on-call operator."""
     preconditions = (condition for step in run.scenario.faults for condition in (*step.before, *step.during))
-    if run.simulated and not any(condition.sampled for condition in preconditions):
+    if not run.observed and not any(condition.sampled for condition in preconditions):
         yield
         return
     samples = progress.sample(run, spool.open(run.directory / STATUS_FILE))

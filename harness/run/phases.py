@@ -206,7 +206,7 @@ def new_schedule(run: RunContext) -> FaultSchedule:
         run.patience_s,
         meets=partial(conditions.meets, run),
         rest=partial(run.traffic.rest, run.scenario.operation_timeout_s),
-        on_promoted=None if run.simulated else partial(final_reads.read_promoted, run),
+        on_promoted=partial(final_reads.read_promoted, run) if run.observed else None,
     )
 
 

@@ -117,7 +117,7 @@ class Session:
         run.observer.on_return(operation)
         if run.writes.pop(id_, None) and run.workload.writes(operation):
             run.writes[id_] = operation
-        if not run.simulated and outcome is Outcome.OK:
+        if run.observed and outcome is Outcome.OK:
             for key, _ in run.workload.writes(operation):
                 run.written.append(key)
         awaited = not run.writing.is_set() and self.process >= 0

@@ -12,7 +12,8 @@ from typing import Annotated, Any, TypeVar, cast
 
 from msgspec import Meta
 
-from harness.api import (
+from harness.api.capabilities import BASIC_POINTS, FILE_OPERATIONS
+from harness.api.fault import (
     CrashPoints,
     Draws,
     Evidence,
@@ -30,7 +31,6 @@ from harness.api import (
     database_pids,
     together,
 )
-from harness.api.capabilities import BASIC_POINTS, FILE_OPERATIONS
 from harness.api.options import HARMLESS
 from harness.api.planning import MANY, ONE, SOON_S, InjectionSpec
 from harness.text import first_few

@@ -4,7 +4,7 @@ import contextlib
 from collections.abc import Collection
 
 from faults.base import Downtime
-from harness.api import (
+from harness.api.fault import (
     Effect,
     Evidence,
     Failover,

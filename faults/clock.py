@@ -7,7 +7,7 @@ from typing import Annotated, Any
 from msgspec import Meta
 
 from faults.base import NodeFault, as_capability
-from harness.api import Clocks, Draws, Effect, Evidence, Options, SettingError, World
+from harness.api.fault import Clocks, Draws, Effect, Evidence, Options, SettingError, World
 from harness.api.fault_scenario import single_fault
 from harness.api.planning import ONE, FuzzSpec, InjectionSpec
 

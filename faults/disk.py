@@ -13,7 +13,7 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from faults.base import NodeFault, T, as_capability, ensure_running, is_off
-from harness.api import (
+from harness.api.fault import (
     CountsDiskUse,
     DiskFault,
     DiskProbe,

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from faults import probes
 from faults.base import StepOptions, TriggeredFault, as_capability
-from harness.api import (
+from harness.api.fault import (
     CLIENTS,
     Draws,
     Effect,

@@ -17,7 +17,7 @@ from msgspec import Meta
 
 from faults.base import all_evidence
 from harness import masking
-from harness.api import (
+from harness.api.fault import (
     Draws,
     Effect,
     Evidence,

@@ -13,7 +13,7 @@ from msgspec import Meta
 
 from faults import probes
 from faults.base import StepOptions, TriggeredFault, as_capability
-from harness.api import (
+from harness.api.fault import (
     CLIENTS,
     Cloggable,
     Draws,

@@ -8,7 +8,7 @@ from msgspec import Meta
 
 from faults import base
 from faults.base import NodeFault, as_capability
-from harness.api import (
+from harness.api.fault import (
     CLIENTS,
     Capability,
     DiskFault,

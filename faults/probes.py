@@ -5,7 +5,7 @@ import itertools
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from faults.base import is_off
-from harness.api import CLIENTS, Cloggable, Draws, Evidence, Link, Switch, World, together
+from harness.api.fault import CLIENTS, Cloggable, Draws, Evidence, Link, Switch, World, together
 
 _FIRST_S = 0.5
 """The timeout of the first ping. After each failure, both the timeout and the number of pings are doubled."""

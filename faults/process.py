@@ -8,7 +8,7 @@ from msgspec import Meta
 
 from faults import base
 from faults.base import NodeFault, as_capability, listing
-from harness.api import (
+from harness.api.fault import (
     Capability,
     Draws,
     Effect,

@@ -102,7 +102,8 @@ def load(base: type[P], name: str) -> type[P]:
     plugin = lookup(base.entry_point_group, name)
     kind = f"{GROUPS[base.entry_point_group]} {name}"
     if not (isinstance(plugin, type) and issubclass(plugin, base)):
-        raise UsageError(f"{kind} is not a subclass of harness.api.{base.__name__}")
+        module = base.__module__.removesuffix(".system")  # adapters import from the package itself
+        raise UsageError(f"{kind} is not a subclass of {module}.{base.__name__}")
     if mistake := _mistake_in_methods(plugin):
         raise UsageError(f"{kind} {mistake}")
     return plugin

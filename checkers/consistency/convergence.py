@@ -20,7 +20,7 @@ from checkers.evidence.facts import RunFacts
 from checkers.evidence.keys import increments
 from checkers.evidence.ledger import LedgerRow, appended_keys
 from checkers.evidence.text import NO_RECOVERY, last_fault, listed, names, with_explanation, write_steps
-from harness.api import (
+from harness.api.checker import (
     Checker,
     CheckResult,
     Diagnosis,

@@ -31,7 +31,7 @@ from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.primaries import SAMPLE_NS, Terms
 from checkers.evidence.surviving_writes import unless_unread
 from checkers.evidence.text import NO_FINAL_STATE, NO_RECOVERY, at, last_fault, with_explanation, write_steps
-from harness.api import (
+from harness.api.checker import (
     Checker,
     CheckResult,
     Diagnosis,

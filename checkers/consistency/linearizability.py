@@ -31,7 +31,7 @@ from checkers.evidence.keys import (
     unanswered_transactions,
     why_not_ordered,
 )
-from harness.api import (
+from harness.api.checker import (
     Checker,
     CheckResult,
     Diagnosis,
@@ -41,12 +41,12 @@ from harness.api import (
     RecordedRun,
     Uncertainty,
     decisive,
+    in_order,
     inconclusive_finding,
     not_applicable,
     result_of,
     violation,
 )
-from harness.api.checker import in_order
 from harness.host import MB
 from harness.text import first_few, plural, quoted, share_of
 

@@ -27,7 +27,8 @@ The check passes only if the cluster has recovered.
 from collections.abc import Sequence
 
 from checkers.evidence.text import at, fault_step, names
-from harness.api import (
+from harness.api import runbook, server_failures
+from harness.api.checker import (
     Applied,
     Checker,
     CheckResult,
@@ -46,14 +47,12 @@ from harness.api import (
     Uncertainty,
     Waiting,
     decisive,
+    in_order,
     inconclusive_result,
     not_applicable,
     result_of,
-    runbook,
-    server_failures,
     violation,
 )
-from harness.api.checker import in_order
 from harness.api.injection import UNRELIABLE_DISK
 from harness.api.runbook import DESTROYS_DATA, affected_nodes
 

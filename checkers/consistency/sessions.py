@@ -31,7 +31,7 @@ from checkers.evidence.surviving_writes import (
     without_final_state,
 )
 from checkers.evidence.text import at, seconds
-from harness.api import (
+from harness.api.checker import (
     Checker,
     CheckResult,
     Diagnosis,

@@ -37,7 +37,7 @@ from checkers.evidence.keys import (
     why_not_ordered,
 )
 from checkers.evidence.text import NO_FINAL_STATE, NO_RECOVERY
-from harness.api import (
+from harness.api.checker import (
     Checker,
     CheckResult,
     Diagnosis,
@@ -49,13 +49,13 @@ from harness.api import (
     SettingError,
     Uncertainty,
     Verdict,
+    in_order,
     inconclusive_finding,
     inconclusive_result,
     not_applicable,
     result_of,
     violation,
 )
-from harness.api.checker import in_order
 from harness.api.options import HARMLESS
 from harness.text import plural
 

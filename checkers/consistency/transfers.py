@@ -14,7 +14,7 @@ from checkers.evidence.facts import RunFacts
 from checkers.evidence.keys import answers_of, increments, unanswered_transactions
 from checkers.evidence.surviving_writes import unless_unread
 from checkers.evidence.text import NO_FINAL_STATE, at, last_fault, with_explanation
-from harness.api import (
+from harness.api.checker import (
     Checker,
     CheckResult,
     Diagnosis,

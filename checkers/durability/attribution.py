@@ -16,7 +16,7 @@ from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import FOREVER, active_injections, possibly_down_nodes
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.primaries import SAMPLE_NS, Term, Terms
-from harness.api import Effect, Injection, LossSite, Medium
+from harness.api.checker import Effect, Injection, LossSite, Medium
 from harness.api.configuration import Copy
 
 FAULTS = 3

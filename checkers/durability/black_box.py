@@ -29,7 +29,7 @@ from checkers.durability.black_box_evidence import BlackBoxLoss
 from checkers.durability.classification import Match
 from checkers.evidence.fault_effects import active_injections, crashed_nodes
 from checkers.evidence.primaries import SAMPLE_NS, Promotion, Term
-from harness.api import Effect, Failover, Injection, Medium, Permit
+from harness.api.checker import Effect, Failover, Injection, Medium, Permit
 
 PROMOTIONS = 8
 """The maximum number of promotions examined for one write. It limits the cost if a long run loses every write."""

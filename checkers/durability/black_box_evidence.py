@@ -66,7 +66,7 @@ from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import FOREVER, crashed_nodes, sole_member_intervals
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.primaries import SAMPLE_NS, Promotion, Terms
-from harness.api import Contract, Medium, RecordedRun
+from harness.api.checker import Contract, Medium, RecordedRun
 
 
 class WriteTrace(Struct, frozen=True, kw_only=True):

@@ -18,7 +18,7 @@ from collections.abc import Collection
 from checkers.durability.classification import Match
 from checkers.durability.reported_evidence import DroppedWrite, ReportedLoss
 from checkers.evidence.copy_lifetimes import Copy, CopyLoss
-from harness.api import Cause, Permit
+from harness.api.checker import Cause, Permit
 
 
 def epoch_reused(loss: ReportedLoss) -> Match | None:

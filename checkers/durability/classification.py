@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from checkers.evidence.copy_lifetimes import Copy
 from checkers.evidence.ledger import LedgerRow
-from harness.api import Elected, Injection, Permit
+from harness.api.checker import Elected, Injection, Permit
 
 
 class LossStatus(enum.StrEnum):

@@ -32,7 +32,8 @@ from checkers.evidence.copy_holders import count_copies
 from checkers.evidence.copy_lifetimes import copy_lifetimes
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import suspect_injections
-from harness.api import Elected, Permit, Stored, checker
+from harness.api import checker
+from harness.api.checker import Elected, Permit, Stored
 
 LOG_RULES: Rules[ReportedLoss] = {
     by_node_events.epoch_reused: LossStatus.UNPROVED,

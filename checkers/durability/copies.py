@@ -31,7 +31,7 @@ from checkers.evidence.facts import RunFacts
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.missing_copies import describe_stall, group_missing_copies, late_copies
 from checkers.evidence.text import at, names, summarize_remaining
-from harness.api import (
+from harness.api.checker import (
     Checker,
     CheckResult,
     Finding,

@@ -28,7 +28,7 @@ from checkers.evidence.facts import RunFacts
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.positions import position_at
 from checkers.evidence.text import at, becomes_primary, fault_name, fault_step, listed, names, seconds
-from harness.api import (
+from harness.api.checker import (
     Cause,
     Diagnosis,
     Effect,
@@ -39,8 +39,8 @@ from harness.api import (
     Medium,
     Permit,
     Verdict,
+    in_order,
 )
-from harness.api.checker import in_order
 from harness.api.injection import only_maintenance
 from harness.api.steps import LEAST_ADVANCED
 from harness.text import lost_of, plural

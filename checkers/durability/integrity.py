@@ -19,7 +19,8 @@ from checkers.evidence.anomalous_reads import AnomalousReads, ReadSummary
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.text import at, last_fault, names, with_explanation, write_steps
-from harness.api import (
+from harness.api import checker, runbook
+from harness.api.checker import (
     Checker,
     CheckResult,
     Diagnosis,
@@ -28,13 +29,11 @@ from harness.api import (
     Operation,
     Outcome,
     RecordedRun,
-    checker,
     decisive,
     inconclusive_finding,
     inconclusive_result,
     not_applicable,
     result_of,
-    runbook,
     violation,
 )
 from harness.api.injection import UNRELIABLE_DISK

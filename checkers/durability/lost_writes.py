@@ -33,7 +33,7 @@ from checkers.evidence.text import (
     summarize_remaining,
     with_explanation,
 )
-from harness.api import (
+from harness.api.checker import (
     Checker,
     CheckResult,
     Diagnosis,

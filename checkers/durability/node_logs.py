@@ -26,7 +26,7 @@ from checkers.evidence.epochs import Lineage
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.missing_copies import DISK_ERROR
 from checkers.evidence.text import at, last_fault, names, with_explanation, write_steps
-from harness.api import (
+from harness.api.checker import (
     Applied,
     Checker,
     CheckResult,

@@ -8,7 +8,7 @@ from checkers.evidence.copy_lifetimes import Copy, CopyLoss
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import FOREVER, suspect_injections
 from checkers.evidence.ledger import LedgerRow
-from harness.api import Cause, Elected, Permit, RecordedRun
+from harness.api.checker import Cause, Elected, Permit, RecordedRun
 
 ABOUT_COPIES = (
     Permit.HOLDERS_DISKS_LOST,

@@ -20,7 +20,7 @@ from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import FOREVER, active_injections
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.primaries import Terms
-from harness.api import Effect, Guarantee, Injection, Permit
+from harness.api.checker import Effect, Guarantee, Injection, Permit
 
 _AFTER_A_FAILOVER = (Permit.FAILOVER_SUFFIX, Permit.OPERATOR_PROMOTED_NON_HOLDER)
 _HOLDER_IGNORED = (ViolationKind.HOLDER_UNHEARD, ViolationKind.COPY_REMAINED)

@@ -58,7 +58,17 @@ from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import active_injections, crashed_nodes, proven_interval
 from checkers.evidence.primaries import SAMPLE_NS
 from checkers.evidence.text import at, last_fault, with_explanation
-from harness.api import Diagnosis, Effect, ExplanationStep, Finding, Medium, Mode, Role, decisive, violation
+from harness.api.checker import (
+    Diagnosis,
+    Effect,
+    ExplanationStep,
+    Finding,
+    Medium,
+    Mode,
+    Role,
+    decisive,
+    violation,
+)
 from harness.api.runbook import affected_nodes
 from harness.history.history import Outcome
 

@@ -28,7 +28,7 @@ from checkers.evidence.copy_holders import count_copies
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import FOREVER, proven_interval
 from checkers.evidence.text import listed
-from harness.api import (
+from harness.api.checker import (
     Checker,
     CheckResult,
     Contract,

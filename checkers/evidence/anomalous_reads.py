@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.text import at
-from harness.api import Element, Operation, Outcome, Permit, RecordedRun, Visibility
+from harness.api.checker import Element, Operation, Outcome, Permit, RecordedRun, Visibility
 from harness.history.history import FAIL, OK
 
 

@@ -11,7 +11,7 @@ from checkers.evidence.epochs import ENDLESS
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.keys import NODE_READS
 from checkers.evidence.ledger import LedgerRow
-from harness.api import Operation, Outcome, RecordedRun
+from harness.api.checker import Operation, Outcome, RecordedRun
 from harness.history.history import FAIL
 
 

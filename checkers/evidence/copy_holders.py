@@ -67,7 +67,7 @@ from checkers.evidence.fault_effects import destructions, proven_interval, sole_
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.node_events import NEVER
 from checkers.evidence.primaries import Terms
-from harness.api import CLIENTS, Contract, Effect, Link, Medium, Mode, RecordedRun, Role
+from harness.api.checker import CLIENTS, Contract, Effect, Link, Medium, Mode, RecordedRun, Role
 
 Nodes = frozenset[str]
 

@@ -16,7 +16,7 @@ from checkers.evidence.arrays import Ints
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import Destruction
 from checkers.evidence.node_events import NEVER
-from harness.api import Medium
+from harness.api.checker import Medium
 
 
 class CopyLoss(enum.StrEnum):

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping
 
 from msgspec import Struct
 
-from harness.api import Elected, NodeEvent
+from harness.api.checker import Elected, NodeEvent
 
 ENDLESS = (1 << 62) - 1
 """An offset above all others. `Lineage.reach` returns it to mean that all entries of an epoch are included."""

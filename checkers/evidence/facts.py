@@ -21,7 +21,7 @@ from checkers.evidence.fault_effects import (
 )
 from checkers.evidence.ledger import Ledger, LedgerRow, read_ledger
 from checkers.evidence.node_events import NodeEventIndex
-from harness.api import Cause, Effect, Elected, Injection, Reads, RecordedRun
+from harness.api.checker import Cause, Effect, Elected, Injection, Reads, RecordedRun
 from harness.api.steps import MOST_ADVANCED
 
 

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import FOREVER, active_injections
-from harness.api import CLIENTS, Cause, Effect, Elected, Injection, RecordedRun, Role
+from harness.api.checker import CLIENTS, Cause, Effect, Elected, Injection, RecordedRun, Role
 from harness.api.observer import StatusSample
 
 RECENT_ACK_NS = 1_000_000_000

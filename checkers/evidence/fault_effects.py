@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 
 from msgspec import Struct
 
-from harness.api import Effect, Injection, RecordedRun, Role
+from harness.api.checker import Effect, Injection, RecordedRun, Role
 from harness.api.injection import BLANK_DISK, DAMAGE, UNRELIABLE_DISK
 from harness.api.runbook import affected_nodes
 

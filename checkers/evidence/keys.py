@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.text import NO_RECOVERY, names
-from harness.api import CheckResult, Finding, Operation, Outcome, RecordedRun, inconclusive_finding
+from harness.api.checker import CheckResult, Finding, Operation, Outcome, RecordedRun, inconclusive_finding
 from harness.history.history import FAIL, OK
 
 _MODEL_NAMES: Mapping[str, str] = {

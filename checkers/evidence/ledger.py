@@ -13,7 +13,7 @@ from msgspec import Struct
 from numpy.typing import NDArray
 
 from checkers.evidence.arrays import Ints, Mask
-from harness.api import Element, Operation, RecordedRun, is_final_read
+from harness.api.checker import Element, Operation, RecordedRun, is_final_read
 from harness.history.history import OK, OUTCOMES
 
 _OF_REPLY = ("return_ns", "outcome", "epoch", "offset", "node", "degraded")

@@ -15,8 +15,17 @@ from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import FOREVER, active_injections
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.text import at, fault_step, listed
-from harness.api import Degraded, Diagnosis, Effect, ExplanationStep, Medium, Restored, SteppedDown, decisive
-from harness.api.checker import in_order
+from harness.api.checker import (
+    Degraded,
+    Diagnosis,
+    Effect,
+    ExplanationStep,
+    Medium,
+    Restored,
+    SteppedDown,
+    decisive,
+    in_order,
+)
 from harness.text import share_of
 
 DISK_ERROR = "after-a-disk-error"

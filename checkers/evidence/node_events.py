@@ -12,7 +12,7 @@ from collections.abc import Sequence
 import numpy as np
 
 from checkers.evidence.arrays import Ints, Mask
-from harness.api import Degraded, Medium, NodeEvent, Started, Stored, Truncated
+from harness.api.checker import Degraded, Medium, NodeEvent, Started, Stored, Truncated
 
 NEVER = (1 << 62) - 1
 """The time of an event that was not reported."""

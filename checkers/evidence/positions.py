@@ -5,7 +5,7 @@ This module must not import numpy, which would slow down the parsing of scenario
 
 from typing import NamedTuple
 
-from harness.api import Applied, Medium, RecordedRun, Started, Stored, Truncated
+from harness.api.checker import Applied, Medium, RecordedRun, Started, Stored, Truncated
 
 
 class Position(NamedTuple):

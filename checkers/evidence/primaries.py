@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import FOREVER, crashed_nodes
-from harness.api import Cause, RecordedRun, Role
+from harness.api.checker import Cause, RecordedRun, Role
 from harness.api.observer import StatusSample
 
 SAMPLE_NS = 250_000_000

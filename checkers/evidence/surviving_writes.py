@@ -24,7 +24,7 @@ from checkers.evidence.text import (
     seconds,
     with_explanation,
 )
-from harness.api import (
+from harness.api.checker import (
     CheckResult,
     Diagnosis,
     ExplanationStep,

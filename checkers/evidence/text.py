@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from harness.api import (
+from harness.api.checker import (
     Cause,
     Diagnosis,
     Effect,
@@ -17,8 +17,8 @@ from harness.api import (
     Injection,
     Outcome,
     Verdict,
+    in_order,
 )
-from harness.api.checker import in_order
 
 if TYPE_CHECKING:  # These modules import numpy, which would slow down the parsing of scenario files.
     from checkers.evidence.facts import RunFacts

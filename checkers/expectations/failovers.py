@@ -9,7 +9,7 @@ from checkers.evidence.facts import RunFacts
 from checkers.evidence.failovers import RECENT_ACK_NS, Objection, failovers
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.text import at, names, seconds
-from harness.api import (
+from harness.api.checker import (
     Answer,
     Cause,
     Effect,

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from checkers.evidence.fault_effects import active_injections
 from checkers.evidence.positions import Position, position_at
 from checkers.evidence.text import at
-from harness.api import Answer, Applied, Effect, RecordedRun, Truncated, Waiting, met, not_shown
+from harness.api.checker import Answer, Applied, Effect, RecordedRun, Truncated, Waiting, met, not_shown
 
 
 def refused(run: RecordedRun) -> Answer:

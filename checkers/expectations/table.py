@@ -17,8 +17,16 @@ from msgspec.structs import replace
 
 from checkers.expectations import node_events, windows
 from checkers.expectations.windows import During, Ratio
-from harness.api import Answer, Expectation, RecordedRun, SettingError, broken, met, not_shown
-from harness.api.checker import Results
+from harness.api.checker import (
+    Answer,
+    Expectation,
+    RecordedRun,
+    Results,
+    SettingError,
+    broken,
+    met,
+    not_shown,
+)
 from harness.text import lost_of, plural
 from harness.verdict import Verdict
 

@@ -10,8 +10,17 @@ from typing import Annotated
 from msgspec import Meta
 
 from checkers.evidence.text import at, seconds
-from harness.api import Answer, Operation, Options, Outcome, RecordedRun, broken, met, not_shown
-from harness.api.checker import Results
+from harness.api.checker import (
+    Answer,
+    Operation,
+    Options,
+    Outcome,
+    RecordedRun,
+    Results,
+    broken,
+    met,
+    not_shown,
+)
 from harness.text import plural
 
 SAMPLES = 5

@@ -3,6 +3,8 @@
 Examples are `local`, `sim` and `ssh`. `Host` and `Hosts` describe hosts that the user provides and that a backend
 logs in to. They contain no secrets, because passwords come from environment variables (see
 `docs/how-to/use-other-machines.md`).
+
+The author of a backend imports everything from this module.
 """
 
 from abc import abstractmethod
@@ -13,12 +15,48 @@ from typing import Any, ClassVar, TypeVar
 
 from msgspec import Struct
 
-from harness.api.machine import Check, Cluster, ClusterConfig
+from harness.api import capabilities
+from harness.api.machine import (
+    Check,
+    ClockSample,
+    Cluster,
+    ClusterConfig,
+    CommandResult,
+    DetectsUnreachableMachines,
+    Link,
+    LogTime,
+    Machine,
+    Process,
+    UnexpectedExit,
+)
 from harness.api.planning import DefaultMatrix
 from harness.api.system import SystemConfig
-from harness.errors import UsageError
+from harness.errors import MissingError, NodeError, UsageError
 from harness.plugins import Plugin, implements
 from harness.tasks import run_and_close
+
+__all__ = [
+    "Backend",
+    "Check",
+    "ClockSample",
+    "Cluster",
+    "ClusterConfig",
+    "CommandResult",
+    "DefaultMatrix",
+    "DetectsUnreachableMachines",
+    "Host",
+    "Hosts",
+    "Link",
+    "LogTime",
+    "Machine",
+    "MissingError",
+    "NodeError",
+    "Process",
+    "SystemConfig",
+    "UnexpectedExit",
+    "UsageError",
+    "capabilities",
+]
 
 T = TypeVar("T")
 

@@ -7,6 +7,8 @@ entry of a scenario's `expect` field.
 A fault normally declares its effects, such as "the disk was destroyed". If it does not, `apply_undeclared_faults`
 checks the run twice: once assuming that the fault had no effect, and once assuming that it had every possible
 effect. A violation is reported only if both checks find it. Otherwise, the finding is inconclusive.
+
+The author of a checker imports everything from this module.
 """
 
 import enum
@@ -19,18 +21,90 @@ from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
 from harness.api.configuration import Copy
-from harness.api.contract import Contract, Guarantee
-from harness.api.events import NodeEvent
+from harness.api.contract import Contract, Failover, Guarantee, Mode, Permit, Reads, Visibility
+from harness.api.events import (
+    Applied,
+    Cause,
+    Damaged,
+    Degraded,
+    Elected,
+    Medium,
+    NodeEvent,
+    Restored,
+    Started,
+    SteppedDown,
+    Stored,
+    Truncated,
+    Waiting,
+)
 from harness.api.injection import Effect, Injection
-from harness.api.machine import UnexpectedExit
+from harness.api.machine import CLIENTS, Link, UnexpectedExit
 from harness.api.observer import StatusSample
+from harness.api.options import Options
 from harness.api.server_failures import Absence
-from harness.api.system import Inspection, Repair
-from harness.api.workload import Workload
+from harness.api.system import Inspection, Repair, Role
+from harness.api.workload import Element, Workload, is_final_read
 from harness.errors import SettingError
-from harness.history.history import History, Int64
+from harness.history.history import History, Int64, Operation, Outcome
 from harness.plugins import Plugin
 from harness.verdict import NOT_APPLICABLE, Verdict, merge
+
+__all__ = [
+    "CLIENTS",
+    "Answer",
+    "Applied",
+    "Cause",
+    "CheckResult",
+    "Checker",
+    "Contract",
+    "Damaged",
+    "Degraded",
+    "Diagnosis",
+    "Effect",
+    "Elected",
+    "Element",
+    "Expectation",
+    "ExplanationStep",
+    "Failover",
+    "Finding",
+    "Guarantee",
+    "History",
+    "Injection",
+    "Limits",
+    "Link",
+    "LossSite",
+    "Medium",
+    "Mode",
+    "NodeEvent",
+    "Operation",
+    "Options",
+    "Outcome",
+    "Permit",
+    "Reads",
+    "RecordedRun",
+    "Restored",
+    "Role",
+    "SettingError",
+    "Started",
+    "StatusSample",
+    "SteppedDown",
+    "Stored",
+    "Truncated",
+    "Uncertainty",
+    "Verdict",
+    "Visibility",
+    "Waiting",
+    "broken",
+    "decisive",
+    "inconclusive_finding",
+    "inconclusive_result",
+    "is_final_read",
+    "met",
+    "not_applicable",
+    "not_shown",
+    "result_of",
+    "violation",
+]
 
 
 class ExplanationStep(Struct, frozen=True):

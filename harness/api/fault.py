@@ -2,6 +2,8 @@
 
 Acked's engine injects a fault and later heals it. Both steps return evidence that they took effect, because a
 fault that silently did nothing would let any system pass.
+
+The author of a fault imports everything from this module.
 """
 
 from abc import abstractmethod
@@ -11,15 +13,100 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, Protocol
 
-from harness.api.capabilities import Trigger
+from harness.api.capabilities import (
+    Clocks,
+    Cloggable,
+    CountsDiskUse,
+    CrashPoints,
+    DiskFault,
+    DiskProbe,
+    FaultyDisk,
+    Killable,
+    NamedProcesses,
+    PacketCounts,
+    PacketFaults,
+    Pausable,
+    Point,
+    PowerControl,
+    ReleasesEarlierFlushes,
+    RepairableDisk,
+    ResetsConnections,
+    RottingDisk,
+    StallsFlushes,
+    StopsAtTriggers,
+    Switch,
+    TracesFiles,
+    TrafficShaper,
+    Trigger,
+    WipeableDisk,
+    WriteCache,
+)
+from harness.api.contract import Failover, Permit
 from harness.api.fault_scenario import FaultScenario
-from harness.api.injection import Effect, Evidence
-from harness.api.machine import Capability, Cluster, Machine
+from harness.api.injection import Effect, Evidence, idle
+from harness.api.machine import CLIENTS, Capability, Cluster, HasSimulatedTime, Link, Machine
 from harness.api.options import Options
 from harness.api.planning import FuzzSpec
-from harness.api.system import System
-from harness.errors import UsageError
+from harness.api.replica_group import ReplicaGroup
+from harness.api.system import Role, System, database_pids, status_of
+from harness.errors import HarnessError, NodeError, OperationFailed, SettingError, UsageError
 from harness.plugins import Plugin
+from harness.randomness import Draws, derive
+from harness.tasks import together
+
+__all__ = [
+    "CLIENTS",
+    "Capability",
+    "Clocks",
+    "Cloggable",
+    "CountsDiskUse",
+    "CrashPoints",
+    "DiskFault",
+    "DiskProbe",
+    "Draws",
+    "Effect",
+    "Evidence",
+    "Failover",
+    "Fault",
+    "FaultyDisk",
+    "HarnessError",
+    "HasSimulatedTime",
+    "Killable",
+    "Link",
+    "NamedProcesses",
+    "NodeError",
+    "OperationFailed",
+    "Options",
+    "PacketCounts",
+    "PacketFaults",
+    "Pausable",
+    "Permit",
+    "Pin",
+    "Point",
+    "PowerControl",
+    "ReleasesEarlierFlushes",
+    "RepairableDisk",
+    "ReplicaGroup",
+    "ResetsConnections",
+    "Role",
+    "RottingDisk",
+    "SettingError",
+    "StallsFlushes",
+    "StopsAtTriggers",
+    "Switch",
+    "System",
+    "TracesFiles",
+    "TrafficShaper",
+    "Trigger",
+    "WipeableDisk",
+    "World",
+    "WriteCache",
+    "database_pids",
+    "derive",
+    "idle",
+    "status_of",
+    "together",
+]
 
 
 @dataclass(eq=False)

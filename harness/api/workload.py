@@ -1,14 +1,20 @@
-"""The base class of workloads, which generate operations and tell the checkers what each one wrote or read."""
+"""The base class of workloads, which generate operations and tell the checkers what each one wrote or read.
+
+The author of a workload imports everything from this module.
+"""
 
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
+from harness.api import generator
 from harness.api.generator import Context, Generator, lift
 from harness.api.options import Options
 from harness.errors import UsageError
 from harness.history.history import Invocation, Operation, Outcome
 from harness.plugins import Plugin
+
+__all__ = ["COUNTER", "Element", "Invocation", "Operation", "Options", "Outcome", "Workload", "generator"]
 
 Element = tuple[str, int]
 """The (key, value) of one write. It is unique within the run, so a read that returns it identifies the write."""

@@ -19,9 +19,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness import files, plugins
-from harness.api import Capability, Cluster, ClusterConfig, WipeableDisk
+from harness.api import Cluster
 from harness.api.backend import Backend, Host, Hosts
-from harness.api.machine import require
+from harness.api.capabilities import WipeableDisk
+from harness.api.machine import Capability, ClusterConfig, require
 from harness.api.system import System, set_up
 from harness.errors import AckedError, UsageError
 from harness.files import Scratch

@@ -12,10 +12,12 @@ from msgspec.structs import replace
 
 from harness import plugins
 from harness.analysis.checking import HARNESS_CHECK_DESCRIPTIONS
-from harness.api import Fault, System, Workload
+from harness.api import System
 from harness.api.contract import TEXTS, Mode
+from harness.api.fault import Fault
 from harness.api.options import OptionField, OptionSurvey
 from harness.api.steps import WAIT_S, Condition
+from harness.api.workload import Workload
 from harness.batch import availability
 from harness.batch.availability import BackendSupport, Subject
 from harness.errors import AckedError, SettingError, UsageError

@@ -11,7 +11,8 @@ from urllib.parse import quote
 from msgspec import Struct
 
 from harness import files, plugins
-from harness.api import Backend, runbook
+from harness.api import runbook
+from harness.api.backend import Backend
 from harness.api.contract import TEXTS, Contract
 from harness.errors import AckedError, PluginError, UsageError
 from harness.history import json_lines

@@ -10,9 +10,9 @@ from typing import Any
 from msgspec.structs import replace
 
 from harness import plugins
-from harness.api import Capability, capabilities
+from harness.api import capabilities
 from harness.api.fault import Fault
-from harness.api.machine import Cluster, MissingCapability
+from harness.api.machine import Capability, Cluster, MissingCapability
 from harness.api.steps import NOTHING, FaultStep
 from harness.api.system import System
 from harness.scenario import assembly

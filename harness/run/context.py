@@ -15,26 +15,16 @@ import msgspec
 from msgspec.structs import replace
 
 from harness import files, plugins
-from harness.api import (
-    Capability,
-    Cluster,
-    ClusterConfig,
-    DeployedSystem,
-    Fault,
-    HasSimulatedTime,
-    Invocation,
-    Operation,
-    System,
-    TracesFiles,
-    UnexpectedExit,
-)
-from harness.api.machine import LogTime
+from harness.api import Cluster, System
+from harness.api.capabilities import TracesFiles
+from harness.api.fault import Fault
+from harness.api.machine import Capability, ClusterConfig, HasSimulatedTime, LogTime, UnexpectedExit
 from harness.api.observer import Observer, StatusSample
 from harness.api.server_failures import with_exit
 from harness.api.steps import FaultStep
-from harness.api.system import NodeStatus, Repair
+from harness.api.system import DeployedSystem, NodeStatus, Repair
 from harness.errors import AckedError, DirectoryError
-from harness.history.history import HOST_TIME, Clock, Origin
+from harness.history.history import HOST_TIME, Clock, Invocation, Operation, Origin
 from harness.history.record.node_events import EvidenceRecorder
 from harness.history.record.recording import InjectionLog, Recording
 from harness.history.record.run_directory import (

@@ -18,8 +18,8 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from harness.api import CrashPoint, Failover, Mode, Moment, Point, Role
-from harness.api.capabilities import FILE_OPERATIONS, SETUP
+from harness.api import Failover, Mode, Role
+from harness.api.capabilities import FILE_OPERATIONS, SETUP, CrashPoint, Moment, Point
 from harness.api.runbook import POWER_CUT
 from harness.api.steps import FaultStep
 from harness.api.system import shortest_timeout_s

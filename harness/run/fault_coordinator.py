@@ -29,7 +29,7 @@ class _PartialKill(NamedTuple):
 
 
 class FaultCoordinator:
-    """Implements `harness.api.World`, the interface through which faults act on the cluster."""
+    """Implements `harness.api.fault.World`, the interface through which faults act on the cluster."""
 
     def __init__(self, *, cluster: Cluster, system: System) -> None:
         self.cluster = cluster

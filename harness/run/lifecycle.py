@@ -20,7 +20,9 @@ from msgspec.structs import replace
 from harness import files, masking, plugins
 from harness.analysis import checking
 from harness.analysis.run_analysis import analyze, unchecked_result
-from harness.api import Backend, DetectsUnreachableMachines, Hosts, SealedDisk
+from harness.api.backend import Backend, Hosts
+from harness.api.capabilities import SealedDisk
+from harness.api.machine import DetectsUnreachableMachines
 from harness.api.observer import Observer
 from harness.errors import AckedError, DirectoryError, NodeError
 from harness.history.record import run_state, starvation

@@ -7,11 +7,11 @@ from functools import partial
 from pathlib import Path
 
 from harness import files, host, plugins
-from harness.api import ConfigurableSystem, Generator, Machine, System, runbook, wait_for_roles
+from harness.api import Machine, System, runbook, wait_for_roles
 from harness.api.backend import Backend
-from harness.api.generator import by_turns, rate, time_limit
+from harness.api.generator import Generator, by_turns, rate, time_limit
 from harness.api.machine import LOG_CUT
-from harness.api.system import STATUS_S, DeployedSystem, find_unready, primary_of, set_up
+from harness.api.system import STATUS_S, ConfigurableSystem, DeployedSystem, find_unready, primary_of, set_up
 from harness.api.workload import MOST_ATTEMPTS, reserve
 from harness.errors import NodeError
 from harness.history.record.run_directory import CONTRACT_FILE, LOGS

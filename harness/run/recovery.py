@@ -16,8 +16,9 @@ from functools import partial
 from msgspec.structs import replace
 
 from harness import plugins
-from harness.api import Effect, Injection, NodeError, NodeStatus, Role, System, runbook
+from harness.api import Effect, NodeError, NodeStatus, Role, System, runbook
 from harness.api.fault import effects_of
+from harness.api.injection import Injection
 from harness.api.server_failures import AbsenceKind
 from harness.api.steps import MOST_ADVANCED, FaultStep
 from harness.api.system import primary_of

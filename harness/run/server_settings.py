@@ -19,16 +19,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness import files, interpreter, masking, plugins
-from harness.api import (
-    Backend,
-    ClusterConfig,
-    ConfigurableSystem,
-    Configuration,
-    Hosts,
-    ServerSetting,
-    UnexpectedExit,
-)
-from harness.api.system import DeployedSystem, set_up
+from harness.api import ServerSetting
+from harness.api.backend import Backend, Hosts
+from harness.api.configuration import Configuration
+from harness.api.machine import ClusterConfig, UnexpectedExit
+from harness.api.system import ConfigurableSystem, DeployedSystem, set_up
 from harness.errors import AckedError, HarnessError, MissingError, NodeError, UsageError
 from harness.history.record.run_directory import LOGS
 from harness.masking import Mask

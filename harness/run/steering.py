@@ -16,7 +16,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness import files
-from harness.api import Injection, NodeStatus
+from harness.api import NodeStatus
+from harness.api.injection import Injection
 from harness.api.steps import FaultStep
 from harness.history.record.run_directory import SCENARIO_FILE
 from harness.run import capabilities, status

@@ -20,7 +20,7 @@ import msgspec
 from msgspec.structs import replace
 
 from harness import plugins
-from harness.api import Backend, ConfigurableSystem
+from harness.api.backend import Backend
 from harness.api.checker import OfInjection
 from harness.api.compose import COMPOSE, Compose
 from harness.api.configuration import Configuration
@@ -33,7 +33,7 @@ from harness.api.steps import (
     PreconditionKind,
     Repeat,
 )
-from harness.api.system import System
+from harness.api.system import ConfigurableSystem, System
 from harness.api.workload import Workload
 from harness.errors import UsageError
 from harness.scenario import assembly, fields, overrides, yaml_document

@@ -21,7 +21,8 @@ import pytest
 
 from harness import interpreter
 from harness.analysis import problems
-from harness.api import Injection, NodeStatus
+from harness.api import NodeStatus
+from harness.api.injection import Injection
 from harness.api.system import primary_of
 from harness.errors import AckedError
 from harness.files import Scratch

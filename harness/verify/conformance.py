@@ -13,8 +13,11 @@ from collections.abc import AsyncIterator
 from typing import Literal, NamedTuple
 
 from harness import api, plugins
-from harness.api import Cluster, Failover, OperationFailed, Reply, System, status_of, together, wait_for_roles
-from harness.api.system import primary_of, set_up
+from harness.api import Cluster, Failover, OperationFailed, Reply, System, together, wait_for_roles
+from harness.api.capabilities import Killable, Switch
+from harness.api.fault import Fault
+from harness.api.machine import UnexpectedExit
+from harness.api.system import primary_of, set_up, status_of
 from harness.errors import PluginError
 from harness.run import phases
 from harness.run.fault_coordinator import FaultCoordinator
@@ -53,7 +56,7 @@ class _Missing(Exception):
 
 
 async def check_adapter(
-    scenario: Scenario, system: System, cluster: Cluster, alarms: asyncio.Queue[api.UnexpectedExit | str]
+    scenario: Scenario, system: System, cluster: Cluster, alarms: asyncio.Queue[UnexpectedExit | str]
 ) -> AsyncIterator[StepResult]:
     """Yield the result of each step. The cluster must be up; the caller tears it down.
 
@@ -283,7 +286,7 @@ async def _resume(subject: SystemUnderTest) -> str:
 async def _kill(subject: SystemUnderTest) -> str:
     node = subject.killed = subject.primary
     machine = subject.cluster.machines[node]
-    if not isinstance(machine, api.Killable):
+    if not isinstance(machine, Killable):
         raise api.MissingError("these machines cannot kill processes")
     if not await machine.kill() or await subject.status(node) is not None:
         raise AdapterError(
@@ -371,7 +374,7 @@ def _replica(subject: SystemUnderTest) -> str | None:
 
 async def _inject_and_heal(subject: SystemUnderTest, name: str, node: str) -> api.Evidence:
     """Inject a fault as a run does, heal it, and wait until the cluster works again."""
-    fault = plugins.make(api.Fault, name, {})
+    fault = plugins.make(Fault, name, {})
     coordinator = FaultCoordinator(cluster=subject.cluster, system=subject.system)
     try:
         evidence, *_ = await fault.inject(coordinator, (node,))
@@ -424,7 +427,7 @@ async def _time_failover(subject: SystemUnderTest) -> float:
                     "`timeouts` or in the contract"
                 )
         # Kill the old primary. Resuming it would test the database's fencing, which is not the adapter's job.
-        if isinstance(machine := subject.cluster.machines[subject.primary], api.Killable):
+        if isinstance(machine := subject.cluster.machines[subject.primary], Killable):
             await machine.kill()
     await _restart(subject, subject.primary)
     return took_s
@@ -438,7 +441,7 @@ async def _order(subject: SystemUnderTest) -> str:
     replicas = sorted((node for node in subject.nodes if node != subject.primary), key=subject.is_needed)
     if not (manual and plugins.implements(system, System.compare)) or len(replicas) < 2:
         return "Acked does not rank this system's replicas for a promotion"
-    if not isinstance(cluster, api.Switch):
+    if not isinstance(cluster, Switch):
         raise api.MissingError("this network cannot be partitioned")
     behind, ahead = replicas[:2]
 

@@ -7,7 +7,10 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Itera
 from typing import Any, TypeVar
 
 from harness import api, plugins
-from harness.api import Cluster, NodeError, NodeStatus, Reply, Role, System, status_of, together
+from harness.api import Cluster, NodeError, NodeStatus, Reply, Role, System, together
+from harness.api.capabilities import Pausable
+from harness.api.machine import HasSimulatedTime
+from harness.api.system import status_of
 from harness.errors import PluginError
 from harness.run.blocking import BLOCK_S, LoopWatchdog
 from harness.run.hangs import Watchdog
@@ -58,7 +61,7 @@ class SystemUnderTest:
 
     async def unless_blocked(self, work: Coroutine[Any, Any, T]) -> T:
         """Await `work`. Raises PluginError if the adapter blocks the event loop."""
-        if isinstance(self.cluster, api.HasSimulatedTime):
+        if isinstance(self.cluster, HasSimulatedTime):
             return await work
         blocked = asyncio.Event()
         earlier = self.loop_watchdog.error
@@ -94,7 +97,7 @@ class SystemUnderTest:
     async def paused(self, nodes: Iterable[str]) -> AsyncIterator[None]:
         """Keep the processes of these nodes stopped during the block."""
         named = (self.cluster.machines[node] for node in nodes)
-        if not (machines := [process for process in named if isinstance(process, api.Pausable)]):
+        if not (machines := [process for process in named if isinstance(process, Pausable)]):
             raise api.MissingError("these machines cannot be paused")
         try:
             await together(machine.pause() for machine in machines)

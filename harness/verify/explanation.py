@@ -15,7 +15,9 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from harness.analysis import log_patterns
-from harness.api import ConfigurableSystem, Configuration, Failover, Fix, Risk
+from harness.api import Failover
+from harness.api.configuration import Configuration, Fix, Risk
+from harness.api.system import ConfigurableSystem
 from harness.batch.suite import Purpose
 from harness.history.record.batch_result import ConfigAnswer, Explanation, LossCause, LossesByMode, Snippet
 from harness.history.record.run_directory import LOGS

@@ -9,7 +9,9 @@ from typing import Any, NoReturn
 
 from typing_extensions import override
 
-from harness.api import Backend, Cluster, ClusterConfig, Machine, UsageError
+from harness.api import Cluster, Machine, UsageError
+from harness.api.backend import Backend
+from harness.api.machine import ClusterConfig
 
 
 class ExternalMachine(Machine):

@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from harness.api import ProtocolOutcome, ProtocolSearch, ProtocolSimulator, ProtocolViolation
+from harness.api.protocol import ProtocolOutcome, ProtocolSearch, ProtocolSimulator, ProtocolViolation
 from harness.randomness import Draws
 from nodes.protocol_sim.execution import Execution, State, Visit
 from nodes.protocol_sim.invariants import TITLES

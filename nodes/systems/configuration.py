@@ -16,16 +16,8 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from harness.api import (
-    ConfigLine,
-    Configuration,
-    Deployment,
-    Fix,
-    ServerSetting,
-    SettingError,
-    SystemConfig,
-    UsageError,
-)
+from harness.api import ServerSetting, SettingError, SystemConfig, UsageError
+from harness.api.configuration import ConfigLine, Configuration, Deployment, Fix
 from harness.api.servers import ServerOptions, check_parameter
 
 MAX_BYTES = 1 << 20

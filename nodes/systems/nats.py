@@ -31,6 +31,7 @@ from harness.api.servers import (
     until,
     write_file,
 )
+from harness.randomness import Draws, derive
 from nodes.systems.releases import Build, ReleaseOptions, SystemWithBuild
 
 T = TypeVar("T")
@@ -228,7 +229,7 @@ class NatsSystem(SystemWithBuild):
         self.timeouts = (api.Timeout("the longest random election timeout", 9.0),) if count > 1 else ()
         self._connect = partial(NatsClient, port=self.ports["client"], batch_reads=options.batch_reads)
         self._password = secrets.token_hex(16)
-        self._draws = api.Draws(api.derive(config.seed, "bits"))
+        self._draws = Draws(derive(config.seed, "bits"))
 
     def contract(self) -> api.Contract:
         """Return the guarantees: a majority of servers flush each acknowledged write, and reads may be stale."""

@@ -14,7 +14,23 @@ import msgspec
 from msgspec import Meta
 
 from harness import api
-from harness.api import Draws, Effect, Failover, Mode, NodeError, Reply, Role, SettingError, SetupConstraints
+from harness.api import Effect, Failover, Mode, NodeError, Reply, Role, SettingError
+from harness.api.events import (
+    Applied,
+    Damaged,
+    Degraded,
+    Elected,
+    NodeEvent,
+    Restored,
+    Started,
+    SteppedDown,
+    Stored,
+    Truncated,
+    Waiting,
+)
+from harness.api.planning import KnownBadConfiguration, Setup, SetupConstraints
+from harness.api.protocol import ProtocolSimulator
+from harness.randomness import Draws
 from nodes.reference import bugs
 from nodes.reference.client import Address, RefusedError, StoreClient, UnknownError
 from nodes.reference.settings import NUMBERS, Member, default_of, settings_from
@@ -49,7 +65,7 @@ LONG_TIMEOUT_MS = 2500
 """A client timeout that is long enough to wait for slow disks and nodes."""
 
 
-def draw_setup(draws: Draws, wanted: SetupConstraints) -> api.Setup:
+def draw_setup(draws: Draws, wanted: SetupConstraints) -> Setup:
     """Generate the nodes, settings and load of one scenario."""
     nodes = wanted.nodes or max(_nodes(draws, wanted), wanted.settings.get("k", 1) + 1)
     settings = {**_settings(draws, nodes, wanted), **wanted.settings}
@@ -59,7 +75,7 @@ def draw_setup(draws: Draws, wanted: SetupConstraints) -> api.Setup:
     if _biased_chance(draws, wanted, LONG_TIMEOUT_CHANCE, Effect.SLOWED):
         settings.setdefault("timeout_ms", LONG_TIMEOUT_MS)
     pace, quiet_s = draws.choice(_PACES)
-    return api.Setup(
+    return Setup(
         nodes=nodes,
         settings=settings,
         workload=wanted.workload or draws.choice(("append", "mixed")),
@@ -214,8 +230,8 @@ class ReferenceSystem(api.System):
     examples = Path(__file__).with_name("examples")
     planted_bugs = bugs.BUGS
     known_bad_configurations = (
-        api.KnownBadConfiguration("primary-destroyed", Mode.ASYNC),
-        api.KnownBadConfiguration("primary-isolated", Mode.ASYNC),
+        KnownBadConfiguration("primary-destroyed", Mode.ASYNC),
+        KnownBadConfiguration("primary-isolated", Mode.ASYNC),
     )
     crash_settings: Mapping[str, Any] = {"segment_kb": 16}
     snapshot_settings: Mapping[str, Any] = {"snapshot_kb": 4, "retain_kb": 0, "segment_kb": 16}
@@ -250,7 +266,7 @@ class ReferenceSystem(api.System):
             raise SettingError("mode", f"{config.mode} on {len(config.nodes)} nodes: {error}") from error
 
     @staticmethod
-    def protocol_simulator() -> api.ProtocolSimulator:
+    def protocol_simulator() -> ProtocolSimulator:
         from nodes.protocol_sim.search import StoreSimulator
 
         return StoreSimulator()
@@ -340,7 +356,7 @@ class ReferenceSystem(api.System):
         """Return the store's own client, which finds the primary."""
         return self._client(None, process)
 
-    def report(self, node: str, line: bytes, origin_ns: int) -> api.NodeEvent | None:
+    def report(self, node: str, line: bytes, origin_ns: int) -> NodeEvent | None:
         try:
             data = _decode(line)
         except ValueError:
@@ -481,17 +497,17 @@ _decode = msgspec.json.Decoder(dict[str, Any]).decode
 
 _ROLES = {"replica": Role.REPLICA, "witness": Role.WITNESS}
 
-_EVENTS: dict[str, type[api.NodeEvent]] = {
-    "stored": api.Stored,
-    "elected": api.Elected,
-    "stepped_down": api.SteppedDown,
-    "waiting": api.Waiting,
-    "truncated": api.Truncated,
-    "started": api.Started,
-    "applied": api.Applied,
-    "degraded": api.Degraded,
-    "restored": api.Restored,
-    "damaged": api.Damaged,
+_EVENTS: dict[str, type[NodeEvent]] = {
+    "stored": Stored,
+    "elected": Elected,
+    "stepped_down": SteppedDown,
+    "waiting": Waiting,
+    "truncated": Truncated,
+    "started": Started,
+    "applied": Applied,
+    "degraded": Degraded,
+    "restored": Restored,
+    "damaged": Damaged,
 }
 """The type of each event that a node writes to its log output, by name."""
 

@@ -6,7 +6,8 @@ python -m tests.bench.bench_protocol_sim [SCHEDULES]
 import sys
 import time
 
-from harness.api import Mode, ProtocolSearch
+from harness.api import Mode
+from harness.api.protocol import ProtocolSearch
 from nodes.protocol_sim.search import StoreSimulator
 
 

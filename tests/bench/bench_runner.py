@@ -23,7 +23,8 @@ from unittest.mock import Mock
 import psycopg
 from redis.asyncio import Connection
 
-from harness.api import Cluster, Context, Generator, Mode, Reply, Step
+from harness.api import Cluster, Mode, Reply
+from harness.api.generator import Context, Generator, Step
 from harness.history.record.recording import Recording
 from harness.history.recorder import Recorder, Spool
 from harness.run.clients import ClientRunner

@@ -9,8 +9,11 @@ from checkers.consistency.stale_reads import Recency, Staleness
 from checkers.durability.integrity import Integrity
 from checkers.durability.node_logs import Retention
 from harness.analysis.run_analysis import check_expectations
-from harness.api import Inspection, Mode, Started, UnexpectedExit, Verdict
+from harness.api import Inspection, Mode
 from harness.api.checker import inconclusive_result
+from harness.api.events import Started
+from harness.api.machine import UnexpectedExit
+from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import Script, ms
 
 CRASH = UnexpectedExit(node="n2", process="store", at_ns=ms(2100), status=1)

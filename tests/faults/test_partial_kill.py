@@ -11,7 +11,8 @@ from faults.clients import PinClients
 from faults.disk import DiskLoss, restart_or_replace_disk
 from faults.power import PowerCut
 from faults.process import Kill, Pause, Stop
-from harness.api import Failover, Fault, Mode, NodeError, NodeStatus, Role, System, contract_for
+from harness.api import Failover, Mode, NodeError, NodeStatus, Role, System, contract_for
+from harness.api.fault import Fault
 from harness.run.fault_coordinator import FaultCoordinator
 from nodes.backends.local.backend import LocalCluster
 from tests.support.backends.local_cluster import on_cluster, until

@@ -2,11 +2,13 @@
 
 import pytest
 
-from harness.api import Mode, Outcome, Verdict
+from harness.api import Mode
 from harness.api.steps import FaultStep
+from harness.history.history import Outcome
 from harness.history.record.recording import Recording
 from harness.run import lifecycle
 from harness.scenario.scenario import Scenario
+from harness.verdict import Verdict
 
 pytestmark = pytest.mark.slow
 

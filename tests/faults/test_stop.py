@@ -12,7 +12,10 @@ from faults.base import ensure_running
 from faults.disk import restart_or_replace_disk
 from faults.power import PowerCut
 from faults.process import Kill, Pause, Stop
-from harness.api import Effect, Injection, Machine, Point, System, UnexpectedExit
+from harness.api import Effect, Machine, System
+from harness.api.capabilities import Point
+from harness.api.injection import Injection
+from harness.api.machine import UnexpectedExit
 from harness.run.fault_coordinator import FaultCoordinator
 from nodes.agent.linux import init
 from nodes.agent.linux.processes import Supervisor

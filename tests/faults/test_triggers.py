@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 import yaml
 
-from harness.api import Elected, NodeEvent, Started
+from harness.api.events import Elected, NodeEvent, Started
 from harness.history.record.recording import Recording
 from harness.history.record.result import RunResult
 from harness.run import lifecycle

@@ -3,10 +3,12 @@
 from collections.abc import Sequence
 from pathlib import Path
 
-from harness.api import History, Injection, Verdict
+from harness.api.injection import Injection
+from harness.history.history import History
 from harness.history.record.recording import Recording
 from harness.history.record.result import RootCause, RunResult
 from harness.report.timeline import build
+from harness.verdict import Verdict
 
 
 def timeline_of(

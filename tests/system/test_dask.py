@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from harness.api import Mode, UsageError, Verdict
+from harness.api import Mode, UsageError
 from harness.batch.attempts import Attempts
 from harness.batch.simulation import SimulationReply, SimulationRequest, simulate, unchecked_result
 from harness.batch.suite import PlannedRun
@@ -22,6 +22,7 @@ from harness.batch.workers import DaskWorkers
 from harness.history.record.summary import summarize
 from harness.run.interrupts import Interrupts
 from harness.scenario.scenario import Scenario
+from harness.verdict import Verdict
 from tests.support.waiting import wait_until
 
 with warnings.catch_warnings():

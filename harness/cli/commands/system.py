@@ -12,7 +12,9 @@ from pathlib import Path
 import click
 
 from harness import files, masking, plugins
-from harness.api import Backend, ClusterConfig, System, UnexpectedExit
+from harness.api import System
+from harness.api.backend import Backend
+from harness.api.machine import ClusterConfig, UnexpectedExit
 from harness.cli import batch_options, options, steps
 from harness.cli.display import Colored, Display, print_result, say
 from harness.errors import UsageError

@@ -28,7 +28,7 @@ class RunState(Struct, kw_only=True):
     """How far a run got. Times are nanoseconds since the run began, or None if it never reached that point.
 
     The clients ran from `started_ns` to `stopped_ns`. Fields without a docstring are described in
-    `harness.api.RecordedRun` or `harness.history.record.result.RunResult`.
+    `harness.api.checker.RecordedRun` or `harness.history.record.result.RunResult`.
     """
 
     started_ns: int | None = None

@@ -281,7 +281,7 @@ class CrashTracer:
         self._interrupt()
 
     def crash_points(self) -> list[dict[str, object]]:
-        """Return the fields of a `harness.api.CrashPoint` for each point that has been reached."""
+        """Return the fields of a `harness.api.capabilities.CrashPoint` for each point that has been reached."""
         return [
             dict(zip(("at", "file", "role"), key, strict=True))
             | {"count": count, "suspicion": self._operations.suspicions.get(key, "")}

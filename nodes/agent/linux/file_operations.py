@@ -10,7 +10,7 @@ from collections import Counter
 from functools import lru_cache
 
 Key = tuple[str, str, str]
-"""A crash point: the operation (a value of `harness.api.Point`), the pattern of the file's name, and the role."""
+"""A crash point: the operation (a value of `capabilities.Point`), the pattern of the file's name, and the role."""
 
 MOST_POINTS = 300
 """Further points are not recorded. This limit matters only if `pattern_of` misses a random part of a name."""

@@ -18,9 +18,11 @@ from pathlib import Path
 from typing import ClassVar, NamedTuple
 
 from harness import files
-from harness.api import Backend, ClusterConfig, FaultyDisk, SystemConfig, sharing, together
+from harness.api import SystemConfig, sharing, together
+from harness.api.backend import Backend
+from harness.api.capabilities import FaultyDisk
 from harness.api.compose import COMPOSE, Compose
-from harness.api.machine import CLIENTS, Check, require
+from harness.api.machine import CLIENTS, Check, ClusterConfig, require
 from harness.api.planning import DefaultMatrix
 from harness.errors import MissingError, NodeError, UsageError
 from harness.masking import Mask

@@ -17,7 +17,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from harness.api import NodeError, UnexpectedExit, together
+from harness.api import NodeError, together
+from harness.api.machine import UnexpectedExit
 from harness.api.server_failures import CONTAINER
 from harness.errors import HarnessError
 from harness.tasks import cancel_and_wait

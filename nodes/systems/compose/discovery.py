@@ -15,7 +15,9 @@ from collections.abc import AsyncIterator, Collection, Sequence
 
 from msgspec.structs import replace
 
-from harness.api import CLIENTS, Compose, NodeError, OperationFailed, UsageError, together
+from harness.api import NodeError, OperationFailed, UsageError, together
+from harness.api.compose import Compose
+from harness.api.machine import CLIENTS
 from harness.api.servers import ANSWER_S
 from nodes.backends.compose.backend import ComposeCluster
 from nodes.backends.compose.container import Container, listening_ports, program_of, script_of

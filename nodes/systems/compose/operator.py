@@ -15,7 +15,8 @@ from typing import Any, cast
 
 import psycopg.conninfo
 
-from harness.api import CLIENTS, NodeError, OperationFailed, UsageError, together
+from harness.api import NodeError, OperationFailed, UsageError, together
+from harness.api.machine import CLIENTS
 from harness.api.servers import WAIT_S, asking, until
 from nodes.backends.compose.backend import ComposeCluster
 from nodes.backends.compose.container import program_of

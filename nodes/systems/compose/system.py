@@ -22,9 +22,15 @@ from typing import Any
 from msgspec.structs import replace
 
 from harness import api
+from harness.api.compose import Compose
+from harness.api.contract import Guarantee
 from harness.api.fault_scenario import TOOK_EFFECT, FaultScenario, Group, ScenarioTiming
+from harness.api.machine import CLIENTS
+from harness.api.server_failures import Absence
 from harness.api.servers import asking, until
 from harness.api.steps import FaultStep
+from harness.api.system import DeployedSystem, RecoveryWait
+from harness.tasks import cancel_and_wait
 from nodes.backends.compose.backend import ComposeCluster
 from nodes.backends.compose.container import data_paths
 from nodes.systems.compose.discovery import Deployment, closing
@@ -156,7 +162,7 @@ class UrlClient:
             raise
 
 
-class ComposeSystem(api.DeployedSystem):
+class ComposeSystem(DeployedSystem):
     """The PostgreSQL, MySQL, MariaDB or Redis deployment in your own Compose file. Select it with `--compose`."""
 
     name = title = "Compose deployment"
@@ -206,8 +212,8 @@ class ComposeSystem(api.DeployedSystem):
         )
         return replace(contract.with_reads(stale_reads=True), guarantee="never lost")
 
-    def choose_checkers(self, guarantee: api.Guarantee | None) -> Sequence[str]:
-        return ("durability", "dirty-read") if guarantee is api.Guarantee.READS_LAST else ("durability",)
+    def choose_checkers(self, guarantee: Guarantee | None) -> Sequence[str]:
+        return ("durability", "dirty-read") if guarantee is Guarantee.READS_LAST else ("durability",)
 
     def why_not_applicable(self, scenario: str, nodes: int) -> str:
         too_few = len(self.contract().nodes) < nodes
@@ -221,7 +227,7 @@ class ComposeSystem(api.DeployedSystem):
             "ready_s": self.config.ready_s + settle_s,
         }
 
-    def export_secrets(self) -> Mapping[str, api.Compose]:
+    def export_secrets(self) -> Mapping[str, Compose]:
         url = self._options.url
         name = self._options.url_env
         if url:  # another deployment of the same command may already use the variable
@@ -242,7 +248,7 @@ class ComposeSystem(api.DeployedSystem):
         self._returns = ReturnWatch(self._options, self.deployment, cluster, self.keys)
         await self.deployment.start(self.config.ready_s)
 
-    async def discover(self) -> tuple[Mapping[str, api.Compose], Sequence[str]]:
+    async def discover(self) -> tuple[Mapping[str, Compose], Sequence[str]]:
         options, lines = await self.deployment.discover(self.config.ready_s)
         await self._prepare_operator()
         return {"compose": options}, lines
@@ -272,11 +278,11 @@ class ComposeSystem(api.DeployedSystem):
                     return True
         return False
 
-    async def find_erased_replicas(self) -> Sequence[api.Absence]:
+    async def find_erased_replicas(self) -> Sequence[Absence]:
         primary = self._find_stopped_primary()
         return await self._returns.find_erased_replicas(primary) if primary else ()
 
-    async def wait_for_servers(self, wait: api.RecoveryWait) -> Sequence[api.Absence]:
+    async def wait_for_servers(self, wait: RecoveryWait) -> Sequence[Absence]:
         absences = await self._returns.wait_for_servers(wait)
         await self._cluster.exits.report_inner_crashes()
         self.last_write = None  # only a later write shows that the replicas work
@@ -285,9 +291,7 @@ class ComposeSystem(api.DeployedSystem):
             absences = [replace(absence, other_cause=cause) for absence in absences]
         return [self._mention_discarded_file(absence) for absence in absences]
 
-    async def wait_for_replicas(
-        self, replicas: Sequence[str], wait: api.RecoveryWait
-    ) -> Sequence[api.Absence]:
+    async def wait_for_replicas(self, replicas: Sequence[str], wait: RecoveryWait) -> Sequence[Absence]:
         nodes = [node for node in replicas if node in self._options.nodes and node != self._returns.fenced]
         absences = await self._returns.wait_for_replicas(nodes, self.last_write, wait)
         if not absences:
@@ -304,7 +308,7 @@ class ComposeSystem(api.DeployedSystem):
     async def form(self) -> None:
         proxies = {proxy.name for name in self._options.proxies for proxy in self._cluster.resolve(name)}
         # A service with this name is on the clients' side even if it is no proxy.
-        proxies.discard(api.CLIENTS)
+        proxies.discard(CLIENTS)
         managers = await self.deployment.find_managers()
         self._cluster.report_exits([*self._options.nodes, *sorted(proxies), *managers])
         self._settled = await self.deployment.wait_until_settled()
@@ -399,7 +403,7 @@ class ComposeSystem(api.DeployedSystem):
                 )
 
     async def disconnect(self) -> None:
-        failure = await api.cancel_and_wait(self._follower) if self._follower else None
+        failure = await cancel_and_wait(self._follower) if self._follower else None
         await api.together(
             client.close() for pool in (*self._direct.values(), *self._idle.values()) for client in pool
         )
@@ -408,7 +412,7 @@ class ComposeSystem(api.DeployedSystem):
         if failure:
             raise failure
 
-    def _mention_discarded_file(self, absence: api.Absence) -> api.Absence:
+    def _mention_discarded_file(self, absence: Absence) -> Absence:
         if absence.node not in self._discarded:
             return absence
         remark = f"{absence.node} was {self._discarded[absence.node]}"

@@ -11,7 +11,8 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from harness.api import ConfigLine, Configuration, UsageError
+from harness.api import UsageError
+from harness.api.configuration import ConfigLine, Configuration
 from nodes.systems.configuration import OFF, ON, SINGLE_NODE_ADVICE, WORD, Dialect, Include, Rule, place_rules
 
 REFUSAL = (

@@ -14,7 +14,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from msgspec.structs import replace
 
 from harness import api
+from harness.api.configuration import Deployment, Fix, Procedure, Risk
 from harness.api.servers import WAIT_S, endpoint
+from harness.api.system import OnRepair
+from harness.tasks import cancel_and_wait
 from nodes.systems.configuration import is_on
 from nodes.systems.mysql.client import GaleraClient
 from nodes.systems.mysql.configuration import GALERA, PROVIDER_OPTIONS, REFUSAL
@@ -85,38 +88,38 @@ class GaleraSettings(BaseSettings):
         own = {**shown, PROVIDER_OPTIONS: join_options(self.provider)}
         return [*self.parameters.describe(own), api.ServerSetting("version", shown["version"], "the server")]
 
-    def deployment(self) -> api.Deployment:
+    def deployment(self) -> Deployment:
         cluster = f"Cluster: {', '.join(self.contract.nodes)}. Clients write to one node, as behind a proxy."
         return self.parameters.deployment([cluster], self._warnings())
 
-    def risks(self) -> Iterator[api.Risk]:
+    def risks(self) -> Iterator[Risk]:
         """Yield the risks of these settings, the most severe first."""
         yield from flush_risks(self)
         if self._no_quorum:
-            yield api.Risk(
+            yield Risk(
                 setting=PROVIDER_OPTIONS,
                 effect=f"With {' and '.join(self._no_quorum)}, a node without a quorum keeps accepting writes.",
                 fault_scenarios=("primary-isolated", "replicas-down", "primary-paused", "logs-diverge"),
                 fix={_PROVIDER_PATH: join_options(self.provider | dict.fromkeys(self._no_quorum, "false"))},
                 source=f"{_MANUAL}galera-parameters.html#pc-ignore-sb",
             )
-        yield api.Risk(
+        yield Risk(
             effect="Each clean shutdown shrinks the quorum, so the last node acknowledges writes alone. "
             "Stop the clients before you stop the second-to-last node.",
             fault_scenarios=("replicas-stopped",),
             source=f"{_MANUAL}weighted-quorum.html",
         )
-        yield api.Risk(
+        yield Risk(
             effect="The other members confirm a commit while it is only in their memory, and apply it later.",
             fault_scenarios=("flush-pending", "replicas-down"),
             source=f"{_MANUAL}tech-desc-introduction.html",
         )
         effect = "Clients that write to several nodes at once can lose updates, and read stale rows."
-        yield api.Risk(effect=effect, replicas=True)
+        yield Risk(effect=effect, replicas=True)
         effect = "An operator may bootstrap the cluster from a node that is not the most advanced."
-        yield api.Risk(effect=effect, replicas=True)
+        yield Risk(effect=effect, replicas=True)
 
-    def procedure(self, fix: api.Fix) -> api.Procedure:
+    def procedure(self, fix: Fix) -> Procedure:
         """Return the steps that apply a fix to running servers."""
         general = procedure(self, {path: value for path, value in fix.items() if path != _PROVIDER_PATH})
         if _PROVIDER_PATH not in fix:
@@ -191,7 +194,7 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
         settings: GaleraSettings,
         password: str,
         empty: DataDirectoryCache,
-        on_repair: api.OnRepair,
+        on_repair: OnRepair,
     ) -> None:
         super().__init__(machine, settings, password, empty)
         self._on_repair = on_repair
@@ -259,7 +262,7 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
 
     async def close(self) -> None:
         """Stop watching the server, and close the administrative connections."""
-        error = await api.cancel_and_wait(self._unit) if self._unit else None
+        error = await cancel_and_wait(self._unit) if self._unit else None
         await self.admin.close()
         if error:
             raise error
@@ -451,13 +454,13 @@ class GaleraSystem(SqlSystem[GaleraServer]):
         rows = await self._servers[node].admin.execute("SHOW GLOBAL VARIABLES")
         return self._settings.describe({row["Variable_name"]: row["Value"] for row in rows})
 
-    def deployment(self) -> api.Deployment:
+    def deployment(self) -> Deployment:
         return self._settings.deployment()
 
-    def risks(self) -> Iterator[api.Risk]:
+    def risks(self) -> Iterator[Risk]:
         return self._settings.risks()
 
-    def procedure(self, fix: api.Fix) -> api.Procedure:
+    def procedure(self, fix: Fix) -> Procedure:
         return self._settings.procedure(fix)
 
     async def disconnect(self) -> None:

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
-from harness.api import Copy, Fix, Procedure, Risk
+from harness.api.configuration import Copy, Fix, Procedure, Risk
 from harness.api.servers import timeout_s
 from nodes.systems.configuration import (
     FAILOVERS,

@@ -7,7 +7,8 @@ from typing import Any, Generic, TypeVar
 
 import aiomysql
 
-from harness.api import Configuration, Machine, NodeError, NodeStatus, Process, Role
+from harness.api import Machine, NodeError, NodeStatus, Process, Role
+from harness.api.configuration import Configuration
 from harness.api.servers import WAIT_S
 from nodes.systems.mysql.client import CREATE_TABLE, TABLE, MySQLClient
 from nodes.systems.mysql.configuration import applies_to_version, unlisted_options

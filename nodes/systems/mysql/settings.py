@@ -6,8 +6,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from msgspec.structs import replace
 
 from harness.api import (
-    ConfigLine,
-    Deployment,
     Failover,
     IsolationLevel,
     Mode,
@@ -17,6 +15,7 @@ from harness.api import (
     Visibility,
     contract_for,
 )
+from harness.api.configuration import ConfigLine, Deployment
 from harness.api.servers import FAILOVER_AFTER_S, FailoverAfter, timeout_s
 from nodes.systems.configuration import SINGLE_NODE_ADVICE, Parameters, is_on, roles
 from nodes.systems.mysql.configuration import (

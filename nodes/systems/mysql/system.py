@@ -14,6 +14,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from harness import api
+from harness.api.configuration import Deployment, Fix, Procedure, Risk
 from harness.api.fault_scenario import (
     STEP_GAP_S,
     TOOK_EFFECT,
@@ -96,13 +97,13 @@ class BinlogSystem(OperatedSystem[ServerT]):
         rows = await self._servers[node].admin.execute("SHOW GLOBAL VARIABLES")
         return self._settings.describe({row["Variable_name"]: row["Value"] for row in rows})
 
-    def deployment(self) -> api.Deployment:
+    def deployment(self) -> Deployment:
         return self._settings.deployment()
 
-    def risks(self) -> Iterator[api.Risk]:
+    def risks(self) -> Iterator[Risk]:
         return find_risks(self._settings)
 
-    def procedure(self, fix: api.Fix) -> api.Procedure:
+    def procedure(self, fix: Fix) -> Procedure:
         return procedure(self._settings, fix)
 
     async def stop_applying(self, node: str) -> str:

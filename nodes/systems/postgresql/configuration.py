@@ -8,7 +8,8 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 from pathlib import Path
 
-from harness.api import ConfigLine, Copy, Risk, UsageError
+from harness.api import UsageError
+from harness.api.configuration import ConfigLine, Copy, Risk
 from nodes.systems.configuration import (
     FAILOVERS,
     POWER_CUTS,

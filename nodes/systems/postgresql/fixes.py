@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator
 
 import yaml
 
-from harness.api import Fix, Procedure
+from harness.api.configuration import Fix, Procedure
 from nodes.systems.configuration import FLUSH_STEP, parameters_of
 from nodes.systems.postgresql.configuration import LEVEL, NAMES, line
 from nodes.systems.postgresql.settings import PostgresSettings

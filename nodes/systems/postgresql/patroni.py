@@ -15,7 +15,9 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from harness import api
+from harness.api.configuration import Deployment, Fix, Procedure, Risk
 from harness.api.servers import WAIT_S, endpoint, output_of, timeout_s
+from harness.tasks import cancel_and_wait
 from nodes.systems.postgresql import patroni_configuration
 from nodes.systems.postgresql.configuration import NAMES, REFUSAL
 from nodes.systems.postgresql.fixes import patroni_procedure
@@ -137,13 +139,13 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         forced = (api.ServerSetting(f"patroni.postgresql.{name}", "true", "Acked") for name in _REJOINING)
         return [*own, *forced, *self._settings.parameters.describe(shown)]
 
-    def deployment(self) -> api.Deployment:
+    def deployment(self) -> Deployment:
         return self._settings.parameters.deployment(self._cluster, self._settings.warnings)
 
-    def risks(self) -> Iterator[api.Risk]:
+    def risks(self) -> Iterator[Risk]:
         return patroni_configuration.risks(self._dynamic, self._settings.parameters.values, alone=self._alone)
 
-    def procedure(self, fix: api.Fix) -> api.Procedure:
+    def procedure(self, fix: Fix) -> Procedure:
         return patroni_procedure(self._settings, fix, chooses=self._chooses and not self._alone)
 
     async def setup(self, cluster: api.Cluster) -> None:
@@ -236,7 +238,7 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         return await self._servers[node].cancel_waits()
 
     async def disconnect(self) -> None:
-        await api.together(api.cancel_and_wait(watcher) for watcher in self._watchers)
+        await api.together(cancel_and_wait(watcher) for watcher in self._watchers)
         await super().disconnect()
 
     async def _run_patronictl(self, command: str, candidate: str) -> str:

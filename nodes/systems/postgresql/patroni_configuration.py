@@ -12,7 +12,8 @@ from typing import Any
 import yaml
 from msgspec.structs import replace
 
-from harness.api import ConfigLine, Configuration, Mode, Risk, SettingError, SystemConfig, UsageError
+from harness.api import Mode, SettingError, SystemConfig, UsageError
+from harness.api.configuration import ConfigLine, Configuration, Risk
 from nodes.systems.configuration import FAILOVERS, OFF, ON, RESTARTS, Rule, is_on
 from nodes.systems.postgresql import configuration
 from nodes.systems.postgresql.configuration import NAMES, SENDERS

@@ -13,8 +13,10 @@ from itertools import starmap
 import psycopg
 
 from harness import api
-from harness.api import Machine
+from harness.api import Machine, sharing
+from harness.api.configuration import Deployment, Fix, Procedure, Risk
 from harness.api.servers import FAILOVER_AFTER_S, WAIT_S, FailoverAfter
+from harness.api.system import OnRepair
 from nodes.systems.configuration import roles
 from nodes.systems.postgresql.client import PostgresClient
 from nodes.systems.postgresql.configuration import (
@@ -68,7 +70,7 @@ class PostgresServer(PostgresNode, BackedUpServer):
     _process: api.Process
 
     def __init__(
-        self, machine: Machine, settings: PostgresSettings, password: str, on_repair: api.OnRepair
+        self, machine: Machine, settings: PostgresSettings, password: str, on_repair: OnRepair
     ) -> None:
         super().__init__(machine, settings, password)
         self._on_repair = on_repair
@@ -164,11 +166,7 @@ class PostgresServer(PostgresNode, BackedUpServer):
     async def _create(self) -> None:
         """Create the data directory. A run copies at most one from the cache, as each needs its own system ID."""
         initialize = partial(initdb, self.account, self.programs, "new")
-        if (
-            api.sharing.is_on()
-            and self.machine.name == self._settings.contract.nodes[0]
-            and not self._created
-        ):
+        if sharing.is_on() and self.machine.name == self._settings.contract.nodes[0] and not self._created:
             await DataDirectoryCache().make(self.account, "new", (self.programs,), initialize)
         else:
             await initialize()
@@ -219,7 +217,7 @@ class PostgresSystem(BackedUpSystem[PostgresServer]):
         await self.machines[node].terminate(api.ReplicaGroup.MARKER)
         await self._servers[node].stop()
 
-    def deployment(self) -> api.Deployment:
+    def deployment(self) -> Deployment:
         return self._settings.parameters.deployment(self._cluster, self._settings.warnings)
 
     async def settings(self, node: str) -> Sequence[api.ServerSetting]:
@@ -231,14 +229,14 @@ class PostgresSystem(BackedUpSystem[PostgresServer]):
                 raise api.UsageError(f"{self._left_out[name]}: the server has no parameter {name}")
         return self._settings.parameters.describe(shown)
 
-    def risks(self) -> Iterator[api.Risk]:
+    def risks(self) -> Iterator[Risk]:
         values = self._settings.parameters.values
         yield from (*commit_risks(values), *standby_risks(values))
         if self.contract().copies.count > 1:
             yield from OPERATIONAL_RISKS
         yield UNSEEN_SETTINGS_RISK
 
-    def procedure(self, fix: api.Fix) -> api.Procedure:
+    def procedure(self, fix: Fix) -> Procedure:
         return postgresql_procedure(self._settings, fix)
 
     async def cancel_waits(self, node: str) -> str:

@@ -10,7 +10,8 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 from pathlib import Path
 
-from harness.api import ConfigLine, Copy, Fix, Procedure, Risk, UsageError
+from harness.api import UsageError
+from harness.api.configuration import ConfigLine, Copy, Fix, Procedure, Risk
 from nodes.systems.configuration import (
     FAILOVERS,
     ON,

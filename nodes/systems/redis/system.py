@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from harness import api
 from harness.api import Mode, Role
+from harness.api.configuration import Deployment, Fix, Procedure, Risk
 from harness.api.servers import (
     FAILOVER_AFTER_S,
     FailoverAfter,
@@ -16,6 +17,7 @@ from harness.api.servers import (
     timeout_s,
     until,
 )
+from harness.api.system import ConfigurableSystem
 from nodes.systems.configuration import Parameters, roles
 from nodes.systems.redis import configuration
 from nodes.systems.redis.client import RedisClient, ReplicaWait
@@ -38,7 +40,7 @@ class _Options(ReleaseOptions, frozen=True):
     )
 
 
-class RedisSystem(SystemWithBuild, api.ConfigurableSystem):
+class RedisSystem(SystemWithBuild, ConfigurableSystem):
     """A Redis primary and its replicas. The first node starts as the primary."""
 
     name = "redis"
@@ -166,7 +168,7 @@ class RedisSystem(SystemWithBuild, api.ConfigurableSystem):
         shown = await server.ask("CONFIG", "GET", "*")
         return self._parameters.describe(dict(zip(shown[::2], shown[1::2], strict=True)))
 
-    def deployment(self) -> api.Deployment:
+    def deployment(self) -> Deployment:
         nodes = self.config.nodes
         files = self.config.configuration
         cluster = [roles(nodes)]
@@ -181,12 +183,12 @@ class RedisSystem(SystemWithBuild, api.ConfigurableSystem):
             warnings.append(f"{self._parameters.cite('requirepass')} {why}")
         return self._parameters.deployment(cluster, warnings)
 
-    def risks(self) -> Iterator[api.Risk]:
+    def risks(self) -> Iterator[Risk]:
         waits = self._mode is not Mode.ASYNC
         sentinel = self._failover == "sentinel"
         return configuration.risks(self._parameters.values, waits=waits, sentinel=sentinel)
 
-    def procedure(self, fix: api.Fix) -> api.Procedure:
+    def procedure(self, fix: Fix) -> Procedure:
         files = self.config.configuration
         return procedure(self.name, fix, renames=files is not None and "rename-command" in files.left_out)
 

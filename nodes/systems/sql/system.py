@@ -9,7 +9,9 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from harness import api
+from harness.api import sharing
 from harness.api.servers import failover_timeouts
+from harness.api.system import ConfigurableSystem
 from nodes.systems.releases import Build, SystemWithBuild
 from nodes.systems.sql.account import ServiceAccount
 from nodes.systems.sql.connections import AdminPool, SqlClient, WorkloadClient
@@ -33,7 +35,7 @@ def require_users(system: str, cluster: api.Cluster) -> None:
 
 def shared_password() -> str:
     """Return the random password that all database accounts use. All runs of one Acked command share it."""
-    return api.sharing.keep("SQL password", secrets.token_hex(16).encode()).decode()
+    return sharing.keep("SQL password", secrets.token_hex(16).encode()).decode()
 
 
 class SqlNode(Protocol):
@@ -85,7 +87,7 @@ BACKUP_OPERATIONS: Mapping[str, Collection[api.Effect]] = {
 }
 
 
-class SqlSystem(SystemWithBuild, api.ConfigurableSystem, Generic[NodeT]):
+class SqlSystem(SystemWithBuild, ConfigurableSystem, Generic[NodeT]):
     """The base of all SQL systems. A subclass calls `_configure` in `__init__` and fills `_servers` in `setup`."""
 
     client_class = WorkloadClient

@@ -6,7 +6,7 @@ from functools import partial
 import pytest
 
 from checkers.consistency.transactions import RunTransactions
-from harness.api import Verdict
+from harness.verdict import Verdict
 from tests.support.checkers.isolation_definitions import read_committed, serializable, snapshot_isolated
 from tests.support.checkers.small_transactions import draw_transactions, run_of, simulate_database
 from tests.support.effort import size

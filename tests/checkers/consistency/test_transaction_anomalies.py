@@ -3,8 +3,9 @@
 import pytest
 
 from checkers.consistency.transactions import RunTransactions
-from harness.api import SettingError, Verdict
+from harness.api import SettingError
 from harness.api.checker import Limits
+from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import result_text
 from tests.support.checkers.small_transactions import FAIL, INFO, a, r, run_of, t
 

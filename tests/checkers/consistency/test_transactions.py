@@ -9,8 +9,10 @@ from checkers.consistency.transactions import RunTransactions
 from checkers.consistency.transfers import Transfers
 from checkers.durability.lost_writes import Durability
 from harness.analysis.checking import run_checkers
-from harness.api import Mode, Outcome, SettingError, Verdict, contract_for
+from harness.api import Mode, SettingError, contract_for
+from harness.history.history import Outcome
 from harness.scenario.workloads.standard import bank, list_append
+from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import NODES, Script, result_text
 
 

@@ -8,12 +8,13 @@ from msgspec.structs import replace
 from checkers.durability.copies import CopiesAtAck
 from checkers.durability.waits import measure
 from checkers.evidence.facts import RunFacts
-from harness.api import Mode, Verdict
+from harness.api import Mode
 from harness.history.record.recording import Recording
 from harness.run import lifecycle
 from harness.run.session import Session
 from harness.scenario.builtin import matrix
 from harness.scenario.scenario import Scenario
+from harness.verdict import Verdict
 from nodes.backends.sim.backend import SimulatedCluster
 from nodes.backends.sim.machine import SimulatedMachine
 from nodes.reference.bugs import BUGS

@@ -8,9 +8,9 @@ from checkers.consistency.liveness import Liveness
 from checkers.durability.lost_writes import Durability
 from faults.power import PowerCut
 from harness import plugins
-from harness.api import Fault, checker
+from harness.api import checker
 from harness.api.contract import Mode
-from harness.api.fault import effects_of
+from harness.api.fault import Fault, effects_of
 from harness.api.injection import Effect, idle
 from harness.errors import UsageError
 from harness.verdict import Verdict

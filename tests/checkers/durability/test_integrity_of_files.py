@@ -3,7 +3,8 @@
 import pytest
 
 from checkers.durability.integrity import Integrity
-from harness.api import Inspection, Verdict
+from harness.api import Inspection
+from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import Script, result_text
 
 SOUND, DAMAGED = Inspection(by="fsck"), Inspection(by="fsck", damage=("page 7 is never used",))

@@ -13,7 +13,9 @@ from checkers.durability.black_box import PROMOTIONS
 from checkers.durability.classification import LossStatus, status_of
 from checkers.durability.lost_writes import Durability
 from checkers.evidence import failovers
-from harness.api import Cause, Effect, Evidence, Guarantee, Mode
+from harness.api import Effect, Evidence, Mode
+from harness.api.contract import Guarantee
+from harness.api.events import Cause
 from tests.support.checkers.durability import classify_loss
 from tests.support.checkers.recorded_runs import NODES, STOPPED, Script, apart, ms, samples
 

@@ -4,7 +4,9 @@ import pytest
 
 from checkers.durability import sampled_epochs
 from harness.analysis.grouping import group_findings
-from harness.api import Failover, Medium, Mode, Role, StatusSample, contract_for
+from harness.api import Failover, Mode, Role, contract_for
+from harness.api.events import Medium
+from harness.api.observer import StatusSample
 from tests.support.checkers.durability import check
 from tests.support.checkers.recorded_runs import NODES, Script, ms
 

@@ -6,7 +6,9 @@ from msgspec.structs import replace
 from checkers.durability.lost_writes import Durability
 from checkers.evidence.text import fault_step
 from faults.network import Direction, Shape, cut_links
-from harness.api import Effect, Evidence, Medium, Mode, idle
+from harness.api import Effect, Evidence, Mode
+from harness.api.events import Medium
+from harness.api.injection import idle
 from tests.support.checkers.recorded_runs import NODES, Script, effects, ms, result_text
 
 

@@ -3,9 +3,10 @@
 import pytest
 
 from harness.analysis import checking
-from harness.api import Checker, CheckResult, Verdict
+from harness.api.checker import Checker, CheckResult
 from harness.scenario import assembly
 from harness.scenario.scenario import CheckerSpec
+from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import Script
 
 

@@ -8,23 +8,22 @@ from msgspec.structs import replace
 
 from harness.analysis import checking, run_analysis
 from harness.analysis.grouping import group_findings
-from harness.api import (
+from harness.api import Evidence, Mode
+from harness.api.checker import (
     Checker,
     CheckResult,
     Diagnosis,
-    Evidence,
     ExplanationStep,
-    Guarantee,
-    Mode,
-    Outcome,
-    Verdict,
     inconclusive_finding,
     inconclusive_result,
     result_of,
     violation,
 )
+from harness.api.contract import Guarantee
+from harness.history.history import Outcome
 from harness.history.record.result import RootCause, RunResult, format_ids, ranges
 from harness.scenario import assembly
+from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import NODES, Script, ms
 
 

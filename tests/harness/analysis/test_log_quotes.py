@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from harness.analysis import log_quotes
-from harness.api import LossSite, Verdict
+from harness.api.checker import LossSite
 from harness.api.machine import ClusterConfig
 from harness.history.history import Origin
 from harness.history.record.result import RootCause, RunResult
@@ -15,6 +15,7 @@ from harness.history.record.run_directory import LOG_TIMES_FILE
 from harness.history.record.run_state import RunState
 from harness.masking import Mask
 from harness.report import summary_text
+from harness.verdict import Verdict
 from nodes.backends.process_output import ProcessTable
 
 SECOND_NS = 1_000_000_000

@@ -8,9 +8,12 @@ from msgspec.structs import replace
 
 from harness.analysis.grouping import group_findings
 from harness.analysis.servers import check_servers
-from harness.api import Evidence, Failover, Mode, Repair, Role, StatusSample, UnexpectedExit, Verdict
-from harness.api.machine import MACHINE
+from harness.api import Evidence, Failover, Mode, Role
+from harness.api.machine import MACHINE, UnexpectedExit
+from harness.api.observer import StatusSample
 from harness.api.server_failures import CONTAINER, Absence, AbsenceKind, crash_loops
+from harness.api.system import Repair
+from harness.verdict import Verdict
 from nodes.backends.exit_reasons import find_exit_reason
 from tests.support.checkers.recorded_runs import NODES, STOPPED, Script, ms
 

@@ -7,7 +7,10 @@ from pathlib import Path
 import pytest
 
 from harness import plugins
-from harness.api import Checker, Fault, Machine, Mode, SettingError, System, UsageError, Workload
+from harness.api import Machine, Mode, SettingError, System, UsageError
+from harness.api.checker import Checker
+from harness.api.fault import Fault
+from harness.api.workload import Workload
 from harness.errors import PluginError
 from harness.scenario import assembly
 from harness.scenario.scenario import Scenario

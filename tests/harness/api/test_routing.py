@@ -5,7 +5,8 @@ from unittest.mock import AsyncMock, patch
 
 import pytest
 
-from harness.api import NodeError, NodeStatus, OperationFailed, Reply, Role, UsageError, status_of
+from harness.api import NodeError, NodeStatus, OperationFailed, Reply, Role, UsageError
+from harness.api.system import status_of
 from nodes.backends.sim.loop import VirtualLoop
 from tests.support.fakes.store import StubSystem
 

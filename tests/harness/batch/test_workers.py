@@ -13,7 +13,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness import interpreter
-from harness.api import Mode, Verdict
+from harness.api import Mode
 from harness.batch import simulation
 from harness.batch import workers as processes
 from harness.batch.attempts import Attempts
@@ -25,6 +25,7 @@ from harness.files import in_memory
 from harness.run.interrupts import Interrupts
 from harness.scenario import scenario_file
 from harness.scenario.scenario import Scenario
+from harness.verdict import Verdict
 from tests.support.waiting import alive, wait_until
 
 pytestmark = pytest.mark.slow

@@ -19,7 +19,8 @@ from nodes.backends.sim.backend import SimulatedCluster
 pytestmark = pytest.mark.slow
 
 THEIRS = '''
-from harness.api import Clocks, Fault
+from harness.api.capabilities import Clocks
+from harness.api.fault import Fault
 
 class Warp(Fault):
     """Warps the clocks."""

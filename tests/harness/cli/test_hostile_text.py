@@ -18,7 +18,7 @@ OBEYED = re.compile("[\x00-\x09\x0b-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
 
 
 CHECKER = f"""
-from harness.api import Checker, result_of, violation
+from harness.api.checker import Checker, result_of, violation
 
 class Quotes(Checker):
     name = "quotes"

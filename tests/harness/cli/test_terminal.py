@@ -181,7 +181,7 @@ import warnings
 EVIL = "\x1b[2J\x9b\u202e\x07"
 print("printed" + EVIL)
 warnings.warn("warned" + EVIL)
-from harness.api import Checker
+from harness.api.checker import Checker
 class Evil(Checker):
     __doc__ = "described" + EVIL
     name, accepts, check = "evil", (), lambda self, run: None

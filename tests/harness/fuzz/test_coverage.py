@@ -6,8 +6,9 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from harness.api import Injection, Point, Role
-from harness.api.capabilities import SETUP, STARTING, CrashPoint
+from harness.api import Role
+from harness.api.capabilities import SETUP, STARTING, CrashPoint, Point
+from harness.api.injection import Injection
 from harness.api.observer import StatusSample
 from harness.batch import batch_directory
 from harness.batch.records import JournalEntry

@@ -4,8 +4,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from harness.api import Point
-from harness.api.capabilities import CrashPoint
+from harness.api.capabilities import CrashPoint, Point
 from harness.batch.records import JournalEntry
 from harness.batch.suite import PlannedRun
 from harness.scenario import scenario_file

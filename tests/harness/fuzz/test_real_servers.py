@@ -7,7 +7,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from harness.api import Guarantee, Mode
+from harness.api import Mode
+from harness.api.contract import Guarantee
 from harness.batch.counterexamples import REPEATS
 from harness.batch.suite import PlannedRun, RecordingPolicy
 from harness.fuzz.search import Fuzzing

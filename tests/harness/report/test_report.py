@@ -11,8 +11,8 @@ from msgspec.structs import replace
 
 from harness import files
 from harness.analysis.grouping import group_findings
-from harness.api import ExplanationStep, sharing
-from harness.api.checker import CheckResult, Finding
+from harness.api import sharing
+from harness.api.checker import CheckResult, ExplanationStep, Finding
 from harness.api.contract import Mode, contract_for
 from harness.api.injection import Evidence, Injection
 from harness.errors import DamagedError

@@ -12,8 +12,11 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from harness.analysis import run_analysis
-from harness.api import ExplanationStep, Injection, Role, StatusSample
+from harness.api import Role
+from harness.api.checker import ExplanationStep
 from harness.api.events import Waiting
+from harness.api.injection import Injection
+from harness.api.observer import StatusSample
 from harness.errors import UsageError
 from harness.history.history import History, Operation, Outcome
 from harness.history.record.recording import Recording

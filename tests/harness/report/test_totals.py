@@ -2,7 +2,7 @@
 
 import pytest
 
-from harness.api import Mode, Verdict
+from harness.api import Mode
 from harness.batch.suite import ListedRuns
 from harness.cli import batch_output
 from harness.cli.display import Display
@@ -11,6 +11,7 @@ from harness.nightly import outcome
 from harness.report import batch_report, batch_text, markdown, overview
 from harness.scenario.builtin.matrix import Plan
 from harness.scenario.generated.scenarios import FuzzTarget
+from harness.verdict import Verdict
 from harness.verify.verification import Verification
 from tests.support import nightly_records
 from tests.support.fakes.batch import batch, entry, planned

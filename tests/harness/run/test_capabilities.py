@@ -5,7 +5,8 @@ from types import SimpleNamespace
 import pytest
 
 from harness import plugins
-from harness.api import Fault, capabilities
+from harness.api import capabilities
+from harness.api.fault import Fault
 from harness.api.machine import MissingCapability
 from harness.api.steps import FaultStep
 from harness.run.capabilities import apply_fallbacks, lacking, needed

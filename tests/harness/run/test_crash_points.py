@@ -10,7 +10,8 @@ from msgspec.structs import replace
 
 from harness.analysis.preconditions import of_crash_points
 from harness.analysis.run_analysis import unchecked_result
-from harness.api import CrashPoint, Mode, Moment, Point
+from harness.api import Mode
+from harness.api.capabilities import CrashPoint, Moment, Point
 from harness.history.record.recording import Recording
 from harness.history.record.run_state import RunState
 from harness.run import lifecycle

@@ -9,7 +9,8 @@ from typing import Any
 import pytest
 
 from harness import masking
-from harness.api import ClientProgram, NodeError, NodeStatus, Verdict
+from harness.api import ClientProgram, NodeError, NodeStatus
+from harness.verdict import Verdict
 from tests.support.fakes.run import FakeRun
 from tests.support.fakes.store import FakeSystem
 

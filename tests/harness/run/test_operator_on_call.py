@@ -5,7 +5,8 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from harness.api import Effect, Injection, NodeStatus, Role
+from harness.api import Effect, NodeStatus, Role
+from harness.api.injection import Injection
 from harness.run import recovery
 
 ASKS = NodeStatus(role=Role.UNKNOWN, needs_operator=True)

@@ -5,10 +5,11 @@ import time
 import pytest
 from msgspec.structs import replace
 
-from harness.api import NodeError, Verdict
+from harness.api import NodeError
 from harness.history.record import starvation
 from harness.history.record.starvation import StarvationPeriod
 from harness.run import recovery
+from harness.verdict import Verdict
 from tests.support.fakes.run import KILL, FakeRun
 from tests.support.fakes.store import FakeSystem
 

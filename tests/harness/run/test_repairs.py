@@ -1,7 +1,7 @@
 """A repair that an adapter reports reaches the checkers, and is shown next to the verdict."""
 
 from harness.analysis import run_analysis
-from harness.api import Limits, Verdict
+from harness.api.checker import Limits
 from harness.api.steps import FaultStep
 from harness.batch.suite import ListedRuns
 from harness.cli import batch_output
@@ -9,6 +9,7 @@ from harness.cli.display import Display
 from harness.history.record.recording import Recording
 from harness.history.record.summary import summarize
 from harness.report import batch_report, markdown, summary_text
+from harness.verdict import Verdict
 from tests.support.fakes.batch import batch, entry, planned
 from tests.support.fakes.run import FakeRun
 from tests.support.fakes.store import FakeSystem

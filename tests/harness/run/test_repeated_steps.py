@@ -4,12 +4,12 @@ from itertools import pairwise
 
 import pytest
 
-from harness.api import Verdict
 from harness.batch.shrinker import as_script
 from harness.history.record.recording import Recording
 from harness.run import lifecycle
 from harness.scenario import scenario_file
 from harness.scenario.yaml_document import ScenarioError
+from harness.verdict import Verdict
 
 STALL = {"flush-stall": {}, "target": "n1", "at_s": 0.2, "for_s": 0.1}
 

@@ -15,13 +15,15 @@ import pytest
 from msgspec.structs import replace
 
 from harness.analysis import run_analysis
-from harness.api import Failover, Mode, NodeError, Reply, UnexpectedExit, Verdict, server_failures
+from harness.api import Failover, Mode, NodeError, Reply, server_failures
 from harness.api.capabilities import Activity
+from harness.api.machine import UnexpectedExit
 from harness.api.steps import FaultStep
 from harness.history.record.recording import Recording
 from harness.history.record.summary import summarize
 from harness.report import summary_text
 from harness.run import absences, final_reads, recovery
+from harness.verdict import Verdict
 from tests.support.fakes.run import FakeRun
 from tests.support.fakes.store import FakeSystem
 

@@ -13,7 +13,7 @@ from harness.scenario.trust import ONLY_HARMLESS
 
 THEIRS = """\
 from pathlib import Path
-from harness.api import Bug, Setup
+from harness.api.planning import Bug, Setup
 from tests.support.fakes.store import StubSystem as Plain
 
 class Rich(Plain):

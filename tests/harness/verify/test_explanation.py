@@ -6,8 +6,8 @@ import re
 import pytest
 from msgspec.structs import replace
 
-from harness.api import ConfigLine, Configuration, Mode, ServerSetting
-from harness.api.configuration import Copy, MeasuredCopy, Measurement
+from harness.api import Mode, ServerSetting
+from harness.api.configuration import ConfigLine, Configuration, Copy, MeasuredCopy, Measurement
 from harness.batch.suite import Purpose
 from harness.cli import batch_output
 from harness.cli.display import Display

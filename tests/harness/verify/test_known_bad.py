@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness import plugins
-from harness.api import Mode, UsageError, Verdict
+from harness.api import Mode, UsageError
 from harness.batch import attempts, batch_directory, retries
 from harness.history.record.recording import Recording
 from harness.nightly.history import NightlyHistory
@@ -21,6 +21,7 @@ from harness.run.interrupts import Interrupts
 from harness.scenario.builtin import fault_scenarios
 from harness.scenario.builtin.matrix import Plan
 from harness.scenario.scenario import Scenario
+from harness.verdict import Verdict
 from harness.verify.verification import Verification, VerifyResult
 from harness.verify.verify_run import VerifyRun
 from tests.support.campaigns.known_bad import KnownBadResult, KnownBadRuns

@@ -6,7 +6,7 @@ import socket
 
 import pytest
 
-from harness.api import ClusterConfig
+from harness.api.machine import ClusterConfig
 from nodes.agent.linux import shortages
 from nodes.backends.process_output import ProcessTable
 

@@ -7,7 +7,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from harness.api import Mode, ProtocolSearch
+from harness.api import Mode
+from harness.api.protocol import ProtocolSearch
 from harness.randomness import Draws
 from nodes.protocol_sim.execution import Execution
 from nodes.protocol_sim.invariants import TITLES

@@ -11,12 +11,16 @@ import pytest
 from msgspec.structs import replace
 
 from harness.analysis.step_preconditions import Observed, evaluate
-from harness.api import Compose, Guarantee, Injection, Mode, Operation, Outcome, Reply, Role, UsageError
+from harness.api import Mode, Reply, Role, UsageError
+from harness.api.compose import Compose
+from harness.api.contract import Guarantee
+from harness.api.injection import Injection
 from harness.api.observer import StatusSample
 from harness.api.steps import Precondition, PreconditionKind
 from harness.batch.attempts import entry_of
 from harness.batch.records import state_of
 from harness.batch.simulation import unchecked_result
+from harness.history.history import Operation, Outcome
 from harness.history.record.result import PreconditionResult
 from harness.history.record.summary import FirstAttempt, summarize
 from harness.scenario import assembly, scenario_file

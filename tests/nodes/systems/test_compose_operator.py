@@ -7,7 +7,9 @@ from unittest import mock
 
 import pytest
 
-from harness.api import CLIENTS, Compose, NodeError, OperationFailed, UsageError
+from harness.api import NodeError, OperationFailed, UsageError
+from harness.api.compose import Compose
+from harness.api.machine import CLIENTS
 from nodes.backends.compose.backend import ComposeCluster
 from nodes.systems.compose import discovery, operator
 from nodes.systems.compose.protocols import REDIS

@@ -12,14 +12,14 @@ from harness.api import (
     DoesNotExist,
     Effect,
     Failover,
-    Injection,
     Mode,
     OperationFailed,
-    Permit,
     SettingError,
     SystemConfig,
     Visibility,
 )
+from harness.api.contract import Permit
+from harness.api.injection import Injection
 from nodes.systems.mysql import client as mysql
 from nodes.systems.mysql.system import MariaDBSystem
 from nodes.systems.postgresql import client as postgresql

@@ -5,7 +5,8 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from harness.api import Failover, Mode, Reads, SettingError
+from harness.api import Failover, Mode, SettingError
+from harness.api.contract import Reads
 from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
 from nodes.systems.etcd import EtcdClient

@@ -3,7 +3,8 @@
 import asyncio
 from collections.abc import Sequence
 
-from harness.api import CommandResult, Machine, cancel_and_wait
+from harness.api import CommandResult, Machine
+from harness.tasks import cancel_and_wait
 
 _LOOP = "while echo > ~/beat; ! rm ~/finish; do sleep 0.01; done"
 

@@ -17,8 +17,8 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from types import ModuleType
 
-from harness.api import Capability, FaultyDisk, TracesFiles
-from harness.api.machine import ClusterConfig, UnexpectedExit
+from harness.api.capabilities import FaultyDisk, TracesFiles
+from harness.api.machine import Capability, ClusterConfig, UnexpectedExit
 from nodes.backends.local.backend import LocalBackend, LocalCluster
 
 OnCluster = Callable[..., Awaitable[None]]

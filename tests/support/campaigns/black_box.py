@@ -22,8 +22,8 @@ from checkers.durability.classifier import LossClassifier
 from checkers.evidence.copy_holders import count_copies
 from checkers.evidence.facts import RunFacts
 from harness.analysis import checking, run_analysis
-from harness.api import Mode, RecordedRun, Verdict
-from harness.api.checker import Limits
+from harness.api import Mode
+from harness.api.checker import Limits, RecordedRun
 from harness.api.steps import FaultStep
 from harness.files import Scratch, in_memory
 from harness.history.history import History, without_positions
@@ -36,6 +36,7 @@ from harness.run.context import RunContext
 from harness.scenario.generated import scenarios, target
 from harness.scenario.generated.scenarios import FuzzTarget
 from harness.scenario.scenario import Scenario
+from harness.verdict import Verdict
 from nodes.reference.bugs import BUGS
 
 SPAN_S = 6.0

@@ -4,7 +4,7 @@ from checkers.durability.classification import Classification, LossStatus
 from checkers.durability.classifier import LossClassifier
 from checkers.durability.lost_writes import Durability
 from checkers.evidence.facts import RunFacts
-from harness.api import RecordedRun
+from harness.api.checker import RecordedRun
 from tests.support.checkers.recorded_runs import result_text
 
 

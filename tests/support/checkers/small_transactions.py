@@ -5,7 +5,8 @@ from collections import Counter
 from dataclasses import dataclass
 from typing import Any
 
-from harness.api import Mode, Operation, Outcome, contract_for
+from harness.api import Mode, contract_for
+from harness.history.history import Operation, Outcome
 from harness.scenario.workloads.standard import list_append
 from tests.support.checkers.recorded_runs import NODES, Script
 

@@ -10,11 +10,13 @@ import pytest
 from msgspec.structs import replace
 from playwright.sync_api import expect
 
-from harness.api import Evidence, Injection, Verdict
+from harness.api import Evidence
+from harness.api.injection import Injection
 from harness.history.history import History, Operation, Origin, Outcome
 from harness.history.record.result import RootCause, RunResult
 from harness.report import run_page
 from harness.report.timeline import operations
+from harness.verdict import Verdict
 from tests.support.timelines import timeline_of
 
 S, MS = 10**9, 10**6

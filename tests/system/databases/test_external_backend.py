@@ -16,7 +16,8 @@ from typing import Any
 import psycopg
 import pytest
 
-from harness.api import ClusterConfig, UsageError
+from harness.api import UsageError
+from harness.api.machine import ClusterConfig
 from harness.api.system import set_up
 from harness.scenario import scenario_file
 from nodes.backends.external import ExternalCluster

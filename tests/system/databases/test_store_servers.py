@@ -13,18 +13,9 @@ from pathlib import Path
 import pytest
 
 from harness import plugins
-from harness.api import (
-    Mode,
-    NodeError,
-    OperationFailed,
-    Role,
-    System,
-    SystemConfig,
-    database_pids,
-    together,
-)
+from harness.api import Mode, NodeError, OperationFailed, Role, System, SystemConfig, together
 from harness.api.servers import until
-from harness.api.system import set_up
+from harness.api.system import database_pids, set_up
 from tests.support.backends.local_cluster import on_cluster
 
 pytestmark = pytest.mark.needs("machines", "etcd", "nats-server", "redis-server")

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from harness.api import Mode, UsageError, Verdict
+from harness.api import Mode, UsageError
 from harness.batch import attempts
 from harness.batch.records import Batch, BatchRecord
 from harness.batch.simulation import unchecked_result
@@ -17,6 +17,7 @@ from harness.history.record.batch_result import TestCaseState
 from harness.history.record.summary import CheckLine, summarize
 from harness.scenario.builtin.known_issues import KnownIssue
 from harness.scenario.scenario import Scenario
+from harness.verdict import Verdict
 from tests.support.campaigns.track_record import (
     KnownIssueScenario,
     TrackRecord,

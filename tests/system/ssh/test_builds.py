@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from harness.api import ClusterConfig
+from harness.api.machine import ClusterConfig
 from nodes.backends.ssh.cluster import SshCluster
 from nodes.systems.releases import Build
 from tests.support.backends.local_cluster import on_cluster

@@ -6,7 +6,9 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from harness.api import ClusterConfig, Hosts, NodeError, Verdict
+from harness.api import NodeError
+from harness.api.backend import Hosts
+from harness.api.machine import ClusterConfig
 from harness.api.observer import Observer
 from harness.history.record.recording import Recording
 from harness.history.record.result import RunResult
@@ -14,6 +16,7 @@ from harness.run import lifecycle
 from harness.run.context import RunContext
 from harness.run.interrupts import Interrupts
 from harness.scenario import assembly, scenario_file
+from harness.verdict import Verdict
 from nodes.backends.local.backend import LocalCluster
 from nodes.backends.ssh.cluster import SshCluster
 from tests.support.backends.local_cluster import Lines, on_cluster

@@ -6,8 +6,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from harness.api import Injection, Mode
+from harness.api import Mode
 from harness.api.events import Elected, Truncated
+from harness.api.injection import Injection
 from harness.api.steps import FaultStep, Precondition, PreconditionKind
 from harness.history.record.recording import Recording
 from harness.run import lifecycle

@@ -8,7 +8,9 @@ import pytest
 from msgspec.structs import replace
 
 from harness.analysis import step_preconditions
-from harness.api import Injection, Mode, Role, StatusSample
+from harness.api import Mode, Role
+from harness.api.injection import Injection
+from harness.api.observer import StatusSample
 from harness.api.steps import Precondition, PreconditionKind
 from harness.history.record.recording import Recording
 from harness.history.record.result import RunResult

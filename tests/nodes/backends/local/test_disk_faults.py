@@ -13,7 +13,8 @@ from faults.base import as_capability
 from faults.disk import DiskFull, DiskLoss, FlushError, FlushStall, LyingFlush, SlowDisk
 from faults.power import PowerCut
 from faults.process import Kill
-from harness.api import DiskFault, FaultyDisk, Killable, Machine, NodeError, NodeStatus, Role
+from harness.api import Machine, NodeError, NodeStatus, Role
+from harness.api.capabilities import DiskFault, FaultyDisk, Killable
 from harness.run.fault_coordinator import FaultCoordinator
 from nodes.backends.local.backend import LocalCluster
 from tests.support.backends import aio_appender

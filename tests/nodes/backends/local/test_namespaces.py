@@ -60,7 +60,8 @@ asyncio.run(main())
 FAULTY = f"""
 import asyncio, sys
 from pathlib import Path
-from harness.api import ClusterConfig, DiskFault
+from harness.api.machine import ClusterConfig
+from harness.api.capabilities import DiskFault
 from nodes.backends.local.backend import LocalCluster, LocalBackend
 LocalBackend.enter()
 FAULTS = {{"flush error": 0, "full": 0, "slow": 600 * 10**9, "lying flush": 0}}

@@ -120,7 +120,8 @@ class Attempts:
     async def record(self, scenario: Scenario, directory: Path, left_s: float) -> None:
         """Simulate a run and save its recording, but write no reports. Raises AckedError or OSError."""
         request = SimulationRequest(scenario=scenario, limit_s=time_limits.limit_s(scenario), with_files=True)
-        _unpack((await self._simulate(request, left_s))[0], directory)
+        reply, _ = await self._simulate(request, left_s)
+        _unpack(reply, directory)
 
     async def close(self) -> None:
         """Release the workers."""
@@ -160,7 +161,8 @@ class Attempts:
         except HarnessError as error:
             failure = str(error)
         except (Interrupted, TimeoutError) as error:
-            if hung := isinstance(error, TimeoutError) and limit_s <= left_s:
+            hung = isinstance(error, TimeoutError) and limit_s <= left_s
+            if hung:
                 failure = _describe_hang(request.limit_s)
         result = unchecked_result(request.scenario, error=failure, interrupted=failure is None)
         if hung:
@@ -187,7 +189,8 @@ class Attempts:
         )
         ended = await self._jobs.run(job, self.interrupts)
         hung = ended.timed_out and limit_s <= left_s
-        return _result(scenario, directory, job, ended, _describe_hang(limit_s) if hung else None), hung
+        hang_error = _describe_hang(limit_s) if hung else None
+        return _result(scenario, directory, job, ended, hang_error), hung
 
 
 def scenario_file_of(directory: Path) -> Path:

@@ -88,13 +88,13 @@ def on_backend(
     If `start` is true, local machines are started briefly to check that the system's programs are installed.
     """
     context = multiprocessing.get_context("fork")
-    here, there = context.Pipe(duplex=False)
-    with Scratch() as directory, here:
-        child = context.Process(target=_answer, args=(backend, subjects, directory, start, there))
-        with there:
+    receiver, sender = context.Pipe(duplex=False)
+    with Scratch() as directory, receiver:
+        child = context.Process(target=_answer, args=(backend, subjects, directory, start, sender))
+        with sender:
             child.start()
         try:
-            answers: Mapping[str, BackendSupport] = here.recv()
+            answers: Mapping[str, BackendSupport] = receiver.recv()
         except EOFError:
             crashed = BackendSupport(None, "the process that checked this backend crashed")
             return dict.fromkeys(subjects, crashed)
@@ -130,8 +130,8 @@ class _MachineTrial:
 
     def __init__(self, name: str, directory: Path, *, start: bool) -> None:
         backend = plugins.make(Backend, name)
-        unnamed = Hosts(hosts=(Host(host="127.0.0.1"),) * MOST_NODES)
-        self.backend = backend.on_hosts(unnamed) if backend.needs_hosts else backend
+        placeholders = Hosts(hosts=(Host(host="127.0.0.1"),) * MOST_NODES)
+        self.backend = backend.on_hosts(placeholders) if backend.needs_hosts else backend
         self._directory = directory
         self._may_start = start
         self._clusters: dict[int, Cluster] = {}
@@ -170,7 +170,9 @@ class _MachineTrial:
 
     def _lacking(self, subject: Subject) -> str | None:
         nodes = subject.nodes if isinstance(subject, Scenario) else 1
-        cluster = self._clusters[nodes] = self._clusters.get(nodes) or self._cluster(nodes)
+        if nodes not in self._clusters:
+            self._clusters[nodes] = self._cluster(nodes)
+        cluster = self._clusters[nodes]
         if not isinstance(subject, Scenario):
             reasons = (
                 cluster.missing.get(need.__name__, f"the fault needs {capabilities.describe(need)}")

@@ -71,14 +71,20 @@ def conclude_batch(
     gaps = (*_gaps(batch), *gaps)
     left_out = TestCaseState.SKIPPED if record.allow_skipped else None
     verdicts = [case.state.verdict for case in test_cases if case.state.counts and case.state is not left_out]
-    verdicts += [Verdict.INCONCLUSIVE] * bool(gaps) + [Verdict.ERROR] * bool(batch.failure)
-    seconds = record.spent_s
-    budget_s = record.budget_s
-    resumed = record.starts - 1
-    about = f"{plural(len(batch.runs), 'run')} in {clock(seconds)}"
-    about += f" of {clock(budget_s)}" if budget_s else ""
-    about += f", resumed {plural(resumed, 'time')}" if resumed else ""
+    if gaps:
+        verdicts.append(Verdict.INCONCLUSIVE)
+    if batch.failure:
+        verdicts.append(Verdict.ERROR)
+    about = f"{plural(len(batch.runs), 'run')} in {clock(record.spent_s)}"
+    if record.budget_s:
+        about += f" of {clock(record.budget_s)}"
+    if record.starts > 1:
+        about += f", resumed {plural(record.starts - 1, 'time')}"
     outcomes = (overview.describe_passes(test_cases), *overview.describe_problems(test_cases), *gaps[:1])
+    ordinary_runs = [run for run in batch.runs if not run.expects_violation]
+    totals = Totals.of([run.summary for run in ordinary_runs if not run.protocol])
+    applicable = [run.summary for run in ordinary_runs if run.summary.applies]
+    crashed_runs = sum(1 for run in batch.runs if _tolerated_crashes(run))
     return BatchResult(
         command=record.command,
         verdict=merge(verdicts),
@@ -87,20 +93,18 @@ def conclude_batch(
         interrupted=batch.interrupted,
         allow_skipped=record.allow_skipped,
         runs=len(batch.runs),
-        seconds=round(seconds, 1),
-        totals=Totals.of([run.summary for run in batch.runs if not (run.protocol or run.expects_violation)]),
+        seconds=round(record.spent_s, 1),
+        totals=totals,
         test_cases=tuple(test_cases),
         findings=tuple(_findings(batch)),
         problems=_group_by_key(batch.runs, problems_in, record.known),
         tolerated_crashes=_group_by_key(batch.runs, _tolerated_crashes),
-        crashed_runs=sum(1 for run in batch.runs if _tolerated_crashes(run)),
+        crashed_runs=crashed_runs,
         gaps=gaps,
         damaged=bool(batch.damaged or batch.failure),
         warnings=tuple(_warnings(batch.runs)),
         repairs=tuple(_repairs(batch.runs)),
-        confidence=confidence.by_mode(
-            [run.summary for run in batch.runs if run.summary.applies and not run.expects_violation]
-        ),
+        confidence=confidence.by_mode(applicable),
         directory=str(batch.directory),
     )
 
@@ -125,7 +129,9 @@ def conclude_test_case(
     why = overview.why(example)
     if state is TestCaseState.KNOWN:
         entries = (known_finding_for(first, cause.key, known) for cause in findings_in(first))
-        why = "; ".join(dict.fromkeys(f"known as {each.issue}: {each.reason}" for each in entries if each))
+        why = "; ".join(
+            dict.fromkeys(f"known as {entry.issue}: {entry.reason}" for entry in entries if entry)
+        )
     elif first.expects_violation and example.verdict is not Verdict.ERROR and not example.skipped:
         missed = f"not found in {plural(len(runs), 'run')}"
         why = ""
@@ -163,18 +169,21 @@ def describe_finding(
         occurrences, key=lambda pair: (pair[1].explained_by, pair[0].summary.directory is None)
     )
     losses = {run.test_case: loss for run, loss in occurrences if loss.explained_by == cause.key}
+    runs = [run for run, _ in occurrences]
+    lost = sum(run.summary.lost or 0 for run, own_cause in occurrences if loses(run, own_cause.key))
+    notes = tuple(f"In {name}, {loss.title}. {loss.sentence}" for name, loss in losses.items())
     return BatchFinding(
         key=cause.key,
         system=system,
         title=brief(cause.title),
         sentence=brief(cause.sentence),
         runs=len(occurrences),
-        lost=sum(run.summary.lost or 0 for run, seen in occurrences if loses(run, seen.key)),
-        test_cases=tuple(dict.fromkeys(run.test_case for run, _ in occurrences)),
-        seeds=tuple(sorted({run.summary.seed for run, _ in occurrences})[:MOST_SEEDS]),
+        lost=lost,
+        test_cases=_test_case_names(runs),
+        seeds=_lowest_seeds(runs),
         example=example.summary,
         shortest=shortest,
-        notes=tuple(f"In {name}, {loss.title}. {loss.sentence}" for name, loss in losses.items()),
+        notes=notes,
         schedule=f"{TEST_CASES}/{example.summary.name}{SCHEDULE_SUFFIX}" if example.protocol else None,
     )
 
@@ -203,10 +212,10 @@ def gaps_if_nothing_tested(
     if all(fault_scenarios.get(test_case.name) == PROBE for test_case in test_cases):
         states = {copy.state for measurement in measurements(test_cases) for copy in measurement.copies}
         return ["the probe cannot stall any copy on this backend"] if states == {"impossible"} else []
-    asked = {
+    fault_states = {
         case.state for case in test_cases if fault_scenarios.get(case.name) not in (None, *WITHOUT_FAULTS)
     }
-    return ["no fault scenario is applicable"] if asked == {TestCaseState.INAPPLICABLE} else []
+    return ["no fault scenario is applicable"] if fault_states == {TestCaseState.INAPPLICABLE} else []
 
 
 def measurements(test_cases: Sequence[TestCaseResult]) -> list[Measurement]:
@@ -216,11 +225,11 @@ def measurements(test_cases: Sequence[TestCaseResult]) -> list[Measurement]:
 
 def probes(runs: Sequence[RunSummary], suffix: str = "") -> Iterator[ProbeAnswer]:
     """Yield the result of each probe. A probe is a run that measures how many copies an acknowledged write has."""
-    several = len({run.backend for run in runs}) > 1
+    several_backends = len({run.backend for run in runs}) > 1
     for run in runs:
         if run.measurement:
-            title = run.mode + f" on {run.backend} machines" * several + suffix
-            answer = ProbeAnswer(title=title, directory=run.directory, measurement=run.measurement)
+            title = f"{run.mode} on {run.backend} machines" if several_backends else run.mode
+            answer = ProbeAnswer(title=title + suffix, directory=run.directory, measurement=run.measurement)
             alike = (peer for peer in runs if (peer.mode, peer.backend) == (run.mode, run.backend))
             facts = (fact for peer in alike if peer.fault == "replicas-down" for fact in peer.preconditions)
             tried = next((fact for fact in facts if fact.that == PreconditionKind.TRIED and fact.met), None)
@@ -261,6 +270,14 @@ def _findings(batch: Batch) -> Iterator[BatchFinding]:
         )
 
 
+def _test_case_names(runs: Iterable[JournalEntry]) -> tuple[str, ...]:
+    return tuple(dict.fromkeys(run.test_case for run in runs))
+
+
+def _lowest_seeds(runs: Iterable[JournalEntry]) -> tuple[int, ...]:
+    return tuple(sorted({run.summary.seed for run in runs})[:MOST_SEEDS])
+
+
 def _tolerated_crashes(run: JournalEntry) -> list[RootCause]:
     return problems.tolerated_crashes(run.summary)
 
@@ -279,16 +296,17 @@ def _group_by_key(
     grouped = []
     for (key, issue), occurrences in groups.items():
         example, cause = min(occurrences, key=lambda pair: pair[0].summary.directory is None)
-        losing = [run.summary for run, _ in occurrences if loses(run, key)]
+        affected_runs = [run for run, _ in occurrences]
+        lost = sum(run.summary.lost or 0 for run in affected_runs if loses(run, key))
         grouped.append(
             BatchProblem(
                 key=key,
                 verdict=cause.verdict,
                 title=brief(cause.title),
                 runs=len(occurrences),
-                lost=sum(summary.lost or 0 for summary in losing),
-                test_cases=tuple(dict.fromkeys(run.test_case for run, _ in occurrences)),
-                seeds=tuple(sorted({run.summary.seed for run, _ in occurrences})[:MOST_SEEDS]),
+                lost=lost,
+                test_cases=_test_case_names(affected_runs),
+                seeds=_lowest_seeds(affected_runs),
                 directory=example.summary.directory,
                 known_as=issue,
             )

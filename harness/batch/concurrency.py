@@ -57,7 +57,8 @@ class Concurrency:
         """Return whether another run may start now. `running` has the scenarios of the runs in progress."""
         if self.fixed or not running:
             return len(running) < (self.fixed or 1)
-        self._update(percent := sum(map(_percent, running)))
+        percent = sum(map(_percent, running))
+        self._update(percent)
         measured_mb = max(0.0, self._latest.used_mb - self._first.used_mb)
         if any(assembly.is_deployment(scenario.system) for scenario in running):
             # A deployment's containers have control groups of their own.
@@ -66,9 +67,10 @@ class Concurrency:
         available_mb = self._latest.available_mb - (used_mb - measured_mb)
         if available_mb < _LEAST_FREE_MB + 2 * used_mb / len(running):
             return False
-        further = self._further_starts > 0 and any(map(_is_real, running))
-        least = 100 * self._latest.cpus
-        return percent < (min(self._allowed_percent, least * self._factor) if further else least)
+        limit_percent = 100 * self._latest.cpus
+        if self._further_starts > 0 and any(map(_is_real, running)):
+            return percent < min(self._allowed_percent, limit_percent * self._factor)
+        return percent < limit_percent
 
     def started(self) -> None:
         """Note that a run has started."""
@@ -89,7 +91,7 @@ class Concurrency:
         if is_idle and percent >= self._allowed_percent:
             self._allowed_percent += _GROWTH_PERCENT_PER_S * load.cpus * (load.at_s - before.at_s)
         self._latest = load
-        self._further_starts = is_idle * math.ceil(load.cpus / _CPUS_PER_START)
+        self._further_starts = math.ceil(load.cpus / _CPUS_PER_START) if is_idle else 0
 
 
 def _is_real(scenario: Scenario) -> bool:

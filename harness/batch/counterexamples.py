@@ -46,18 +46,18 @@ class ShrinkRequest(Struct, frozen=True, kw_only=True):
             key=self.key,
             system=self.subject,
             test_case=self.test_case,
-            faults=len(scenario.faults) + scenario.final_power_cut,
+            faults=len(scenario.faults) + (1 if scenario.final_power_cut else 0),
             operations=None if calls is None else len(calls),
             time_limit_s=scenario.time_limit_s,
             complete=False,
         )
         batch_directory.save_shortest(self.batch, replace(shortest, **more), scenario_file.dump(scenario))
 
-    async def shrink(self, maker: Attempts, limit_s: float) -> None:
+    async def shrink(self, executor: Attempts, limit_s: float) -> None:
         """Shrink the finding within `limit_s`. Raises AckedError or OSError if the results cannot be saved."""
         # The system's temporary directory may be too small for the nodes' disks.
         with Scratch(self.batch) as scratch:
-            trials = _Trials(self, maker, scratch, time.monotonic() + limit_s)
+            trials = _Trials(self, executor, scratch, time.monotonic() + limit_s)
             if not await trials.shrink_in_simulation() and not assembly.is_simulator(self.scenario.backend):
                 await trials.shrink_with_real_runs()
 
@@ -68,7 +68,7 @@ class ShrinkQueue:
     def __init__(self, batch: Batch, shrunk: Collection[tuple[str, str]]) -> None:
         self._directory = batch.directory
         self._seen = {*shrunk, *((saved.system, saved.key) for saved in batch.shortest if saved.complete)}
-        self.orders: list[ShrinkRequest] = []
+        self.requests: list[ShrinkRequest] = []
 
     def new_keys(self, planned: PlannedRun, entry: JournalEntry) -> list[str]:
         """Return the keys of the findings that this run is the first to show."""
@@ -82,53 +82,55 @@ class ShrinkQueue:
         subject = planned.subject or planned.scenario.system
         for key in self.new_keys(planned, entry):
             self._seen.add((subject, key))
-            order = ShrinkRequest(
+            request = ShrinkRequest(
                 batch=self._directory,
                 test_case=planned.test_case,
                 subject=subject,
                 key=key,
                 scenario=planned.scenario,
             )
-            order.save(order.scenario)
-            self.orders.append(order)
+            request.save(request.scenario)
+            self.requests.append(request)
 
 
 class _Trials:
     """Executes the runs that shrink one finding, until the monotonic time `end_s` or an interrupt."""
 
-    def __init__(self, order: ShrinkRequest, maker: Attempts, scratch: Path, end_s: float) -> None:
-        self._order = order
-        self._executor = maker
+    def __init__(self, request: ShrinkRequest, executor: Attempts, scratch: Path, end_s: float) -> None:
+        self._request = request
+        self._executor = executor
         self._scratch = scratch
         self._end_s = end_s
         self._began_s = time.monotonic()
         self._run_s = 0.0
         self._cut_short = False
-        self._home = order.batch / batch_directory.shortest_run(order.test_case, order.key)
+        self._sample_directory = request.batch / batch_directory.shortest_run(request.test_case, request.key)
 
     async def shrink_in_simulation(self) -> bool:
         """Try to reproduce the finding in simulation and shrink it there. Return whether it was reproduced."""
-        original = self._order.scenario
+        original = self._request.scenario
         if not assembly.can_simulate(original.system):
             return False
         for seed in dict.fromkeys((original.seed, *range(1, SIMULATED_SEEDS))):
-            if await self._shows(scenario := replace(original, backend=SIMULATOR, seed=seed)):
+            scenario = replace(original, backend=SIMULATOR, seed=seed)
+            if await self._reproduces(scenario):
                 best = await shrinker.shrink(scenario, self, SIMULATED_TRIES)
-                await self._shows(best, keep=True)
-                self._order.save(best, complete=not self._cut_short)
+                await self._reproduces(best, keep=True)
+                self._request.save(best, complete=not self._cut_short)
                 return True
         return False
 
     async def shrink_with_real_runs(self) -> None:
-        best = await shrinker.shrink(self._order.scenario, self, REAL_TRIES)
+        best = await shrinker.shrink(self._request.scenario, self, REAL_TRIES)
         complete = not self._cut_short
         repeated = 0
-        self._order.save(best, complete=complete)
+        self._request.save(best, complete=complete)
         for repeats in range(1, REPEATS + 1):
-            if (shown := await self._shows(best, keep=not repeated)) is None:
+            if (reproduced := await self._reproduces(best, keep=not repeated)) is None:
                 return
-            repeated += shown
-            self._order.save(best, complete=complete, repeated=repeated, repeats=repeats)
+            if reproduced:
+                repeated += 1
+            self._request.save(best, complete=complete, repeated=repeated, repeats=repeats)
 
     def has_time_left(self) -> bool:
         """Return whether there is time for another run, after reserving time to rerun the final scenario."""
@@ -138,18 +140,19 @@ class _Trials:
 
     async def fails(self, scenario: Scenario) -> bool:
         """Return whether a scenario shows the finding. If it does, save it as the shortest so far."""
-        if shown := await self._shows(scenario):
-            self._order.save(scenario)
-        return bool(shown)
+        if reproduced := await self._reproduces(scenario):
+            self._request.save(scenario)
+        return bool(reproduced)
 
     async def record(self, scenario: Scenario) -> Path:
-        await self._executor.record(scenario, directory := self._scratch / "recording", self._left_s())
+        directory = self._scratch / "recording"
+        await self._executor.record(scenario, directory, self._left_s())
         return directory
 
     def _left_s(self) -> float:
         return 0.0 if self._executor.interrupts.stop.is_set() else self._end_s - time.monotonic()
 
-    async def _shows(self, scenario: Scenario, *, keep: bool = False) -> bool | None:
+    async def _reproduces(self, scenario: Scenario, *, keep: bool = False) -> bool | None:
         """Run a scenario, and return whether it reproduces the finding, or None if time ran out.
 
         With `keep`, the run's directory is kept if the finding was reproduced.
@@ -158,23 +161,23 @@ class _Trials:
             self._cut_short = True
             return None
         if keep:
-            retention.discard(Manifest(self._order.batch), self._home)
+            retention.discard(Manifest(self._request.batch), self._sample_directory)
         with Scratch(self._scratch) as place:
             # If the files will be kept, write them to their final path, because the report contains that path.
-            directory = self._home if keep else place / "run"
+            directory = self._sample_directory if keep else place / "run"
             recording = RecordingPolicy.KEEP if keep else RecordingPolicy.DISCARD
             planned = PlannedRun(
                 name=directory.name,
-                test_case=self._order.test_case,
+                test_case=self._request.test_case,
                 scenario=scenario,
                 purpose=Purpose.AUXILIARY,
                 recording=recording,
             )
             entry = await self._executor.make(planned, directory, left_s)
         self._run_s = entry.seconds
-        if any(cause.key == self._order.key for cause in failed_causes(entry.summary)):
+        if any(cause.key == self._request.key for cause in failed_causes(entry.summary)):
             return True
         if keep:
-            retention.discard(Manifest(self._order.batch), self._home)
+            retention.discard(Manifest(self._request.batch), self._sample_directory)
         self._cut_short |= entry.summary.interrupted
         return None if entry.summary.interrupted else False

@@ -30,16 +30,16 @@ def fingerprint(*scenarios: Scenario) -> str:
 
     The hash cannot cover a server that is installed on another host.
     """
-    paths = {path for scenario in scenarios for path in _named(scenario)}
+    paths = {path for scenario in scenarios for path in _referenced_paths(scenario)}
     for system in {scenario.system for scenario in scenarios}:
         for server in plugins.import_builtin("find-servers")(system):
             paths.update(Path(word) for word in server.detail.split(", ") if word.startswith("/"))
-    hashes = sorted({*map(_hash, paths), *_installed()})
+    hashes = sorted({*map(_hash, paths), *_hash_installed_code()})
     return hashlib.sha256(" ".join(hashes).encode()).hexdigest()[:16]
 
 
 @functools.cache
-def _installed() -> tuple[str, ...]:
+def _hash_installed_code() -> tuple[str, ...]:
     points = (point for group in plugins.GROUPS for point in plugins.points(group))
     names = {"harness", *(point.module.partition(".")[0] for point in points)}
     specs = filter(None, map(importlib.util.find_spec, sorted(names)))
@@ -47,14 +47,15 @@ def _installed() -> tuple[str, ...]:
     return metadata.version("acked"), *(_hash(Path(place)) for place in places if place)
 
 
-def _named(scenario: Scenario) -> Iterator[Path]:
+def _referenced_paths(scenario: Scenario) -> Iterator[Path]:
     """Yield the paths that a scenario refers to. For a plugin given as `file.py:Name`, yield its directory."""
     values = [msgspec.to_builtins(msgspec.structs.replace(scenario, name="", description=""))]
     if plugins.is_yaml(scenario.system):
         settings = assembly.build(Path(scenario.system), scenario.settings, dict)
-        values += (str(Path(settings["directory"], text)) for text in ("", *_texts(settings)))
-    for text in _texts(values):
-        if (file := text.rpartition(":")[0]).endswith(".py"):
+        values += (str(Path(settings["directory"], text)) for text in ("", *_strings_in(settings)))
+    for text in _strings_in(values):
+        file = text.rpartition(":")[0]
+        if file.endswith(".py"):
             yield Path(file).parent
         for word in {text, *re.split(r"[\s=]+", text)}:
             path = os.path.expanduser(word)  # noqa: PTH111 - pathlib raises errors for some strings
@@ -62,17 +63,20 @@ def _named(scenario: Scenario) -> Iterator[Path]:
                 yield Path(path)
 
 
-def _texts(value: object) -> Iterator[str]:
+def _strings_in(value: object) -> Iterator[str]:
     if isinstance(value, str):
         yield value
-    elif isinstance(value, Mapping | list | tuple):
-        for element in value.values() if isinstance(value, Mapping) else value:
-            yield from _texts(element)
+    elif isinstance(value, Mapping):
+        yield from _strings_in(list(value.values()))
+    elif isinstance(value, list | tuple):
+        for element in value:
+            yield from _strings_in(element)
 
 
 def _hash(path: Path) -> str:
     digest = hashlib.sha256()
-    for file in _code_in(path) if path.is_dir() else [path]:
+    code_files = _code_in(path) if path.is_dir() else [path]
+    for file in code_files:
         with contextlib.suppress(OSError), file.open("rb") as content:
             digest.update(bytes(file.relative_to(path)) + hashlib.file_digest(content, "sha256").digest())
     return digest.hexdigest()

@@ -27,9 +27,11 @@ def apply_known_bad_results(batch: Batch, groups: Mapping[str, Hashable]) -> Bat
     known_bad = [
         run for run in batch.runs if run.known_bad_for and run.summary.applies and run.test_case in groups
     ]
-    caught = {run.test_case for run in known_bad if run.summary.lost}
-    missed = {groups[run.test_case]: run for run in known_bad if run.test_case not in caught}
-    runs = (_make_inconclusive(run, missed.get(groups.get(run.test_case))) for run in batch.runs)
+    cases_with_loss = {run.test_case for run in known_bad if run.summary.lost}
+    lossless_by_group = {
+        groups[run.test_case]: run for run in known_bad if run.test_case not in cases_with_loss
+    }
+    runs = (_make_inconclusive(run, lossless_by_group.get(groups.get(run.test_case))) for run in batch.runs)
     return replace(batch, runs=tuple(runs))
 
 

@@ -78,7 +78,8 @@ def load(path: Path) -> tuple[KnownFinding, ...]:
 
 
 def _key(node: YamlNode) -> str:
-    if "*" in (key := fields.text(node)):
+    key = fields.text(node)
+    if "*" in key:
         raise InvalidValue(
             f"{node} has a wildcard; allowed: a key, or its leading components (a/b matches a/b/c)"
         )

@@ -45,7 +45,9 @@ def searches(
     expect_no_loss: bool = False,
 ) -> Iterator[PlannedRun]:
     """Yield a run for each seed from `first` on, or nothing if the system has no protocol simulator."""
-    for seed in itertools.count(first) if modes and assembly.protocol_simulator(system) else ():
+    if not (modes and assembly.protocol_simulator(system)):
+        return
+    for seed in itertools.count(first):
         search = ProtocolSearch(system=system, mode=modes[seed % len(modes)], settings=settings, nodes=nodes)
         yield _plan(
             replace(search, seed=seed, schedules=SCHEDULES, shrink=shrink, expect_no_loss=expect_no_loss)
@@ -96,21 +98,28 @@ class WithProtocol:
         self._required = (
             [] if every else [replace(run, test_case=f"{run.scenario.mode}-{PROTOCOL}") for run in runs]
         )
-        self.suite, self._runs, self._every = suite, iter(runs if every else self._required), every
+        self.suite = suite
+        self._runs = iter(runs if every else self._required)
+        self._every = every
         self.scenarios = suite.scenarios or [run.scenario for run in self._required]
         self.planned: dict[str, tuple[str, int]] = {
             **(suite.planned if isinstance(suite, ListedRuns) else {}),
             **{run.test_case: (_GROUP, 1) for run in self._required},
         }
-        self._since_last = self._unfinished = 0
-        self._unfinished_first = len(self._required) * first
+        self._since_last = 0
+        """The number of the suite's runs that have started since the last protocol run."""
+        self._unfinished = 0
+        """The number of the suite's runs that are in progress."""
+        self._unfinished_first = len(self._required) if first else 0
+        """The number of protocol runs that must still end before the suite starts."""
         self._reached: set[str] = set()
 
     def next(self, left_s: float, busy: Collection[str]) -> PlannedRun | None:
         """Return the next run of either kind."""
         if self._unfinished_first:
-            planned = next(self._runs, None)
-        elif self._since_last == self._every and (planned := next(self._runs, None)):
+            return next(self._runs, None)
+        planned = next(self._runs, None) if self._since_last == self._every else None
+        if planned:
             self._since_last = 0
         elif planned := self.suite.next(left_s, busy):
             self._since_last += 1
@@ -137,10 +146,10 @@ class WithProtocol:
         if not (runs or self._required):
             return result
         names = [run.test_case for run in self._required] or [PROTOCOL]
-        made = by_test_case(runs)
+        runs_by_case = by_test_case(runs)
         test_cases = []
         for name in names:
-            test_case = conclusion.conclude_test_case(name, made[name], group=_GROUP)
+            test_case = conclusion.conclude_test_case(name, runs_by_case[name], group=_GROUP)
             if test_case.state is TestCaseState.PASSING:
                 test_case = replace(test_case, headline="the simulation found no violation", example=None)
             test_cases.append(test_case)
@@ -150,23 +159,24 @@ class WithProtocol:
             f"{plural(sum(run.summary.failovers for run in runs), 'simulated election')}, "
             f"{plural(sum(run.summary.acknowledged for run in runs), 'write')})."
         )
-        passed = state is TestCaseState.PASSING
-        own = conclusion.conclude_batch(replace(batch, runs=runs), test_cases)
+        protocol_result = conclusion.conclude_batch(replace(batch, runs=runs), test_cases)
         if not result.test_cases:
-            return replace(own, protocol=line, confidence={})
+            return replace(protocol_result, protocol=line, confidence={})
         verdicts = Counter(result.verdicts) + Counter(run.summary.verdict for run in runs)
+        if state is TestCaseState.PASSING:
+            result = replace(result, sections=(*result.sections, self._unreached(runs[0].summary.system)))
+        else:
+            result = replace(result, headline=f"{result.headline}; protocol simulation: {state.outcome}")
         return replace(
             result,
-            verdict=merge((result.verdict, own.verdict)),
-            headline=result.headline + ("" if passed else f"; protocol simulation: {state.outcome}"),
+            verdict=merge((result.verdict, protocol_result.verdict)),
             about=result.about.replace(plural(result.runs, "run"), plural(len(batch.runs), "run"), 1),
             runs=len(batch.runs),
             protocol=line,
             verdicts=result.verdicts and dict(verdicts),
             test_cases=(*result.test_cases, *test_cases),
-            findings=(*result.findings, *own.findings),
-            problems=(*result.problems, *own.problems),
-            sections=(*result.sections, *([self._unreached(runs[0].summary.system)] if passed else ())),
+            findings=(*result.findings, *protocol_result.findings),
+            problems=(*result.problems, *protocol_result.problems),
         )
 
     def _unreached(self, system: str) -> Section:

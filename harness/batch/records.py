@@ -175,7 +175,8 @@ def has_unknown_problem(run: JournalEntry, known: Sequence[KnownFinding]) -> boo
 
     If the system has a planted bug, `known` is ignored.
     """
-    if run.expects_violation or not (findings := findings_in(run)):
+    findings = findings_in(run)
+    if not findings:
         return problems.shows_problem(run.summary)
     return not all(known_finding_for(run, cause.key, known) for cause in findings)
 
@@ -192,8 +193,10 @@ def failed_causes(summary: RunSummary) -> list[RootCause]:
 def loses(run: JournalEntry, key: str) -> bool:
     """Return whether the finding `key` lost writes. A loss without a known cause is attributed to every key."""
     summary = run.summary
-    losing = {c.key for c in summary.causes if c.lost_write is not None and c.verdict is not Verdict.PASSED}
-    return key in losing if losing else (summary.lost or 0) > (summary.permitted or 0)
+    losses = [cause for cause in summary.causes if cause.lost_write is not None]
+    if keys := {cause.key for cause in losses if cause.verdict is not Verdict.PASSED}:
+        return key in keys
+    return (summary.lost or 0) > (summary.permitted or 0)
 
 
 def known_finding_for(run: JournalEntry, key: str, known: Sequence[KnownFinding]) -> KnownFinding | None:

@@ -131,14 +131,15 @@ class Pruner:
     def add_batch(self, batch: Batch) -> None:
         """Track the runs of a batch. If the batch has ended, also track directories that a crash left behind."""
         directory = batch.directory
-        if not (manifest := Manifest(directory)).original:
+        manifest = Manifest(directory)
+        if not manifest.original:
             return
         self._batches.add(directory)
         for run in batch.runs:
             self._add_run(directory, run)
         remove_abandoned(directory)
-        with lock_if_unused(directory) as over:
-            if over and (directory / TEST_CASES).is_dir() and directory / TEST_CASES in manifest:
+        with lock_if_unused(directory) as has_ended:
+            if has_ended and (directory / TEST_CASES).is_dir() and directory / TEST_CASES in manifest:
                 run_directory.remove_leftovers(directory / TEST_CASES)
                 for path in (directory / TEST_CASES).iterdir():
                     if self._name(path) not in self.kept and path in manifest and path.is_dir():
@@ -162,7 +163,8 @@ class Pruner:
         to_delete = choose_runs_to_delete(self.kept.values(), expired=too_old, most_bytes=policy.size_bytes)
         for run in list(to_delete):
             path = self._root / self.kept.pop(run.directory).directory
-            if (manifest := manifest_of(path.parents[1])).original:
+            manifest = manifest_of(path.parents[1])
+            if manifest.original:
                 discard(manifest, path, scenario=run.is_clean_pass or too_old(run))
                 self.pruned_batches.add(path.parents[1])
 
@@ -218,5 +220,8 @@ def discard(batch: Manifest, directory: Path, *, scenario: bool = True) -> None:
             elif not batch.foreign(directory):  # the batch's manifest lists the files of simulated runs
                 batch.remove(directory)
         if not any(directory.glob("*")):
-            for suffix in ("", ".stdout", ".stderr", *[".yaml"] * scenario):
+            suffixes = ["", ".stdout", ".stderr"]
+            if scenario:
+                suffixes.append(".yaml")
+            for suffix in suffixes:
                 batch.remove(directory.with_name(directory.name + suffix))

@@ -6,6 +6,7 @@ seed is as useful.
 """
 
 import asyncio
+import contextlib
 import math
 from collections.abc import Callable
 from pathlib import Path
@@ -24,8 +25,8 @@ from harness.verdict import Verdict
 class Retries:
     """Executes runs and retries them where appropriate. `note` is called with a message for each retry."""
 
-    def __init__(self, maker: Attempts, budget: Budget, note: Callable[[str], None]) -> None:
-        self._executor = maker
+    def __init__(self, executor: Attempts, budget: Budget, note: Callable[[str], None]) -> None:
+        self._executor = executor
         self._budget = budget
         self._note = note
         self._first_tries: set[asyncio.Task[JournalEntry]] = set()
@@ -43,7 +44,8 @@ class Retries:
         entry = await task
         if (first := first_attempt(entry)) is None:
             return entry
-        async with self.alone if first.starved or math.isinf(self._budget.left_s) else asyncio.Lock():
+        needs_whole_host = first.starved or math.isinf(self._budget.left_s)
+        async with self.alone if needs_whole_host else contextlib.nullcontext():
             if self.alone.locked() and self._first_tries:
                 await asyncio.wait(self._first_tries)
             if self._executor.interrupts.stop.is_set() or self._budget.left_s <= 0:

@@ -74,19 +74,19 @@ class Runner:
         record: BatchRecord,
         *,
         settings: RunnerSettings,
-        maker: Attempts,
+        executor: Attempts,
         watcher: Watcher,
     ) -> None:
         self._suite = suite
         self._directory = directory
         self._record = record
         self._settings = settings
-        self._executor = maker
+        self._executor = executor
         self._watcher = watcher
         before = batch_directory.read(directory)
         self._budget = Budget(record, settings.shrink)
         self._journal = Journal(before, record, self._budget)
-        self._tries = Retries(maker, self._budget, watcher.note)
+        self._retries = Retries(executor, self._budget, watcher.note)
         self._findings = ShrinkQueue(before, settings.shrunk)
         self._recorded_keys: set[tuple[str, str]] = set()
         """The test case and the key of each problem and tolerated crash for which a run's files were saved."""
@@ -95,6 +95,7 @@ class Runner:
         self._tasks: dict[asyncio.Task[None], Scenario] = {}
         """The tasks in progress, each with its scenario."""
         self._simulated_seeds: set[asyncio.Task[None] | None] = set()
+        """The tasks that simulate a fuzzing seed."""
 
     async def work(self) -> Batch:
         """Run until the suite ends, the budget is spent or the user interrupts. Return the batch's records."""
@@ -123,22 +124,26 @@ class Runner:
 
     def _fill_jobs(self) -> None:
         jobs = self._settings.jobs
-        while jobs.has_room(running := list(self._tasks.values())):
-            busy = set(filter(assembly.is_exclusive, {scenario.backend for scenario in running}))
+        while jobs.has_room(list(self._tasks.values())):
+            backends_in_use = {scenario.backend for scenario in self._tasks.values()}
+            busy = set(filter(assembly.is_exclusive, backends_in_use))
             self._next = self._next or self._resume(busy)
             planned = None if self._stopped_early else self._next
-            over = (
+            must_stop = (
                 self._executor.interrupts.stop.is_set() or self._journal.failure or self._budget.left_s <= 0
             )
-            if over or self._tries.alone.locked():
+            if must_stop or self._retries.alone.locked():
                 return
-            orders = [order for order in self._findings.orders if order.scenario.backend not in busy]
+            requests = [
+                request for request in self._findings.requests if request.scenario.backend not in busy
+            ]
             due = bool(planned and planned.due)
             more = bool(planned or self._tasks)
-            most = jobs.most([order.scenario for order in orders])
-            if slice_s := self._budget.slice_s(len(orders), jobs=most, run_is_due=due, more_runs=more):
-                self._findings.orders.remove(order := orders[0])
-                self._tasks[asyncio.create_task(self._shrink(order, slice_s))] = order.scenario
+            most = jobs.most([request.scenario for request in requests])
+            if slice_s := self._budget.slice_s(len(requests), jobs=most, run_is_due=due, more_runs=more):
+                request = requests[0]
+                self._findings.requests.remove(request)
+                self._tasks[asyncio.create_task(self._shrink(request, slice_s))] = request.scenario
             elif planned and planned.scenario.backend not in busy:
                 self._next = None
                 self._tasks[asyncio.create_task(self._run(planned))] = planned.scenario
@@ -156,10 +161,11 @@ class Runner:
             if entry := self._journal.replay(planned):
                 self._suite.take(planned, entry)
                 self._add_findings(planned, entry)
-            elif record.starts > 1 and (entry := recover_problem(self._directory, planned, record.known)):
-                self._take_result(planned, entry)
-            else:
+                continue
+            entry = recover_problem(self._directory, planned, record.known) if record.starts > 1 else None
+            if entry is None:
                 break
+            self._take_result(planned, entry)
         return planned
 
     def _name_refused_records(self, planned: PlannedRun) -> None:
@@ -188,7 +194,7 @@ class Runner:
         earlier = [task for task in self._tasks if task in self._simulated_seeds]
         if planned.purpose is Purpose.FUZZING and assembly.is_simulator(planned.scenario.backend):
             self._simulated_seeds = {*earlier, asyncio.current_task()}
-        entry = await self._tries.make(planned, directory)
+        entry = await self._retries.make(planned, directory)
         if entry.summary.flaky or (entry.summary.starved and entry.summary.verdict is Verdict.INCONCLUSIVE):
             self._settings.jobs.reduce()
         if earlier and self._needs_recording(planned, entry):
@@ -196,8 +202,8 @@ class Runner:
             await asyncio.wait(earlier)
         if self._needs_recording(planned, entry):
             recorded = replace(planned, recording=RecordingPolicy.KEEP)
-            shown = await self._executor.make(recorded, directory, self._budget.left_s)
-            entry = replace(entry, summary=replace(entry.summary, directory=shown.summary.directory))
+            rerun = await self._executor.make(recorded, directory, self._budget.left_s)
+            entry = replace(entry, summary=replace(entry.summary, directory=rerun.summary.directory))
         return entry
 
     def _needs_recording(self, planned: PlannedRun, entry: JournalEntry) -> bool:
@@ -234,11 +240,11 @@ class Runner:
             self._stopped_early = True
             self._watcher.note(f"{planned.name} found a violation, so --fail-fast starts no more runs")
 
-    async def _shrink(self, order: ShrinkRequest, slice_s: float) -> None:
+    async def _shrink(self, request: ShrinkRequest, slice_s: float) -> None:
         limit = f", for at most {slice_s:.0f} s" if math.isfinite(slice_s) else ""
-        self._watcher.note(f"shrinking {order.key} in {order.test_case}{limit}")
+        self._watcher.note(f"shrinking {request.key} in {request.test_case}{limit}")
         with self._budget.reserve(slice_s):
-            await order.shrink(self._executor, slice_s)
+            await request.shrink(self._executor, slice_s)
 
 
 def _event_keys(entry: JournalEntry) -> set[tuple[str, str]]:

@@ -7,6 +7,7 @@ shrinker only removes faults and lowers the time limit.
 """
 
 import itertools
+import math
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Protocol, TypeVar
@@ -75,7 +76,7 @@ async def minimize(
         return ()
     parts = 2
     while len(remaining) >= 2:
-        size = -(-len(remaining) // parts)
+        size = math.ceil(len(remaining) / parts)
         for start in range(0, len(remaining), size):
             rest = remaining[:start] + remaining[start + size :]
             if not spend():
@@ -107,7 +108,7 @@ class _Shrinker:
             if self.best.workload == SCRIPT:
                 await self._cut_script()
                 await minimize(
-                    _calls(self.best), lambda few: self._fails(_with_calls(self.best, few)), self._spend
+                    _calls(self.best), lambda subset: self._fails(_with_calls(self.best, subset)), self._spend
                 )
             await self._drop_faults()
             await self._simplify()
@@ -117,7 +118,9 @@ class _Shrinker:
         whole = self.best
         groups = group_steps(self.best.faults)
         if 1 < len(groups) < len(whole.faults):
-            await minimize(groups, lambda few: self._fails_if_valid(_with_groups(whole, few)), self._spend)
+            await minimize(
+                groups, lambda subset: self._fails_if_valid(_with_groups(whole, subset)), self._spend
+            )
         await self._cut_tail()
         faults = self.best.faults
         await self._drop_faults()
@@ -142,7 +145,9 @@ class _Shrinker:
     async def _drop_faults(self) -> None:
         await self._try(final_power_cut=False)
         await minimize(
-            self.best.faults, lambda few: self._fails_if_valid(replace(self.best, faults=few)), self._spend
+            self.best.faults,
+            lambda subset: self._fails_if_valid(replace(self.best, faults=subset)),
+            self._spend,
         )
 
     async def _fails_if_valid(self, scenario: Scenario) -> bool:
@@ -156,7 +161,7 @@ class _Shrinker:
     async def _cut_script(self) -> None:
         cut_s = self.best.time_limit_s / 2
         while cut_s > TAIL_S and self._spend():
-            shorter = await self._fails(_ending(self.best, round(self.best.time_limit_s - cut_s, 3)))
+            shorter = await self._fails(_ending_at(self.best, round(self.best.time_limit_s - cut_s, 3)))
             cut_s = min(cut_s, self.best.time_limit_s / 2) if shorter else cut_s / 2
 
     async def _simplify(self) -> None:
@@ -217,17 +222,17 @@ def as_script(scenario: Scenario, recording: Path) -> tuple[Scenario, ...]:
         "until": until_s,
         "calls": calls,
     }
-    listed = replace(scenario, workload=SCRIPT, workload_options=options, rate=0.0, quiet_s=0.0)
+    scripted = replace(scenario, workload=SCRIPT, workload_options=options, rate=0.0, quiet_s=0.0)
     if waits:
         timed = _without_waits(scenario, injections, state.started_ns)
-        return replace(listed, faults=timed, time_limit_s=until_s), listed
+        return replace(scripted, faults=timed, time_limit_s=until_s), scripted
     faults = tuple(
-        _named(step, injections.get(index), state.started_ns) for index, step in enumerate(scenario.faults)
+        _pin_step(step, injections.get(index), state.started_ns) for index, step in enumerate(scenario.faults)
     )
-    return replace(listed, faults=faults), listed
+    return replace(scripted, faults=faults), scripted
 
 
-def _named(step: FaultStep, injection: Injection | None, started_ns: int) -> FaultStep:
+def _pin_step(step: FaultStep, injection: Injection | None, started_ns: int) -> FaultStep:
     """Pin a fault step to the nodes and the start time that were recorded for it, unless it has a trigger."""
     if injection is None or not injection.intended_targets or assembly.fault(step).trigger:
         return step
@@ -239,25 +244,24 @@ def _without_waits(
     scenario: Scenario, injections: Mapping[int, Injection], started_ns: int
 ) -> tuple[FaultStep, ...]:
     """Return the fault steps that were injected, with the recorded nodes and times instead of wait conditions."""
-    return tuple(
-        replace(
+    steps = []
+    for _, injection in sorted(injections.items()):
+        if (
+            injection.step >= len(scenario.faults)
+            or injection.injected_ns is None
+            or injection.healing_ns is None
+        ):
+            continue
+        step = replace(
             scenario.faults[injection.step],
             target="+".join(injection.intended_targets) or None,
             at_s=round((injection.from_ns - started_ns) / 1e9, 6),
             for_s=round((injection.healing_ns - injection.injected_ns) / 1e9, 6) or None,
-            when=None,
-            until=None,
-            before=(),
-            during=(),
-            wait_s=None,
-            repeat=None,
-            bind=None,
         )
-        for _, injection in sorted(injections.items())
-        if injection.step < len(scenario.faults)
-        and injection.injected_ns is not None
-        and injection.healing_ns is not None
-    )
+        steps.append(
+            replace(step, when=None, until=None, before=(), during=(), wait_s=None, repeat=None, bind=None)
+        )
+    return tuple(steps)
 
 
 def _read_calls(path: Path, started_ns: int, clients: int) -> Iterator[dict[str, Any]]:
@@ -267,7 +271,9 @@ def _read_calls(path: Path, started_ns: int, clients: int) -> Iterator[dict[str,
             if call.call_ns is not None and call.process is not None and call.process >= 0:
                 at = round((call.call_ns - started_ns) / 1e9, 6)
                 entry = {"at": at, "by": call.process % clients, "f": call.f, "args": list(call.args)}
-                yield entry | ({"node": call.node} if call.node else {})
+                if call.node:
+                    entry["node"] = call.node
+                yield entry
 
 
 def _calls(scenario: Scenario) -> tuple[Mapping[str, Any], ...]:
@@ -278,7 +284,7 @@ def _with_calls(scenario: Scenario, calls: tuple[Mapping[str, Any], ...]) -> Sce
     return replace(scenario, workload_options={**scenario.workload_options, "calls": list(calls)})
 
 
-def _ending(scenario: Scenario, at_s: float) -> Scenario:
+def _ending_at(scenario: Scenario, at_s: float) -> Scenario:
     calls = [call for call in _calls(scenario) if call["at"] < at_s]
     faults = tuple(step for step in scenario.faults if step.at_s < at_s)
     options = {**scenario.workload_options, "calls": calls, "until": at_s}

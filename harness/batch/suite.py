@@ -206,7 +206,7 @@ class Budget:
         self._clock = clock
         self._origin_s = clock() - record.spent_s
         self._total_s = record.budget_s or math.inf
-        self._share_s = shrink and shrink * self._total_s
+        self._share_s = shrink * self._total_s if shrink else 0.0  # zero times infinity is not a number
         self.shrinking_s = record.shrinking_s
 
     @property
@@ -230,8 +230,9 @@ class Budget:
         allowed_s = min(left_s, self._share_s - self.shrinking_s)
         if not findings or allowed_s <= 1 or (run_is_due and allowed_s < left_s):
             return 0.0
-        side_by_side = allowed_s == left_s and findings < jobs
-        return allowed_s if side_by_side else allowed_s / (findings + more_runs)
+        if allowed_s == left_s and findings < jobs:  # all findings can be shrunk concurrently
+            return allowed_s
+        return allowed_s / (findings + 1 if more_runs else findings)
 
     @contextlib.contextmanager
     def reserve(self, slice_s: float) -> Iterator[None]:

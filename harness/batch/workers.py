@@ -62,10 +62,9 @@ class LocalWorkers:
             else:
                 self._idle.append(worker)
                 return reply
-        why = last_lines(self._errors)
-        raise HarnessError(
-            f"{MAX_WORKER_CRASHES} workers in a row crashed during this run" + (why and f": {why}")
-        )
+        message = f"{MAX_WORKER_CRASHES} workers in a row crashed during this run"
+        output = last_lines(self._errors)
+        raise HarnessError(f"{message}: {output}" if output else message)
 
     async def close(self) -> None:
         """Kill the workers, and delete the temporary files that killed workers have left."""

@@ -96,7 +96,7 @@ class BatchOptions(NamedTuple):
     @property
     def backend(self) -> str | None:
         """The backend, for a command that accepts only one. Raises UsageError if the user gave several."""
-        if self.backends[1:]:
+        if len(self.backends) > 1:
             raise UsageError("--backend: this command accepts only one backend")
         return self.backends[0] if self.backends else None
 
@@ -108,7 +108,10 @@ class BatchOptions(NamedTuple):
     def all_changes(self) -> list[Override]:
         """Return `--set`, `--system` and `--backend` as scenario overrides. Raises UsageError."""
         named = {"system": self.system, "backend": self.backend}
-        return [*self.changes, *(overrides.of_option(f"--{k}", k, v) for k, v in named.items() if v)]
+        return [
+            *self.changes,
+            *(overrides.of_option(f"--{key}", key, value) for key, value in named.items() if value),
+        ]
 
     @property
     def configured(self) -> bool:
@@ -117,7 +120,8 @@ class BatchOptions(NamedTuple):
 
 
 def _budget(text: str) -> int:
-    if not (seconds := duration_s(text)):
+    seconds = duration_s(text)
+    if not seconds:
         raise ValueError("the budget must be more than 0")
     return seconds
 
@@ -125,7 +129,10 @@ def _budget(text: str) -> int:
 def _pop_compose_options(values: dict[str, Any]) -> Iterator[Override]:
     for option in click.get_current_context().command.params:
         name = option.name or ""
-        if name.startswith("compose_") and (value := values.pop(name)) not in (None, ()):
+        if not name.startswith("compose_"):
+            continue
+        value = values.pop(name)
+        if value not in (None, ()):
             yield overrides.of_value(option.opts[0], name.replace("_", ".", 1), value)
 
 
@@ -194,7 +201,8 @@ def add(*, results: str = "runs") -> Callable[[Callback], Callback]:
             others["changes"] = (*config, *deployment, *map(overrides.of_set, assignments))
             others["system"] = others["system"] and plugins.resolve_path(others["system"], Path())
             others["backends"] = tuple(dict.fromkeys(others["backends"]))
-            return command(batch=BatchOptions(*map(others.pop, BatchOptions._fields)), **others)
+            batch = BatchOptions(*map(others.pop, BatchOptions._fields))
+            return command(batch=batch, **others)
 
         return with_options
 

@@ -63,17 +63,18 @@ def show(
     if verbose or not _is_long_pass(result):
         _show_table(tables.losses(result.test_cases), display)
     _show_table(tables.waits_for(result.probes), display)
-    for section in _details(result) if verbose else ():
-        show_section(section, display)
+    if verbose:
+        for section in _details(result):
+            show_section(section, display)
     for verdict, title, fields in _failures(result, directory, hosts):
         display.say("")
         display.say(Colored(verdict.upper(), verdict), f": {title}")
-        for label, text in (field for field in fields if field[1]):
-            (display.say if label in _UNWRAPPED else display.paragraph)(f"  {label:<7} ", text)
-    for section in (
-        *(_charts(result, display.width, planned) if verbose else ()),
-        *batch_text.fix(result, directory),
-    ):
+        for label, text in fields:
+            print_field = display.say if label in _UNWRAPPED else display.paragraph
+            if text:
+                print_field(f"  {label:<7} ", text)
+    charts = _charts(result, display.width, planned) if verbose else ()
+    for section in (*charts, *batch_text.fix(result, directory)):
         for line in ("", section.title, *(f"  {line}" for line in section.lines)):
             display.say(line)
     for section in _qualifications(result, verbose=verbose):
@@ -132,19 +133,18 @@ def _show_table(table: tables.Table, display: Display) -> None:
     ]
     label_width = max(map(len, table.rows))
     parts = [[0]]
-    if fits := len(table.title) + sum(widths) <= display.text_width or len(table.title) <= label_width:
-        label_width = max(label_width, len(table.title))
+    title_fits = len(table.title) + sum(widths) <= display.text_width or len(table.title) <= label_width
+    corner = table.title if title_fits else ""
+    label_width = max(label_width, len(corner))
     for index in range(1, len(widths)):
         if label_width + sum(widths[parts[-1][0] : index + 1]) > display.text_width:
             parts.append([])
         parts[-1].append(index)
     for part in parts:
         display.say("")
-        if not fits:
+        if not title_fits:
             display.say(table.title)
-        display.say(
-            (table.title * fits).ljust(label_width), *(table.columns[i].rjust(widths[i]) for i in part)
-        )
+        display.say(corner.ljust(label_width), *(table.columns[i].rjust(widths[i]) for i in part))
         for label, row in table.rows.items():
             display.say(label.ljust(label_width), *(_colored(row[i], widths[i]) for i in part))
     display.paragraph("", "   ".join(table.legend))
@@ -165,7 +165,8 @@ def _failures(
     """
     failing = [case for case in result.test_cases if case.state is TestCaseState.FAILING]
     groups = [group for group in overview.needing_attention(result) if group[0].state in UNSUCCESSFUL]
-    if is_matrix := result.command != NIGHTLY and any(case.row for case in result.test_cases):
+    is_matrix = result.command != NIGHTLY and any(case.row for case in result.test_cases)
+    if is_matrix:
         own_block = (
             [case] for case in failing if not case.name.endswith(PROTOCOL) and not _probe_of(case, result)
         )
@@ -184,10 +185,9 @@ def _failures(
             ("also in", overview.first_names([case.name for case in others])),
         ]
         if run := first.example:
-            own = (finding.shortest for finding in result.findings if finding.example.name == run.name)
-            fields += _commands(
-                run, next((shrunk for shrunk in own if shrunk and shrunk.run), None), directory, hosts
-            )
+            shrunk = (finding.shortest for finding in result.findings if finding.example.name == run.name)
+            shortest = next((example for example in shrunk if example and example.run), None)
+            fields += _commands(run, shortest, directory, hosts)
         for case in failing:
             if case.example and _probe_of(case, result) == first.name:
                 fields += [("causes", f"{case.name}: {case.headline}"), ("why", case.why)]
@@ -228,8 +228,9 @@ def _finding(finding: BatchFinding) -> Iterator[_Field]:
 def _test_case(test_case: TestCaseResult, result: BatchResult) -> Iterator[_Field]:
     run = test_case.example
     config = result.configuration
-    if result.answer and (scenario := result.answer.fault_scenarios.get(test_case.row)):
-        yield "faults", scenario[0]
+    if result.answer and test_case.row in result.answer.fault_scenarios:
+        faults, _ = result.answer.fault_scenarios[test_case.row]
+        yield "faults", faults
     explanations = config.explanations if config else ()
     explanation = next((answer for answer in explanations if answer.test_case == test_case.name), None)
     if explanation and test_case.state is TestCaseState.FAILING:
@@ -240,11 +241,14 @@ def _test_case(test_case: TestCaseResult, result: BatchResult) -> Iterator[_Fiel
         yield "why", test_case.why
         if run:
             yield from (("log", line) for line in overview.logged(run))
-    yield from batch_text.reasons(explanation) if explanation else ()
+    if explanation:
+        yield from batch_text.reasons(explanation)
     if run:
         failed = [cause for cause in run.causes if cause.verdict is Verdict.FAILED]
         if not explanation or explanation.lost:
-            yield from (("also", each.title) for each in failed[1:] if each.checker != overview.EXPECTATIONS)
+            yield from (
+                ("also", cause.title) for cause in failed[1:] if cause.checker != overview.EXPECTATIONS
+            )
         yield "retry", summary_text.first_attempt(run.first_attempt) if run.first_attempt else ""
 
 
@@ -260,8 +264,10 @@ def _commands(
         home = shortest.run or home
     if (directory / file).is_file():
         yield "repeat", steps.repeat_command(directory / file, run.backend, hosts)
-    if home and (page := directory / home / REPORT_FILE).is_file():
-        yield "report", str(short_path(page))
+    if home:
+        page = directory / home / REPORT_FILE
+        if page.is_file():
+            yield "report", str(short_path(page))
 
 
 def _details(result: BatchResult) -> Iterator[Section]:
@@ -281,7 +287,8 @@ def _details(result: BatchResult) -> Iterator[Section]:
 def _charts(result: BatchResult, width: int, planned: Sequence[Scenario]) -> Iterator[Section]:
     """Yield a sequence chart for each counterexample that is short enough to list its operations."""
     for finding in result.findings:
-        if (shortest := finding.shortest) and shortest.run and shortest.operations is not None:
+        shortest = finding.shortest
+        if shortest and shortest.run and shortest.operations is not None:
             try:
                 run = steps.open_run(Path(result.directory, shortest.run), trust=False, planned=planned)
                 chart = sequence.format_chart(sequence.chart_of(run), width - 2)
@@ -297,25 +304,27 @@ def _qualifications(result: BatchResult, *, verbose: bool) -> Iterator[Section]:
         yield Section("Not tested", config.not_tested)
     known = (finding for finding in result.findings if _is_known(finding, result))
     # With several modes, the dashes in the matrix already show what is not applicable.
-    marked = len(tables.losses(result.test_cases).columns) > 1 and not verbose
-    for section in (
-        *(section for section in result.sections if not (section.detail or section.rows)),
-        Section(
-            "Known findings", tuple(" ".join((f"{each.title} ({each.key}).", *each.notes)) for each in known)
-        ),
-        *batch_text.problems(result, short_path(result.directory)),
-        *(() if marked else [overview.inapplicable(result)]),
+    shown_in_matrix = len(tables.losses(result.test_cases).columns) > 1 and not verbose
+    known_lines = tuple(" ".join((f"{finding.title} ({finding.key}).", *finding.notes)) for finding in known)
+    sections = [section for section in result.sections if not (section.detail or section.rows)]
+    sections.append(Section("Known findings", known_lines))
+    sections += batch_text.problems(result, short_path(result.directory))
+    if not shown_in_matrix:
+        sections.append(overview.inapplicable(result))
+    sections += [
         Section("Not run", tuple(_not_run(result))),
         batch_text.warnings(result),
         Section("Repairs", result.repairs),
-    ):
+    ]
+    for section in sections:
         if verbose or len(section.lines) <= MOST_LINES + 1:
             yield section
         else:
             more = f"There are {len(section.lines) - MOST_LINES} more. See the report, or use -v."
             yield Section(section.title, (*section.lines[:MOST_LINES], more))
     yield Section("Warnings about your configuration", batch_text.caveats(result))
-    yield Section("Notes", (*_totals(result), *_remarks(result), *(() if verbose else _probe_notes(result))))
+    probe_notes = () if verbose else _probe_notes(result)
+    yield Section("Notes", (*_totals(result), *_remarks(result), *probe_notes))
     yield Section(batch_text.GAPS, result.gaps)
 
 
@@ -346,15 +355,17 @@ def _remarks(result: BatchResult) -> Iterator[str]:
     """Yield each remark about the test cases that passed, followed by the names of those test cases."""
     names = defaultdict(list)
     for test_case in result.test_cases:
-        if (run := test_case.example) and test_case.state.verdict is Verdict.PASSED and not result.verdicts:
+        run = test_case.example
+        if run and test_case.state.verdict is Verdict.PASSED and not result.verdicts:
             remarks = {
                 "Passed only on retry (flaky)": run.flaky,
                 "Not checked for lost writes": run.lost is None,
                 "Lost writes although no machine failed": run.lost and run.only_maintenance,
                 f"Passed, but {summary_text.left_out(run)}": summary_text.left_out(run),
             }
-            for remark in filter(remarks.get, remarks):
-                names[remark].append(test_case.name)
+            for remark, applies in remarks.items():
+                if applies:
+                    names[remark].append(test_case.name)
     return (f"{remark}: {overview.first_names(cases)}." for remark, cases in names.items())
 
 

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from harness import files, host
 from harness.api import sharing
+from harness.api.backend import Hosts
 from harness.api.system import DeployedSystem
 from harness.batch import batch_directory, conclusion, workers
 from harness.batch.attempts import Attempts
@@ -70,46 +71,46 @@ class SuiteDefaults(NamedTuple):
     """The directory of the batch. By default, a new directory is named after `name` and `seed`."""
 
 
-def execute(suite: Suite, chosen: BatchOptions, defaults: SuiteDefaults) -> int:
+def execute(suite: Suite, options: BatchOptions, defaults: SuiteDefaults) -> int:
     """Run or resume a suite, print and save the result, and return the exit code."""
-    exactly = chosen.resume or defaults.directory
-    remote = check(suite.scenarios, chosen, exactly or chosen.results)
+    exactly = options.resume or defaults.directory
+    remote = check(suite.scenarios, options, exactly or options.results)
     usual = remote.count if remote else defaults.jobs
-    jobs = choose_jobs({scenario.backend for scenario in suite.scenarios}, chosen, usual)
+    jobs = choose_jobs({scenario.backend for scenario in suite.scenarios}, options, usual)
     command = click.get_current_context().info_name or ""
     record = batch_directory.new_record(
-        command, suite.scenarios, defaults.identity, budget_s=chosen.budget_s, now=datetime.now(UTC)
+        command, suite.scenarios, defaults.identity, budget_s=options.budget_s, now=datetime.now(UTC)
     )
-    display = Display(stderr=chosen.as_json)
+    display = Display(stderr=options.as_json)
     display.wrap(steps.header(f"{defaults.subject or _subject(suite.scenarios)}, seed {defaults.seed}"))
     for line in defaults.outline:
         display.wrap(line)
     planned = suite.planned if isinstance(suite, ListedRuns | WithProtocol) else {}
-    record = replace(record, allow_skipped=chosen.allow_skipped, planned=planned)
-    resumed = _resume(chosen.resume, record) if chosen.resume else None
+    record = replace(record, allow_skipped=options.allow_skipped, planned=planned)
+    resumed = _resume(options.resume, record) if options.resume else None
     runs = plural(defaults.runs, "run") if defaults.runs else "the runs"
-    most = "up to " * (not jobs.fixed) + str(jobs.most(suite.scenarios))
+    most = jobs.fixed or f"up to {jobs.most(suite.scenarios)}"
     say(f"Starting {runs}." if defaults.runs == 1 else f"Starting {runs}, {most} at a time.", err=True)
     steps.provision((scenario.backend, scenario.nodes) for scenario in suite.scenarios)
     if resumed:
         directory, record = resumed
     else:
         directory = steps.new_directory(
-            chosen.results, defaults.name, defaults.seed, exactly=exactly and files.resolve(exactly)
+            options.results, defaults.name, defaults.seed, exactly=exactly and files.resolve(exactly)
         )
     batch_directory.save_record(directory, replace(record, finished=False))
     pruner = None
-    if chosen.max_size is not None:
-        pruner = Pruner(directory, KeepPolicy(size_bytes=chosen.max_size))
+    if options.max_size is not None:
+        pruner = Pruner(directory, KeepPolicy(size_bytes=options.max_size))
         pruner.add_batch(batch_directory.read(directory))
-    shrink = defaults.shrink if chosen.shrink is None else chosen.shrink
+    shrink = defaults.shrink if options.shrink is None else options.shrink
     settings = RunnerSettings(jobs=jobs, shrink=math.inf if shrink else 0.0, pruner=pruner)
     progress = BatchProgress(
-        directory, record, total=defaults.runs, verbose=chosen.verbose, matrix=defaults.matrix
+        directory, record, total=defaults.runs, verbose=options.verbose, matrix=defaults.matrix
     )
-    result = save(suite.conclude(work(suite, progress, settings, chosen, remote)))
-    show(result, chosen, suite.scenarios)
-    return exit_code_of(result, chosen)
+    result = save(suite.conclude(work(suite, progress, settings, options, remote)))
+    show(result, options, suite.scenarios)
+    return exit_code_of(result, options)
 
 
 def _subject(scenarios: Sequence[Scenario]) -> str:
@@ -119,26 +120,31 @@ def _subject(scenarios: Sequence[Scenario]) -> str:
     return ", ".join((first_few(systems, 2), *(sizes if len(sizes) == 1 else ()), *backends))
 
 
-def check(scenarios: Sequence[Scenario], chosen: BatchOptions, results: Path) -> DaskWorkers | None:
+def check(scenarios: Sequence[Scenario], options: BatchOptions, results: Path) -> DaskWorkers | None:
     """Raise an AckedError unless the scenarios can run here. With `--scheduler`, return the Dask workers."""
     backends = dict.fromkeys(scenario.backend for scenario in scenarios)
     for system, backend in dict.fromkeys((scenario.system, scenario.backend) for scenario in scenarios):
         assembly.require_compatible(system, backend)
-    if chosen.hosts and not any(map(assembly.runs_on_hosts, backends)):
+    if options.hosts and not any(map(assembly.runs_on_hosts, backends)):
         raise UsageError("none of these backends uses remote hosts; leave out --nodes-file and --node")
-    if chosen.scheduler and not all(map(assembly.is_simulator, backends)):
+    if options.scheduler and not all(map(assembly.is_simulator, backends)):
         raise UsageError("--scheduler: Dask runs only simulations; choose another --backend")
     workers.require_setpriv()
     require_host(backends, results)
     for scenario in scenarios:
-        on_hosts = chosen.hosts and assembly.runs_on_hosts(scenario.backend)
-        assembly.backend(scenario, chosen.hosts.hosts if chosen.hosts and on_hosts else None)
-    if not chosen.scheduler and (warning := host.find_ignored_code()):
+        assembly.backend(scenario, _hosts_for(scenario, options))
+    if options.scheduler:
+        return DaskWorkers(options.scheduler)
+    if warning := host.find_ignored_code():
         click.echo(f"acked: warning: {warning}", err=True)
-    return DaskWorkers(chosen.scheduler) if chosen.scheduler else None
+    return None
 
 
-def ask_server(scenario: Scenario, chosen: BatchOptions) -> tuple[Override, ...]:
+def _hosts_for(scenario: Scenario, options: BatchOptions) -> Hosts | None:
+    return options.hosts.hosts if options.hosts and assembly.runs_on_hosts(scenario.backend) else None
+
+
+def ask_server(scenario: Scenario, options: BatchOptions) -> tuple[Override, ...]:
     """Start a server to read its effective settings, and return an override that adds them to the scenario.
 
     Returns an empty tuple if the scenario has no server configuration or already contains the effective settings.
@@ -147,28 +153,28 @@ def ask_server(scenario: Scenario, chosen: BatchOptions) -> tuple[Override, ...]
     """
     assembly.require_compatible(scenario.system, scenario.backend)
     if assembly.is_deployment(scenario.system):
-        return _inspect_deployment(scenario, chosen)
+        return _inspect_deployment(scenario, options)
     if scenario.config is None or scenario.config.answers:
         return ()
-    hosts = chosen.hosts.hosts if chosen.hosts and assembly.runs_on_hosts(scenario.backend) else None
-    assembly.backend(scenario, hosts).refuse_directory(chosen.results)
+    hosts = _hosts_for(scenario, options)
+    assembly.backend(scenario, hosts).refuse_directory(options.results)
     steps.provision([(scenario.backend, scenario.nodes)])
     click.get_current_context().with_resource(sharing.share())
-    with trial_directory(chosen.results) as directory:
+    with trial_directory(options.results) as directory:
         return (overrides.of_value("--config", "config", server_settings.ask(scenario, hosts, directory)),)
 
 
-def _inspect_deployment(scenario: Scenario, chosen: BatchOptions) -> tuple[Override, ...]:
+def _inspect_deployment(scenario: Scenario, options: BatchOptions) -> tuple[Override, ...]:
     click.get_current_context().with_resource(sharing.share())
     system = assembly.system(scenario)
     assert isinstance(system, DeployedSystem), "only a deployment is inspected"
     scenario = replace(scenario, **system.export_secrets())
     if system.undiscovered:
         say(f"Starting {short_path(system.undiscovered)} once, to find its database nodes.", err=True)
-        with trial_directory(chosen.results) as directory:
+        with trial_directory(options.results) as directory:
             scenario, lines = server_settings.discover(scenario, directory, _wait_reporter())
         for line in lines:
-            Display(stderr=chosen.as_json).paragraph("", line)
+            Display(stderr=options.as_json).paragraph("", line)
     return scenario_file.deployment_overrides(scenario)
 
 
@@ -185,31 +191,31 @@ def _wait_reporter() -> Callable[[str], None]:
     return report
 
 
-def with_server_settings(chosen: BatchOptions, **fields: str | int) -> tuple[BatchOptions, Scenario | None]:
+def with_server_settings(options: BatchOptions, **fields: str | int) -> tuple[BatchOptions, Scenario | None]:
     """Read the effective settings of a server that is started with the user's configuration or deployment.
 
-    Returns `chosen` and a scenario, both updated with those settings. Without such files, the scenario is None.
+    Returns `options` and a scenario, both updated with those settings. Without such files, the scenario is None.
     """
-    if not chosen.configured:
-        return chosen, None
+    if not options.configured:
+        return options, None
     named = [overrides.of_option(f"--{key}", key, value) for key, value in fields.items()]
     parse = partial(scenario_file.parse, {"name": "config"}, "--config")
-    changes = (*chosen.changes, *ask_server(parse([*named, *chosen.changes]), chosen))
-    return chosen._replace(changes=changes), parse([*named, *changes])
+    changes = (*options.changes, *ask_server(parse([*named, *options.changes]), options))
+    return options._replace(changes=changes), parse([*named, *changes])
 
 
-def check_backend(backend: str, chosen: BatchOptions) -> None:
+def check_backend(backend: str, options: BatchOptions) -> None:
     """Raise an AckedError unless the backend works on this host with the given `--jobs`. Starts no machines."""
-    require_host([backend], chosen.results)
-    choose_jobs([backend], chosen, 1)
+    require_host([backend], options.results)
+    choose_jobs([backend], options, 1)
 
 
-def choose_jobs(backends: Collection[str], chosen: BatchOptions, usual: int | None) -> Concurrency:
+def choose_jobs(backends: Collection[str], options: BatchOptions, usual: int | None) -> Concurrency:
     """Return the number of concurrent runs: `--jobs`, `usual`, or what the load allows. Raises UsageError."""
     if not backends or not all(map(assembly.is_exclusive, backends)):
-        return Concurrency(chosen.jobs or usual)
-    if chosen.jobs and chosen.jobs > 1:
-        raise UsageError(f"--jobs {chosen.jobs}: the selected backends allow only one run at a time")
+        return Concurrency(options.jobs or usual)
+    if options.jobs and options.jobs > 1:
+        raise UsageError(f"--jobs {options.jobs}: the selected backends allow only one run at a time")
     return Concurrency(1)
 
 
@@ -217,16 +223,16 @@ def work(
     suite: Suite,
     progress: BatchProgress,
     settings: RunnerSettings,
-    chosen: BatchOptions,
+    options: BatchOptions,
     remote: DaskWorkers | None,
 ) -> Batch:
     """Run the suite while showing its progress, and return the recorded batch."""
-    hosts = chosen.hosts.arguments if chosen.hosts else ()
-    maker = Attempts(steps.catch_signals(), hosts=hosts, remote=remote)
-    settings = replace(settings, fail_fast=chosen.fail_fast)
+    hosts = options.hosts.arguments if options.hosts else ()
+    executor = Attempts(steps.catch_signals(), hosts=hosts, remote=remote)
+    settings = replace(settings, fail_fast=options.fail_fast)
     with progress.show(), sharing.share():
         runner = Runner(
-            suite, progress.directory, progress.record, settings=settings, maker=maker, watcher=progress
+            suite, progress.directory, progress.record, settings=settings, executor=executor, watcher=progress
         )
         return asyncio.run(runner.work())
 
@@ -258,27 +264,28 @@ def with_failure(result: BatchResult, failure: str) -> BatchResult:
 
 
 def show(
-    result: BatchResult, chosen: BatchOptions, planned: Sequence[Scenario], links: Sequence[str] = ()
+    result: BatchResult, options: BatchOptions, planned: Sequence[Scenario], links: Sequence[str] = ()
 ) -> None:
     """Print the result of the scenarios `planned`. `links` are lines that name further reports."""
     if result.interrupted:
-        same = result.command == NIGHTLY or chosen.resume
-        resume = [*steps.command_words(), *(() if same else ("--resume", result.directory))]
+        resume = steps.command_words()
+        if result.command != NIGHTLY and not options.resume:
+            resume += ["--resume", result.directory]
         links = (f"The command was interrupted; to resume: {shlex.join(Mask().record(resume))}", *links)
-    display = Display(stderr=chosen.as_json)
+    display = Display(stderr=options.as_json)
     batch_output.show(
-        result, display, verbose=chosen.verbose, hosts=chosen.host_arguments, links=links, planned=planned
+        result, display, verbose=options.verbose, hosts=options.host_arguments, links=links, planned=planned
     )
-    if chosen.as_json:
+    if options.as_json:
         print_json(result)
 
 
-def exit_code_of(result: BatchResult, chosen: BatchOptions) -> int:
+def exit_code_of(result: BatchResult, options: BatchOptions) -> int:
     """Return the exit code. Ignore `--fail-on` if a problem or a damaged result may hide a violation."""
     unknown = [problem for problem in result.problems if problem.known_as is None]
     if result.damaged or any(problem.verdict is Verdict.INCONCLUSIVE for problem in unknown):
         return exit_code(result.verdict, interrupted=result.interrupted)
-    return chosen.fail_on.exit_code(
+    return options.fail_on.exit_code(
         result.verdict,
         interrupted=result.interrupted,
         flaky=any(test_case.state is TestCaseState.FLAKY for test_case in result.test_cases),

@@ -121,7 +121,8 @@ def _list_plugins(
     what = plugins.GROUPS[group]
     names = sorted((*plugins.installed(group), *extra))
     drafts = []
-    for plugin_name in (name,) if name and ".py" in name else _choose(what, name, names):
+    selected = (name,) if name and ".py" in name else _choose(what, name, names)
+    for plugin_name in selected:
         try:
             with plugins.translate_errors(f"{what} {plugin_name}"):
                 drafts.append(describe(group, plugin_name))
@@ -215,7 +216,8 @@ def _list_scenarios(name: str | None) -> list[CatalogEntry]:
         drafts[path.stem] = partial(_describe_known_issue, path, known)
     wanted = [name] if name and name in drafts else [title for title in drafts if (name or "") in title]
     if not wanted:
-        guess = suggest(name or "", (*drafts, *(word for each in drafts for word in each.split("-")))) or ";"
+        words = [word for title in drafts for word in title.split("-")]
+        guess = suggest(name or "", (*drafts, *words)) or ";"
         raise UsageError(f"no scenario is called {name!r}{guess} `acked list scenarios` lists all scenarios")
     return _complete([drafts[title]() for title in wanted])
 

@@ -126,9 +126,8 @@ def preload(system: str, backend: str) -> None:
     from harness.history.record import run_directory
 
     for module in ("harness.cli.commands.run", "harness.report.timeline.build", "numpy.ma", "uvloop"):
-        with contextlib.suppress(
-            ImportError
-        ):  # uvloop is optional, and a run reports any other missing module
+        # uvloop is optional, and a run reports any other missing module.
+        with contextlib.suppress(ImportError):
             importlib.import_module(module)
     plugins.import_builtin("expectations")
     run_directory.describe(0, (), datetime.now(UTC))  # this caches the versions and the commit

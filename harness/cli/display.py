@@ -174,7 +174,8 @@ class Display:
             text.stylize(_STYLES[outcome[1].lower()], *outcome.span(1))
         end = 0
         for part in parts:
-            start, end = end, end + len(escape_invisible(part if isinstance(part, str) else part.text))
+            start = end
+            end += len(escape_invisible(part if isinstance(part, str) else part.text))
             if isinstance(part, Colored):
                 text.stylize(_STYLES[part.verdict], start, end)
         self._console.print(text, soft_wrap=True)
@@ -190,7 +191,8 @@ class Display:
 
     def wrap(self, line: str) -> None:
         """Print a line as a `paragraph`. Its indentation, and a leading time or "name: ", form the label."""
-        label = match[0] if (match := _LABEL.match(line)) else ""
+        match = _LABEL.match(line)
+        label = match[0] if match else ""
         self.paragraph(label, line[len(label) :])
 
     def table(
@@ -265,6 +267,9 @@ def _column_widths(texts: Mapping[str, Sequence[str]], width: int, spare: Sequen
     for name in spare:
         if room() < 0:
             widths.pop(name, None)
-    while room() > 0 and (narrow := [name for name in widths if widths[name] < wanted[name]]):
+    while room() > 0:
+        narrow = [name for name in widths if widths[name] < wanted[name]]
+        if not narrow:
+            break
         widths[min(narrow, key=widths.__getitem__)] += 1
     return widths if room() >= 0 else {}

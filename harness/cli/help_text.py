@@ -45,8 +45,9 @@ EXAMPLES = {
 def install(command: click.Command) -> click.Command:
     """Make a command and its subcommands use this format, and return the command."""
     command.context_class = _HelpContext
-    for subcommand in command.commands.values() if isinstance(command, click.Group) else ():
-        install(subcommand)
+    if isinstance(command, click.Group):
+        for subcommand in command.commands.values():
+            install(subcommand)
     return command
 
 
@@ -67,11 +68,11 @@ class _HelpContext(click.Context):
         return formatter.getvalue().rstrip("\n")
 
     def _format_groups(self, formatter: click.HelpFormatter) -> None:
-        records = {
-            max(option.opts, key=len): record
-            for option in self.command.get_params(self)
-            if isinstance(option, click.Option) and (record := option.get_help_record(self))
-        }
+        records = {}
+        for option in self.command.get_params(self):
+            record = option.get_help_record(self)
+            if isinstance(option, click.Option) and record:
+                records[max(option.opts, key=len)] = record
         for heading, names in (*_HEADINGS.items(), ("Other options", " ".join(records))):
             if rows := [records.pop(name) for name in names.split() if name in records]:
                 with formatter.section(heading):

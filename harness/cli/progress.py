@@ -61,8 +61,9 @@ class BatchProgress:
         self._total = total
         self._matrix = matrix
         self._marks = dict.fromkeys(matrix, _WAITING)
-        for entry in batch_directory.read(directory).runs if matrix and record.runs else ():
-            self._marks[entry.test_case] = _mark(state_of([entry], record.known))
+        if matrix and record.runs:
+            for entry in batch_directory.read(directory).runs:
+                self._marks[entry.test_case] = _mark(state_of([entry], record.known))
         self._every_run = verbose or (not self._display.is_terminal and 0 < (total or 0) <= FEW_RUNS)
         self._counted_s = -math.inf
         self._origin_s = time.monotonic() - record.spent_s
@@ -70,6 +71,7 @@ class BatchProgress:
         self._states = Counter[TestCaseState]()
         self._seconds: list[float] = []
         self._first_places: dict[str, str] = {}
+        """Maps each error or reason for a skip to the label of the line that first showed it, such as [3/20]."""
 
     @contextlib.contextmanager
     def show(self) -> Iterator[None]:
@@ -116,7 +118,8 @@ class BatchProgress:
 
     def _details(self, planned: PlannedRun, entry: JournalEntry, place: str) -> str:
         run = conclusion.hide_known(entry, self.record.known)
-        if (why := run.skipped or run.error) and run.verdict is not Verdict.FAILED:
+        why = run.skipped or run.error
+        if why and run.verdict is not Verdict.FAILED:
             first = self._first_places.setdefault(why, place)
             return f": {why.splitlines()[0]}" if first == place else f": see {first}"
         failovers = f", {plural(run.failovers, 'failover')}" if planned.scenario.nodes > 1 else ""
@@ -140,7 +143,9 @@ class BatchProgress:
         done = share_of(self._done(), self._total, "run") if self._total else plural(self._done(), "run")
         states = ", ".join(tables.describe_counts(self._states.copy()).values())
         left = f"; at most {duration(budget_s - spent_s)} left" if budget_s else self._time_left()
-        return f"{done} done after {duration(spent_s)}{states and f': {states}'}{left}"
+        if states:
+            states = f": {states}"
+        return f"{done} done after {duration(spent_s)}{states}{left}"
 
     def _view(self) -> LiveView:
         names = list(self._running)
@@ -171,7 +176,8 @@ def _mark(state: TestCaseState) -> str:
 def _title(run: RunSummary) -> str:
     if run.fault is None:
         return run.name
-    return f"{run.mode} × {run.fault}" + (run.variant and f" ({run.variant})")
+    title = f"{run.mode} × {run.fault}"
+    return f"{title} ({run.variant})" if run.variant else title
 
 
 _PHASES = {
@@ -189,45 +195,47 @@ _PHASES = {
 
 def run_view(directory: Path) -> LiveView:
     """Return the current progress of the run that is being recorded in `directory`."""
-    now = run_state.latest(directory)
-    if now is None:
+    progress = run_state.latest(directory)
+    if progress is None:
         return LiveView()
-    counts = f"{plural(now.acknowledged, 'write')}; {now.failed_operations:,} failed, {now.unknown:,} unknown"
+    others = f"{progress.failed_operations:,} failed, {progress.unknown:,} unknown"
     rows = [
-        ("rate", f"{now.rate:,.0f} operations/s"),
-        ("acknowledged", counts),
-        ("latency", latency(now.latency)),
-        ("active faults", ", ".join(now.faults) or "none"),
-        *((node.node, _role(node, ", ")) for node in now.nodes),
+        ("rate", f"{progress.rate:,.0f} operations/s"),
+        ("acknowledged", f"{plural(progress.acknowledged, 'write')}; {others}"),
+        ("latency", latency(progress.latency)),
+        ("active faults", ", ".join(progress.faults) or "none"),
+        *((node.node, _role(node, ", ")) for node in progress.nodes),
     ]
     return LiveView(
-        screen=[_head(now.name, now), *(f"  {label:<13}  {text}" for label, text in rows)],
-        log=["; ".join(_in_short(now.name, now))],
-        state=(now.phase, now.faults, [node.role for node in now.nodes]),
+        screen=[_head(progress.name, progress), *(f"  {label:<13}  {text}" for label, text in rows)],
+        log=["; ".join(_in_short(progress.name, progress))],
+        state=(progress.phase, progress.faults, [node.role for node in progress.nodes]),
     )
 
 
 def brief_status(directory: Path) -> list[str]:
     """Return a brief status of the run in a directory, or no lines if no run is in progress there."""
     running = (directory / "run.json").is_file() and run_directory.in_progress(directory)
-    if not running or (now := run_state.latest(directory)) is None:
+    progress = run_state.latest(directory) if running else None
+    if progress is None:
         return []
-    first, *rest = _in_short(directory.name, now)
+    first, *rest = _in_short(directory.name, progress)
     return [first, *(f"  {line}" for line in rest)]
 
 
-def _in_short(name: str, now: RunProgress) -> Iterator[str]:
-    yield _head(name, now)
-    if now.acknowledged:
-        yield f"{now.rate:,.0f} operations/s, {now.acknowledged:,} acknowledged, latency {latency(now.latency)}"
-        yield f"active faults: {', '.join(now.faults) or 'none'}"
-    if now.nodes:
-        yield ", ".join(f"{node.node} {_role(node, ' ')}" for node in now.nodes)
+def _in_short(name: str, progress: RunProgress) -> Iterator[str]:
+    yield _head(name, progress)
+    if progress.acknowledged:
+        throughput = f"{progress.rate:,.0f} operations/s, {progress.acknowledged:,} acknowledged"
+        yield f"{throughput}, latency {latency(progress.latency)}"
+        yield f"active faults: {', '.join(progress.faults) or 'none'}"
+    if progress.nodes:
+        yield ", ".join(f"{node.node} {_role(node, ' ')}" for node in progress.nodes)
 
 
-def _head(name: str, now: RunProgress) -> str:
-    left = "" if now.left_s is None else f", {duration(now.left_s)} left"
-    return f"{name}: {_PHASES.get(now.phase, now.phase)}{left}"
+def _head(name: str, progress: RunProgress) -> str:
+    left = "" if progress.left_s is None else f", {duration(progress.left_s)} left"
+    return f"{name}: {_PHASES.get(progress.phase, progress.phase)}{left}"
 
 
 def _role(node: StatusSample, between: str) -> str:
@@ -238,4 +246,6 @@ def _role(node: StatusSample, between: str) -> str:
         words.append(f"epoch {node.epoch}")
     if node.role is Role.REPLICA or node.lag_s:
         words.append("lag unknown" if node.lag_s is None else f"lag {node.lag_s:.1f} s")
-    return between.join([*words, "degraded"] if node.degraded else words)
+    if node.degraded:
+        words.append("degraded")
+    return between.join(words)

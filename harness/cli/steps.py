@@ -76,7 +76,8 @@ def provision(needs: Iterable[tuple[str, int]]) -> None:
     """
     context = click.get_current_context()
     provisioned: dict[str, tuple[int, ExitStack]] = context.meta.setdefault(__name__, {})
-    for name, nodes in dict(sorted(needs)).items():
+    most_nodes = dict(sorted(needs))  # the largest count of each backend comes last
+    for name, nodes in most_nodes.items():
         count, machines = provisioned.get(name) or (0, context.with_resource(ExitStack()))
         if nodes > count:
             machines.close()
@@ -135,7 +136,10 @@ def print_run(result: RunResult, run: Recording, *, as_json: bool, verbose: bool
     display.say("")
     wrap = all(check.verdict is not Verdict.ERROR for check in result.checks)  # no traceback
     for line in summary_text.lines(result, short=not verbose):
-        (display.wrap if wrap and not _VERBATIM.match(line) else display.say)(line)
+        if wrap and not _VERBATIM.match(line):
+            display.wrap(line)
+        else:
+            display.say(line)
     unchecked = result.skipped is None and not result.checks and not (run.state and run.state.port_conflict)
     if unchecked and (run.directory / run_directory.HISTORY_FILE).is_file():
         display.say(f"  not checked; {check_hint(run)}")

@@ -73,7 +73,8 @@ def install() -> TolerantStream:
         except OSError:  # Reserve the closed descriptor, so that no other file receives our output.
             os.open(os.devnull, os.O_RDWR)
     output = TolerantStream(1)
-    sys.stdout, sys.stderr = _text(output, sys.stdout), _text(TolerantStream(2), sys.stderr)
+    sys.stdout = _text(output, sys.stdout)
+    sys.stderr = _text(TolerantStream(2), sys.stderr)
     return output
 
 

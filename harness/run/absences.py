@@ -38,7 +38,7 @@ _FAILED_START = re.compile(r"startup process \(PID \d+\) exited with exit code")
 
 async def restart_crashed_servers(run: RunContext) -> None:
     """Restart each server that has exited, until it is in a crash loop. Runs until it is canceled."""
-    await run.died.wait()
+    await run.process_exited.wait()
     while True:
         crashed = await crashed_nodes(run)
         await asyncio.sleep(min(_RESTART_S, run.scenario.recovery_s / 40))
@@ -87,9 +87,8 @@ class RecoveryWatch:
         looping = [self._describe_loop(node, statuses) for node in looping_nodes(run) if node not in statuses]
         if looping or silent:
             return (*looping, *(self._describe_silence(node, statuses) for node in silent))
-        if len(statuses) < len(
-            run.nodes
-        ):  # a server has only just returned, and the replicas may have needed it
+        # A server has only just returned, and the replicas may have needed it.
+        if len(statuses) < len(run.nodes):
             return ()
         stuck = await self._find_stuck_replicas(statuses)
         return tuple(self._describe_replica(node, statuses) for node in stuck)
@@ -206,9 +205,8 @@ class RecoveryWatch:
         if run.state.settled is None:
             return await self._wait_for_write(replicas)
         head = statuses[primary].applied or 0
-        await asyncio.sleep(
-            _POLL_S
-        )  # a working replica may have been sampled just before it applied an entry
+        # A working replica may have been sampled just before it applied an entry.
+        await asyncio.sleep(_POLL_S)
         later = await ask(run.system, tuple(replicas))
         return [node for node, status in later.items() if (status.applied or 0) < head]
 

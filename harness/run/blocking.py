@@ -54,7 +54,8 @@ class LoopWatchdog:
         """Call `on_block` on the loop once `error` is set. Call `before_exit` in the thread before step 3."""
         with contextlib.ExitStack() as stack:
             if threading.current_thread() is threading.main_thread():
-                stack.callback(signal.signal, signal.SIGURG, signal.signal(signal.SIGURG, self._interrupt))
+                previous_handler = signal.signal(signal.SIGURG, self._interrupt)
+                stack.callback(signal.signal, signal.SIGURG, previous_handler)
                 loop = asyncio.get_running_loop()
                 done = threading.Event()
                 thread = threading.Thread(
@@ -76,9 +77,11 @@ class LoopWatchdog:
         previous = None
         # Count samples instead of reading a clock, so that a frozen host does not look like a blocked call.
         while not done.wait(_TICK_S):
-            if not (frames := _adapter_frames(sys._current_frames()[main])):
+            frames = _adapter_frames(sys._current_frames()[main])
+            if not frames:
                 continue
-            self._blocked_s = (blocked_s := self._blocked_s) + _TICK_S
+            blocked_s = self._blocked_s  # read it once, because the loop's thread may reset it
+            self._blocked_s = blocked_s + _TICK_S
             loop.call_soon_threadsafe(self._reset)
             if blocked_s < (_TICK_S if self.error else self.limit_s):
                 continue

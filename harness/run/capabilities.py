@@ -74,12 +74,13 @@ def apply_fallbacks(
 
 def left_out(steps: Iterable[FaultStep], *, cluster: Cluster, system: System) -> dict[int, str]:
     """Return the index of each step that `apply_fallbacks` omits, mapped to the reason."""
-    return {
-        number: why
-        for number, step in enumerate(steps)
-        if step.otherwise == NOTHING
-        and (why := lacking([(step, assembly.fault(step, system))], cluster=cluster, system=system))
-    }
+    reasons = {}
+    for index, step in enumerate(steps):
+        if step.otherwise != NOTHING:
+            continue
+        if reason := lacking([(step, assembly.fault(step, system))], cluster=cluster, system=system):
+            reasons[index] = reason
+    return reasons
 
 
 def lacking(plan: Iterable[tuple[FaultStep, Fault]], *, cluster: Cluster, system: System) -> str | None:

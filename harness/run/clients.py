@@ -56,12 +56,15 @@ class ClientRunner:
         self._run = run
         self._workers = workers
         self._busy = 0
+        """A bit mask of the workers that have a call in progress."""
         self._stopped = False
         self._idle: dict[int, asyncio.Future[None]] = {}
+        """Maps each sleeping worker to the future that wakes it."""
         self._blocked: set[int] = set()
-        self._waking = False
-        self._giving_up: asyncio.TimerHandle | None = None
-        self._over: asyncio.Future[None] | None = None
+        """The sleeping workers that wait for another worker's progress."""
+        self._wake_scheduled = False
+        self._give_up_timer: asyncio.TimerHandle | None = None
+        self._finished: asyncio.Future[None] | None = None
         self._running: set[asyncio.Task[None]] = set()
 
     def stop(self) -> None:
@@ -71,14 +74,14 @@ class ClientRunner:
         self._stopped = True
         for future in self._idle.values():
             _wake(future)
-        if self._over is not None and not self._over.done():
+        if self._finished is not None and not self._finished.done():
             wait_s = self._run.scenario.operation_timeout_s + GRACE_S
-            self._giving_up = asyncio.get_running_loop().call_later(wait_s, _wake, self._over)
+            self._give_up_timer = asyncio.get_running_loop().call_later(wait_s, _wake, self._finished)
 
     async def run(self) -> None:
         """Run all workers until they finish. If one raises an exception, stop the others and re-raise it."""
         loop = asyncio.get_running_loop()
-        self._over = loop.create_future()
+        self._finished = loop.create_future()
         sessions = {}
         timeout_s = self._run.scenario.operation_timeout_s
         for worker in range(self._workers):
@@ -89,15 +92,15 @@ class ClientRunner:
             task.add_done_callback(self._ended)
         try:
             if sessions:
-                await self._over
+                await self._finished
         finally:
             self.stop()
             for task in self._running:
                 sessions[task].abandon(task)
             if self._running:
                 await asyncio.wait(self._running, timeout=GRACE_S)
-            if self._giving_up is not None:
-                self._giving_up.cancel()
+            if self._give_up_timer is not None:
+                self._give_up_timer.cancel()
             await asyncio.gather(*(session.aclose() for session in sessions.values()))
         for task in sessions:
             if task.done() and not task.cancelled():
@@ -106,8 +109,8 @@ class ClientRunner:
     def _ended(self, task: asyncio.Task[None]) -> None:
         self._running.discard(task)
         failed = not task.cancelled() and task.exception() is not None
-        if self._over is not None and (failed or not self._running):
-            _wake(self._over)
+        if self._finished is not None and (failed or not self._running):
+            _wake(self._finished)
 
     async def _work(self, worker: int, session: Session) -> None:
         backoff_s = 0.0
@@ -117,11 +120,11 @@ class ClientRunner:
         perform = partial(self._perform_watched, session) if watched else session.perform
         while (invocation := await self._next(worker, session.process)) is not None:
             try:
-                answer = await perform(self._pin(worker, invocation))
+                result = await perform(self._pin(worker, invocation))
             finally:
                 self._busy &= ~(1 << worker)
-                self._changed()
-            backoff_s = _backoff(answer, backoff_s)
+                self._schedule_wake()
+            backoff_s = _backoff(result, backoff_s)
             if backoff_s:
                 await self._sleep(worker, backoff_s)
             else:
@@ -130,17 +133,19 @@ class ClientRunner:
 
     async def _perform_watched(self, session: Session, invocation: Invocation) -> CallResult:
         run = self._run
-        traffic = self._run.traffic
+        traffic = run.traffic
         write = bool(run.workload.writes(invocation))
-        alone = await traffic.begin(write=write)
-        calm = alone and all(fault.healing_ns or not fault.injected_ns for fault in run.injections.injections)
+        is_only_call = await traffic.begin(write=write)
+        is_undisturbed = is_only_call and all(
+            fault.healing_ns or not fault.injected_ns for fault in run.injections.injections
+        )
         try:
-            answer = await session.perform(invocation)
+            result = await session.perform(invocation)
         finally:
             traffic.end()
-        if write and calm and answer.outcome is Outcome.OK:
-            traffic.note_latency(answer.return_ns - answer.call_ns)
-        return answer
+        if write and is_undisturbed and result.outcome is Outcome.OK:
+            traffic.note_latency(result.return_ns - result.call_ns)
+        return result
 
     def _pin(self, worker: int, invocation: Invocation) -> Invocation:
         """Choose the node for a write while clients are pinned. Reads are never pinned, as they could be stale."""
@@ -174,13 +179,13 @@ class ClientRunner:
                 self._generator = following
                 self._busy |= 1 << worker
                 self.calls += 1
-                self._changed()
+                self._schedule_wake()
                 return step
             if step is None:
                 self.stop()
                 break
             if self._blocked and following != self._generator:
-                self._changed()
+                self._schedule_wake()
             self._generator = following
             until_ns = step.until_ns
             if isinstance(step, Blocked):
@@ -202,13 +207,13 @@ class ClientRunner:
             del self._idle[worker]
             self._blocked.discard(worker)
 
-    def _changed(self) -> None:
-        if self._blocked and not self._waking:
-            self._waking = True
+    def _schedule_wake(self) -> None:
+        if self._blocked and not self._wake_scheduled:
+            self._wake_scheduled = True
             asyncio.get_running_loop().call_later(ASK_AGAIN_S, self._wake_blocked)
 
     def _wake_blocked(self) -> None:
-        self._waking = False
+        self._wake_scheduled = False
         for worker in sorted(self._blocked):
             _wake(self._idle[worker])
 
@@ -218,8 +223,8 @@ def _wake(future: "asyncio.Future[None]") -> None:
         future.set_result(None)
 
 
-def _backoff(answer: CallResult, former_s: float) -> float:
-    if answer.outcome is Outcome.OK or answer.return_ns - answer.call_ns >= QUICK_NS:
+def _backoff(result: CallResult, former_s: float) -> float:
+    if result.outcome is Outcome.OK or result.return_ns - result.call_ns >= QUICK_NS:
         return 0.0
     return min(max(FIRST_BACKOFF_S, 2 * former_s), LONGEST_BACKOFF_S)
 
@@ -263,22 +268,23 @@ async def watch(run: RunContext, runner: ClientRunner) -> None:
     seconds = 0.0
     calls = 0
     cpu_s = 0.0
-    now = _read(runner)
+    now = _measure_usage(runner)
     while True:
         await asyncio.sleep(WINDOW_S)
-        earlier, now = now, _read(runner)
-        if (window := now.since(earlier)).is_saturated(run.scenario.rate):
-            windows = windows + 1
-            seconds = seconds + window.seconds
-            calls = calls + window.calls
-            cpu_s = cpu_s + window.cpu_s
+        earlier, now = now, _measure_usage(runner)
+        window = now.since(earlier)
+        if window.is_saturated(run.scenario.rate):
+            windows += 1
+            seconds += window.seconds
+            calls += window.calls
+            cpu_s += window.cpu_s
             if windows >= LEAST_WINDOWS:
                 run.state.saturation = Saturation(
                     seconds=round(seconds, 1), rate=round(calls / seconds), cpu=round(cpu_s / seconds, 2)
                 )
 
 
-def _read(runner: ClientRunner) -> Usage:
+def _measure_usage(runner: ClientRunner) -> Usage:
     try:
         queued_s = int(_SCHEDULER.read_text().split()[1]) / 1e9
     except OSError:  # not every kernel provides scheduler statistics

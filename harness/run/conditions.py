@@ -29,7 +29,7 @@ async def wait_for(run: RunContext, targets: Targets, condition: Condition) -> N
             targets.candidate = None
             targets.candidate = await _candidate(run, targets)
         case Condition.CATCHING_UP | Condition.CAUGHT_UP:
-            await _catch_up(run, targets, whole=condition is Condition.CAUGHT_UP)
+            await _catch_up(run, targets, fully=condition is Condition.CAUGHT_UP)
         case Condition.OVERDUE:
             await run.traffic.wait_until_overdue(shortest_timeout_s(run.system) / 3)
         case Condition.REPLICAS_RECOVERED:
@@ -63,8 +63,9 @@ async def _new_primary(run: RunContext, targets: Targets) -> None:
     epoch = targets.epoch
     while True:
         for node, status in (await targets.statuses()).items():
-            newer = node != former if epoch is None or epoch == status.epoch else status.epoch > epoch
-            if status.role is Role.PRIMARY and newer:
+            same_epoch = epoch is None or epoch == status.epoch
+            is_new = node != former if same_epoch else status.epoch > (epoch or 0)
+            if status.role is Role.PRIMARY and is_new:
                 return
         await refuse_erased_replicas(run)
         await asyncio.sleep(ASK_EVERY_S)
@@ -77,7 +78,7 @@ async def _candidate(run: RunContext, targets: Targets) -> str:
     """
     former = targets.primary
     old_epoch = targets.epoch or 0
-    first = dict[int, str]()
+    first_in_epoch = dict[int, str]()
     while True:
         statuses = {node: status for node, status in (await targets.statuses()).items() if node != former}
         if primary := primary_of(statuses):
@@ -85,29 +86,32 @@ async def _candidate(run: RunContext, targets: Targets) -> str:
         epoch = max((status.epoch for status in statuses.values()), default=0)
         members = [node for node, status in statuses.items() if status.epoch == epoch > old_epoch]
         if len(members) == 1:
-            first[epoch] = members[0]
-        elif epoch in first and run.system.contract().elects(members):
-            return first[epoch]
+            first_in_epoch[epoch] = members[0]
+        elif epoch in first_in_epoch and run.system.contract().elects(members):
+            return first_in_epoch[epoch]
         await asyncio.sleep(ASK_EVERY_S / 3)
 
 
-async def _catch_up(run: RunContext, targets: Targets, *, whole: bool) -> None:
+async def _catch_up(run: RunContext, targets: Targets, *, fully: bool) -> None:
     """Wait until all running nodes have applied everything that the primary had when the wait began.
 
-    If `whole` is false, wait only until the node that is furthest behind has begun to catch up.
+    If `fully` is false, wait only until the node that is furthest behind has begun to catch up.
     """
     goal = None
-    first = dict[str, int]()
+    first_offsets = dict[str, int]()
     while True:
         statuses = await targets.statuses()
         down = await run.world.down()
         if (primary := primary_of(statuses)) is not None:
             offsets = {node: _offset(statuses, node) for node in run.nodes if node not in down}
-            goal = _offset(statuses, primary) if goal is None else goal
-            last, offset = min(offsets.items(), key=lambda item: item[1], default=(primary, -1))
-            joining = any(last in status.joining for status in statuses.values())
-            advanced = offset >= 0 and offset > first.setdefault(last, offset)
-            if offset >= max(goal, 0) or (not whole and (joining or advanced)):
+            if goal is None:
+                goal = _offset(statuses, primary)
+            slowest, offset = min(offsets.items(), key=lambda item: item[1], default=(primary, -1))
+            joining = any(slowest in status.joining for status in statuses.values())
+            if offset >= 0:
+                first_offsets.setdefault(slowest, offset)
+            advanced = offset > first_offsets.get(slowest, offset)
+            if offset >= max(goal, 0) or (not fully and (joining or advanced)):
                 return
         await asyncio.sleep(ASK_EVERY_S)
 

@@ -97,7 +97,7 @@ class RunContext:
         """Set when the clients start."""
         self.writing = asyncio.Event()
         """Set when the system has acknowledged a client's write."""
-        self.died = asyncio.Event()
+        self.process_exited = asyncio.Event()
         """Set when a process exits without having been killed by a fault."""
         self.aborted = asyncio.Event()
         """Set when an unrelated server takes one of the system's ports, or the adapter blocks the event loop."""
@@ -117,10 +117,11 @@ class RunContext:
         """The fault schedules that have been started and not yet healed."""
         self.own_processes = itertools.count(-1, -1)
         """The harness makes its own calls under negative process ids."""
+        # Acked reserves writes to test the system at the start, after the faults, and at the end of recovery.
         self.first_writes: deque[Invocation] = deque()
         self.recovery_writes: deque[Invocation] = deque()
         self.last_writes: deque[Invocation] = deque()
-        self.written: deque[str] = deque(maxlen=RECENT_WRITES)
+        self.written_keys: deque[str] = deque(maxlen=RECENT_WRITES)
         """The keys of the most recent acknowledged writes. They are not recorded in a simulation."""
         self.sampled: dict[str, NodeStatus | None] = {}
         """The latest sampled status of each node, or None for a node that did not answer."""
@@ -259,6 +260,7 @@ class RunContext:
             self.warn(f"{ERROR_FILE}: {failure.strerror or failure}")
 
     def _cluster_config(self) -> ClusterConfig:
+        needs = None if self.steering else self._needs()
         return ClusterConfig(
             names=self.scenario.machine_names,
             directory=self.directory,
@@ -266,7 +268,7 @@ class RunContext:
             seed=self.scenario.seed,
             log_limit_mb=self.scenario.log_limit_mb,
             disk_mb=assembly.disk_mb(self.scenario, self.system),
-            needs=None if self.steering else self._needs(),
+            needs=needs,
             ports=self.system.ports,
             on_port_conflict=self._on_port_conflict,
             on_line=self._on_line if plugins.implements(self.system, System.report) else None,
@@ -310,7 +312,7 @@ class RunContext:
             intended = False  # no server does this on purpose, so the line only happens to precede the crash
         unexpected_exit = replace(unexpected_exit, at_ns=at_ns, last_line=last_line, intended=intended)
         self.state.unexpected_exits = with_exit(self.state.unexpected_exits, unexpected_exit)
-        self.died.set()
+        self.process_exited.set()
         # An exit during startup is reported as an error, and a crash loop warns only once.
         if self.started.is_set() and not (self.simulated or unexpected_exit.node in self.state.restarted):
             self.observer.on_warning(unexpected_exit.description)

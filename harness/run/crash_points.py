@@ -1,10 +1,48 @@
 """Collects the crash points of a run, and cuts the power at them if the scenario sets `crash_points_s`.
 
-The search works in rounds. A round sets a trap for a few crash points, and ends with a power cut of all nodes when
-one node is caught. In a system that elects its primary, damage to that node would normally be repaired unnoticed.
-Such a system therefore runs with a bare majority: the caught node restarts with the nodes that missed the last
-round, and the others stay down. The caught node then has the newest log, so its data decides. Each round also
-causes a recovery, an election and a catch-up, which is where the rare operations are.
+The problem
+-----------
+A *crash point* is a distinct file operation of a server: an operation such as a rename, the file, and the role
+that the node had. A *moment* is the instant just before or just after such an operation. Recovery bugs often
+depend on one moment, which a power cut at a random time almost never hits. The machines therefore trace their file
+operations. A *trap* is a list of moments. A node is *caught* when it reaches one of them, which freezes its
+processes.
+
+Two things make the search hard. The rare operations occur only in a recovery, an election or a catch-up, so the
+search must cause these events. And a system that elects its primary hides damage to one node: it elects another
+node, which then repairs the damaged one.
+
+The search works in *rounds*. A round sets a trap, starts some nodes, waits until one is caught, and cuts the power
+of all running nodes. `Planner` chooses the traps, and `Search` performs the rounds. Neither decides a verdict. The
+clients keep working, and the checkers later find lost writes in the history as usual.
+
+Invariants
+----------
+1. A system in the mode `quorum` with automatic failover runs with only as many nodes as it needs to acknowledge a
+   write. The other nodes stay without power. Any other system runs all its nodes in every round.
+2. The caught node restarts in the next round, together with the nodes that have been down longest. Those nodes
+   have missed the latest writes, so the system depends on the caught node's disk.
+3. If no write was acknowledged before the node was caught, the same nodes restart instead. A node that returned
+   now could repair earlier damage before it has had any effect. This does not apply to a trap with `after`.
+4. Each node's power cut is an injection of its own, and is registered in `RunContext.schedules` before it starts.
+   The nodes that are down when the search ends or fails thus return in the run's `heal` phase.
+5. A round removes its trap before it ends, so no node stays frozen.
+
+A timeline
+----------
+Three nodes run in the mode `quorum`. The server has a bug: it renames a snapshot without flushing it, and then
+deletes the log that the snapshot replaces.
+
+    0.0 s  The search cuts the power of n3. The first trap is any rename or deletion on n1 or n2.
+    3.0 s  n2 is caught after renaming its snapshot. n1 and n2 lose power. The order of restarts is n2, n3, n1.
+    3.2 s  The second round starts n2 and n3. Its trap includes the moment after a log file is deleted.
+    4.0 s  n2 is elected, n3 catches up, and both acknowledge writes. n1 lacks these writes.
+    5.5 s  n3 is caught after deleting its log. n2 and n3 lose power, and n3's new snapshot is empty after the cut.
+    5.7 s  The third round starts n3 and n1. Neither has the writes since 4.0 s, but they elect a primary.
+    7.0 s  That primary has acknowledged new writes, which will replace the old ones on n2 when it returns.
+
+The final reads show that the writes between 4.0 s and 5.5 s are lost. If n2 had restarted at 5.7 s, it could have
+won the election and repaired n3, and the run would have passed.
 """
 
 import asyncio
@@ -33,8 +71,9 @@ from harness.text import first_few
 _WAIT_S = 2.0
 """The shortest time for which a round waits for its points while the system acknowledges writes."""
 _POLL_S = 0.05
-_SETTLED = (Role.PRIMARY, Role.REPLICA)
+_ESTABLISHED_ROLES = (Role.PRIMARY, Role.REPLICA)
 _MOST_MISSES = 2
+"""A moment that this many rounds have waited for in vain is no longer chosen first."""
 _FOLLOW_UPS = 6
 """The number of rounds that cut the power some time after a suspicious rename."""
 _MOST_EXITS = 3
@@ -46,8 +85,9 @@ async def collect(run: RunContext) -> tuple[CrashPoint, ...]:
     merged: dict[tuple[str, str, str], CrashPoint] = {}
     for points in await together(machine.crash_points() for machine in run.traced.values()):
         for point in points:
-            key = (run.mask.text(point.file), point.at, point.role)
-            known = merged.get(key, replace(point, file=key[0], count=0, tested=()))
+            file = run.mask.text(point.file)
+            key = (file, point.at, point.role)
+            known = merged.get(key, replace(point, file=file, count=0, tested=()))
             merged[key] = replace(
                 known,
                 count=known.count + point.count,
@@ -58,7 +98,11 @@ async def collect(run: RunContext) -> tuple[CrashPoint, ...]:
 
 
 class Trap(NamedTuple):
-    """The moments at which a round may end. With `after`, it is set only on a node that has missed a round."""
+    """The moments at which a round may end.
+
+    With `after`, a node must pass that moment first, and the trap is set only on the round's second node, which
+    has missed the previous round.
+    """
 
     moments: Sequence[Moment]
     after: Moment | None = None
@@ -73,41 +117,58 @@ class Planner:
 
     def choose(self, points: Sequence[CrashPoint], nodes: int) -> Trap | None:
         """Return the trap for the next round, or None if no untested moment is likely to be reached."""
-        pair, settles = divmod(self._rounds, 2)
+        # Every other round lets the system elect a primary and acknowledge writes, which makes damage permanent.
+        lets_system_settle = self._rounds % 2 == 1
+        may_follow_up = not lets_system_settle and self._rounds < 2 * _FOLLOW_UPS
         self._rounds += 1
-        unsafe = {point.file for point in points if point.at is Point.RENAME and point.suspicion}
-        in_elections: Counter[str] = Counter()
-        for point in points:
-            if point.at is Point.RENAME and point.file in unsafe and point.role in (SETUP, Role.UNKNOWN):
-                in_elections[point.file] += point.count
-        if max(in_elections.values(), default=0) > nodes and pair < _FOLLOW_UPS and not settles:
-            # A file that nodes replace repeatedly while they have no role may hold a vote. Its loss does most harm
-            # after the node has used it, which is just before the next flush.
-            ((file, _),) = in_elections.most_common(1)
-            flushed = {point.file for point in points if point.at is Point.FLUSH}
-            others = sorted(other for other in flushed if posixpath.basename(file) not in other)
-            return Trap([Moment(Point.FLUSH, other) for other in others], Moment(Point.RENAMED, file))
+        trap = _trap_for_lost_vote(points, nodes) if may_follow_up else None
+        if trap:
+            return trap
         ranked = self.rank(points)
         likely = [moment for moment in ranked if self.misses[moment] < _MOST_MISSES]
-        # Every other round lets the system elect a primary and acknowledge writes, which makes damage permanent.
-        best = ([moment for moment in likely if settles and moment.role in _SETTLED] or likely)[:3]
+        if lets_system_settle:
+            likely = [moment for moment in likely if moment.role in _ESTABLISHED_ROLES] or likely
         # A moment that was missed is rare, so it can stay in the trap without taking the turn of the others.
-        return Trap([*best, *filter(self.misses.get, ranked)]) if best else None
+        missed = [moment for moment in ranked if self.misses[moment]]
+        return Trap(likely[:3] + missed) if likely else None
 
     def rank(self, points: Sequence[CrashPoint]) -> list[Moment]:
         """Return the untested moments. Suspicious and rare ones come first, and those like a tested one last."""
         tested = [Moment(at, point.file, point.role) for point in points for at in point.tested]
         costs: dict[Moment, float] = {}
         for point in points:
-            for at in (FILE_OPERATIONS[point.at], point.at):
-                if (moment := Moment(at, point.file, point.role)) not in tested and point.role != SETUP:
-                    alike = sum(1 + 3 * (other.at is at) for other in tested if other.file == point.file)
-                    in_role = sum(other.role == point.role for other in tested)
-                    suspicious = bool(point.suspicion) and at is not point.at
-                    costs[moment] = (
-                        alike + in_role / 2 + math.log10(point.count) + 3 * (self.misses[moment] - suspicious)
-                    )
+            after_operation = FILE_OPERATIONS[point.at]
+            for at in (after_operation, point.at):
+                moment = Moment(at, point.file, point.role)
+                if moment in tested or point.role == SETUP:
+                    continue
+                similarity = sum(4 if other.at is at else 1 for other in tested if other.file == point.file)
+                tested_in_role = sum(other.role == point.role for other in tested)
+                penalty = self.misses[moment]
+                if point.suspicion and at is after_operation:
+                    penalty -= 1
+                costs[moment] = similarity + tested_in_role / 2 + math.log10(point.count) + 3 * penalty
         return sorted(costs, key=costs.__getitem__)
+
+
+def _trap_for_lost_vote(points: Sequence[CrashPoint], nodes: int) -> Trap | None:
+    """Return a trap for an unsafely renamed file that may hold a vote, or None if there is no such file.
+
+    A file may hold a vote if nodes replace it repeatedly while they have no role. Its loss does most harm after
+    the node has used it, which is just before the next flush of another file.
+    """
+    renames = [point for point in points if point.at is Point.RENAME]
+    unsafe_files = {point.file for point in renames if point.suspicion}
+    renames_in_elections: Counter[str] = Counter()
+    for point in renames:
+        if point.file in unsafe_files and point.role in (SETUP, Role.UNKNOWN):
+            renames_in_elections[point.file] += point.count
+    if max(renames_in_elections.values(), default=0) <= nodes:
+        return None
+    ((file, _),) = renames_in_elections.most_common(1)
+    flushed_files = {point.file for point in points if point.at is Point.FLUSH}
+    other_files = sorted(other for other in flushed_files if posixpath.basename(file) not in other)
+    return Trap([Moment(Point.FLUSH, other) for other in other_files], after=Moment(Point.RENAMED, file))
 
 
 class Search:
@@ -121,7 +182,10 @@ class Search:
         self._end_s = self._now_s() + run.scenario.crash_points_s
         contract = run.system.contract()
         elects = contract.mode is Mode.QUORUM and contract.failover.kind is Failover.AUTOMATIC
-        self._size = len(run.traced) - contract.spare * elects
+        self._round_size = len(run.traced)
+        """The number of nodes that run in each round."""
+        if elects:
+            self._round_size -= contract.spare
         self._exits = 0
         """The number of unexpected exits before the current round."""
         self._head_start_s = 0.0
@@ -132,83 +196,103 @@ class Search:
     async def run(self) -> None:
         """Search until the time is up or no point is left. Nodes that are still down return with the last heal."""
         run = self._run
-        nodes = tuple(self._run.traced)
-        await self._cut(dict.fromkeys(nodes[self._size :]))
+        nodes = tuple(run.traced)
+        await self._cut(dict.fromkeys(nodes[self._round_size :]))
         # The first round lasts until a file is replaced or deleted, which shows how far apart snapshots are.
         began_s = self._now_s()
-        snapshot = Trap([Moment(at, role=role) for at in (Point.RENAMED, Point.DELETED) for role in _SETTLED])
-        replaced = await self._round(snapshot, nodes[: self._size], run.scenario.crash_points_s / 6)
-        wait_s = max(_WAIT_S, (self._now_s() - began_s) / 2 * replaced)
+        snapshot = Trap(
+            [Moment(at, role=role) for at in (Point.RENAMED, Point.DELETED) for role in _ESTABLISHED_ROLES]
+        )
+        wait_s = _WAIT_S
+        if await self._round(snapshot, nodes[: self._round_size], run.scenario.crash_points_s / 6):
+            wait_s = max(wait_s, (self._now_s() - began_s) / 2)
         while self._now_s() < self._end_s and len(run.state.unexpected_exits) < _MOST_EXITS:
-            if not (trap := self._planner.choose(await collect(run), len(nodes))):
+            trap = self._planner.choose(await collect(run), len(nodes))
+            if trap is None:
                 break
-            if not await self._round(trap, tuple(self._cuts)[: self._size], wait_s) and not trap.after:
+            was_reached = await self._round(trap, self._next_nodes(), wait_s)
+            if not was_reached and not trap.after:
                 self._planner.misses.update(trap.moments)
         points = [point for point in await collect(run) if point.suspicion and point.role != SETUP]
         if suspicions := dict.fromkeys(f"{point.at} of {point.file} ({point.suspicion})" for point in points):
             run.warn(
                 f"suspicious file operations, which alone are no violation: {first_few(list(suspicions), 2)}"
             )
-        await together(self._cuts.pop(node).heal_all() for node in tuple(self._cuts)[: self._size])
+        await together(self._cuts.pop(node).heal_all() for node in self._next_nodes())
         with contextlib.suppress(TimeoutError):
             run.writing.clear()
             await asyncio.wait_for(run.writing.wait(), 2 * _WAIT_S)
 
+    def _next_nodes(self) -> tuple[str, ...]:
+        return tuple(self._cuts)[: self._round_size]
+
     async def _round(self, trap: Trap, nodes: Sequence[str], wait_s: float) -> bool:
         """Start `nodes`, and cut their power at a crash point. Return whether it was one of the trap's moments."""
         run = self._run
-        self._exits = len(self._run.state.unexpected_exits)
+        self._exits = len(run.state.unexpected_exits)
         run.writing.clear()
         try:
-            frozen = await self._set(trap, nodes[1:2] or nodes if trap.after else nodes)
-            if not await self._start(nodes, frozen):
-                frozen = await self._set(trap, nodes)
-            reached = caught = await self._wait(frozen, wait_s)
-            if not reached:
-                others = Trap(self._planner.rank(await collect(run)))
-                caught = await self._wait(await self._set(others, nodes), _WAIT_S / 4)
+            trapped_nodes = [nodes[1]] if trap.after and len(nodes) > 1 else nodes
+            freezes = await self._set(trap, trapped_nodes)
+            if not await self._start(nodes, freezes):
+                freezes = await self._set(trap, nodes)
+            caught = await self._wait(freezes, wait_s)
+            was_reached = bool(caught)
+            if not was_reached:  # any other untested moment is better than none
+                freezes = await self._set(Trap(self._planner.rank(await collect(run))), nodes)
+                caught = await self._wait(freezes, _WAIT_S / 4)
             if not caught and self._now_s() >= self._end_s:
                 return False
-            await ask(run.system, tuple(node for node in nodes if node not in caught), within_s=2 * _POLL_S)
-            await self._cut({**caught, **{node: None for node in nodes if node not in caught}})
-            # Until a write is acknowledged, the same nodes restart, so that earlier damage still counts.
-            staying = (
-                nodes if caught and not (run.writing.is_set() or trap.after) else [*caught, nodes[0]][:1]
-            )
-            self._cuts = {node: self._cuts[node] for node in staying} | self._cuts
+            other_nodes = tuple(node for node in nodes if node not in caught)
+            await ask(run.system, other_nodes, within_s=2 * _POLL_S)
+            await self._cut(caught | dict.fromkeys(other_nodes))
+            if caught and not (run.writing.is_set() or trap.after):
+                self._restart_first(nodes)  # invariant 3
+            else:
+                self._restart_first([next(iter(caught), nodes[0])])  # invariant 2
             self._head_start_s = shortest_timeout_s(run.system) / 3 if trap.after else 0.0
-            return bool(reached)
+            return was_reached
         finally:
             await self._set(Trap(()), nodes)
 
+    def _restart_first(self, nodes: Sequence[str]) -> None:
+        order = [*nodes, *(node for node in self._cuts if node not in nodes)]
+        self._cuts = {node: self._cuts[node] for node in order}
+
     async def _set(self, trap: Trap, nodes: Sequence[str]) -> dict[str, asyncio.Future[Moment]]:
+        """Replace the trap of each node. Return futures that complete when the nodes are caught."""
         return {node: await self._run.traced[node].freeze_at(*trap) for node in nodes}
 
-    async def _start(self, nodes: Sequence[str], frozen: dict[str, asyncio.Future[Moment]]) -> bool:
+    async def _start(self, nodes: Sequence[str], freezes: dict[str, asyncio.Future[Moment]]) -> bool:
         """Restart the nodes. If the adapter keeps waiting for a frozen node, remove the trap and return False."""
 
         async def start(node: str) -> None:
-            await asyncio.sleep(self._head_start_s * (node == nodes[0]))
+            await asyncio.sleep(self._head_start_s if node == nodes[0] else 0)
             await self._cuts.pop(node).heal_all()
 
         started = asyncio.ensure_future(together(start(node) for node in nodes if node in self._cuts))
-        awaited: list[asyncio.Future[Any]] = [started, *frozen.values()]
+        awaited: list[asyncio.Future[Any]] = [started, *freezes.values()]
         await asyncio.wait(awaited, return_when=asyncio.FIRST_COMPLETED)
-        if not (in_time := bool((await asyncio.wait([started], timeout=_WAIT_S))[0])):
+        await asyncio.wait([started], timeout=_WAIT_S)
+        in_time = started.done()
+        if not in_time:
             await self._set(Trap(()), nodes)
         await started
         return in_time
 
-    async def _wait(self, frozen: dict[str, asyncio.Future[Moment]], wait_s: float) -> dict[str, Moment]:
+    async def _wait(self, freezes: dict[str, asyncio.Future[Moment]], wait_s: float) -> dict[str, Moment]:
         """Return the caught nodes. Give up if a server exits, or after `wait_s` seconds of acknowledged writes."""
         run = self._run
         end_s = min(self._end_s, self._now_s() + run.scenario.recovery_s)
         while self._now_s() < end_s and len(run.state.unexpected_exits) == self._exits:
-            if (await asyncio.wait(frozen.values(), timeout=_POLL_S, return_when=asyncio.FIRST_COMPLETED))[0]:
+            done, _ = await asyncio.wait(
+                freezes.values(), timeout=_POLL_S, return_when=asyncio.FIRST_COMPLETED
+            )
+            if done:
                 break
             if run.writing.is_set():
                 end_s = min(end_s, self._now_s() + wait_s)
-        return {node: moment.result() for node, moment in frozen.items() if moment.done()}
+        return {node: moment.result() for node, moment in freezes.items() if moment.done()}
 
     async def _cut(self, moments: dict[str, Moment | None]) -> None:
         """Cut the power of each node in an injection of its own, because the nodes return at different times."""

@@ -36,6 +36,7 @@ class FaultCoordinator:
         self.system = system
         self.pins: list[Pin] = []
         self._holds: Counter[str] = Counter()
+        """The number of faults that keep each node down."""
         self._kills: defaultdict[str, dict[object, _PartialKill]] = defaultdict(dict)
         self._to_restart: defaultdict[str, list[Process]] = defaultdict(list)
         self._locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
@@ -69,17 +70,21 @@ class FaultCoordinator:
     async def kill_process(self, name: str, process: str, by: object) -> Collection[int]:
         machine = cast(NamedProcesses, self.machine(name))
         async with self._locks[name]:
-            ran = [proc for proc in machine.supervised().values() if proc.returncode is None]
-            if pids := await machine.find_processes(process, kill=True):
-                killed = [proc for proc in ran if proc.returncode == -signal.SIGKILL]
-                spared = [proc for proc in ran if proc not in killed and proc.name != ReplicaGroup.MARKER]
-                server = any(not spared or proc.name in self.system.database_processes[:1] for proc in killed)
-                self._kills[name][by] = _PartialKill(
-                    killed, spared, server or not await self.machine(name).alive()
-                )
-                # A quick heal must not find a marker that the adapter is about to stop.
-                if server and (marker := machine.supervised().get(ReplicaGroup.MARKER)):
-                    await marker.stop(grace_s=0)
+            running = [proc for proc in machine.supervised().values() if proc.returncode is None]
+            pids = await machine.find_processes(process, kill=True)
+            if not pids:
+                return pids
+            killed = [proc for proc in running if proc.returncode == -signal.SIGKILL]
+            spared = [proc for proc in running if proc not in killed and proc.name != ReplicaGroup.MARKER]
+            killed_server = any(
+                not spared or proc.name in self.system.database_processes[:1] for proc in killed
+            )
+            server_is_down = killed_server or not await self.machine(name).alive()
+            self._kills[name][by] = _PartialKill(killed, spared, server_is_down)
+            # A quick heal must not find a marker that the adapter is about to stop.
+            marker = machine.supervised().get(ReplicaGroup.MARKER)
+            if killed_server and marker:
+                await marker.stop(grace_s=0)
             return pids
 
     async def restore_process(self, name: str, by: object) -> bool:

@@ -2,8 +2,8 @@
 
 A node may reply that the data does not exist, for example because its table is gone. However, a misconfigured
 client would get the same reply. Such a reply is therefore recorded as an empty read only if the node repeats it
-for each key and the client is known to work (the parameter `proven`), for example because an earlier read found
-data.
+for each key and the client is known to work (the parameter `client_works`), for example because an earlier read
+found data.
 """
 
 import asyncio
@@ -71,12 +71,12 @@ async def _read_all(run: RunContext) -> tuple[list[str], str | None]:
     run.history_file.drain()
     state = run.state
     with run.phase("read"):
-        keys, proven = _survey(read_recorded(run.directory / HISTORY_FILE), run.workload)
+        keys, client_works = _scan_history(read_recorded(run.directory / HISTORY_FILE), run.workload)
         # Even if recovery failed, the client is known to work, because it wrote data earlier in the run.
-        proven = proven or (state.recovered is False and state.final_primary is not None)
+        client_works = client_works or (state.recovered is False and state.final_primary is not None)
         only_primary = plugins.implements(run.system, System.primary_lags)  # its replicas need not recover
         nodes = tuple(filter(None, [state.final_primary])) if only_primary else run.nodes
-        reads = together(_examine(run, keys, node, proven=proven) for node in nodes)
+        reads = together(_examine(run, keys, node, client_works=client_works) for node in nodes)
         failures = await run.with_grace(reads)
         primary = primary_of(await run.with_grace(ask(run.system, run.nodes)))
     run.readable = {node for node, failure in zip(nodes, failures, strict=True) if keys and not failure}
@@ -89,12 +89,12 @@ async def read_promoted(run: RunContext, node: str) -> None:
     If the node crashes later, these reads show whether a write was lost by the promotion or by the crash.
     """
     async with harness_session(run) as session:
-        for invocation in run.workload.final_reads(tuple(reversed(dict.fromkeys(run.written))), node):
+        for invocation in run.workload.final_reads(tuple(reversed(dict.fromkeys(run.written_keys))), node):
             if run.state.stopped_ns is not None or (await session.perform(invocation)).reply is None:
                 return
 
 
-def _survey(history: History, workload: Workload) -> tuple[tuple[str, ...], bool]:
+def _scan_history(history: History, workload: Workload) -> tuple[tuple[str, ...], bool]:
     """Return every key that may have been written, and whether any read has found data."""
     keys = dict[str, None]()
     saw_data = False
@@ -107,7 +107,7 @@ def _survey(history: History, workload: Workload) -> tuple[tuple[str, ...], bool
     return tuple(keys), saw_data
 
 
-async def _examine(run: RunContext, keys: tuple[str, ...], node: str, *, proven: bool) -> str | None:
+async def _examine(run: RunContext, keys: tuple[str, ...], node: str, *, client_works: bool) -> str | None:
     """Read all keys from a node, and have the system check its files. Return an error message, or None."""
     system = run.system
     state = run.state
@@ -116,7 +116,7 @@ async def _examine(run: RunContext, keys: tuple[str, ...], node: str, *, proven:
     try:
         if state.final_primary not in (None, node):
             await system.open_copy(node)
-        failure = await _read_node(run, keys, node, proven=proven)
+        failure = await _read_node(run, keys, node, client_works=client_works)
     except NodeError as error:
         failure = f"{node} could not be read: {error}"
     try:
@@ -129,7 +129,7 @@ async def _examine(run: RunContext, keys: tuple[str, ...], node: str, *, proven:
     return failure
 
 
-async def _read_node(run: RunContext, keys: tuple[str, ...], node: str, *, proven: bool) -> str | None:
+async def _read_node(run: RunContext, keys: tuple[str, ...], node: str, *, client_works: bool) -> str | None:
     missing: list[Invocation] = []
     async with harness_session(run, least_timeout_s=READ_S) as session:
         for invocation in run.workload.final_reads(keys, node):
@@ -139,45 +139,48 @@ async def _read_node(run: RunContext, keys: tuple[str, ...], node: str, *, prove
                 missing += (replace(invocation, args=((key,),)) for key in invocation.args[0])
             elif answer.outcome is not Outcome.OK:
                 return f"the final reads of {node} failed: {answer.error}"
-            proven = proven or _has_data(answer)
-        return await _read_missing(missing, node, session, proven=proven)
+            client_works = client_works or _has_data(answer)
+        return await _read_missing(missing, node, session, client_works=client_works)
 
 
-async def _read(invocation: Invocation, session: Session, *, nothing: Reply | None = None) -> CallResult:
+async def _read(invocation: Invocation, session: Session, *, if_absent: Reply | None = None) -> CallResult:
     """Retry a read until the node returns data or replies that none exists. Return the last attempt's result."""
     loop = asyncio.get_running_loop()
     end = loop.time() + PATIENCE_S
     attempts = 1
-    answer = await session.perform(invocation, nothing=nothing)
+    answer = await session.perform(invocation, if_absent=if_absent)
     while answer.outcome is not Outcome.OK and not answer.absent:
         if attempts >= ATTEMPTS and loop.time() >= end:
             break
         attempts += 1
         await asyncio.sleep(PAUSE_S)
-        answer = await session.perform(invocation, nothing=nothing)
+        answer = await session.perform(invocation, if_absent=if_absent)
     return answer
 
 
 async def _read_missing(
-    missing: Sequence[Invocation], node: str, session: Session, *, proven: bool
+    missing: Sequence[Invocation], node: str, session: Session, *, client_works: bool
 ) -> str | None:
     """Read each missing key up to `ABSENT_CONFIRMATIONS` times. Return an error message, or None on success."""
+    if not missing:
+        return None
     error = None
-    for time in range(ABSENT_CONFIRMATIONS if missing else 0):
-        if time:
+    for attempt in range(ABSENT_CONFIRMATIONS):
+        if attempt:
             await asyncio.sleep(PAUSE_S)
-        nothing = Reply(value=[[]], node=node) if proven and time == ABSENT_CONFIRMATIONS - 1 else None
-        still = []
+        is_last = attempt == ABSENT_CONFIRMATIONS - 1
+        if_absent = Reply(value=[[]], node=node) if client_works and is_last else None
+        still_missing = []
         for invocation in missing:
-            answer = await _read(invocation, session, nothing=nothing)
+            answer = await _read(invocation, session, if_absent=if_absent)
             if answer.absent:
-                still.append(invocation)
+                still_missing.append(invocation)
                 error = answer.error
             elif answer.outcome is not Outcome.OK:
                 return f"the final reads of {node} failed: {answer.error}"
-            proven = proven or _has_data(answer)
-        missing = still
-    if missing and not proven:
+            client_works = client_works or _has_data(answer)
+        missing = still_missing
+    if missing and not client_works:
         return f"{node} reports that the written data does not exist, but no read has ever found anything: {error}"
     return None
 

@@ -70,7 +70,8 @@ class Watchdog:
             await asyncio.wait(cancelled, timeout=HANG_S + self._patience_s)
         for task, name in cancelled.items():
             if not task.done():
-                where = "".join(f", and waits at {place}" for place in list(_places(task))[-1:])
+                places = list(_places(task))
+                where = f", and waits at {places[-1]}" if places else ""
                 raise PluginError(
                     f"the adapter hangs: `{name}` has ignored its cancellation{where}. {HANG_ADVICE}"
                 )
@@ -128,8 +129,10 @@ async def _times_out(system: System, node: str) -> bool:
 
 
 def _places(task: "asyncio.Future[Any]") -> Iterator[str]:
+    """Yield the file and line of each `await` in which a task is suspended, outermost first."""
     waiting: object = task.get_coro() if isinstance(task, asyncio.Task) else None
-    while inspect.iscoroutine(waiting) and (frame := waiting.cr_frame):
+    while inspect.iscoroutine(waiting) and waiting.cr_frame:
+        frame = waiting.cr_frame
         if not frame.f_globals.get("__name__", "").startswith("asyncio."):
             yield f"{frame.f_code.co_filename}:{frame.f_lineno}"
         waiting = waiting.cr_await

@@ -32,7 +32,8 @@ class Interrupts:
 
     def notice(self) -> None:
         """Count a signal from within a signal handler. The event loop sees it in its next iteration."""
-        again, self._noticed = self._noticed, True
+        again = self._noticed
+        self._noticed = True
         try:
             loop = asyncio.get_running_loop()
         except RuntimeError:

@@ -130,7 +130,9 @@ async def _record(run: RunContext) -> None:
             async with _watching(run, spool):
                 with contextlib.ExitStack() as stack, contextlib.suppress(Interrupted):
                     work = _recorded_phases(run, stack)
-                    await (work if run.simulated else unless(run.aborted.wait(), work))
+                    if not run.simulated:
+                        work = unless(run.aborted.wait(), work)
+                    await work
             for failure in filter(None, (run.evidence.error, run.injections.error)):
                 run.fail(failure)
     except DirectoryError as error:
@@ -141,11 +143,9 @@ async def _recorded_phases(run: RunContext, stack: contextlib.ExitStack) -> None
     try:
         with _recording_errors(run):
             work = _until_clients_stop(run, stack)
-            await (
-                unless(_machine_lost(run.cluster), work)
-                if isinstance(run.cluster, DetectsUnreachableMachines)
-                else work
-            )
+            if isinstance(run.cluster, DetectsUnreachableMachines):
+                work = unless(_machine_lost(run.cluster), work)
+            await work
     finally:
         with _recording_errors(run):
             await phases.heal(run)

@@ -108,7 +108,7 @@ class FaultSchedule:
             if step.for_s is not None:
                 moments[id_, "heal"] = _heal_at_s(step)
         self._order = StepOrder(moments, now_s=now_s)
-        self._tasks = [asyncio.create_task(self._whole_injection(id_, start_ns)) for id_ in self._steps]
+        self._tasks = [asyncio.create_task(self._run_step(id_, start_ns)) for id_ in self._steps]
 
     async def wait_for_faults(self, *, due_by_s: float) -> None:
         """Wait until each fault that is planned before `due_by_s` has been injected or has failed."""
@@ -118,7 +118,10 @@ class FaultSchedule:
 
     async def reach(self, at_s: float) -> None:
         """Wait for the injections planned before `at_s`. With `StepOrder`, also wait for heals before `at_s`."""
-        await (self._order.reach(at_s) if self._in_order else self.wait_for_faults(due_by_s=at_s))
+        if self._in_order:
+            await self._order.reach(at_s)
+        else:
+            await self.wait_for_faults(due_by_s=at_s)
 
     async def heal_all(self) -> None:
         """Start no more faults, and heal all active faults concurrently.
@@ -138,18 +141,18 @@ class FaultSchedule:
         for injection in self._inject_tasks:
             injection.cancel()
 
-    async def _whole_injection(self, id_: int, start_ns: int) -> None:
+    async def _run_step(self, id_: int, start_ns: int) -> None:
         try:
-            await self._injection(id_, *self._steps[id_], start_ns)
+            await self._perform_step(id_, *self._steps[id_], start_ns)
         finally:
             self._injected[id_].set()
             self._order.end((id_, "inject"))
             self._order.end((id_, "heal"))
 
-    async def _injection(self, id_: int, step: FaultStep, fault: Fault, start_ns: int) -> None:
+    async def _perform_step(self, id_: int, step: FaultStep, fault: Fault, start_ns: int) -> None:
         due_s = step.at_s - (self.clock.now_ns() - start_ns) / 1e9
         ended = await self._ends_before(step.at_s, due_s)
-        blank = Injection(
+        planned = Injection(
             id=id_,
             name=step.bind,
             fault=step.fault,
@@ -159,41 +162,42 @@ class FaultSchedule:
             from_ns=self.clock.now_ns(),
         )
         if ended:
-            self.log.record(_never_injected(blank, "the run ended before the fault was due"))
+            self.log.record(_never_injected(planned, "the run ended before the fault was due"))
             return
         try:
-            await self._await_preconditions(step.before, step, blank)
+            await self._await_preconditions(step.before, step, planned)
             if not await self._await_condition(step.when, step):
                 if step.optional:
                     raise NodeError(_describe_miss(step, step.when))
-                blank = _note_miss(blank, step, step.when)
-            aim = fault.target() if step.target is None else step.target
+                planned = _note_miss(planned, step, step.when)
+            target = fault.target() if step.target is None else step.target
             draws = Draws(derive(self.seed, "targets", id_))
             # Writes during the search could undo what the preconditions have established.
             paused = step.quiet and step.before and not step.when
             async with self.rest(0) if paused else contextlib.nullcontext():
                 with refuse_stray_cancellation("the search for targets"):
-                    resolved = await unless(self._ending.wait(), self._find(aim, fault, draws))
+                    resolved = await unless(self._ending.wait(), self._find_targets(target, fault, draws))
         except Interrupted:
-            self.log.record(_never_injected(blank, "the run ended before its targets were found"))
+            self.log.record(_never_injected(planned, "the run ended before its targets were found"))
             return
         except NodeError as error:
-            self.log.record(_never_injected(blank, f"no target: {error}"))
+            self.log.record(_never_injected(planned, f"no target: {error}"))
             return
         except Exception as error:
-            self.log.record(replace(blank, error=f"no target: {_text(error)}"))
+            self.log.record(replace(planned, error=f"no target: {_describe_error(error)}"))
             return
         if step.bind is not None:
             self.targets.bind(step.bind, resolved.nodes)
         began_ns = self.clock.now_ns()
-        first = _with_targets(replace(blank, aim=resolved.nodes[0] if fault.trigger else aim), resolved)
+        first = _with_targets(replace(planned, aim=resolved.nodes[0] if fault.trigger else target), resolved)
         await self._inject_and_heal(first, step, fault, draws)
         with contextlib.suppress(Interrupted, NodeError, TimeoutError):
             await self._repeat(first, step, draws, began_ns)
 
     async def _repeat(self, first: Injection, step: FaultStep, draws: Draws, began_ns: int) -> None:
         """Repeat a step. Raises TimeoutError when its time is up, and NodeError if there is no target."""
-        if not (repeat := step.repeat):
+        repeat = step.repeat
+        if not repeat:
             return
 
         async def prepare(fault: Fault) -> ResolvedTargets:
@@ -202,7 +206,7 @@ class FaultSchedule:
             await asyncio.sleep(repeat.pause_s)
             if step.when:
                 await self.wait_for(step.when)
-            return await self._find(first.aim, fault, draws)
+            return await self._find_targets(first.aim, fault, draws)
 
         for _ in range(repeat.times):
             left_s = repeat.within_s - (self.clock.now_ns() - began_ns) / 1e9
@@ -215,23 +219,25 @@ class FaultSchedule:
             again = replace(first, id=self.next_id(), repeats=first.id, name=None)
             await self._inject_and_heal(_with_targets(again, resolved), step, fault, draws)
 
-    async def _inject_and_heal(self, blank: Injection, step: FaultStep, fault: Fault, draws: Draws) -> None:
-        injection = replace(blank, from_ns=self.clock.now_ns())
+    async def _inject_and_heal(self, planned: Injection, step: FaultStep, fault: Fault, draws: Draws) -> None:
+        injection = replace(planned, from_ns=self.clock.now_ns())
         self.log.record(injection)
         single_writes = 1 + draws.below(MOST_SINGLE_WRITES) if step.until is Condition.OVERDUE else 0
         try:
             async with self.rest(single_writes) if step.quiet else contextlib.nullcontext():
-                injection = replace(injection, from_ns=self.clock.now_ns()) if step.quiet else injection
+                if step.quiet:
+                    injection = replace(injection, from_ns=self.clock.now_ns())
                 injection = await self._inject(injection, fault)
             if injection.injected_ns is not None:
                 self._injected[injection.step].set()
                 self._order.end((injection.step, "inject"))
                 if injection.has_effect(Effect.PROMOTED) and injection.injection_proven:
                     await self._after_promotion(injection)  # a promotion has no duration
-                elif Effect.SWITCHED_OVER not in (blank.effects or ()):
-                    on_schedule = blank.repeats is None and not fault.trigger
+                elif Effect.SWITCHED_OVER not in (planned.effects or ()):
+                    on_schedule = planned.repeats is None and not fault.trigger
                     await self._ends_before(_heal_at_s(step) if on_schedule else None, step.for_s)
-                injection = await self._collect_evidence(await self._keep_active(injection, step), fault)
+                observed = await self._keep_active(injection, step)
+                injection = await self._collect_evidence(observed, fault)
         finally:
             await self._heal(injection, fault)
 
@@ -262,17 +268,20 @@ class FaultSchedule:
         except Interrupted:
             return injection
         except Exception as error:
-            return replace(injection, error=f"until: {_text(error)}")
+            return replace(injection, error=f"until: {_describe_error(error)}")
 
-    async def _find(self, aim: str | None, fault: Fault, draws: Draws) -> ResolvedTargets:
+    async def _find_targets(self, target: str | None, fault: Fault, draws: Draws) -> ResolvedTargets:
         async def is_alive(name: str) -> bool:
             return bool(await self.world.machine(name).alive())
 
         if fault.trigger:
-            return await self._await_trigger(fault.trigger, await self.targets.resolve(aim or "all", draws))
+            return await self._await_trigger(
+                fault.trigger, await self.targets.resolve(target or "all", draws)
+            )
         if not plugins.implements(fault, Fault.suits):
-            return await self.targets.resolve(aim, draws, is_alive)
-        resolved = await self.targets.resolve(aim, draws, suits := partial(fault.suits, self.world))
+            return await self.targets.resolve(target, draws, is_alive)
+        suits = partial(fault.suits, self.world)
+        resolved = await self.targets.resolve(target, draws, suits)
         await self.targets.wait_until_suitable(resolved.nodes, suits)
         return resolved
 
@@ -290,7 +299,7 @@ class FaultSchedule:
         try:
             evidence_items = await _within(self._inject_s, search, "the search for evidence")
         except Exception as error:
-            return replace(injection, error=f"evidence: {_text(error)}")
+            return replace(injection, error=f"evidence: {_describe_error(error)}")
         return _without_spared(replace(injection, injected=(*injection.injected, *evidence_items)))
 
     async def _after_promotion(self, injection: Injection) -> None:
@@ -315,7 +324,7 @@ class FaultSchedule:
         except asyncio.CancelledError:
             injection = replace(injection, error="the injection was interrupted")
         except Exception as error:
-            injection = replace(injection, error=f"inject: {_text(error)}")
+            injection = replace(injection, error=f"inject: {_describe_error(error)}")
         else:
             if fault.trigger and any(evidence.shown for evidence in evidence_items):
                 reached = Evidence(what=f"{injection.targets[0]} reached {fault.trigger.at}", shown=True)
@@ -339,7 +348,7 @@ class FaultSchedule:
                     self._heal_s, lambda: fault.heal(self.world, targets), "the heal"
                 )
             except Exception as error:
-                failure = f"heal: {_text(error)}"
+                failure = f"heal: {_describe_error(error)}"
             else:
                 self.log.record(replace(injection, healed=evidence_items, until_ns=self.clock.now_ns()))
                 return
@@ -425,7 +434,7 @@ async def _within(seconds: float, action: Callable[[], Awaitable[T]], what: str)
         raise
 
 
-def _text(error: Exception) -> str:
+def _describe_error(error: Exception) -> str:
     return str(error) if isinstance(error, AckedError | TimeoutError) else f"{type(error).__name__}: {error}"
 
 

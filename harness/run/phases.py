@@ -88,7 +88,8 @@ async def _start(run: RunContext) -> None:
     async with harness_session(run) as session:
         await set_up(system, run.cluster, on_repair=run.record_repair)
         try:
-            primary = run.state.first_primary = await unless(run.died.wait(), _first_write(run, session))
+            primary = await unless(run.process_exited.wait(), _first_write(run, session))
+            run.state.first_primary = primary
         except (NodeError, Interrupted) as error:
             unexpected_exits = "; ".join(
                 unexpected_exit.description for unexpected_exit in run.state.unexpected_exits
@@ -136,7 +137,8 @@ async def _first_write(run: RunContext, session: Session) -> str:
                 await wait_for_roles(run.system)
     except TimeoutError as error:
         why = f"starting took more than {ready_s:g} s" if limit.expired() else str(error) or "timed out"
-        raise NodeError("; ".join((why, *(await find_unready(run.system) if formed else ())))) from error
+        unready = await find_unready(run.system) if formed else ()
+        raise NodeError("; ".join((why, *unready))) from error
     run.state.first_start_s = ready_s - (end - loop.time())
     primary = await write_until_acknowledged(run, session, run.first_writes, max(0.0, end - loop.time()))
     if not run.simulated:
@@ -192,7 +194,7 @@ def new_schedule(run: RunContext) -> FaultSchedule:
         runs=run.world.runs,
         down=run.world.down,
         sampled=run.sampled.items,
-        ruined=lambda: runbook.affected_nodes(run.injections.injections, runbook.DESTROYS_DATA),
+        damaged=lambda: runbook.affected_nodes(run.injections.injections, runbook.DESTROYS_DATA),
     )
     return FaultSchedule(
         run.plan,

@@ -55,7 +55,9 @@ class ProgressLog(Observer):
         self._writes: Counter[Outcome] = Counter()
         self._done = 0
         self._done_at = deque([(0, 0)])
+        """Pairs of a time and the number of operations that had succeeded by then."""
         self._latencies: deque[tuple[int, int]] = deque(maxlen=_MOST_LATENCIES)
+        """Pairs of the time at which a write was acknowledged and its latency, in nanoseconds."""
         self._faults: dict[int, Injection] = {}
         self._nodes: dict[str, StatusSample] = {}
         self._reported: ReportedStatus | None = None
@@ -63,12 +65,14 @@ class ProgressLog(Observer):
     @override
     def on_start(self, clock: Clock, *, simulated: bool) -> None:
         self._clock = clock
-        if simulated and plugins.implements(system := self._run.system, System.report):
+        system = self._run.system
+        if simulated and plugins.implements(system, System.report):
             self._reported = ReportedStatus(system, system.contract().nodes)
 
     @override
     def on_phase(self, name: str) -> None:
-        self._phase, self._phase_ns = name, self._clock.now_ns()
+        self._phase = name
+        self._phase_ns = self._clock.now_ns()
         if name == "check":  # the nodes are no longer sampled
             self._nodes.clear()
         self._write()
@@ -76,7 +80,8 @@ class ProgressLog(Observer):
     @override
     def on_return(self, operation: Operation) -> None:
         elements = self._run.workload.writes(operation)
-        self._writes[operation.outcome] += bool(elements)
+        if elements:
+            self._writes[operation.outcome] += 1
         if operation.outcome is Outcome.OK and operation.return_ns is not None:
             self._done += 1
             if elements:
@@ -112,11 +117,16 @@ class ProgressLog(Observer):
             self._write()
 
     def _write(self) -> None:
-        self._written_s, now_ns, scenario = time.monotonic(), self._clock.now_ns(), self._run.scenario
+        self._written_s = time.monotonic()
+        now_ns = self._clock.now_ns()
+        scenario = self._run.scenario
         left_s = max(0.0, scenario.time_limit_s + scenario.crash_points_s - (now_ns - self._phase_ns) / 1e9)
         recent = sorted(took_ns / 1e9 for at_ns, took_ns in self._latencies if at_ns >= now_ns - _WINDOW_NS)
         p50, p99 = (recent[int(share * len(recent))] if recent else None for share in (0.5, 0.99))
         faults = (f"{fault.fault} of {'+'.join(fault.targets)}" for fault in self._faults.values())
+        latency = Latency(p50=p50, p99=p99 if len(recent) >= P99_WRITES else None)
+        active_faults = tuple(text.removesuffix(" of ") for text in faults)
+        nodes = sorted(self._nodes.values(), key=lambda sample: (len(sample.node), sample.node))
         line = RunProgress(
             name=scenario.name,
             phase=self._phase,
@@ -125,9 +135,9 @@ class ProgressLog(Observer):
             acknowledged=self._writes[Outcome.OK],
             failed_operations=self._writes[Outcome.FAIL],
             unknown=self._writes[Outcome.INFO],
-            latency=Latency(p50=p50, p99=p99 if len(recent) >= P99_WRITES else None),
-            faults=tuple(text.removesuffix(" of ") for text in faults),
-            nodes=tuple(sorted(self._nodes.values(), key=lambda sample: (len(sample.node), sample.node))),
+            latency=latency,
+            faults=active_faults,
+            nodes=tuple(nodes),
         )
         with contextlib.suppress(DirectoryError):
             self._file.append(msgspec.json.encode(line))
@@ -278,7 +288,8 @@ class _ElectionWatch:
     def __init__(self, run: RunContext, file: LineFile) -> None:
         self._run = run
         self._file = file
-        self._shown: dict[str, tuple[Role, int]] = {}
+        self._last_seen: dict[str, tuple[Role, int]] = {}
+        """The role and the epoch that each node reported last."""
         self._changed_ns: dict[str, int] = {}
         self._bounds_ns: dict[str, tuple[int, int]] = {}
         self._unsettled: set[str] = set()
@@ -289,7 +300,7 @@ class _ElectionWatch:
     def note(self, node: str, status: NodeStatus | None) -> NodeStatus | None:
         """Remember the answer for a regular sample at the moment when it arrives, and return it."""
         if status is not None:
-            self._shown[node] = (status.role, status.epoch)
+            self._last_seen[node] = (status.role, status.epoch)
         if node in self._changed_ns:
             self._bounds_ns[node] = (self._changed_ns[node] + 1, self._run.clock.now_ns())
         return status
@@ -302,13 +313,13 @@ class _ElectionWatch:
     def follow(self, answers: Mapping[str, NodeStatus | None]) -> None:
         """Choose the nodes to poll until the next round, given the answers of this round."""
         statuses = {node: status for node, status in answers.items() if status is not None}
-        if not self._enabled or not any(epoch for _, epoch in self._shown.values()):
+        if not self._enabled or not any(epoch for _, epoch in self._last_seen.values()):
             return
         listeners[id(self._run.system)] = self._record_change
         self._unsettled = set(self._run.nodes)
         if primary := primary_of(statuses):
             following = (Role.REPLICA, statuses[primary].epoch)
-            self._unsettled -= {primary, *(node for node in statuses if self._shown[node] == following)}
+            self._unsettled -= {primary, *(node for node in statuses if self._last_seen[node] == following)}
         for node in self._unsettled:
             if node not in self.polling or self.polling[node].done():
                 self.polling[node] = asyncio.create_task(self._poll(node))
@@ -322,9 +333,9 @@ class _ElectionWatch:
                 _fail_sampling(self._run, node, error)
 
     def _record_change(self, node: str, status: NodeStatus) -> None:
-        if self._shown.get(node) != (status.role, status.epoch):
+        if self._last_seen.get(node) != (status.role, status.epoch):
             (sample,) = LagMeter().samples(self._run.clock.now_ns(), {node: status})
-            self._shown[node] = (status.role, status.epoch)
+            self._last_seen[node] = (status.role, status.epoch)
             self._changed_ns[node] = sample.at_ns
             _record(self._run, self._file, sample)
 

@@ -41,7 +41,7 @@ class NodeProgress:
         self._highest: dict[str, int] = {}
         self._advanced_s: dict[str, float] = {}
         self._in_step_s: dict[str, float] = {}
-        self._able: tuple[str | None, float] = (None, 0.0)
+        self._quorum_since: tuple[str | None, float] = (None, 0.0)
         """The primary, if it has enough replicas to acknowledge a write, and the time when that became true."""
 
     def take(self, statuses: Mapping[str, NodeStatus], now_s: float) -> None:
@@ -66,12 +66,12 @@ class NodeProgress:
         present = statuses.keys() & self._contract.nodes
         if primary is not None and not self._contract.enough(primary=primary, on_disk=present):
             primary = None
-        if primary != self._able[0]:
-            self._able = (primary, now_s)
+        if primary != self._quorum_since[0]:
+            self._quorum_since = (primary, now_s)
 
     def primary_with_quorum(self, for_s: float) -> str | None:
         """Return the primary if it has had a write quorum of responsive nodes for the last `for_s` seconds."""
-        primary, since_s = self._able
+        primary, since_s = self._quorum_since
         return primary if self._now_s - since_s >= for_s else None
 
     def catching_up(self) -> dict[str, int | None]:
@@ -140,7 +140,8 @@ async def write_until_acknowledged(
                 if await _cannot_recover(run, statuses):
                     deadline_s = round(deadline_s - left_s, 1)
                     break
-                if (primary := primary_of(statuses)) is not None and writes:
+                primary = primary_of(statuses)
+                if primary is not None and writes:
                     write = writes.popleft()
                     answer = await session.perform(write)
                     reason = _rejection_reason(answer, primary, statuses[primary], degraded=degraded)
@@ -176,7 +177,8 @@ async def wait_for_copies(run: RunContext, primary: str, deadline_s: float) -> N
     lacking = [node for node in run.nodes if node != primary]
     end = asyncio.get_running_loop().time() + deadline_s
     while lacking:
-        if not (why := await why_unseen(run, element, lacking[0])):
+        why = await why_unseen(run, element, lacking[0])
+        if not why:
             del lacking[0]
         elif asyncio.get_running_loop().time() >= end:
             run.warn(f"the clients started before the first write was visible on {lacking.pop(0)}: {why}")
@@ -229,9 +231,11 @@ async def crashed_nodes(run: RunContext) -> tuple[str, ...]:
     """
     if run.simulated:
         return ()
-    died = {ending.node for ending in run.state.unexpected_exits}
+    exited = {ending.node for ending in run.state.unexpected_exits}
     dead = []
-    for node in filter(died.__contains__, run.nodes):
+    for node in run.nodes:
+        if node not in exited:
+            continue
         with contextlib.suppress(NodeError):  # an unreachable machine may still be alive
             if not await run.cluster.machines[node].alive() or await _has_only_daemons(run, node):
                 dead.append(node)
@@ -309,7 +313,8 @@ async def settle(
         if complaint is None:
             known = all(status.applied is not None for status in statuses.values())
             return Settling(complaint=None, settled=True if known else None)
-        progress.take(statuses, now_s := loop.time())
+        now_s = loop.time()
+        progress.take(statuses, now_s)
         complaint = f"after {now_s - began_s:.0f} s {complaint}"
         if progress.standstill_s() >= deadline_s + contract.reads.apply_delay_s:
             return Settling(complaint, settled=False)

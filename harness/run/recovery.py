@@ -131,9 +131,13 @@ async def run_on_call_operator(run: RunContext) -> None:
         nodes = tuple(
             node for node in run.nodes if node not in runbook.affected_nodes(active, [Effect.DISK_LOST])
         )
-        asking = nodes and all(status and status.needs_operator for status in map(run.sampled.get, nodes))
-        hindered = any(injection.has_effect(Effect.NETWORK_CUT, Effect.PAUSED) for injection in active)
-        if not asking or hindered or run.state.recovered is not None:
+        need_operator = nodes and all(
+            status and status.needs_operator for status in map(run.sampled.get, nodes)
+        )
+        may_regain_quorum = any(
+            injection.has_effect(Effect.NETWORK_CUT, Effect.PAUSED) for injection in active
+        )
+        if not need_operator or may_regain_quorum or run.state.recovered is not None:
             since_s = loop.time()
         elif loop.time() - since_s >= REACH_S + run.patience_s / 4:
             with contextlib.suppress(NodeError):
@@ -177,7 +181,8 @@ async def _recover(run: RunContext) -> None:
             state.final_primary, end = await _write_again(run, session)
             if run.system.contract().copies.degrades:
                 protected = await _regains_protection(run, session, run.last_writes, end - loop.time())
-                if not protected and (extra_s := _grant_extra_time(run, began_ns)):
+                extra_s = 0 if protected else _grant_extra_time(run, began_ns)
+                if extra_s:
                     protected = await _regains_protection(run, session, run.first_writes, extra_s)
                 state.protected = protected
             settling = await _settle(run, session, max(STILL_S, end - loop.time()))
@@ -232,7 +237,9 @@ async def _recover_primary(run: RunContext, session: Session) -> None:
         await deployments.wait_for_replicas(run, present)
     began_ns = run.clock.now_ns()
     catches_up = partial(_catches_up, run.system, state.final_primary)
-    if not await catches_up(wait_s) and (extra_s := _grant_extra_time(run, began_ns)):
+    caught_up = await catches_up(wait_s)
+    extra_s = 0 if caught_up else _grant_extra_time(run, began_ns)
+    if extra_s:
         await catches_up(extra_s)  # the writes that have not arrived by then are lost
     state.recovered = True
     state.settled = None
@@ -260,10 +267,11 @@ async def _write_again(
         return await write_until_acknowledged(run, session, writes, wait_s, progress=progress), end
     except NodeError as error:
         has_data = not isinstance(error, DataMissingError)
-        if has_data and not (rescued or extra_s) and await _rescue(run):
-            return await _write_again(run, session, rescued=True)
-        if has_data and not extra_s and (extra_s := _grant_extra_time(run, began_ns)):
-            return await _write_again(run, session, extra_s=extra_s)
+        if has_data and not extra_s:
+            if not rescued and await _rescue(run):
+                return await _write_again(run, session, rescued=True)
+            if extra_s := _grant_extra_time(run, began_ns):
+                return await _write_again(run, session, extra_s=extra_s)
         run.state.stalled_primary = progress.primary_with_quorum(min(STILL_S, wait_s / 2))
         run.state.catching_up = progress.catching_up()
         raise
@@ -303,9 +311,11 @@ async def _settle(run: RunContext, session: Session, wait_s: float) -> Settling:
     began_ns = run.clock.now_ns()
     wait = partial(settle, run.system, alive, given_up=partial(looping_nodes, run))
     settling = await wait(deadline_s=wait_s)
-    if settling.settled is False and (extra_s := _grant_extra_time(run, began_ns)):
+    extra_s = _grant_extra_time(run, began_ns) if settling.settled is False else 0
+    if extra_s:
         settling = await wait(deadline_s=extra_s)
-    if dead := dead or looping_nodes(run):
+    dead = dead or looping_nodes(run)
+    if dead:
         return Settling(complaint=settling.complaint or f"{', '.join(dead)} stayed down", settled=False)
     if not run.rejoined_late or settling.complaint is not None or run.system.contract().copies.degrades:
         return settling
@@ -353,9 +363,10 @@ async def _promote_most_advanced(run: RunContext, nodes: tuple[str, ...], detail
     best = await extremes(MOST_ADVANCED, run.system, reached)
     # Break a tie in favor of a node that may vote, and then in favor of a synchronous replica.
     chosen = min(best, key=lambda node: (not reached[node].counts, node not in members))
-    if chosen in (ruined := runbook.affected_nodes(run.injections.injections, runbook.DESTROYS_DATA)):
+    damaged = runbook.affected_nodes(run.injections.injections, runbook.DESTROYS_DATA)
+    if chosen in damaged:
         for node in nodes:
-            if node not in (*reached, *ruined) and await run.world.runs(node):
+            if node not in (*reached, *damaged) and await run.world.runs(node):
                 raise NodeError(f"{node} does not answer, and may have the data that {chosen} has lost")
     fault = assembly.fault(FaultStep(fault=runbook.PROMOTE, at_s=0, options={"force": True}))
     injection = Injection(

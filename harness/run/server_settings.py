@@ -111,7 +111,8 @@ def _call_child(request: _Request, on_wait: Callable[[str], None] = lambda reaso
             with contextlib.suppress(BrokenPipeError), child.stdin:
                 child.stdin.write(msgspec.json.encode(request))
             for line in child.stdout:
-                if (reply := msgspec.json.decode(line, type=_Reply)).waiting_for:
+                reply = msgspec.json.decode(line, type=_Reply)
+                if reply.waiting_for:
                     on_wait(reply.waiting_for)
             child.wait()
         except BaseException:
@@ -191,7 +192,8 @@ async def _start_and_ask(scenario: Scenario, backend: Backend, directory: Path) 
                         await asyncio.sleep(_POLL_S)
             raise NodeError(replace(unexpected_exits[0], log="").description if unexpected_exits else reason)
         except (NodeError, UsageError) as error:
-            if isinstance(system, ConfigurableSystem) and (release := await system.which_release(node)):
+            release = await system.which_release(node) if isinstance(system, ConfigurableSystem) else ""
+            if release:
                 error.add_note(release)
             raise
 

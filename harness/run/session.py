@@ -53,10 +53,10 @@ class Session:
         self._abandoned = False
         self._calling: str | None = None
 
-    async def perform(self, invocation: Invocation, *, nothing: Reply | None = None) -> CallResult:
+    async def perform(self, invocation: Invocation, *, if_absent: Reply | None = None) -> CallResult:
         """Make a call, record it, and return the result.
 
-        The argument `nothing`, if set, is used as a successful reply when the client raises DoesNotExist. If
+        The argument `if_absent`, if set, is used as a successful reply when the client raises DoesNotExist. If
         the caller is cancelled or the session is abandoned, the call stays in the history without a return.
         Raises UsageError if the client class has a bug, and DirectoryError if the history cannot be written.
         """
@@ -78,9 +78,9 @@ class Session:
             outcome = Outcome.FAIL
             error = run.mask.text(str(failure))
             absent = isinstance(failure, DoesNotExist)
-            if absent and nothing is not None:
+            if absent and if_absent is not None:
                 outcome = Outcome.OK
-                reply = nothing
+                reply = if_absent
         except (UsageError, HarnessError):
             raise
         except asyncio.CancelledError:
@@ -115,11 +115,12 @@ class Session:
             error=error,
         )
         run.observer.on_return(operation)
-        if run.writes.pop(id_, None) and run.workload.writes(operation):
+        is_tracked = run.writes.pop(id_, None)
+        if is_tracked and run.workload.writes(operation):
             run.writes[id_] = operation
         if run.observed and outcome is Outcome.OK:
             for key, _ in run.workload.writes(operation):
-                run.written.append(key)
+                run.written_keys.append(key)
         awaited = not run.writing.is_set() and self.process >= 0
         if awaited and outcome is Outcome.OK and run.workload.writes(operation):
             run.writing.set()

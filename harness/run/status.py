@@ -44,7 +44,10 @@ async def ask(
     statuses = dict[str, NodeStatus]()
     end = loop.time() + within_s
     try:
-        while pending and (left_s := end - loop.time()) > 0:
+        while pending:
+            left_s = end - loop.time()
+            if left_s <= 0:
+                break
             done, pending = await asyncio.wait(pending, timeout=left_s, return_when=asyncio.FIRST_COMPLETED)
             answers = await together(task for task in asked if task in done)
             statuses |= {node: status for node, status in answers if status is not None}
@@ -82,10 +85,11 @@ async def _after_sample(system: System, node: str) -> tuple[str, NodeStatus | No
     requests = _open.setdefault((id(system), node), _OpenRequests())
     requests.asking += 1
     try:
-        await requests.sampling.acquire()
+        await requests.sampling.acquire()  # wait for a pending request of `ask_when_free`
         requests.sampling.release()
         status = await _status(system, node)
-        if status is not None and (listener := listeners.get(id(system))):
+        listener = listeners.get(id(system))
+        if status is not None and listener:
             listener(node, status)
         return node, status
     finally:
@@ -129,7 +133,8 @@ async def extremes(role: str, system: System, replicas: Mapping[str, NodeStatus]
                 f"cannot determine which node is {role}: the logs of {one} and {other} cannot be compared"
             )
         if difference:
-            beaten.add(other if (difference > 0) is (role == MOST_ADVANCED) else one)
+            ahead, behind = (one, other) if difference > 0 else (other, one)
+            beaten.add(behind if role == MOST_ADVANCED else ahead)
     unbeaten = tuple(node for node in replicas if node not in beaten)
     if not unbeaten:
         raise NodeError(

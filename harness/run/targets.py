@@ -70,7 +70,7 @@ class Targets:
     """Returns the nodes that faults keep down."""
     sampled: Callable[[], Iterable[tuple[str, NodeStatus | None]]] = tuple
     """Returns the last known status of each node."""
-    ruined: Callable[[], Collection[str]] = tuple
+    damaged: Callable[[], Collection[str]] = tuple
     """Returns the nodes with a damaged or wiped disk."""
     epoch: int | None = None
     """The epoch of `primary`. It is unknown until `statuses` has seen a primary."""
@@ -94,7 +94,8 @@ class Targets:
             self.epoch = statuses[primary].epoch
             return statuses
         known = {node: status for node, status in self.sampled() if status} | statuses
-        if (primary := primary_of(known)) is not None and known[primary].epoch >= (self.epoch or 0):
+        primary = primary_of(known)
+        if primary is not None and known[primary].epoch >= (self.epoch or 0):
             self.primary = primary
             self.epoch = known[primary].epoch
         return statuses
@@ -109,7 +110,8 @@ class Targets:
 
         chosen: set[str] = set()
         resolved = ResolvedTargets(nodes=())
-        for part in included.split("+") if included else ():
+        parts = included.split("+") if included else []
+        for part in parts:
             resolved = await self._part(part.strip(), draws, qualifies, resolved)
             chosen.update(set(resolved.nodes) - excluded)
         if excluded and not chosen:
@@ -137,15 +139,16 @@ class Targets:
             minority = max(1, (len(self.nodes) - 1) // 2)
             count = minority if part == "minority" else len(self.nodes) // 2 + 1
             order = draws.shuffled(self.nodes)
-            able = await _suitable(order, suits)
-            nodes = (*able, *(node for node in order if node not in able))[:count]
+            suitable = await _suitable(order, suits)
+            nodes = (*suitable, *(node for node in order if node not in suitable))[:count]
         elif part in (MOST_ADVANCED, LEAST_ADVANCED):
             nodes = (draws.choice(await self.extremes(part)),)
         elif part == SUCCESSOR:
             await self.statuses()
             return await _retry(lambda: self._successor(draws))
         elif part in ("next", "others"):
-            nodes = (await self._unnamed())[: 1 if part == "next" else None]
+            unbound = await self._unbound_nodes()
+            nodes = unbound[:1] if part == "next" else unbound
         elif part == "new-primary":
             nodes = (await self._new_primary(),)
         elif part == "candidate":
@@ -158,7 +161,7 @@ class Targets:
             raise NodeError(f"{part!r} is neither a node ({', '.join(self.nodes)}) nor a role")
         return replace(before, nodes=nodes)
 
-    async def _unnamed(self) -> tuple[str, ...]:
+    async def _unbound_nodes(self) -> tuple[str, ...]:
         """Return the data nodes that no step has bound. The synchronous replicas come first."""
         contract = self.system.contract()
         statuses = await self.statuses()
@@ -176,10 +179,10 @@ class Targets:
             statuses = await self.statuses()
             late = loop.time() >= end
             if self.primary is not None and (late or not await self._election_pending(role, statuses)):
-                able = await _suitable(await self._candidates(role, statuses, self.primary), suits)
-                if able:
+                suitable = await _suitable(await self._candidates(role, statuses, self.primary), suits)
+                if suitable:
                     self._former = self.primary
-                    nodes = _choice(role, able, statuses, self.primary, draws)
+                    nodes = _choice(role, suitable, statuses, self.primary, draws)
                     status = statuses.get(self.primary)
                     claims = None if status is None else status.role is Role.PRIMARY
                     return ResolvedTargets(nodes=nodes, primary=self.primary, still_primary=claims)
@@ -205,7 +208,7 @@ class Targets:
             reported = statuses[primary].awaited if primary in statuses else ()
             awaited = (*contract.copies.required_nodes, *reported)
             spare = [node for node in replicas if node not in awaited][: contract.spare]
-            return [node for node in replicas if (node in spare) is (role == "spare")]
+            return spare if role == "spare" else [node for node in replicas if node not in spare]
         others = [node for node in self.nodes if node != primary and not _is_witness(statuses.get(node))]
         known = [node for node in others if node in statuses and statuses[node].role is Role.REPLICA]
         if role == "replicas" and known:
@@ -258,20 +261,20 @@ class Targets:
         contract = self.system.contract()
         absent = {self.primary, *await self.down()}
         statuses = await ask(self.system, tuple(node for node in contract.nodes if node not in absent))
-        whole = {
+        intact = {
             node: status
             for node, status in statuses.items()
             if status.role is Role.REPLICA
-            and (node not in self.ruined() if status.counts is None else status.counts)
+            and (node not in self.damaged() if status.counts is None else status.counts)
         }
-        if not contract.cover_all_writes(whole):
-            why = f"too few replicas have an intact log ({', '.join(whole) or 'none'})"
+        if not contract.cover_all_writes(intact):
+            why = f"too few replicas have an intact log ({', '.join(intact) or 'none'})"
             raise NodeError(f"{OPERATOR_WAITS} {self.primary}, because {why}")
         if group := ReplicaGroup.of(self.system):
-            await group.detach(whole)
-        best = await extremes(MOST_ADVANCED, self.system, whole)
+            await group.detach(intact)
+        best = await extremes(MOST_ADVANCED, self.system, intact)
         chosen = draws.choice([node for node in best if node in contract.copies.required_nodes] or best)
-        return ResolvedTargets(nodes=(chosen,), candidates=tuple(whole))
+        return ResolvedTargets(nodes=(chosen,), candidates=tuple(intact))
 
     async def _bound_to(self, name: str) -> tuple[str, ...]:
         if name not in self._bound:
@@ -296,20 +299,20 @@ async def _retry(attempt: Callable[[], Awaitable[T]]) -> T:
 
 
 async def _suitable(nodes: Sequence[str], suits: Suits) -> tuple[str, ...]:
-    able = await together(suits(node) for node in nodes)
-    return tuple(node for node, is_able in zip(nodes, able, strict=True) if is_able)
+    suitable = await together(suits(node) for node in nodes)
+    return tuple(node for node, is_suitable in zip(nodes, suitable, strict=True) if is_suitable)
 
 
 def _choice(
-    role: str, able: tuple[str, ...], statuses: Mapping[str, NodeStatus], primary: str, draws: Draws
+    role: str, suitable: tuple[str, ...], statuses: Mapping[str, NodeStatus], primary: str, draws: Draws
 ) -> tuple[str, ...]:
     if role in (*_PRIMARY, "replicas", "spare", "needed") or role not in ROLES:
-        return able
+        return suitable
     if role == "replica":
-        return (draws.choice(able),)
-    confirmed = {node: _confirmed(node, statuses, primary) for node in able}
+        return (draws.choice(suitable),)
+    confirmed = {node: _confirmed(node, statuses, primary) for node in suitable}
     extreme = max(confirmed.values()) if role == "holder" else min(confirmed.values())
-    return (draws.choice([node for node in able if confirmed[node] == extreme]),)
+    return (draws.choice([node for node in suitable if confirmed[node] == extreme]),)
 
 
 def _confirmed(node: str, statuses: Mapping[str, NodeStatus], primary: str) -> int:

@@ -25,31 +25,31 @@ class Traffic:
     """
 
     def __init__(self) -> None:
-        self._open = asyncio.Event()
-        self._silent = asyncio.Event()
-        self._wrote = asyncio.Event()
-        self._silent.set()
-        self._calls = self._rests = 0
+        self._admitting = asyncio.Event()
+        self._no_calls = asyncio.Event()
+        self._write_started = asyncio.Event()
+        self._no_calls.set()
+        self._calls = self._pauses = 0
         self._latencies_ns: deque[int] = deque(maxlen=100)
         self._admit(math.inf)
 
     async def begin(self, *, write: bool) -> bool:
         """Wait until a call may start, and return whether it is the only call in progress."""
         while not self._writes_left:
-            self._open.clear()
-            await self._open.wait()
+            self._admitting.clear()
+            await self._admitting.wait()
         self._calls += 1
-        self._silent.clear()
+        self._no_calls.clear()
         if write:
             self._writes_left -= 1
-            self._wrote.set()
+            self._write_started.set()
         return self._calls == 1
 
     def end(self) -> None:
         """Record that a call has ended, with any outcome."""
         self._calls -= 1
         if not self._calls:
-            self._silent.set()
+            self._no_calls.set()
 
     def note_latency(self, latency_ns: int) -> None:
         """Record the latency of a write that was invoked while no fault and no other call was active."""
@@ -62,48 +62,48 @@ class Traffic:
         Then admit up to `single_writes` writes, one at a time, which shows their latency without any queuing.
         """
         loop = asyncio.get_running_loop()
-        self._rests += 1
+        self._pauses += 1
         try:
             self._admit(0)
-            await _wait(self._silent, at_most_s)
+            await _wait(self._no_calls, at_most_s)
             end_s = loop.time() + SINGLE_WRITES_S
             for _ in range(single_writes):
-                if loop.time() < end_s and self._silent.is_set():
-                    self._wrote.clear()
+                if loop.time() < end_s and self._no_calls.is_set():
+                    self._write_started.clear()
                     self._admit(1)
-                    await _wait(self._wrote, SINGLE_WRITES_S)
+                    await _wait(self._write_started, SINGLE_WRITES_S)
                     self._admit(0)
-                    await _wait(self._silent, at_most_s)
-            await asyncio.sleep(SETTLE_S + self._usual_s)
+                    await _wait(self._no_calls, at_most_s)
+            await asyncio.sleep(SETTLE_S + self._median_latency_s)
             yield
         finally:
-            self._rests -= 1
-            self._wrote.clear()
+            self._pauses -= 1
+            self._write_started.clear()
             # The first write gets a head start, so that only the fault can delay it. The next writes then arrive
             # after its flush has begun, even if the server flushes on a timer.
             self._resume(1)
-            loop.call_later(2 * self._usual_s, self._resume, math.inf)
+            loop.call_later(2 * self._median_latency_s, self._resume, math.inf)
 
     async def wait_until_overdue(self, at_most_s: float) -> None:
         """Wait for the first write after the last pause, and then until that write is overdue."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(at_most_s):
-                await self._wrote.wait()
+                await self._write_started.wait()
                 # Use several short sleeps, so that a freeze of the host cannot use up the whole wait.
                 for _ in range(OVERDUE):
-                    await asyncio.sleep(self._usual_s)
+                    await asyncio.sleep(self._median_latency_s)
 
     def _resume(self, writes: float) -> None:
-        if not self._rests:
+        if not self._pauses:
             self._admit(writes)
 
     def _admit(self, writes: float) -> None:
         """Let calls start until this many more writes have started."""
         self._writes_left: float = writes
-        self._open.set()
+        self._admitting.set()
 
     @property
-    def _usual_s(self) -> float:
+    def _median_latency_s(self) -> float:
         return statistics.median_low(self._latencies_ns or (0,)) / 1e9
 
 

@@ -46,7 +46,8 @@ def pytest_configure(config: pytest.Config) -> None:
 
 def pytest_report_header() -> list[str]:
     """Warn if the runs would not use the code that the user expects."""
-    return [f"acked: warning: {warning}"] if (warning := find_ignored_code()) else []
+    warning = find_ignored_code()
+    return [f"acked: warning: {warning}"] if warning else []
 
 
 @pytest.fixture
@@ -62,16 +63,20 @@ def acked(request: pytest.FixtureRequest) -> Iterator["Acked"]:
     for marker in reversed(list(request.node.iter_markers("acked"))):
         if len(marker.args) > 1:
             pytest.fail("the marker `acked` takes one scenario file; pass fields as keywords", pytrace=False)
-        marked |= dict(zip(("scenario",), marker.args, strict=False)) | dict(marker.kwargs)
+        if marker.args:
+            marked["scenario"] = marker.args[0]
+        marked.update(marker.kwargs)
     forced = {"backend": option.acked_backend, "seed": option.acked_seed}
-    fixture = request.node.stash[_ACKED] = Acked(
+    host_options = ("--nodes-file", str(home / option.acked_nodes_file)) if option.acked_nodes_file else ()
+    fixture = Acked(
         test=request.node.name,
         base=request.path.parent,
         results=home / option.acked_results,
         marked=marked,
         forced={name: value for name, value in forced.items() if value is not None},
-        options=("--nodes-file", str(home / option.acked_nodes_file)) if option.acked_nodes_file else (),
+        options=host_options,
     )
+    request.node.stash[_ACKED] = fixture
     if getattr(request.function, "is_hypothesis_test", False):
         _adjust_hypothesis(getattr(request.function, "__func__", request.function))
     yield fixture
@@ -112,11 +117,16 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
     """If a test fails, link Acked's HTML reports from its output, from JUnit XML and from pytest-html."""
     report = yield
-    if report.when == "call" and _ACKED in item.stash and (runs := item.stash[_ACKED].discarded):
-        report.sections.append((_DISCARDED, "\n".join(f"{run.directory}: {run!r}" for run in runs)))
-    if report.failed and _ACKED in item.stash:
-        item.stash[_ACKED].close()
-        for page in item.stash[_ACKED].pages():
+    fixture = item.stash.get(_ACKED, None)
+    if fixture is None:
+        return report
+    if report.when == "call" and fixture.discarded:
+        report.sections.append(
+            (_DISCARDED, "\n".join(f"{run.directory}: {run!r}" for run in fixture.discarded))
+        )
+    if report.failed:
+        fixture.close()
+        for page in fixture.pages():
             item.user_properties.append(("attachment", str(page)))
             # GitLab and Jenkins look for this syntax in the captured output in JUnit XML.
             attachment = os.path.relpath(page, item.config.invocation_params.dir)

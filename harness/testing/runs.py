@@ -88,9 +88,9 @@ class _Child:
         self.channel, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         self._scratch = Scratch()
         self._message = ""
-        path, self._stdout, self._stderr = (
-            self._scratch.path / name for name in ("scenario.yaml", "out", "err")
-        )
+        self._stdout = self._scratch.path / "out"
+        self._stderr = self._scratch.path / "err"
+        path = self._scratch.path / "scenario.yaml"
         path.write_text(scenario_file.dump(scenario), encoding="utf-8")
         argv = interpreter.command("-m", "harness", "run", str(path), "--json", *options)
         with theirs, self._stdout.open("wb") as stdout, self._stderr.open("wb") as stderr:
@@ -165,7 +165,9 @@ class LiveCluster:
         """
         if timing := sorted(options.keys() & {"at_s", "for_s"}):
             pytest.fail(f"inject() takes no {timing[0]}: call wait() and heal() instead")
-        entry = {fault: options, "at_s": 0, **({"target": target} if target else {})}
+        entry: dict[str, object] = {fault: options, "at_s": 0}
+        if target:
+            entry["target"] = target
         cluster = scenario_file.plain(self._child.scenario)
         (step,) = _parse(cluster, "the cluster", {"faults": [entry]}, self._base).faults
         return self._injection(steering.InjectRequest(step))
@@ -230,7 +232,8 @@ class Acked:
         If `faults` comes from `fault_plans`, the verdict is `passed` or `failed`. Hypothesis discards a run that
         tested nothing. A run that shows a problem or ends with an error fails the test.
         """
-        if isinstance(plan := fields.get("faults"), FaultPlan):
+        plan = fields.get("faults")
+        if isinstance(plan, FaultPlan):
             fields = {**plan.fields, **self.marked, **fields, "faults": list(plan)}
             return self._run_example(with_promotions(self._scenario(scenario, fields)))
         return self._spawn(self._scenario(scenario, fields), steered=False).result()
@@ -291,8 +294,9 @@ class Acked:
         if file := file or marked_file:
             if not isinstance(file, str | Path):
                 pytest.fail(f"{file!r} is not a path: name a scenario's file, or pass fields as keywords")
+            path = self.base / file
             with _failing():
-                text = yaml_document.read_text(path := self.base / file)
+                text = yaml_document.read_text(path)
             return _parse(text, str(path), fields, path.parent)
         name = re.sub(r"[^A-Za-z0-9_.]+", "-", self.test)[:60].strip("-_.")
         return _parse({}, self.test, {"name": name, **fields}, self.base)

@@ -94,7 +94,9 @@ def command(
         verdict = merge((result.verdict, Verdict.ERROR))
         result = replace(result, verdict=verdict, error=result.error or failure)
     # Name the directory instead of its scenario file, so that `acked run` also treats it as untrusted.
-    repeat = steps.repeat_command(run.directory, result.backend, ()) + " --trust" * trust
+    repeat = steps.repeat_command(run.directory, result.backend, ())
+    if trust:
+        repeat += " --trust"
     return steps.print_run(result, run, as_json=as_json, verbose=verbose, repeat=repeat)
 
 

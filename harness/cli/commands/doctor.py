@@ -50,8 +50,9 @@ def command(*, results: Path, as_json: bool) -> int:
     if needed := ", ".join(check.what for check in missing if check.needed):
         conclusion = f"acked verify cannot run here: {needed} missing"
     else:
-        without = ", ".join(check.what for check in missing)
-        conclusion = "acked verify can run here" + (without and f"; missing but optional: {without}")
+        conclusion = "acked verify can run here"
+        if missing:
+            conclusion += f"; missing but optional: {', '.join(check.what for check in missing)}"
     rows = [check._asdict() for check in checks]
     states = list(_systems())
     result = {"verify": not needed, "checks": rows, "systems": [state._asdict() for state in states]}

@@ -50,21 +50,21 @@ PROTOCOL_EVERY = 10
 @options.config
 @options.deployment
 @batch_options.add()
-def command(*, batch: BatchOptions, seeds: int | None, first: int, **what: Any) -> int:
+def command(*, batch: BatchOptions, seeds: int | None, first: int, **selection: Any) -> int:
     system = batch.system or scenario.DEFAULT_SYSTEM
     backend = batch.backend or scenario.DEFAULT_BACKEND
-    nodes = what["nodes"] or NODES
+    nodes = selection["nodes"] or NODES
     batch, _ = batches.with_server_settings(batch, system=system, backend=backend, nodes=nodes)
-    fuzz_target = target.fuzz_target(system=system, backend=batch.backend, changes=batch.changes, **what)
+    fuzz_target = target.fuzz_target(system=system, backend=batch.backend, changes=batch.changes, **selection)
     batches.check_backend(fuzz_target.backend, batch)
     steps.provision([(fuzz_target.backend, fuzz_target.nodes or NODES)])
-    fuzz_target = availability.fit(fuzz_target, what["faults"])
+    fuzz_target = availability.fit(fuzz_target, selection["faults"])
     simulated = assembly.is_simulator(fuzz_target.backend)
     if seeds is None and batch.budget_s is None:
         seeds = DEFAULT_SEEDS if simulated else REAL_SEEDS
     bug = f" with the planted bug {fuzz_target.settings[BUG]}" if BUG in fuzz_target.settings else ""
     subject = f"fuzzing {steps.system_title(fuzz_target.system)}{bug}, {fuzz_target.backend} backend"
-    modes = tuple(dict.fromkeys(what["modes"]))
+    modes = tuple(dict.fromkeys(selection["modes"]))
     suite: Suite = Fuzzing(fuzz_target, first=first, limit=seeds, modes=modes)
     runs = seeds
     # The protocol simulator has its own faults, so it cannot honor a selection of faults.
@@ -72,7 +72,7 @@ def command(*, batch: BatchOptions, seeds: int | None, first: int, **what: Any) 
         cluster = fuzz_target.modes or tuple(Mode), fuzz_target.settings, fuzz_target.nodes
         searches = protocol.searches(system, *cluster, first, shrink=batch.shrink is not False)
         suite = protocol.WithProtocol(suite, searches, every=PROTOCOL_EVERY)
-        runs = seeds and seeds + seeds // PROTOCOL_EVERY
+        runs = seeds + seeds // PROTOCOL_EVERY if seeds else None
     identity = (fuzz_target, first, modes)
-    chosen = SuiteDefaults("fuzz", first, identity, runs=runs, shrink=True, subject=subject)
-    return batches.execute(suite, batch, chosen)
+    defaults = SuiteDefaults("fuzz", first, identity, runs=runs, shrink=True, subject=subject)
+    return batches.execute(suite, batch, defaults)

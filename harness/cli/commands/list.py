@@ -39,7 +39,7 @@ def command(*, kind: str, name: str | None, as_json: bool) -> None:
 def _overview(listed: str, entries: Sequence[CatalogEntry]) -> Iterator[str]:
     for entry in entries:
         backends = [
-            backend + "?" * (not support.works)
+            backend if support.works else f"{backend}?"
             for backend, support in entry.backends.items()
             if support.works is not False
         ]

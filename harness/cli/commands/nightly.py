@@ -78,8 +78,8 @@ def command(*, batch: BatchOptions, path: Path, name: str | None, only_list: boo
             )
         root = batch.resume.resolve().parent
         name = batch.resume.resolve().name
-    with batch_directory.lock(root) as mine:
-        if not mine:
+    with batch_directory.lock(root) as is_locked:
+        if not is_locked:
             error = f"a nightly run is already running in {root}, so this command does nothing"
             busy = CommandFailure(verdict=Verdict.INCONCLUSIVE, error=error, exit_code=ExitCode.INCONCLUSIVE)
             print_result(busy, [error], as_json=batch.as_json)
@@ -113,12 +113,13 @@ def _plan(path: Path, batch: BatchOptions, *, runs: bool) -> NightlyPlan:
     given = {"budget": batch.budget_s and f"{batch.budget_s}s", "jobs": batch.jobs}
     changes = [overrides.of_option(f"--{key}", key, value) for key, value in given.items() if value]
     plan = load_plan(path, changes, batch.all_changes(), ask)
-    return replace(
-        plan,
-        allow_skipped=batch.allow_skipped,
-        shrink=0.0 if batch.shrink is False else plan.shrink or (USUAL_SHRINK if batch.shrink else 0.0),
-        keep=plan.keep if batch.max_size is None else replace(plan.keep, size_bytes=batch.max_size),
-    )
+    if batch.shrink is False:
+        plan = replace(plan, shrink=0.0)
+    elif batch.shrink and not plan.shrink:
+        plan = replace(plan, shrink=USUAL_SHRINK)
+    if batch.max_size is not None:
+        plan = replace(plan, keep=replace(plan.keep, size_bytes=batch.max_size))
+    return replace(plan, allow_skipped=batch.allow_skipped)
 
 
 def _open(root: Path, plan: NightlyPlan, name: str | None) -> tuple[Path, BatchRecord]:
@@ -188,7 +189,7 @@ def _name_refused_records(nightly_runs: Sequence[Path], plan: NightlyPlan, displ
     trust = Trust(test_case.scenario for test_case in plan.test_cases)
     for nightly_run in nightly_runs:
         runs = sorted(path.parent for path in nightly_run.glob(f"*/*/{SCENARIO_FILE}"))
-        reasons = [reason for run in runs if (reason := why_refused(run, trust))]
+        reasons = list(filter(None, (why_refused(run, trust) for run in runs)))
         for reason in reasons[:_MOST_NAMED]:
             display.say(f"Skipping the record {reason}")
         if further := reasons[_MOST_NAMED:]:

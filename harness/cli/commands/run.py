@@ -78,13 +78,17 @@ def command(
 ) -> int:
     if batch.hosts and not batch.backends:
         batch = batch._replace(backends=(scenario.HOSTS_BACKEND,))
-    changes = [*batch.all_changes(), *([] if seed is None else [overrides.of_option("--seed", "seed", seed)])]
+    changes = batch.all_changes()
+    if seed is not None:
+        changes.append(overrides.of_option("--seed", "seed", seed))
     if any(path.name.endswith(SCHEDULE_SUFFIX) for path in paths):
         if not len(paths) == repeat == times == 1:
             raise UsageError("a schedule replays exactly: name only that file, without --repeat or --times")
         planned = protocol.replay(paths[0], changes)
-        chosen = SuiteDefaults("replay", planned.scenario.seed, planned, runs=1, jobs=1, directory=directory)
-        return batches.execute(protocol.WithProtocol(ListedRuns(()), [planned]), batch, chosen)
+        defaults = SuiteDefaults(
+            "replay", planned.scenario.seed, planned, runs=1, jobs=1, directory=directory
+        )
+        return batches.execute(protocol.WithProtocol(ListedRuns(()), [planned]), batch, defaults)
     if expected_hash := os.environ.pop(attempts.SCENARIO_HASH, None):
         sources = [_source_of_batch(path, expected_hash) for path in paths]
     else:
@@ -111,9 +115,10 @@ def command(
         names = [re.sub(r"[^A-Za-z0-9._-]|^[._-]", "x", source.path.stem) for source in sources]
     runs = [run for pair in zip(names, scenarios, strict=True) for run in _plan_runs(*pair, repeat, times)]
     suite = ListedRuns(runs, until_failed=repeat > 1)
-    name, jobs = (names[0], 1) if len(names) == 1 else ("run", None)
-    chosen = SuiteDefaults(name, scenarios[0].seed, runs, runs=len(runs), jobs=jobs, directory=directory)
-    return batches.execute(suite, batch, chosen)
+    name = names[0] if len(names) == 1 else "run"
+    jobs = 1 if len(names) == 1 else None
+    defaults = SuiteDefaults(name, scenarios[0].seed, runs, runs=len(runs), jobs=jobs, directory=directory)
+    return batches.execute(suite, batch, defaults)
 
 
 def _source(path: Path, *, trust: bool) -> _Source:
@@ -148,9 +153,14 @@ def _build(
 
 def _plan_runs(test_case: str, scenario: Scenario, repeat: int, times: int) -> Iterator[PlannedRun]:
     for number in range(max(repeat, times)):
-        seed = scenario.seed + number * (repeat > 1)
-        suffix = f"-s{seed}" if repeat > 1 else f"-{number + 1}" if times > 1 else ""
-        yield PlannedRun(name=test_case + suffix, test_case=test_case, scenario=replace(scenario, seed=seed))
+        name = test_case
+        seed = scenario.seed
+        if repeat > 1:
+            seed += number
+            name += f"-s{seed}"
+        elif times > 1:
+            name += f"-{number + 1}"
+        yield PlannedRun(name=name, test_case=test_case, scenario=replace(scenario, seed=seed))
 
 
 def _run_here(

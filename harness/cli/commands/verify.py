@@ -79,30 +79,32 @@ def command(
     faults: Sequence[str],
     time_limit_s: float | None,
     probe: bool,
-    **what: Any,
+    **plan_fields: Any,
 ) -> int:
     matrix.refuse_changes(batch.changes)
     matrix.refuse_unknown("mode", modes, tuple(Mode))
     for path in scenarios:
         if str(path) in FAULT_SCENARIOS and not path.exists():
             raise UsageError(f"{path} is a built-in scenario, not a file. Use --scenario {path}.")
-    asked = Plan(
-        system=batch.system or scenario_file.system_of(batch.changes),
+    default_backend = scenario.HOSTS_BACKEND if batch.hosts else scenario.DEFAULT_BACKEND
+    system = batch.system or scenario_file.system_of(batch.changes)
+    requested = Plan(
+        system=system,
         faults=tuple(dict.fromkeys(faults)),
-        backends=batch.backends or (scenario.HOSTS_BACKEND if batch.hosts else scenario.DEFAULT_BACKEND,),
+        backends=batch.backends or (default_backend,),
         modes=tuple(dict.fromkeys(map(Mode, modes))),
         scenarios=tuple(map(scenario_file.load, scenarios)),
-        **what,
+        **plan_fields,
     )
-    asked = matrix.select_scenarios(asked, (PROBE,) * probe + names)
-    plan, outline = matrix.fit_to_backends(asked, configured=batch.configured)
+    requested = matrix.select_scenarios(requested, (PROBE, *names) if probe else names)
+    plan, outline = matrix.fit_to_backends(requested, configured=batch.configured)
     plan = replace(plan, time_limit_s=time_limit_s or plan.time_limit_s)
     try:
         batch, cluster = batches.with_server_settings(
             batch, system=plan.system, backend=plan.backends[0], nodes=plan.nodes
         )
         if cluster:
-            own = asked.modes or (cluster.mode,)
+            own = requested.modes or (cluster.mode,)
             plan = replace(plan, modes=own if plan.has_columns else (), expect_no_loss=bool(cluster.config))
         suite = Verification(plan, batch.changes, fail_fast=batch.fail_fast)
     except PluginError as error:
@@ -111,7 +113,7 @@ def command(
     selected = names or probe or faults or scenarios
     searches = [] if selected else suite.protocol_runs(any_size=any_size, shrink=batch.shrink is not False)
     runs = len(suite.runs) + len(searches)
-    chosen = SuiteDefaults(
+    defaults = SuiteDefaults(
         "verify", plan.seed, suite.runs, runs=runs, outline=outline, matrix=suite.positions
     )
-    return batches.execute(WithProtocol(suite, searches, first=batch.fail_fast), batch, chosen)
+    return batches.execute(WithProtocol(suite, searches, first=batch.fail_fast), batch, defaults)

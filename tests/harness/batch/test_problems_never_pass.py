@@ -144,7 +144,7 @@ def perform(
         pruner.made = attempts.made
         pruner.add_batch(batch)
         settings = RunnerSettings(jobs=Concurrency(1), pruner=pruner)
-        runner = Runner(suite, directory, progress, settings=settings, maker=attempts, watcher=Watched())
+        runner = Runner(suite, directory, progress, settings=settings, executor=attempts, watcher=Watched())
         with contextlib.suppress(KilledError):
             return suite.conclude(asyncio.run(runner.work()))
         progress = replace(progress, starts=progress.starts + 1)

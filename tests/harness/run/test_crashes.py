@@ -49,11 +49,11 @@ def test_an_unexpected_exit_is_described_by_its_exit_status_or_signal(
 def test_an_unexpected_exit_is_signalled_and_its_time_counts_from_the_origin(tmp_path: Path) -> None:
     with Spool(threaded=False) as spool:
         run = open_run(spool, tmp_path, FakeSystem())
-        assert not run.died.is_set()
+        assert not run.process_exited.is_set()
         run.cluster.config.on_unexpected_exit(
             replace(UNEXPECTED_EXIT, at_ns=run.clock.origin.monotonic_ns + 3_000)
         )
-    assert run.died.is_set()
+    assert run.process_exited.is_set()
     assert [unexpected_exit.at_ns for unexpected_exit in run.state.unexpected_exits] == [3_000]
 
 

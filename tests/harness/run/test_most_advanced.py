@@ -130,7 +130,7 @@ def successor(mode: Mode, *, counts: bool | None, wiped: bool) -> tuple[str, ...
     system = Plain(mode, n2=(5, 5), n4=(4, 4))
     system.statuses["n1"] = NodeStatus(role=Role.PRIMARY, flushed=9)
     system.statuses["n3"] = NodeStatus(role=Role.REPLICA, flushed=7, counts=counts)
-    targets = Targets(system, NODES, ruined=lambda: ["n3"] * wiped)  # type: ignore[arg-type]
+    targets = Targets(system, NODES, damaged=lambda: ["n3"] * wiped)  # type: ignore[arg-type]
     found = asyncio.run(targets.resolve("successor", Draws(0)))
     return (*found.nodes, *found.candidates)
 

@@ -92,7 +92,7 @@ def work(
         directory,
         record(**fields),
         settings=RunnerSettings(jobs=Concurrency(jobs) if isinstance(jobs, int) else jobs),
-        maker=maker or Attempts(Interrupts(), command=command),
+        executor=maker or Attempts(Interrupts(), command=command),
         watcher=watcher or Watched(),
     )
     return suite.conclude(asyncio.run(runner.work()))

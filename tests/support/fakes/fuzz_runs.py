@@ -97,5 +97,5 @@ def run_suite(suite: Suite, directory: Path, maker: Attempts, *, jobs: int = 1, 
         record = batch_directory.resume_record(directory, earlier, record, "")
     batch_directory.save_record(directory, record)
     settings = RunnerSettings(jobs=Concurrency(jobs), shrink=shrink)
-    runner = Runner(suite, directory, record, settings=settings, maker=maker, watcher=_Nobody())
+    runner = Runner(suite, directory, record, settings=settings, executor=maker, watcher=_Nobody())
     return suite.conclude(asyncio.run(runner.work()))

@@ -32,7 +32,8 @@ def main() -> None:
     gc.freeze()  # skip the slow garbage collection at exit
     status = command_line.exit_status(args, streams.finish(code, output))
     # Importing harness.tasks would slow down `--help`, so use it only if it is already loaded.
-    if (tasks := sys.modules.get("harness.tasks")) and tasks.stuck:
+    tasks = sys.modules.get("harness.tasks")
+    if tasks and tasks.stuck:
         os._exit(status)
     sys.exit(status)
 

@@ -56,7 +56,9 @@ def explain_write_errors(path: Path, fix: str = "") -> Iterator[None]:
         yield
     except OSError as error:
         text = f"{error.filename or path}: cannot be written: {error.strerror or error}{fix}"
-        raise (DirectoryError if error.errno in _FULL else UsageError)(text) from error
+        if error.errno in _FULL:
+            raise DirectoryError(text) from error
+        raise UsageError(text) from error
 
 
 def resolve(named: Path) -> Path:
@@ -160,7 +162,7 @@ def link(path: Path, target: str) -> None:
                 status = os.fstat(descriptor)
                 is_link = stat.S_ISLNK(status.st_mode) and status.st_nlink == 1
                 if is_link and os.readlink("", dir_fd=descriptor) == target:
-                    _give(descriptor)
+                    _give_to_user(descriptor)
             os.replace(draft, path.name, src_dir_fd=parent, dst_dir_fd=parent)
         except OSError:
             os.unlink(draft, dir_fd=parent)
@@ -244,7 +246,7 @@ def _make_directory(parent: int, name: str) -> None:
     with _closing(os.open(name, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=parent)) as descriptor:
         # Someone may have swapped the directory after `mkdir`. They could just as well replace an empty one.
         if not os.listdir(descriptor):  # noqa: PTH208 - a path could be swapped again
-            _give(descriptor)
+            _give_to_user(descriptor)
 
 
 def _exclude_other_users(directory: int) -> None:
@@ -276,7 +278,7 @@ def _replace(parent: int, name: str, mode: int) -> int:
 
 def _open_new(parent: int, name: str, flags: int, mode: int) -> int:
     descriptor = os.open(name, flags | os.O_CREAT | os.O_EXCL, mode, dir_fd=parent)
-    _give(descriptor)
+    _give_to_user(descriptor)
     return descriptor
 
 
@@ -321,7 +323,7 @@ def _invoking_user() -> tuple[int, int] | None:
     return int(uid), int(gid)
 
 
-def _give(descriptor: int) -> None:
+def _give_to_user(descriptor: int) -> None:
     """Under sudo, give a new file to the invoking user, unless it is temporary. Print a warning if that fails."""
     user = _invoking_user()
     if user is None:
@@ -378,7 +380,8 @@ def claim(path: Path, *, contents: bool = False) -> Path:
     if not os.path.lexists(path):
         real = path.absolute()
         if directory := next((parent for parent in real.parents if parent in _recording), None):
-            _append(directory / FILE, "\n" + _line(real.relative_to(directory)) + _CONTENTS * contents)
+            suffix = _CONTENTS if contents else ""
+            _append(directory / FILE, f"\n{_line(real.relative_to(directory))}{suffix}")
     return path
 
 
@@ -401,8 +404,8 @@ class Manifest:
 
     def __contains__(self, path: Path) -> bool:
         line = _line(path.relative_to(self.directory))
-        entered = line in self._lines or _PART.sub(r"\1", line) in self._lines
-        return (entered or path == self.directory) and not path.is_symlink()
+        is_listed = line in self._lines or _PART.sub(r"\1", line) in self._lines
+        return (is_listed or path == self.directory) and not path.is_symlink()
 
     def foreign(self, path: Path) -> list[Path]:
         """Return the paths at or below `path` that Acked did not create."""
@@ -426,11 +429,16 @@ class Manifest:
             return
         if path.is_dir() and not path.is_symlink():
             created = created or _line(path.relative_to(self.directory)) + _CONTENTS in self._lines
-            manifest = inner if not created and (inner := Manifest(path)).original else self
+            manifest = self if created else self._responsible_for(path)
             with contextlib.suppress(FileNotFoundError):
                 for child in sorted(path.iterdir(), key=lambda entry: entry.name == FILE):
                     yield from manifest._walk(child, created=created)
         yield path, True
+
+    def _responsible_for(self, directory: Path) -> "Manifest":
+        """Return the directory's own manifest if it has a valid one, and otherwise this manifest."""
+        inner = Manifest(directory)
+        return inner if inner.original else self
 
 
 def _read(directory: Path) -> str:

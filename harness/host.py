@@ -33,7 +33,8 @@ def adapt() -> None:
     """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, min(hard, OPEN_FILES)), hard))
-    os.umask(os.umask(0o077) & 0o077)
+    umask = os.umask(0o077)  # the umask can be read only by setting it
+    os.umask(umask & 0o077)
     for name in ("TMPDIR", "TEMP", "TMP"):
         if os.environ.get(name, "").startswith("/") and find_hiding_directory(os.environ[name]):
             del os.environ[name]
@@ -42,7 +43,8 @@ def adapt() -> None:
 def require_open_files(clients: int) -> None:
     """Raise MissingError if the open-file limit is too low for this many clients and the run's own files."""
     limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if limit < (needed := clients + _FILES_BESIDE_CLIENTS):
+    needed = clients + _FILES_BESIDE_CLIENTS
+    if limit < needed:
         raise MissingError(
             f"the limit of open files is {limit}, and {clients} clients need {needed}: raise it (ulimit -n)"
         )
@@ -50,8 +52,8 @@ def require_open_files(clients: int) -> None:
 
 def find_hiding_directory(path: Path | str) -> Path | None:
     """Return the ancestor of `path` that local nodes replace with a private mount, such as /run, or None."""
-    ways = (Path(os.path.normpath(Path(path).absolute())), Path(os.path.realpath(path)))
-    return next((hidden for hidden in _HIDDEN for way in ways if way.is_relative_to(hidden)), None)
+    spellings = (Path(os.path.normpath(Path(path).absolute())), Path(os.path.realpath(path)))
+    return next((hidden for hidden in _HIDDEN for form in spellings if form.is_relative_to(hidden)), None)
 
 
 def find_clash() -> str | None:

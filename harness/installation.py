@@ -24,8 +24,14 @@ def pip_command(*modules: str, package: str = "acked") -> str:
     optional = (
         line.partition(";")[0].strip() for line in metadata.requires(package) or () if "extra" in line
     )
-    wanted = {spec for spec in optional if set(re.split(r"[^\w-]", spec)[0].split("-")) & set(modules)}
+    wanted = {requirement for requirement in optional if _name_parts(requirement) & set(modules)}
     return pip_install(*sorted(wanted)) if wanted else ""
+
+
+def _name_parts(requirement: str) -> set[str]:
+    """Return the words in the name of a required package, such as `nats` and `py` for `nats-py>=2`."""
+    name = re.split(r"[^\w-]", requirement)[0]
+    return set(name.split("-"))
 
 
 def pip_install(*arguments: str) -> str:
@@ -41,4 +47,6 @@ def acked_command(*arguments: str) -> str:
     program = str(Path(sysconfig.get_path("scripts"), "acked"))
     if shutil.which("acked") == program or not Path(program).exists():
         program = "acked"
-    return shlex.join([*(["sudo"] if os.environ.get("SUDO_UID", "0") != "0" else []), program, *arguments])
+    command = shlex.join([program, *arguments])
+    under_sudo = os.environ.get("SUDO_UID", "0") != "0"
+    return f"sudo {command}" if under_sudo else command

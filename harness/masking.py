@@ -14,7 +14,7 @@ import functools
 import json
 import os
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, TypeVar, cast
 from urllib.parse import quote, unquote
 
@@ -78,7 +78,7 @@ class Mask:
 
     def text(self, text: str) -> str:
         """Mask external text, such as a log line or an error message."""
-        return self._common(_in_text(self.exact(text), _hide))
+        return self._mask_whole_words(_mask_text(self.exact(text), _hide))
 
     def broken_line(self, line: str) -> str:
         """Mask a line with a syntax error. Everything after the name of a secret is masked, to be safe."""
@@ -86,7 +86,7 @@ class Mask:
 
     def exact(self, text: str) -> str:
         """Mask only the collected secrets that cannot be mistaken for ordinary words. JSON text stays valid."""
-        for secret in self._known:
+        for secret in self._secrets:
             if secret in text and not _COMMON.fullmatch(secret):
                 text = text.replace(secret, MASKED)
         return text
@@ -96,23 +96,25 @@ class Mask:
 
         A secret that is an ordinary word, such as `postgres`, is masked only where its context marks it as secret.
         """
-        return cast(T, _in_record(record, "", _hide, self.exact))
+        return cast(T, _mask_record(record, "", _hide, self.exact))
 
-    def _common(self, text: str) -> str:
-        for secret in self._known:
+    def _mask_whole_words(self, text: str) -> str:
+        """Mask each collected secret, even an ordinary word, unless it is only a part of a longer word."""
+        for secret in self._secrets:
             if secret in text:
                 text = re.sub(rf"(?<![^\W_]){re.escape(secret)}(?![^\W_])", MASKED, text)
         return text
 
     @functools.cached_property
-    def _known(self) -> list[str]:
-        secrets = {*_secrets_in(self._sources), *_inherited(tuple(read_original().items()))}
+    def _secrets(self) -> list[str]:
+        """All spellings of the secrets in the sources and the environment, longest first."""
+        secrets = {*_secrets_in(self._sources), *_secrets_in_environment(tuple(read_original().items()))}
         spellings = {spelling for secret in secrets for spelling in _spellings(secret) if len(spelling) > 3}
         return sorted(spellings, key=lambda text: (-len(text), text))
 
 
 @functools.lru_cache(maxsize=1)
-def _inherited(variables: tuple[tuple[str, str], ...]) -> tuple[str, ...]:
+def _secrets_in_environment(variables: tuple[tuple[str, str], ...]) -> tuple[str, ...]:
     secrets = _secrets_in(dict(variables))
     return tuple(secret for secret in secrets if not _COMMON.fullmatch(secret) and not secret.startswith("/"))
 
@@ -122,7 +124,8 @@ def _hide(secret: str) -> str:
 
 
 def _unquoted(text: str) -> str:
-    return text[1:-1] if text[1:] and text[0] == text[-1] and text[0] in "\"'" else text
+    is_quoted = len(text) > 1 and text[0] == text[-1] and text[0] in "\"'"
+    return text[1:-1] if is_quoted else text
 
 
 def _secrets_in(record: object) -> list[str]:
@@ -132,7 +135,7 @@ def _secrets_in(record: object) -> list[str]:
         secrets.append(_unquoted(secret))
         return _hide(secret)
 
-    _in_record(record, "", note, str)
+    _mask_record(record, "", note, str)
     return secrets
 
 
@@ -147,31 +150,38 @@ def _spellings(secret: str) -> Iterator[str]:
 def _is_secret(name: str, value: str) -> bool:
     name = name.lower()
     value = _unquoted(value).rstrip(").,")
-    count = value.isdigit() and name.endswith(("tokens", "passwords", "secrets"))
-    method = value in _METHODS and name.endswith(("auth", "token"))
+    is_count = value.isdigit() and name.endswith(("tokens", "passwords", "secrets"))
+    is_method = value in _METHODS and name.endswith(("auth", "token"))
     # The values in `Configuration.left_out` are file names and line numbers, not secrets.
-    origin = ".left_out." in name
-    return not (count or method or origin or _SWITCH.fullmatch(value))
+    is_origin = ".left_out." in name
+    return not (is_count or is_method or is_origin or _SWITCH.fullmatch(value))
 
 
-def _in_record(value: Any, name: str, hide: Callable[[str], str], known: Callable[[str], str]) -> Any:
-    """Return a copy of `value`, with `hide` applied to each secret and `known` applied to all other text."""
+def _mask_record(value: Any, name: str, hide: Callable[[str], str], mask_other: Callable[[str], str]) -> Any:
+    """Return a copy of `value`, with `hide` applied to each secret and `mask_other` applied to all other text."""
     if isinstance(value, Struct):
-        return replace(value, **_in_record(asdict(value), "", hide, known))
+        return replace(value, **_mask_record(asdict(value), "", hide, mask_other))
     if isinstance(value, Mapping):
-        return {key: _in_record(item, f"{name}.{key}", hide, known) for key, item in value.items()}
-    secret = _compiled(f"{_NAME}$").search(name)
+        return {key: _mask_record(item, f"{name}.{key}", hide, mask_other) for key, item in value.items()}
+    has_secret_name = _compiled(f"{_NAME}$").search(name)
     if type(value) in (list, tuple):
-        if value and not secret and all(type(item) in (str, int) and "\0" not in str(item) for item in value):
-            words = _in_text(known("".join(f"\0{item}" for item in value)), hide).split("\0")[1:]
+        if not has_secret_name and _may_be_command_line(value):
+            line = "".join(f"\0{argument}" for argument in value)
+            words = _mask_text(mask_other(line), hide).split("\0")[1:]
             return type(value)(old if str(old) == new else new for old, new in zip(value, words, strict=True))
-        return type(value)(_in_record(item, name, hide, known) for item in value)
-    if secret and type(value) in (str, int, float) and _is_secret(name, str(value)):
+        return type(value)(_mask_record(item, name, hide, mask_other) for item in value)
+    if has_secret_name and type(value) in (str, int, float) and _is_secret(name, str(value)):
         return hide(str(value))
-    return _in_text(known(value), hide) if type(value) is str else value
+    return _mask_text(mask_other(value), hide) if type(value) is str else value
 
 
-def _in_text(text: str, hide: Callable[[str], str]) -> str:
+def _may_be_command_line(items: Sequence[object]) -> bool:
+    return bool(items) and all(type(item) in (str, int) and "\0" not in str(item) for item in items)
+
+
+def _mask_text(text: str, hide: Callable[[str], str]) -> str:
+    """Return `text` with `hide` applied to each secret that a pattern of `_PLACES` locates."""
+
     def masked(match: re.Match[str]) -> str:
         if not _is_secret(match.groupdict().get("name", ""), match["value"]):
             return match[0]
@@ -181,9 +191,10 @@ def _in_text(text: str, hide: Callable[[str], str]) -> str:
     for hint, places in _PLACES.items():
         if re.search(hint, text.lower()):
             lines = text.split("\n")
-            for at in [at for at, line in enumerate(lines) if re.search(hint, line.lower())]:
-                for place in places:
-                    lines[at] = _compiled(place).sub(masked, lines[at])
+            for index, line in enumerate(lines):
+                if re.search(hint, line.lower()):
+                    for place in places:
+                        lines[index] = _compiled(place).sub(masked, lines[index])
             text = "\n".join(lines)
     return text
 

@@ -127,8 +127,9 @@ def make(base: type[P], name: str, *arguments: object) -> P:
 def require_methods(instance: object, protocol: type) -> None:
     """Raise UsageError unless an object defines each method of a protocol with a compatible signature."""
     for name, model in _members(protocol).methods.items():
-        lacks = f"lacks `{spell_method(model)}`"
-        if mistake := _misfit(type(instance), name, model) if implements(type(instance), model) else lacks:
+        if not implements(type(instance), model):
+            raise UsageError(f"{type(instance).__name__} lacks `{spell_method(model)}`")
+        if mistake := _misfit(type(instance), name, model):
             raise UsageError(f"{type(instance).__name__} {mistake}")
 
 
@@ -191,9 +192,12 @@ def resolve_path(name: str, base: Path) -> str:
 
 
 class _Members(NamedTuple):
+    """The public methods and attributes that a plugin's base classes in `harness.api` declare."""
+
     methods: Mapping[str, Callable[..., object]]
     attributes: tuple[str, ...]
     namespaces: tuple[Mapping[str, object], ...]
+    """The contents of each class in the hierarchy that is not part of `harness.api`, subclasses first."""
 
 
 @functools.cache
@@ -229,14 +233,15 @@ def _misfit(cls: type, name: str, model: Callable[..., object]) -> str | None:
     awaited = inspect.iscoroutinefunction(model)
     parameters = inspect.signature(model).parameters
     named = [key for key in parameters if parameters[key].kind is inspect.Parameter.KEYWORD_ONLY]
-    placed = [key for key in parameters if key not in (*named, "self")]
+    positional = [key for key in parameters if key not in (*named, "self")]
     static = "self" not in parameters  # Acked calls static methods without an instance
     unbound = ["self"] if inspect.isfunction(inspect.getattr_static(cls, name)) and not static else []
     with contextlib.suppress(TypeError):
-        inspect.signature(actual).bind(*unbound, *placed, **dict.fromkeys(named))
+        inspect.signature(actual).bind(*unbound, *positional, **dict.fromkeys(named))
         if awaited == any(map(inspect.iscoroutinefunction, (actual, inspect.unwrap(actual)))):
             return None
-    return f"must define `{name}` as `{'@staticmethod ' * static}{spell_method(model)}`, or use another name"
+    decorator = "@staticmethod " if static else ""
+    return f"must define `{name}` as `{decorator}{spell_method(model)}`, or use another name"
 
 
 def _mistake_in_attributes(instance: Plugin) -> str | None:
@@ -274,7 +279,8 @@ def _find_misspelling(names: Iterable[str], members: Collection[str]) -> str | N
         matches = difflib.get_close_matches(name.lower(), candidates, n=1, cutoff=_SIMILAR)
         # difflib gives a low score to swapped letters in a short name, such as `stpo`.
         matches += [member for member in candidates if sorted(member) == sorted(name)]
-        if meant := next(iter(matches), None):
+        if matches:
+            meant = matches[0]
             return (
                 f"has `{name}`, which Acked would ignore: did you mean `{meant}`? If not, call it `_{name}`"
             )
@@ -296,7 +302,8 @@ def _from_entry_point(group: str, name: str) -> Any:
             return point.load()
         except (ImportError, AttributeError) as error:
             missing = (error.name or "").partition(".")[0] if isinstance(error, ModuleNotFoundError) else ""
-            if missing and point.dist and (command := pip_command(missing, package=point.dist.name)):
+            command = pip_command(missing, package=point.dist.name) if missing and point.dist else ""
+            if command:
                 raise UsageError(f"{GROUPS[group]} {name!r} needs {missing}: run `{command}`") from error
             raise UsageError(f"{GROUPS[group]} {name!r} ({point.value}) cannot be loaded: {error}") from error
     names = installed(group)
@@ -328,7 +335,8 @@ def _from_file(path: Path, attribute: str) -> Any:
         except Exception as error:
             del sys.modules[module_name]
             package = (getattr(error, "name", None) or "").partition(".")[0]
-            if package in _PACKAGES and (shadowed := PathFinder.find_spec(package, [str(resolved.parent)])):
+            shadowed = package in _PACKAGES and PathFinder.find_spec(package, [str(resolved.parent)])
+            if shadowed:
                 raise UsageError(
                     f"{path}: Acked's package {package} shadows {shadowed.origin or package}: rename yours"
                 ) from error

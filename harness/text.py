@@ -55,7 +55,8 @@ def lost_of(lost: int, acknowledged: int) -> str:
 
 def first_few(texts: Sequence[object], most: int) -> str:
     """Join the first `most` texts and count the rest, as in "a, b and 3 more"."""
-    return ", ".join(map(str, texts[:most])) + (f" and {len(texts) - most} more" if len(texts) > most else "")
+    shown = ", ".join(map(str, texts[:most]))
+    return f"{shown} and {len(texts) - most} more" if len(texts) > most else shown
 
 
 def suggest(wrong: str, allowed: Iterable[str]) -> str:

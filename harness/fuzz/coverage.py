@@ -22,7 +22,10 @@ from harness.history.record.recording import Recording
 from harness.history.record.run_directory import LOGS
 from harness.text import plural
 
-CRASH_POINT, ROLE_CHANGE, LOG_PATTERN = KINDS = ("crash point", "role change", "log pattern")
+CRASH_POINT = "crash point"
+ROLE_CHANGE = "role change"
+LOG_PATTERN = "log pattern"
+KINDS = (CRASH_POINT, ROLE_CHANGE, LOG_PATTERN)
 
 MOST_LINES = 5000
 """Only this many lines of each log are read, because the batch waits meanwhile."""
@@ -63,7 +66,8 @@ def _role_changes(samples: Iterable[StatusSample], injections: Sequence[Injectio
 
 def summarize(runs: Sequence[JournalEntry]) -> Section:
     """Return the numbers of distinct items, and how recently they grew. The section is empty for simulations."""
-    counts = Counter(item.partition(":")[0] for item in {item for run in runs for item in run.reached})
+    distinct = {item for run in runs for item in run.reached}
+    counts = Counter(item.partition(":")[0] for item in distinct)
     if not counts:
         return Section("Reached")
     last = max(number for number, run in enumerate(runs, start=1) if run.reached)

@@ -86,21 +86,24 @@ class Fuzzing:
         counts = ", ".join(f"{count} {verdict}" for verdict, count in sorted(result.verdicts.items()))
         findings = f"{plural(len(result.findings), 'finding')} in " if result.findings else ""
         headline = f"{findings}{plural(len(batch.runs), 'seed')} starting at {self._first}"
-        headline = "; ".join((headline + (counts and f": {counts}"), *result.gaps[:1]))
+        if counts:
+            headline += f": {counts}"
+        headline = "; ".join((headline, *result.gaps[:1]))
         result = replace(result, headline=qualify(headline, overview.caveats(test_cases)))
         return FuzzResult(**asdict(result), first=self._first, acknowledged=result.totals.acknowledged)
 
 
 def plan_runs(fuzz_target: FuzzTarget, *, first: int, limit: int | None = None) -> Iterator[PlannedRun]:
     """Yield a run for each of `limit` seeds, starting at `first`. If `limit` is None, there is no limit."""
-    for seed in itertools.count(first) if limit is None else range(first, first + limit):
-        once = Draws(derive(seed, "search")).below(TWICE)
+    seeds = itertools.count(first) if limit is None else range(first, first + limit)
+    for seed in seeds:
+        simulate_twice = Draws(derive(seed, "search")).below(TWICE) == 0
         yield _GeneratedRun(
             name=f"seed-{seed}",
             test_case=ANY_MODE,
             scenario=scenarios.scenario(seed, fuzz_target),
             purpose=Purpose.FUZZING,
-            recording=RecordingPolicy.DISCARD if once else RecordingPolicy.COMPARE,
+            recording=RecordingPolicy.COMPARE if simulate_twice else RecordingPolicy.DISCARD,
             due=False,
         )
 
@@ -124,12 +127,15 @@ def summarize_seeds(result: BatchResult, runs: Sequence[JournalEntry]) -> BatchR
 def _reasons(runs: Sequence[JournalEntry], verdict: Verdict) -> Iterator[str]:
     """Yield one line for each cause of this verdict, with an example seed. Lost writes are listed first."""
     groups: dict[tuple[bool, str], list[JournalEntry]] = {}
-    for run in (run for run in runs if run.summary.verdict is verdict):
+    for run in runs:
         summary = run.summary
+        if summary.verdict is not verdict:
+            continue
         key = next((cause.key for cause in summary.causes if cause.verdict is verdict and cause.clause), "")
         if not key:  # no checker has diagnosed the cause, so group by the headline instead
             key = re.sub(r"\d+", "", summary.headline)
-        groups.setdefault(((summary.lost or 0) <= (summary.permitted or 0), key), []).append(run)
+        harmless = (summary.lost or 0) <= (summary.permitted or 0)
+        groups.setdefault((harmless, key), []).append(run)
     for (harmless, _), group in sorted(groups.items(), key=lambda item: (item[0][0], -len(item[1]))):
         first = group[0].summary
         lost = "" if harmless else " that lost writes"

@@ -27,14 +27,13 @@ def nightly_runs_in(root: Path) -> list[Path]:
 
     `latest` is normally a symbolic link. It is skipped even if a tool such as `scp -r` made it a real directory.
     """
-    dated = [
-        (record.started, directory)
-        for directory in root.glob("*")
-        if directory.name != LATEST
-        and not directory.is_symlink()
-        and (record := batch_directory.record_in(directory))
-        if record.command == NIGHTLY
-    ]
+    dated = []
+    for directory in root.glob("*"):
+        if directory.name == LATEST or directory.is_symlink():
+            continue
+        record = batch_directory.record_in(directory)
+        if record and record.command == NIGHTLY:
+            dated.append((record.started, directory))
     return [directory for _, directory in sorted(dated)]
 
 
@@ -82,14 +81,13 @@ def open_nightly_run(
 def remove_if_old(directory: Path, plan: NightlyPlan, now: datetime) -> None:
     """Delete a nightly run if it belongs to `plan`, has expired and is not in use. The user's files are kept."""
     record = batch_directory.record_in(directory)
-    if (
-        not record
-        or not plan.made(record)
-        or (now - record.updated).total_seconds() < plan.keep.nightly_runs_s
-    ):
+    if not record or not plan.made(record):
         return
-    with files.explain_write_errors(directory), lock_if_unused(directory) as over:
-        if not over or not (manifest := Manifest(directory)).original:
+    if (now - record.updated).total_seconds() < plan.keep.nightly_runs_s:
+        return
+    with files.explain_write_errors(directory), lock_if_unused(directory) as unused:
+        manifest = Manifest(directory)
+        if not unused or not manifest.original:
             return
         for path in list(directory.glob(f"{TEST_CASES}/*")):
             retention.discard(manifest, path if path.is_dir() else path.with_suffix(""))
@@ -107,8 +105,8 @@ def _make_room(directory: Path) -> BatchRecord | None:
     """Create the directory if needed, and return its record, if any. Raises UsageError if it holds other data."""
     record = batch_directory.record_in(directory)
     of_nightly_run = record is not None and record.command == NIGHTLY
-    filled = any(path.name != files.FILE for path in directory.glob("[!.]*"))
-    if directory.name == LATEST or directory.is_symlink() or (filled and not of_nightly_run):
+    has_files = any(path.name != files.FILE for path in directory.glob("[!.]*"))
+    if directory.name == LATEST or directory.is_symlink() or (has_files and not of_nightly_run):
         raise UsageError(
             f"{directory}: not the directory of a nightly run, or damaged; choose another --name"
         )
@@ -118,12 +116,14 @@ def _make_room(directory: Path) -> BatchRecord | None:
 
 
 def _unfinished(root: Path, new: BatchRecord) -> str | None:
-    for directory in [directory for directory in nightly_runs_in(root) if Manifest(directory).original][-1:]:
-        if (old := batch_directory.record_in(directory)) and not old.finished:
-            same = (old.digest, old.tested) == (new.digest, new.tested)
-            if same and new.started - old.updated < RESUME_WITHIN:
-                return directory.name
-    return None
+    """Return the name of the latest nightly run if `new` can resume it, and otherwise None."""
+    originals = [directory for directory in nightly_runs_in(root) if Manifest(directory).original]
+    old = batch_directory.record_in(originals[-1]) if originals else None
+    if not old or old.finished:
+        return None
+    same_tests = (old.digest, old.tested) == (new.digest, new.tested)
+    is_recent = new.started - old.updated < RESUME_WITHIN
+    return originals[-1].name if same_tests and is_recent else None
 
 
 def _new_name(root: Path, now: datetime) -> str:

@@ -37,6 +37,10 @@ class OpenFinding(Struct, frozen=True, kw_only=True):
     since: str
     """The name of the nightly run that first showed the finding."""
 
+    def supersedes(self, other: "OpenFinding | None") -> bool:
+        """Return whether to remember this occurrence of a finding instead of `other`."""
+        return other is None or (self.loses and not other.loses)
+
 
 class NightlyHistory(Struct, frozen=True, kw_only=True):
     """The combined results of a sequence of nightly runs.
@@ -69,19 +73,15 @@ class NightlyHistory(Struct, frozen=True, kw_only=True):
 
     def then(self, nightly_run: "NightlyHistory") -> "NightlyHistory":
         """Return this history extended by one more nightly run."""
-        merged = {
-            at: old for at, old in self.open.items() if old.seed not in nightly_run.repeated.get(at[0], ())
-        }
-        for at, finding in nightly_run.open.items():
-            if at not in merged or finding.loses > merged[at].loses:
-                merged[at] = replace(finding, since=self.open.get(at, finding).since)
+        still_open = self._open_after(nightly_run)
         # Drop the scenarios of closed findings. If such a finding returns, a different bug may be the cause.
-        wanted = {(nightly_run.planned.get(test_case), key) for test_case, key in merged}
+        wanted = {(nightly_run.planned.get(test_case), key) for test_case, key in still_open}
         shortest: dict[tuple[str, str], tuple[str, ShrunkScenario]] = {}
-        for home, new in self.shortest + nightly_run.shortest:
-            at = new.system, new.key
-            if at in wanted and (at not in shortest or new.complete or new.size <= shortest[at][1].size):
-                shortest[at] = home, new
+        for saved_in, shrunk in self.shortest + nightly_run.shortest:
+            cause = shrunk.system, shrunk.key
+            is_best = cause not in shortest or shrunk.complete or shrunk.size <= shortest[cause][1].size
+            if cause in wanted and is_best:
+                shortest[cause] = saved_in, shrunk
         lost = {name: permitted and self.lost.get(name, True) for name, permitted in nightly_run.lost.items()}
         return replace(
             nightly_run,
@@ -91,10 +91,22 @@ class NightlyHistory(Struct, frozen=True, kw_only=True):
             builds=self.builds | nightly_run.builds,
             lost=self.lost | lost,
             measured=self.measured | nightly_run.measured,
-            open=merged,
+            open=still_open,
             crashes=self.crashes | nightly_run.crashes,
             shortest=tuple(shortest.values()),
         )
+
+    def _open_after(self, nightly_run: "NightlyHistory") -> dict[tuple[str, str], OpenFinding]:
+        """Return the open findings whose seeds `nightly_run` did not repeat, and the findings that it showed."""
+        findings = {
+            (test_case, key): finding
+            for (test_case, key), finding in self.open.items()
+            if finding.seed not in nightly_run.repeated.get(test_case, ())
+        }
+        for identity, finding in nightly_run.open.items():
+            if finding.supersedes(findings.get(identity)):
+                findings[identity] = replace(finding, since=self.open.get(identity, finding).since)
+        return findings
 
     def unresolved(self) -> dict[tuple[str, str], OpenFinding]:
         """Return the open findings of the planned test cases, except those listed as known findings."""
@@ -115,7 +127,7 @@ class NightlyHistory(Struct, frozen=True, kw_only=True):
 
 def history_of(nightly_run: Batch) -> NightlyHistory:
     """Return a history that consists of a single nightly run."""
-    facts = NightlyHistory(
+    history = NightlyHistory(
         nightly_runs=(nightly_run.name,),
         harness=nightly_run.record.harness,
         planned={case.name: case.system for case in nightly_run.record.test_cases},
@@ -124,26 +136,29 @@ def history_of(nightly_run: Batch) -> NightlyHistory:
         shortest=tuple((nightly_run.name, shrunk) for shrunk in nightly_run.shortest),
     )
     for test_case, runs in by_test_case(nightly_run.runs).items():
-        facts.tested_at[test_case] = runs[0].started.timestamp()
-        facts.states[test_case] = state_of(runs, nightly_run.record.known)
-        facts.builds.update(
+        history.tested_at[test_case] = runs[0].started.timestamp()
+        history.states[test_case] = state_of(runs, nightly_run.record.known)
+        history.builds.update(
             (test_case, build_of(run)) for run in runs if is_conclusive(run) or violations(run)
         )
         if losing := [run.summary for run in runs if lost_in(run)]:
-            facts.lost[test_case] = all((run.lost or 0) == (run.permitted or 0) for run in losing)
+            history.lost[test_case] = all((run.lost or 0) == (run.permitted or 0) for run in losing)
         new = set(itertools.islice(new_seeds(nightly_run.name, test_case), len(runs)))
-        facts.repeated[test_case] = {run.summary.seed for run in runs if is_conclusive(run)} - new
+        history.repeated[test_case] = {run.summary.seed for run in runs if is_conclusive(run)} - new
     for run in nightly_run.runs:
-        facts.crashes.update((run.test_case, cause.key) for cause in problems.tolerated_crashes(run.summary))
-        for copy in run.summary.measurement.copies if run.summary.measurement else ():
+        history.crashes.update(
+            (run.test_case, cause.key) for cause in problems.tolerated_crashes(run.summary)
+        )
+        copies = run.summary.measurement.copies if run.summary.measurement else ()
+        for copy in copies:
             if (count := copy.measured) is not None:
-                measured = (run.test_case, copy.copy)
-                facts.measured[measured] = min(count, facts.measured.get(measured, count))
-        for at in ((run.test_case, cause.key) for cause in findings_in(run)):
-            finding = OpenFinding(seed=run.summary.seed, loses=loses(run, at[1]), since=nightly_run.name)
-            if at not in facts.open or finding.loses > facts.open[at].loses:
-                facts.open[at] = finding
-    return facts
+                subject = (run.test_case, copy.copy)
+                history.measured[subject] = min(count, history.measured.get(subject, count))
+        for cause in findings_in(run):
+            finding = OpenFinding(seed=run.summary.seed, loses=loses(run, cause.key), since=nightly_run.name)
+            if finding.supersedes(history.open.get((run.test_case, cause.key))):
+                history.open[run.test_case, cause.key] = finding
+    return history
 
 
 def new_seeds(nightly_run: str, test_case: str) -> Iterator[int]:
@@ -153,8 +168,10 @@ def new_seeds(nightly_run: str, test_case: str) -> Iterator[int]:
 
 def lost_in(run: JournalEntry) -> int:
     """Return the number of writes lost in a run and its retry, or 0 if the run has a deliberately planted bug."""
-    first = run.summary.first_attempt
-    return 0 if run.expects_violation else (run.summary.lost or 0) + ((first.lost or 0) if first else 0)
+    if run.expects_violation:
+        return 0
+    attempts = (run.summary, run.summary.first_attempt)
+    return sum(attempt.lost or 0 for attempt in attempts if attempt)
 
 
 def build_of(run: JournalEntry) -> str:

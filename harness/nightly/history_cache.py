@@ -52,14 +52,15 @@ def recall_and_prune(
     entries = {}
     cached = _load(root / FILE)
     for directory in before:
-        stamp = _stamp(directory, plan)
-        entry = cached.get(stamp) or _read(directory, plan, earlier)
+        key = _cache_key(directory, plan)
+        entry = cached.get(key) or _read(directory, plan, earlier)
         earlier = earlier.then(entry.history)
         directories.remove_if_old(directory, plan, now)
         remaining = tuple(run for run in entry.kept if _is_run_of(directory, root / run.directory))
-        entries[stamp] = replace(entry, kept=remaining)
-    pruner = Pruner(root, plan.keep, plan.known, (run for each in entries.values() for run in each.kept))
-    if plan.made((nightly_run := batch_directory.read(current)).record):
+        entries[key] = replace(entry, kept=remaining)
+    pruner = Pruner(root, plan.keep, plan.known, (run for entry in entries.values() for run in entry.kept))
+    nightly_run = batch_directory.read(current)
+    if plan.made(nightly_run.record):
         pruner.add_batch(nightly_run)
     pruner.prune(now)
     with contextlib.suppress(AckedError):  # if the disk is full, the next nightly run rebuilds the cache
@@ -72,7 +73,7 @@ def recall_all(root: Path, plan: NightlyPlan) -> Iterator[tuple[Path, NightlyHis
     cached = _load(root / FILE)
     earlier = NightlyHistory()
     for directory in directories.nightly_runs_in(root):
-        if entry := cached.get(_stamp(directory, plan)):
+        if entry := cached.get(_cache_key(directory, plan)):
             history = entry.history
             column = entry.column
         else:
@@ -104,7 +105,7 @@ def _read(directory: Path, plan: NightlyPlan, earlier: NightlyHistory) -> _Entry
     return _Entry(history=history_of(nightly_run), column=column, kept=tuple(pruner.kept.values()))
 
 
-def _stamp(nightly_run: Path, plan: NightlyPlan) -> str:
+def _cache_key(nightly_run: Path, plan: NightlyPlan) -> str:
     """Return a cache key that changes when the nightly run's progress or the size of a result file changes.
 
     It ignores modification times, so restoring the directory from a backup does not invalidate the cache.

@@ -60,6 +60,10 @@ class _NightlyRun(NamedTuple):
     report: str | None
     links: Mapping[str, str | None]
 
+    def unresolved_in(self, test_case: str) -> set[tuple[str, str]]:
+        """Return the items of `unresolved` that belong to one test case."""
+        return {(name, key) for name, key in self.unresolved if name == test_case}
+
 
 class _Regression(NamedTuple):
     """When a test case began to fail.
@@ -118,7 +122,10 @@ def write(
     if not nightly_runs:
         return
     planned = nightly_runs[0].column.cases
-    regressions = {name: change for name in sorted(planned) if (change := _regression(name, nightly_runs))}
+    regressions = {}
+    for name in sorted(planned):
+        if regression := _regression(name, nightly_runs):
+            regressions[name] = regression
     names = sorted({name for nightly_run in nightly_runs for name in nightly_run.column.cases})
     names.sort(key=lambda name: planned[name].state.rank() if name in planned else len(TestCaseState))
     page = pages.render(
@@ -163,7 +170,7 @@ def _regression(name: str, nightly_runs: Sequence[_NightlyRun]) -> _Regression |
     A nightly run is bad if the test case failed or showed a violation that is still unresolved today. A nightly
     run is good if the test case passed and had no unresolved violation. Any other nightly run is skipped.
     """
-    current = {finding for finding in nightly_runs[0].unresolved if finding[0] == name}
+    current = nightly_runs[0].unresolved_in(name)
     if not current:
         return None
     good = bad = None
@@ -172,13 +179,10 @@ def _regression(name: str, nightly_runs: Sequence[_NightlyRun]) -> _Regression |
             continue
         if case.state is TestCaseState.FAILING or not current.isdisjoint(nightly_run.history.open):
             bad = nightly_run
-        elif (
-            bad
-            and case.state.verdict is Verdict.PASSED
-            and all(test_case != name for test_case, _ in nightly_run.unresolved)
-        ):
+        elif bad and case.state.verdict is Verdict.PASSED and not nightly_run.unresolved_in(name):
             good = nightly_run
             break
     assert bad is not None, "some nightly run has shown each open finding"
     seeds = bad.history.open_seeds(name)
-    return _Regression(good, bad, good is not None and good.history.repeated[name].isdisjoint(seeds))
+    may_be_older = good is not None and good.history.repeated[name].isdisjoint(seeds)
+    return _Regression(good, bad, may_be_older)

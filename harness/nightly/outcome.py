@@ -123,8 +123,10 @@ def conclude(nightly_run: Batch, before: NightlyHistory) -> NightlyResult:
             for problem in before.damaged
         ),
     )
-    findings = sorted(_findings(nightly_run, after), key=lambda new: (new.known is not None, -new.runs))
-    sure = {
+    findings = sorted(
+        _findings(nightly_run, after), key=lambda finding: (finding.known is not None, -finding.runs)
+    )
+    confidences = {
         name: confidence.from_runs(run.summary for run in entries)
         for name, entries in runs.items()
         if entries and not entries[0].expects_violation
@@ -134,11 +136,17 @@ def conclude(nightly_run: Batch, before: NightlyHistory) -> NightlyResult:
     changes = (
         *_first_losses(nightly_run, before, after),
         *_new_problems(common, before),
-        *_changes(test_cases, findings, before, after),
+        *_changed_findings(findings, before, after),
+        *_changed_measurements(before, after),
+        *_changed_versions(test_cases, before, after),
+        *_changed_states(test_cases, before, after),
     )
     damaged = common.damaged or bool(before.damaged)
+    common = replace(common, findings=tuple(findings), confidence=confidences, damaged=damaged)
+    previous = before.nightly_runs[-1] if before.nightly_runs else None
+    known = tuple(_known(entry, nightly_run, after) for entry in record.known)
     result = NightlyResult(
-        **asdict(replace(common, findings=tuple(findings), confidence=sure, damaged=damaged)),
+        **asdict(common),
         nightly_run=nightly_run.name,
         plan=record.plan,
         harness=record.harness,
@@ -146,9 +154,9 @@ def conclude(nightly_run: Batch, before: NightlyHistory) -> NightlyResult:
         writes=common.totals.looked_for,
         lost=common.totals.lost,
         failovers=common.totals.failovers,
-        previous=before.nightly_runs[-1] if before.nightly_runs else None,
+        previous=previous,
         changes=changes if before.nightly_runs else (),
-        known=tuple(_known(entry, nightly_run, after) for entry in record.known),
+        known=known,
     )
     tally = f"{result.lost:,} of {result.writes:,} writes lost over {plural(result.failovers, 'failover')}"
     about = f"Nightly run {nightly_run.name}: {result.about}; {tally}"
@@ -176,21 +184,26 @@ def _test_case(
     name = test_case.name
     seeds = {run.summary.seed for run in runs}
     fixed = () if any(run.expects_violation for run in runs) else record.fixed_seeds.get(name, ())
+    tested_at = after.tested_at.get(name)
+    has_result = any(is_conclusive(run) or violations(run) for run in runs)
+    result = conclusion.conclude_test_case(name, runs, record.known, group=test_case.system)
     return TestCaseOutcome(
-        **asdict(conclusion.conclude_test_case(name, runs, record.known, group=test_case.system)),
+        **asdict(result),
         rotation=test_case.rotation,
-        last_run=datetime.fromtimestamp(at, UTC) if (at := after.tested_at.get(name)) else None,
+        last_run=datetime.fromtimestamp(tested_at, UTC) if tested_at else None,
         missed_seeds=tuple(seed for seed in fixed if seed not in seeds),
-        build=after.builds[name] if any(is_conclusive(run) or violations(run) for run in runs) else "",
+        build=after.builds[name] if has_result else "",
     )
 
 
 def _with_waiting(test_cases: Sequence[TestCaseOutcome], before: NightlyHistory) -> Iterator[TestCaseOutcome]:
     """Mark a test case as WAITING if its plan entry sets `rotate` and other test cases ran instead."""
-    unmade = (TestCaseState.SKIPPED, TestCaseState.INAPPLICABLE)
-    turning = {case.rotation for case in test_cases if case.runs and case.state not in unmade} - {None}
+    not_run = (TestCaseState.SKIPPED, TestCaseState.INAPPLICABLE)
+    active_rotations = {case.rotation for case in test_cases if case.runs and case.state not in not_run} - {
+        None
+    }
     for test_case in test_cases:
-        if not test_case.runs and test_case.rotation in turning and before.may_wait(test_case.name):
+        if not test_case.runs and test_case.rotation in active_rotations and before.may_wait(test_case.name):
             headline = f"the test case {test_case.last_ran}"
             yield replace(test_case, state=TestCaseState.WAITING, headline=headline)
         else:
@@ -214,15 +227,15 @@ def _untested_systems(nightly_run: Batch, test_cases: Sequence[TestCaseOutcome])
 
 
 def _findings(nightly_run: Batch, after: NightlyHistory) -> Iterator[NightlyFinding]:
-    scenarios = {(shrunk.system, shrunk.key): (home, shrunk) for home, shrunk in after.shortest}
+    scenarios = {(shrunk.system, shrunk.key): (saved_in, shrunk) for saved_in, shrunk in after.shortest}
     groups = defaultdict(list)
     for run in nightly_run.runs:
         for cause in violations(run):
             entry = known_finding_for(run, cause.key, nightly_run.record.known)
             groups[after.planned[run.test_case], cause.key, entry].append((run, cause))
     for (system, key, entry), occurrences in groups.items():
-        home, saved = scenarios.get((system, key), ("", None))
-        place = "" if home == nightly_run.name else f"../{home}"
+        saved_in, saved = scenarios.get((system, key), ("", None))
+        place = "" if saved_in == nightly_run.name else f"../{saved_in}"
         shortest = conclusion.describe_shortest(saved, nightly_run.directory, place) if saved else None
         finding = conclusion.describe_finding(system, occurrences, shortest)
         first_seen = (after.open[name, key].since for name in finding.test_cases)
@@ -276,8 +289,7 @@ def _new_problems(result: BatchResult, before: NightlyHistory) -> Iterator[Night
             yield NightlyChange("new crash", crash.key, sentence)
 
 
-def _changes(
-    test_cases: Sequence[TestCaseOutcome],
+def _changed_findings(
     findings: Sequence[NightlyFinding],
     before: NightlyHistory,
     after: NightlyHistory,
@@ -285,33 +297,47 @@ def _changes(
     for finding in findings:
         if new := [name for name in finding.test_cases if (name, finding.key) not in before.open]:
             where = new[0] if len(new) == 1 else plural(len(new), "test case")
-            where += f", but listed as the known finding {finding.known.issue}" if finding.known else ""
+            if finding.known:
+                where += f", but listed as the known finding {finding.known.issue}"
             sentence = f"New in {where}: {finding.title} ({finding.key})."
             yield NightlyChange("new finding", finding.key, sentence)
     still_open = {key for test_case, key in after.open if test_case in after.planned}
     for key in sorted({key for _, key in before.open.keys() - after.open.keys()} - still_open):
         sentence = f"{key} did not occur again with the seeds that had shown it."
         yield NightlyChange("finding gone", key, sentence)
+
+
+def _changed_measurements(before: NightlyHistory, after: NightlyHistory) -> Iterator[NightlyChange]:
     for (name, copy), count in after.measured.items():
         if (earlier := before.measured.get((name, copy), count)) != count:
             sentence = (
                 f"In {name}, acknowledgements now wait for {copy} on {plural(count, 'node')}, not {earlier}."
             )
             yield NightlyChange("measurement", name, sentence)
-    builds = {(case.group, before.builds.get(case.name), case.build): None for case in test_cases}
+
+
+def _changed_versions(
+    test_cases: Sequence[TestCaseOutcome], before: NightlyHistory, after: NightlyHistory
+) -> Iterator[NightlyChange]:
+    builds = dict.fromkeys((case.group, before.builds.get(case.name), case.build) for case in test_cases)
     for subject, old, build in (*builds, ("acked", f"Acked {before.harness}", f"Acked {after.harness}")):
         if old and build and old != build:
             yield NightlyChange("version", subject, f"{old} is now {build}.")
+
+
+def _changed_states(
+    test_cases: Sequence[TestCaseOutcome], before: NightlyHistory, after: NightlyHistory
+) -> Iterator[NightlyChange]:
     for test_case in test_cases:
         name = test_case.name
         state = test_case.state
         was = before.states.get(name, TestCaseState.WAITING if test_case.rotation else TestCaseState.NOT_RUN)
-        only_its_turn = state is TestCaseState.WAITING or (
+        due_to_rotation = state is TestCaseState.WAITING or (
             was is TestCaseState.WAITING and state in (TestCaseState.PASSING, TestCaseState.INAPPLICABLE)
         )
         if name not in before.planned:
             yield NightlyChange("test case added", name, f"{name} is new in the plan: {state}.")
-        elif state is not was and not only_its_turn:
+        elif state is not was and not due_to_rotation:
             better = state.rank() > was.rank() and state.verdict is Verdict.PASSED
             yield NightlyChange("better" if better else "worse", name, f"{name} went from {was} to {state}.")
     for name in before.planned:
@@ -329,7 +355,8 @@ def _sections(result: NightlyResult) -> Iterator[Section]:
         )
     absent = (known for known in result.known if known.state != "still occurs")
     yield Section(
-        "Known findings that did not occur", tuple(f"{k.finding} ({k.issue}) {k.state}." for k in absent)
+        "Known findings that did not occur",
+        tuple(f"{known.finding} ({known.issue}) {known.state}." for known in absent),
     )
     ages = Counter(case.last_ran for case in result.test_cases if case.state is TestCaseState.WAITING)
     waiting = (f"{plural(count, 'test case')}: {age}" for age, count in sorted(ages.items()))

@@ -114,8 +114,10 @@ class NightlyPlan(Struct, frozen=True, kw_only=True):
         """Return the plan with fuzzing limited to the faults that this host can inject. Raises UsageError."""
         test_cases = []
         for case in self.test_cases:
-            required = case.fuzz_target.faults if case.fuzz_target and not case.expects_violation else ()
-            fitted = availability.fit(case.fuzz_target, required) if case.fuzz_target else None
+            fitted = None
+            if case.fuzz_target:
+                required = () if case.expects_violation else case.fuzz_target.faults
+                fitted = availability.fit(case.fuzz_target, required)
             test_cases.append(replace(case, fuzz_target=fitted))
         return replace(self, test_cases=tuple(test_cases))
 
@@ -192,7 +194,8 @@ class _MatrixTestCase(NamedTuple):
             if optional:
                 return replace(cluster, does_not_apply=why)
             raise UsageError(f"{self.column.title} cannot run: {why}")
-        plan = usual = matrix.Plan(system=cluster.system, backends=(cluster.backend,))
+        usual = matrix.Plan(system=cluster.system, backends=(cluster.backend,))
+        plan = usual
         with contextlib.suppress(MissingError):  # `--list` must work even on a host that cannot run the plan
             plan, _ = matrix.fit_to_backends(usual, configured=False)
         if plan != usual:
@@ -324,13 +327,15 @@ def _test_cases(
                 scenario = _build(source, changes, named)
             assembly.require_compatible(scenario.system, scenario.backend)
         except ScenarioError as error:
-            _note(error.problems, test_case, validator)
+            _record_problems(error.problems, test_case, validator)
             continue
         except UsageError as error:
             if isinstance(source, Path):
                 raise
             node = next(entry[key] for key in _SUITES if entry[key].elements)
-            _note([Problem(node.where, node.path, str(error).removeprefix("--bug "))], test_case, validator)
+            _record_problems(
+                [Problem(node.where, node.path, str(error).removeprefix("--bug "))], test_case, validator
+            )
             continue
         planned = PlannedTestCase(
             test_case=test_case,
@@ -436,7 +441,7 @@ def _last_value(changes: Sequence[Override], field: str) -> str | None:
     return next((str(change.node.plain()) for change in reversed(changes) if change.path == (field,)), None)
 
 
-def _note(problems: Iterable[Problem], test_case: NightlyTestCase, validator: Validator) -> None:
+def _record_problems(problems: Iterable[Problem], test_case: NightlyTestCase, validator: Validator) -> None:
     """Record the errors of a test case, except those already recorded for another test case."""
     seen = {(problem.where, problem.field) for problem in validator.problems}
     validator.problems += [
@@ -451,7 +456,7 @@ def _sources(entry: YamlNode, offered: _AvailableScenarios, validator: Validator
     faults = entry["faults"].elements
     generated = entry["generated"]
     named = [key for key in _SUITES if entry[key].elements]
-    if named[1:]:
+    if len(named) > 1:
         validator.reject(
             entry[named[1]], f"an entry cannot have both `{named[0]}` and `{named[1]}`; make two entries"
         )
@@ -484,7 +489,7 @@ def _scenarios(node: YamlNode, offered: _AvailableScenarios, validator: Validato
         return ()
     if name in ("matrix", "all"):
         usual = fault_scenarios.usual(offered.fault_scenarios)
-        columns = [_MatrixTestCase(MatrixColumn(mode), validator.base) for mode in usual]
+        columns = [_MatrixTestCase(MatrixColumn(title), validator.base) for title in usual]
         return (*columns, *offered.examples) if name == "all" else columns
     if name in offered.fault_scenarios:
         return [_MatrixTestCase(MatrixColumn(name), validator.base)]
@@ -544,10 +549,10 @@ def _system(node: YamlNode, validator: Validator) -> _System:
     if "system" in values:
         rooted = YamlNode(plugins.resolve_path(values["system"], validator.base), node["system"].where)
         changes += (_change("system", rooted),)
-    if "source" in values and not (
-        commit := run_directory.checkout_commit(validator.base / values["source"])
-    ):
-        validator.reject(node["source"], f"`git status` finds no commit in {node['source']}")
+    if "source" in values:
+        commit = run_directory.checkout_commit(validator.base / values["source"])
+        if not commit:
+            validator.reject(node["source"], f"`git status` finds no commit in {node['source']}")
     return _System(values.get("name", ""), changes, commit)
 
 

@@ -41,31 +41,34 @@ class _Usage:
         new = itertools.islice(new_seeds(nightly_run, test_case.name), test_case.new_seeds)
         self._seeds = itertools.chain(self.due, new)
         self._next = next(self._seeds, None)
-        self.taken: set[int] = set()
-        self.finished = self.errors = 0
+        self.started_seeds: set[int] = set()
+        self.finished = 0
+        self.errors = 0
         self.spent_s = 0.0
         self.retired = False
-        self.suspect = False
+        """Whether the test case gets no more runs."""
+        self.may_hang = False
         """Whether another test case of the same system has hung."""
 
     def next_seed(self) -> int | None:
-        while self._next in self.taken:
+        """Return the first seed that has not been started, or None if the test case gets no more runs."""
+        while self._next in self.started_seeds:
             self._next = next(self._seeds, None)
         return None if self.retired else self._next
 
     def run_s(self) -> float:
+        """Return the expected duration of one run."""
         if self.finished:
             return self.spent_s / self.finished
         return self.test_case.least_s
 
     def rank(self) -> tuple[bool, bool, bool, float]:
-        used_s = len(self.taken) * self.run_s()  # this includes the runs in progress
-        return (
-            bool(self.taken),
-            bool(self.taken) and self.next_seed() not in self.due,
-            self.suspect and not self.taken,
-            used_s / self.test_case.share,
-        )
+        """Return the sort key that implements the three phases. The lowest rank runs next."""
+        past_phase_1 = bool(self.started_seeds)
+        past_phase_2 = past_phase_1 and self.next_seed() not in self.due
+        postponed = self.may_hang and not past_phase_1
+        used_s = len(self.started_seeds) * self.run_s()  # this includes the runs in progress
+        return past_phase_1, past_phase_2, postponed, used_s / self.test_case.share
 
 
 def _in_order(test_cases: Sequence[PlannedTestCase], earlier: NightlyHistory) -> list[PlannedTestCase]:
@@ -83,8 +86,8 @@ def _in_order(test_cases: Sequence[PlannedTestCase], earlier: NightlyHistory) ->
             queues[case.test_case.rotation, case.test_case.mode].append(case)
         else:
             urgent.append(case)
-    rounds = itertools.zip_longest(*queues.values())
-    return [*urgent, *steady, *(test_case for one in rounds for test_case in one if test_case)]
+    alternating = itertools.chain.from_iterable(itertools.zip_longest(*queues.values()))
+    return [*urgent, *steady, *filter(None, alternating)]
 
 
 class NightlySuite:
@@ -97,7 +100,7 @@ class NightlySuite:
         self._plan = plan
         self._earlier = earlier
         self.scenarios = [case.scenario for case in plan.test_cases]
-        self._accounts = {
+        self._usages = {
             case.name: _Usage(case, nightly_run.directory.name, earlier)
             for case in _in_order(plan.test_cases, earlier)
         }
@@ -118,29 +121,32 @@ class NightlySuite:
         """
         if self._begun:
             name, begun_seed = self._begun.pop(0)
-            self._accounts[name].taken.add(begun_seed)
-            return self._planned(self._accounts[name].test_case, begun_seed, due=True)
-        for account in sorted(self._accounts.values(), key=_Usage.rank):
-            seed = account.next_seed()
-            backend = account.test_case.scenario.backend
-            if seed is not None and account.run_s() < left_s and backend not in busy:
-                due = seed in account.due or not account.taken
-                account.taken.add(seed)
-                return self._planned(account.test_case, seed, due=due)
+            self._usages[name].started_seeds.add(begun_seed)
+            return self._planned(self._usages[name].test_case, begun_seed, due=True)
+        for usage in sorted(self._usages.values(), key=_Usage.rank):
+            seed = usage.next_seed()
+            backend = usage.test_case.scenario.backend
+            if seed is not None and usage.run_s() < left_s and backend not in busy:
+                due = seed in usage.due or not usage.started_seeds
+                usage.started_seeds.add(seed)
+                return self._planned(usage.test_case, seed, due=due)
         return None
 
     def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
         """Record a finished run. Its test case stops if the run hung, was skipped or found the planted bug."""
-        account = self._accounts[entry.test_case]
-        account.taken.add(entry.summary.seed)
-        account.finished += 1
-        account.spent_s += entry.seconds
-        account.errors += entry.summary.verdict is Verdict.ERROR
-        account.retired |= entry.hung or bool(entry.summary.skipped) or account.errors >= MOST_ERRORS
-        account.retired |= entry.expects_violation and entry.summary.verdict is Verdict.FAILED
+        usage = self._usages[entry.test_case]
+        usage.started_seeds.add(entry.summary.seed)
+        usage.finished += 1
+        usage.spent_s += entry.seconds
+        if entry.summary.verdict is Verdict.ERROR:
+            usage.errors += 1
+        found_planted_bug = entry.expects_violation and entry.summary.verdict is Verdict.FAILED
+        if entry.hung or entry.summary.skipped or found_planted_bug or usage.errors >= MOST_ERRORS:
+            usage.retired = True
         if entry.hung:
-            for other in self._accounts.values():
-                other.suspect |= other.test_case.test_case.system == account.test_case.test_case.system
+            for other in self._usages.values():
+                if other.test_case.test_case.system == usage.test_case.test_case.system:
+                    other.may_hang = True
         return entry
 
     def conclude(self, batch: Batch) -> NightlyResult:
@@ -148,15 +154,17 @@ class NightlySuite:
         return outcome.conclude(batch, self._earlier)
 
     def _planned(self, test_case: PlannedTestCase, seed: int, *, due: bool) -> PlannedRun:
-        keep = test_case.fuzz_target is None or seed in self._accounts[test_case.name].due
+        purpose = Purpose.TEST if test_case.fuzz_target is None else Purpose.FUZZING
+        keep = purpose is Purpose.TEST or seed in self._usages[test_case.name].due
+        subject = None if test_case.expects_violation else test_case.test_case.system
         scenario = test_case.scenario_of(seed)
         return PlannedRun(
             name=f"{test_case.name}-s{seed}",
             test_case=test_case.name,
             scenario=scenario,
-            purpose=Purpose.TEST if test_case.fuzz_target is None else Purpose.FUZZING,
+            purpose=purpose,
             recording=RecordingPolicy.KEEP if keep else RecordingPolicy.DISCARD,
-            subject=None if test_case.expects_violation else test_case.test_case.system,
+            subject=subject,
             due=due,
             limit_s=self._plan.limit_s(scenario),
             commit=test_case.commit,
@@ -170,13 +178,13 @@ class NightlySuite:
         Also yield runs that show a problem but are not in the journal because Acked crashed.
         """
         yield from (
-            (run.test_case, run.summary.seed) for run in nightly_run.runs if run.test_case in self._accounts
+            (run.test_case, run.summary.seed) for run in nightly_run.runs if run.test_case in self._usages
         )
         recorded = {run.summary.name for run in nightly_run.runs}
         for path in sorted(nightly_run.directory.glob(f"{TEST_CASES}/*/{RESULTS_FILE}")):
             run = path.parent.name.removesuffix(AGAIN)
             name, _, seed = run.rpartition("-s")
-            if name in self._accounts and seed.isdecimal() and run not in recorded:
-                planned = self._planned(self._accounts[name].test_case, int(seed), due=True)
+            if name in self._usages and seed.isdecimal() and run not in recorded:
+                planned = self._planned(self._usages[name].test_case, int(seed), due=True)
                 if recover_problem(nightly_run.directory, planned, self._plan.known):
                     yield name, int(seed)

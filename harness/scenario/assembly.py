@@ -201,11 +201,12 @@ def fault(step: FaultStep, system: System | None = None) -> Fault:
     return instance
 
 
-def checker(asked: CheckerSpec) -> Checker:
+def checker(spec: CheckerSpec) -> Checker:
     """Build a checker."""
-    if ".py" not in asked.name and asked.name not in (names := plugins.installed("acked.checkers")):
-        raise UsageError(f"no checker is called '{asked.name}'{hint(asked.name, names)}")
-    return plugins.make(Checker, asked.name, asked.options)
+    names = plugins.installed("acked.checkers")
+    if ".py" not in spec.name and spec.name not in names:
+        raise UsageError(f"no checker is called '{spec.name}'{hint(spec.name, names)}")
+    return plugins.make(Checker, spec.name, spec.options)
 
 
 def expectations(expect: Mapping[str, Any]) -> Mapping[str, tuple[Expectation, Any]]:

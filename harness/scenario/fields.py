@@ -91,7 +91,10 @@ class Validator:
 
     def read_all(self, table: YamlNode, readers: Readers) -> dict[str, Any]:
         """Return the valid values of all keys that have a reader."""
-        values = {key: self.read(table[key], reader) for key in table.keys if (reader := readers.get(key))}
+        values = {}
+        for key in table.keys:
+            if reader := readers.get(key):
+                values[key] = self.read(table[key], reader)
         return {key: value for key, value in values.items() if value is not None}
 
     def plugin_name(self, name: str, node: YamlNode) -> str:

@@ -52,7 +52,10 @@ def load(path: Path) -> Hosts:
     if not nodes and validator.valid("hosts"):
         validator.reject(root["hosts"], f"{root['hosts']} is not a list of hosts")
     reader = partial(_read_host, defaults, validator)
-    hosts = [(host, node.where) for node in nodes if (host := validator.read(node, reader))]
+    hosts = []
+    for node in nodes:
+        if host := validator.read(node, reader):
+            hosts.append((host, node.where))
     validator.finish()
     return Hosts(hosts=_distinct(hosts), **values)
 
@@ -70,7 +73,7 @@ def of_options(nodes: Sequence[str]) -> Hosts:
 
 def _parse(text: str) -> dict[str, Any]:
     match = _DESTINATION.fullmatch(text)
-    if match is None or int(match["port"] or 1) not in range(1, 65536) or not _is_ipv6(match["ipv6"] or "::"):
+    if match is None or not _is_valid(match):
         raise InvalidValue(
             "expected user@host:port, where user and port may be left out; "
             "put an IPv6 address in [] if a port follows it"
@@ -78,6 +81,13 @@ def _parse(text: str) -> dict[str, Any]:
     host = match["ipv6"] or match["bracketed"] or match["host"]
     values = {"host": host, "user": match["user"], "port": int(match["port"] or 0)}
     return {name: value for name, value in values.items() if value}
+
+
+def _is_valid(destination: re.Match[str]) -> bool:
+    """Return whether the port and the IPv6 address are valid, if the destination has them."""
+    if destination["port"] and not 1 <= int(destination["port"]) <= 65535:
+        return False
+    return not destination["ipv6"] or _is_ipv6(destination["ipv6"])
 
 
 def _is_ipv6(text: str) -> bool:

@@ -60,6 +60,7 @@ def applied(root: YamlNode, overrides: Sequence[Override]) -> YamlNode:
 
 
 def _replaced(node: YamlNode, path: Sequence[str], override: Override) -> YamlNode:
+    """Return a copy of `node` that has the override's value at `path`. Missing mappings are created."""
     if not path:
         return override.node
     key = path[0]
@@ -69,11 +70,13 @@ def _replaced(node: YamlNode, path: Sequence[str], override: Override) -> YamlNo
         if not key.isdecimal() or int(key) >= len(value):
             allowed = f"allowed: 0 to {len(value) - 1}" if value else "the list is empty"
             raise InvalidValue(f"'{key}' is not an index of this list; {allowed}")
-        at = int(key)
-        return replace(node, value=[*value[:at], _replaced(value[at], rest, override), *value[at + 1 :]])
+        elements = list(value)
+        elements[int(key)] = _replaced(value[int(key)], rest, override)
+        return replace(node, value=elements)
     if not isinstance(value, dict | None):
         if node.path != "workload":
             raise InvalidValue(f"there is no '{key}' in {node}")
         value = {"name": node}  # `workload: mixed` is short for `workload: {name: mixed}`
-    child = _replaced(node[key] if key in node.keys else YamlNode(None, override.label), rest, override)
+    old_child = node[key] if key in node.keys else YamlNode(None, override.label)
+    child = _replaced(old_child, rest, override)
     return replace(node, value={**(value or {}), key: replace(child, key_where=override.label)})

@@ -1,4 +1,7 @@
-"""Defines `Scenario`, which contains everything that determines a run."""
+"""Defines `Scenario`, which contains everything that determines a run.
+
+The annotation of each field says which values a scenario file may give it. See `fields.readers_of`.
+"""
 
 from collections.abc import Mapping
 from typing import Annotated, Any
@@ -82,11 +85,7 @@ def node_names(count: int) -> tuple[str, ...]:
 
 
 class Scenario(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The description of one run.
-
-    Each field is declared only here. `fields.readers_of` derives from its annotation what a scenario file may
-    contain, and `make -C docs reference` copies its docstring into the manual.
-    """
+    """The description of one run. `make -C docs reference` copies the fields' docstrings into the manual."""
 
     name: Annotated[str, fields.name]
     """letters, digits, `.`, `_` and `-`; it names the run's directory"""

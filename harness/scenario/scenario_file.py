@@ -99,7 +99,8 @@ def build(
     root = overrides.applied(root, changes)
     validator = Validator(root, "a scenario", base or Path())
     scenario = _read_fields(root, validator)
-    system = workload = None
+    system = None
+    workload = None
     # Build a plugin only if its fields are valid, so that no mistake is reported twice.
     if validator.valid("backend"):
         validator.plugin(partial(plugins.load, Backend, scenario.backend), root["backend"], root)
@@ -280,9 +281,9 @@ def _read_checker(validator: Validator, node: YamlNode) -> CheckerSpec:
         (name,) = node.keys
     else:
         raise InvalidValue(f"{node} is not a checker; expected its name, or {{name: {{option: value}}}}")
-    asked = CheckerSpec(name=validator.plugin_name(name, node), options=fields.mapping(node[name]))
-    validator.plugin(partial(assembly.checker, asked), node, node[name])
-    return asked
+    spec = CheckerSpec(name=validator.plugin_name(name, node), options=fields.mapping(node[name]))
+    validator.plugin(partial(assembly.checker, spec), node, node[name])
+    return spec
 
 
 def _check_expectations(scenario: Scenario, node: YamlNode, validator: Validator) -> None:
@@ -334,7 +335,8 @@ def read(
             continue
         _check_step(step, node, validator, scenario)
         steps.append(step)
-        if (every_s := node["every_s"].value) and limit_s / every_s > MOST_REPETITIONS:
+        every_s = node["every_s"].value
+        if every_s and limit_s / every_s > MOST_REPETITIONS:
             validator.reject(node["every_s"], f"a step can recur at most {MOST_REPETITIONS} times")
         elif every_s:
             times = (step.at_s + number * every_s for number in range(1, int(limit_s / every_s)))
@@ -349,7 +351,8 @@ def entry(step: FaultStep) -> dict[str, Any]:
     values = msgspec.to_builtins(step)
     values |= {key: list(values[key]) or None for key in ("before", "during")}
     values |= {flag: values[flag] or None for flag in ("optional", "quiet")}
-    written = {key: value for key in _STEP if (value := values.get(_ATTRIBUTES.get(key, key))) is not None}
+    by_key = {key: values.get(_ATTRIBUTES.get(key, key)) for key in _STEP}
+    written = {key: value for key, value in by_key.items() if value is not None}
     return {step.fault: values["options"], **written}
 
 
@@ -357,18 +360,19 @@ def _read_step(node: YamlNode, validator: Validator, system: System | None) -> F
     if not isinstance(node.value, dict):
         validator.reject(node, f"{node} is not a step such as {{kill: {{}}}}")
         return None
-    before = len(validator.problems)
+    earlier_problems = len(validator.problems)
     values = {_ATTRIBUTES.get(key, key): value for key, value in validator.read_all(node, _STEP).items()}
     values |= {key: tuple(_read_preconditions(node[key], validator)) for key in ("before", "during")}
     name = _fault_name(node, validator)
     validator.require(node, "at_s", "give the time in seconds after the clients start")
-    if repeated := node["repeat"].value is not None:
+    repeated = node["repeat"].value is not None
+    if repeated:
         repeat = validator.table(node["repeat"], _REPEAT)
         validator.require(node["repeat"], "times", "give the maximum number of repetitions")
         validator.require(node["repeat"], "within_s", "give the time limit of the repetitions")
         validator.require(node, "for_s", "a fault must be healed before it can be repeated")
     options = validator.read(node[name], fields.mapping)
-    if options is None or len(validator.problems) > before:
+    if options is None or len(validator.problems) > earlier_problems:
         return None
     values.pop("every_s", None)
     values["repeat"] = Repeat(**repeat) if repeated else None
@@ -415,11 +419,14 @@ def _check_step(step: FaultStep, node: YamlNode, validator: Validator, scenario:
         validator.reject(node["until"], "needs for_s, the minimum duration of the fault")
     if step.wait_s and not step.longest_wait_s:
         validator.reject(node["wait_s"], "needs a condition to wait for: when or until")
-    if step.otherwise and step.otherwise not in (NOTHING, *(known := plugins.installed("acked.faults"))):
-        validator.reject(node["or"], f"unknown fault{hint(step.otherwise, known)}")
+    if step.otherwise:
+        known = plugins.installed("acked.faults")
+        if step.otherwise not in (NOTHING, *known):
+            validator.reject(node["or"], f"unknown fault{hint(step.otherwise, known)}")
+    if scenario.compose and scenario.compose.others is None:  # the names of its containers are not known yet
+        return
     allowed = (*ROLES, *scenario.machine_names, "$name of an earlier step")
-    undiscovered = scenario.compose and scenario.compose.others is None
-    for token in () if undiscovered else step.target_parts:
+    for token in step.target_parts:
         known_role = token in allowed or token in numbered_replicas(scenario.nodes)
         if not known_role and not token.startswith("$") and validator.valid("nodes"):
             validator.reject(node["target"], f"'{token}' is neither a role nor a node{hint(token, allowed)}")
@@ -427,7 +434,7 @@ def _check_step(step: FaultStep, node: YamlNode, validator: Validator, scenario:
 
 def _check_names(steps: Sequence[FaultStep], nodes: Sequence[YamlNode], validator: Validator) -> None:
     """Check that names are unique, and that every `$name` refers to an earlier step."""
-    bound: dict[str, tuple[float, int]] = {}
+    bound: dict[str, tuple[float, int]] = {}  # the time and the index of the step that has each `$name`
     for index, step in enumerate(steps):
         if step.bind and bound.setdefault(f"${step.bind}", (step.at_s, index))[1] != index:
             validator.reject(nodes[index]["as"], f"'{step.bind}' is already the name of an earlier step")
@@ -465,15 +472,15 @@ def _repetitions(recurring: Sequence[tuple[FaultStep, Sequence[float]]]) -> list
         changes = {key: latest(f"${name}", at_s)[1:] for key, name in names.items() if name}
         return replace(precondition, **changes)
 
+    def repetition(step: FaultStep, number: int, at_s: float) -> FaultStep:
+        before = tuple(renamed(condition, at_s) for condition in step.before)
+        during = tuple(renamed(condition, at_s) for condition in step.during)
+        bind = step.bind and f"{step.bind}.{number}"
+        target = step.target and retargeted(step.target, at_s)
+        return replace(step, at_s=at_s, bind=bind, target=target, before=before, during=during)
+
     later = [
-        replace(
-            step,
-            at_s=at_s,
-            bind=step.bind and f"{step.bind}.{number}",
-            target=step.target and retargeted(step.target, at_s),
-            before=tuple(renamed(condition, at_s) for condition in step.before),
-            during=tuple(renamed(condition, at_s) for condition in step.during),
-        )
+        repetition(step, number, at_s)
         for step, times in recurring
         for number, at_s in enumerate(times, start=2)
     ]

@@ -92,7 +92,9 @@ class YamlNode:
     @property
     def elements(self) -> list["YamlNode"]:
         """The elements of a list. An empty value has none, and any other value is treated as a list of one."""
-        nodes = self.value if isinstance(self.value, list) else [] if self.value is None else [self]
+        if self.value is None:
+            return []
+        nodes = self.value if isinstance(self.value, list) else [self]
         return [YamlNode(node.value, node.where, path=f"{self.path}.{at}") for at, node in enumerate(nodes)]
 
     def __getitem__(self, key: str) -> "YamlNode":
@@ -103,7 +105,9 @@ class YamlNode:
     def locate(self, path: str) -> str | None:
         """Follow a dotted path as far as its keys exist, and return the position of the last key found."""
         key, _, rest = path.partition(".")
-        return (self[key].locate(rest) or self[key].key_where) if key in self.keys else None
+        if key not in self.keys:
+            return None
+        return self[key].locate(rest) or self[key].key_where
 
     def plain(self) -> Any:
         """Return the value as ordinary Python objects."""
@@ -220,12 +224,16 @@ class _Composer:
         return node
 
     def items(self, events: Iterator[yaml.Event], *, depth: int) -> Iterator[YamlNode]:
-        while not isinstance(event := next(events), yaml.SequenceEndEvent):
+        for event in events:
+            if isinstance(event, yaml.SequenceEndEvent):
+                break
             yield self.node(events, event, depth=depth + 1)
 
     def entries(self, events: Iterator[yaml.Event], *, depth: int) -> dict[str, YamlNode]:
         entries: dict[str, YamlNode] = {}
-        while not isinstance(event := next(events), yaml.MappingEndEvent):
+        for event in events:
+            if isinstance(event, yaml.MappingEndEvent):
+                break
             key = self.node(events, event, depth=depth + 1)
             node = self.node(events, next(events), depth=depth + 1)
             if isinstance(key.value, list | dict):

@@ -7,6 +7,7 @@ differences between the modes would be smaller than the noise.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -28,7 +29,7 @@ FEWEST_WRITES = 5
 """The minimum number of attempted writes for which a median latency is reported."""
 
 _PRIMARY_DESTROYED = "primary-destroyed"
-_POWER_TOO = "flush-pending"
+_FLUSH_PENDING = "flush-pending"
 _TEST_CASE = "latency"
 # If any step has a `when` condition, all steps run strictly in order, even on a slow host.
 _NEAR = FaultStep(
@@ -76,11 +77,10 @@ def compare_modes(done: Sequence[tuple[VerifyRun, RunResult]], backend: str) -> 
     """Return the comparison for one backend, or None if fewer than two of `MODES` were tested on it."""
     matrix = [(run, result) for run, result in done if run.fault and run.scenario.backend == backend]
     by_name = {test_case.name: result for test_case, result in done}
-    columns = [
-        _ModeRuns(mode, rows, by_name)
-        for mode in MODES
-        if (rows := [(test_case, result) for test_case, result in matrix if test_case.scenario.mode is mode])
-    ]
+    columns = []
+    for mode in MODES:
+        if of_mode := [(run, result) for run, result in matrix if run.scenario.mode is mode]:
+            columns.append(_ModeRuns(mode, of_mode, by_name))
     if len(columns) < 2:
         return None
     return Comparison(
@@ -108,7 +108,7 @@ class _ModeRuns(Struct, frozen=True):
                 return test_case.name, result
         raise _Unmeasured(f"{name} was not run, or did not pass")
 
-    def stretch(self, step: FaultStep) -> tuple[str, InjectionStatistics]:
+    def statistics_during(self, step: FaultStep) -> tuple[str, InjectionStatistics]:
         """Return the name of the latency test case, and the statistics of its writes during one fault step."""
         name = f"{self.mode}-{_TEST_CASE}"
         if (result := self.by_name.get(name)) is None:
@@ -147,24 +147,27 @@ def _copies(runs: _ModeRuns) -> MeasuredValue:
     return MeasuredValue(f"{fewest} of {test_case.scenario.nodes} disks", detail, test_case.name)
 
 
-def _loss(runs: _ModeRuns, fault_scenario: str) -> MeasuredValue:
+def _loss(fault_scenario: str, runs: _ModeRuns) -> MeasuredValue:
     name, result = runs.fault_scenario(fault_scenario)
     detail = f"{result.lost:,} of {result.looked_for:,} in this run"
     return MeasuredValue("loses writes" if result.lost else "loses nothing", detail, name)
 
 
-def _latency(runs: _ModeRuns, step: FaultStep) -> MeasuredValue:
-    name, stretch = runs.stretch(step)
-    detail = f"{stretch.acknowledged} of {stretch.called} writes acknowledged in {stretch.seconds:.1f} s"
-    if _blocked(stretch):
-        return MeasuredValue("writes stall" if stretch.acknowledged else "writes block", detail, name)
-    detail += f", {stretch.degraded} of them degraded" if stretch.degraded else ""
-    return MeasuredValue(milliseconds(stretch.latency.p50), detail, name)
+def _latency(step: FaultStep, runs: _ModeRuns) -> MeasuredValue:
+    name, statistics = runs.statistics_during(step)
+    detail = (
+        f"{statistics.acknowledged} of {statistics.called} writes acknowledged in {statistics.seconds:.1f} s"
+    )
+    if _blocked(statistics):
+        return MeasuredValue("writes stall" if statistics.acknowledged else "writes block", detail, name)
+    if statistics.degraded:
+        detail += f", {statistics.degraded} of them degraded"
+    return MeasuredValue(milliseconds(statistics.latency.p50), detail, name)
 
 
-def _blocked(stretch: InjectionStatistics) -> bool:
+def _blocked(statistics: InjectionStatistics) -> bool:
     """Return whether most writes got no answer, so that the median latency is unknown."""
-    return 2 * stretch.acknowledged < stretch.called
+    return 2 * statistics.acknowledged < statistics.called
 
 
 def _best_for(runs: _ModeRuns) -> MeasuredValue:
@@ -176,26 +179,26 @@ def _best_for(runs: _ModeRuns) -> MeasuredValue:
     for test_case, result in runs.matrix:
         if (
             result.lost
-            and test_case.fault != _POWER_TOO
+            and test_case.fault != _FLUSH_PENDING
             and test_case.fault in fault_scenarios.of_system(test_case.scenario.system)
         ):
             return MeasuredValue("no advice", f"it loses writes in {test_case.fault}", test_case.name)
-    if runs.fault_scenario(_POWER_TOO)[1].lost:
+    if runs.fault_scenario(_FLUSH_PENDING)[1].lost:
         return MeasuredValue(
             "data that must survive one machine's loss", "replicas with separate power supplies"
         )
-    if _blocked(runs.stretch(_DEAD)[1]):
+    if _blocked(runs.statistics_during(_DEAD)[1]):
         return MeasuredValue("data that matters more than uptime", "ledgers, payments")
     return MeasuredValue("data that must survive and stay writable", "most databases")
 
 
 _ROWS: Mapping[str, Callable[[_ModeRuns], MeasuredValue]] = {
     "Copies when a write is acknowledged": _copies,
-    "The primary is destroyed": lambda runs: _loss(runs, _PRIMARY_DESTROYED),
-    "The primary is destroyed, and replicas lose power as well": lambda runs: _loss(runs, _POWER_TOO),
-    "Latency at a round trip of 2 ms": lambda runs: _latency(runs, _NEAR),
-    "Latency at a round trip of 20 ms": lambda runs: _latency(runs, _FAR),
-    "At 20 ms, with a slow replica": lambda runs: _latency(runs, _SLOW),
-    "At 20 ms, with a replica down": lambda runs: _latency(runs, _DEAD),
+    "The primary is destroyed": partial(_loss, _PRIMARY_DESTROYED),
+    "The primary is destroyed, and replicas lose power as well": partial(_loss, _FLUSH_PENDING),
+    "Latency at a round trip of 2 ms": partial(_latency, _NEAR),
+    "Latency at a round trip of 20 ms": partial(_latency, _FAR),
+    "At 20 ms, with a slow replica": partial(_latency, _SLOW),
+    "At 20 ms, with a replica down": partial(_latency, _DEAD),
     "Best for": _best_for,
 }

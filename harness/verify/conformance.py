@@ -66,37 +66,38 @@ async def check_adapter(
 
     async def alarm() -> None:
         cause = await alarms.get()
-        raise _Alarm("not tried", cause) if isinstance(cause, str) else _Alarm("wrong", cause.description)
+        if isinstance(cause, str):
+            raise _Alarm("not tried", cause)
+        raise _Alarm("wrong", cause.description)
 
     subject = SystemUnderTest(scenario, system, cluster)
-    blocked = None
+    blocking_step = None
     for name, step, vital in _STEPS:
-        if blocked:
-            yield StepResult(name, "not tried", f"not run, because the check {blocked} must work first")
+        if blocking_step:
+            yield StepResult(name, "not tried", f"not run, because the check {blocking_step} must work first")
             continue
         try:
             async with asyncio.timeout(scenario.ready_s + 4 * subject.recovery_s + 3 * ANSWER_S):
                 try:
-                    result = StepResult(
-                        name, "ok", await subject.unless_blocked(unless(alarm(), step(subject)))
-                    )
+                    detail = await subject.unless_blocked(unless(alarm(), step(subject)))
+                    result = StepResult(name, "ok", detail)
                 finally:
                     await subject.watchdog.require_ended()
         except PluginError as error:
             result = StepResult(name, "wrong", str(error))
-            blocked = name
+            blocking_step = name
         except _Alarm as error:
             result = StepResult(name, *error.args)
-            blocked = name
+            blocking_step = name
         except _Missing as error:
             result = StepResult(name, "missing", str(error))
         except api.MissingError as error:
             result = StepResult(name, "not tried", str(error))
-            blocked = name if vital else None
+            blocking_step = name if vital else None
         except Exception as error:
             detail = describe(error) + _place(error, system)
             result = StepResult(name, "wrong", detail)
-            blocked = name if vital else None
+            blocking_step = name if vital else None
         yield result
     try:
         await subject.unless_blocked(phases.disconnect(system))
@@ -105,6 +106,7 @@ async def check_adapter(
 
 
 def _place(error: Exception, system: System) -> str:
+    """Return a suffix that names the innermost line of the adapter's module in the traceback, or ""."""
     for frame, line in reversed(list(traceback.walk_tb(error.__traceback__))):
         if frame.f_globals.get("__name__") == type(system).__module__:
             return f" (in `{frame.f_code.co_name}`, {frame.f_code.co_filename}:{line})"
@@ -162,7 +164,8 @@ async def _lag(subject: SystemUnderTest) -> str:
     await subject.eventually(subject.write)
 
     async def caught_up() -> int:
-        applied = [each.applied or 0 for each in await together(map(subject.system.status, subject.nodes))]
+        statuses = await together(map(subject.system.status, subject.nodes))
+        applied = [status.applied or 0 for status in statuses]
         if len(set(applied)) > 1 or applied[0] <= max(status.applied or 0 for status in before):
             raise AdapterError(
                 f"`applied` must grow with a write and become equal on all nodes, but it is {applied}"
@@ -233,7 +236,7 @@ async def _waiting(subject: SystemUnderTest) -> str:
     async with subject.paused(replicas[running:]):
         write = asyncio.ensure_future(subject.call("append", KEY, element, node=primary))
         shown = await together(itertools.starmap(shows, fixes))
-        await asyncio.wait({write}, timeout=5 * BRIEF_S * any(shown))  # the answer may be on its way
+        await asyncio.wait({write}, timeout=5 * BRIEF_S if any(shown) else 0)  # the answer may be on its way
         ended = write.done()
     await asyncio.wait({write})
     if (write.exception() is None or contract.copies.degrades) and ended:
@@ -284,7 +287,8 @@ async def _resume(subject: SystemUnderTest) -> str:
 
 
 async def _kill(subject: SystemUnderTest) -> str:
-    node = subject.killed = subject.primary
+    node = subject.primary
+    subject.killed = node
     machine = subject.cluster.machines[node]
     if not isinstance(machine, Killable):
         raise api.MissingError("these machines cannot kill processes")
@@ -352,7 +356,8 @@ async def _rejoin(subject: SystemUnderTest) -> str:
 
 
 async def _stop(subject: SystemUnderTest) -> str:
-    if (evidence := await _inject_and_heal(subject, "stop", _replica(subject) or subject.primary)).remark:
+    evidence = await _inject_and_heal(subject, "stop", _replica(subject) or subject.primary)
+    if evidence.remark:
         raise _Missing(f"{evidence.remark}. Define `stop`, or Acked kills the server at each shutdown")
     return f"{evidence.what}. It started again, and has the newest write"
 
@@ -362,7 +367,8 @@ async def _switch_over(subject: SystemUnderTest) -> str:
         return "without `switch_over`, `acked verify` does not test switchovers"
     await subject.settle()
     awaited = (await status_of(subject.system, subject.primary)).awaited
-    if not (successor := next(iter(awaited), _replica(subject))):
+    successor = next(iter(awaited), _replica(subject))
+    if not successor:
         return "there is no replica to hand over to"
     return (await _inject_and_heal(subject, "switchover", successor)).what
 
@@ -427,7 +433,8 @@ async def _time_failover(subject: SystemUnderTest) -> float:
                     "`timeouts` or in the contract"
                 )
         # Kill the old primary. Resuming it would test the database's fencing, which is not the adapter's job.
-        if isinstance(machine := subject.cluster.machines[subject.primary], Killable):
+        machine = subject.cluster.machines[subject.primary]
+        if isinstance(machine, Killable):
             await machine.kill()
     await _restart(subject, subject.primary)
     return took_s
@@ -476,7 +483,8 @@ async def _logs(subject: SystemUnderTest) -> str:
 
 
 async def _version(subject: SystemUnderTest) -> str:
-    if not (version := await subject.eventually(lambda: subject.system.version(subject.primary))):
+    version = await subject.eventually(lambda: subject.system.version(subject.primary))
+    if not version:
         raise _Missing("without `version`, reports do not name the server's version")
     return version
 

@@ -1,4 +1,8 @@
-"""Helpers for `acked system check`, which tests an adapter (the class through which Acked controls a database)."""
+"""Defines `SystemUnderTest`, through which the steps of `acked system check` call an adapter.
+
+An *adapter* is the class through which Acked controls a database. `SystemUnderTest` limits the duration of client
+calls, validates their results, and remembers the primary and the last write from one step to the next.
+"""
 
 import asyncio
 import contextlib
@@ -50,7 +54,8 @@ class SystemUnderTest:
         self.nodes = system.contract().nodes
         self.numbers = itertools.count(1)
         self._processes = itertools.count()
-        self.primary = self.killed = ""
+        self.primary = ""
+        self.killed = ""
         self.written = 0
         self.longest_timeout_s = timeouts.longest_s(scenario)
         self.failover_s = 2 * self.longest_timeout_s + PROMOTION_S + assembly.patience_s(scenario)
@@ -97,7 +102,8 @@ class SystemUnderTest:
     async def paused(self, nodes: Iterable[str]) -> AsyncIterator[None]:
         """Keep the processes of these nodes stopped during the block."""
         named = (self.cluster.machines[node] for node in nodes)
-        if not (machines := [process for process in named if isinstance(process, Pausable)]):
+        machines = [machine for machine in named if isinstance(machine, Pausable)]
+        if not machines:
             raise api.MissingError("these machines cannot be paused")
         try:
             await together(machine.pause() for machine in machines)
@@ -153,12 +159,14 @@ class SystemUnderTest:
 
     async def replicated(self) -> None:
         """Raise AdapterError unless every node has the last write."""
-        if cold := plugins.implements(self.system, System.open_copy):
+        readable = self.nodes
+        if plugins.implements(self.system, System.open_copy):  # clients cannot read the replicas
             await self.find_primary()
             applied = [(await status_of(self.system, node)).applied for node in self.nodes]
             if len(set(applied)) > 1:
                 raise AdapterError(f"`applied` must become equal on all nodes, but it is {applied}")
-        for node in [self.primary] if cold else self.nodes:
+            readable = (self.primary,)
+        for node in readable:
             value = (await self.call("peek", [KEY], node=node)).value
             if len(value) != 1 or self.written not in (value[0] or ()):
                 raise AdapterError(

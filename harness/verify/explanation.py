@@ -76,12 +76,12 @@ class Explainer:
         """Explain `runs`, which are saved in `directory`. `tried` contains the runs with the fix, by name."""
         runs = [run for run in runs if run.fault in losses.fault_scenarios]
         fix = self.fix(runs)
-        wrong = (run for run in runs if run.verdict is Verdict.FAILED or self._explaining_risks(run))
+        to_explain = (run for run in runs if run.verdict is Verdict.FAILED or self._explaining_risks(run))
         explained = [
             self._explain(
                 run, losses.fault_scenarios[str(run.fault)][0], fix, tried.get(FIX + run.name), directory
             )
-            for run in wrong
+            for run in to_explain
         ]
         explained.sort(key=lambda answer: (not answer.lost, not answer.too_few_copies))
         explained_effects = {cause.effect for explanation in explained for cause in explanation.causes}
@@ -116,13 +116,14 @@ class Explainer:
         self, fix: Fix, runs: Sequence[RunSummary], tried: Mapping[str, RunSummary]
     ) -> tuple[Snippet | None, Snippet | None]:
         """Return two configuration files. One fixes the observed losses, and the other fixes all risks."""
-        caveats = [text for run in runs if (text := _caveat(run, tried.get(FIX + run.name)))]
+        caveats = list(filter(None, (_caveat(run, tried.get(FIX + run.name)) for run in runs)))
         everything = merge(self._risks)
         full = None
         if more := describe({path: value for path, value in everything.items() if path not in fix}):
             full = snippet(self._cluster, everything, _ALL, (*caveats, f"No run has tested {more}."))
             caveats.append(f"Other settings can still lose writes. {full.file} also sets {more}.")
-        return snippet(self._cluster, fix, _TRIED, caveats) if fix else None, full
+        observed = snippet(self._cluster, fix, _TRIED, caveats) if fix else None
+        return observed, full
 
     def _describe_change(self, risk: Risk, tried: Fix) -> str:
         """Describe a fix, and refer to the file that says how to apply it safely."""
@@ -141,37 +142,39 @@ class Explainer:
             source=risk.source,
         )
 
+    def _describe_hidden(self, risk: Risk, change: str) -> LossCause:
+        effect = f"Fixing the cause above would reveal this one. {risk.effect}"
+        return self._describe_cause(replace(risk, effect=effect), change if risk.fix else "")
+
     def _explain(
         self, run: RunSummary, what: str, fix: Fix, tried: RunSummary | None, directory: Path
     ) -> Explanation:
         lines = list(_log_lines(directory / run.directory)) if run.directory else []
-        behind = self._explaining_risks(run)
+        explaining = self._explaining_risks(run)
         causes = []
         for risk, hidden in self._with_hidden:
             quote = next((line for line in lines if risk.log and re.search(risk.log, line)), "")
-            if risk in behind or (quote and not risk.routine):
+            if risk in explaining or (quote and not risk.routine):
                 change = self._describe_change(risk, fix)
                 causes.append(self._describe_cause(risk, change, quote))
                 causes += (
-                    self._describe_cause(
-                        replace(risk, effect=f"Fixing the cause above would reveal this one. {risk.effect}"),
-                        change if risk.fix else "",
-                    )
-                    for risk in hidden
-                    if run.fault in risk.fault_scenarios
+                    self._describe_hidden(revealed, change)
+                    for revealed in hidden
+                    if run.fault in revealed.fault_scenarios
                 )
-        others = (
+        violations = (
             cause.title
             for cause in run.causes
-            if cause.verdict is Verdict.FAILED and cause.checker != EXPECTATIONS and not run.lost
+            if cause.verdict is Verdict.FAILED and cause.checker != EXPECTATIONS
         )
+        outcome = _lost(run) if run.lost else "; ".join(violations) or overview.headline(run)
         return Explanation(
             fault_scenario=str(run.fault),
             what=what,
             test_case=run.name,
             lost=run.lost,
             too_few_copies=_lacks_copies(run),
-            outcome="; ".join(others) or (_lost(run) if run.lost else overview.headline(run)),
+            outcome=outcome,
             causes=tuple(causes),
             trial=_trial(run, tried) if tried else "",
             trial_directory=tried.directory if tried else None,
@@ -185,13 +188,18 @@ class Explainer:
         return self._system.failover_by or "Acked, which watches the primary"
 
     def _describe_untested(self, risk: Risk, runs: Sequence[RunSummary]) -> str:
-        text = f"{self._settings.get(risk.setting, risk.setting)}: " * bool(risk.setting) + risk.effect
+        text = risk.effect
+        if risk.setting:
+            text = f"{self._settings.get(risk.setting, risk.setting)}: {text}"
         if any(run.fault in risk.fault_scenarios and _was_checked(run) for run in runs):
             text += " No run showed this problem."
         elif risk.fault_scenarios:
             text += f" No scenario that tests this has a result: {', '.join(risk.fault_scenarios)}."
-        text += f" Untested fix: {self._describe_change(risk, self.fix(runs))}." if risk.fix else ""
-        return text + (f" To reproduce it: acked run {risk.known_issue}" if risk.known_issue else "")
+        if risk.fix:
+            text += f" Untested fix: {self._describe_change(risk, self.fix(runs))}."
+        if risk.known_issue:
+            text += f" To reproduce it: acked run {risk.known_issue}"
+        return text
 
     def _assumptions(self) -> Iterator[str]:
         if self._cluster.nodes == 1:
@@ -246,11 +254,13 @@ def _trial(before: RunSummary, after: RunSummary) -> str:
         )
     if after.measurement and not after.lost:  # a probe's latency mostly reflects the length of its stalls
         return f"the server {after.measurement.conclusion}"
-    p50, was = (summary_text.milliseconds(run.latency.p50) for run in (after, before))
+    latency = summary_text.milliseconds(after.latency.p50)
+    latency_before = summary_text.milliseconds(before.latency.p50)
+    stop_before = summary_text.stop(before).removeprefix("writes stopped for ")
     stop = summary_text.stop(after)
-    stopped = summary_text.stop(before).removeprefix("writes stopped for ")
-    cost = f"median latency {p50} (before: {was}); {stop} (before: {stopped})"
-    return f"{'still ' * bool(after.lost)}{_lost(after)}; {cost}"
+    cost = f"median latency {latency} (before: {latency_before}); {stop} (before: {stop_before})"
+    still = "still " if after.lost else ""
+    return f"{still}{_lost(after)}; {cost}"
 
 
 def _log_lines(run: Path) -> Iterator[str]:
@@ -280,7 +290,8 @@ def find_risks(cluster: Scenario) -> Iterator[tuple[Risk, list[Risk]]]:
             while fix := merge((risk, *hidden)):
                 known = {(risk.setting, risk.effect) for risk in (*risks, *hidden)}
                 left = _applicable_risks(apply_fix(cluster, fix))
-                if not (new := [other for other in left if (other.setting, other.effect) not in known]):
+                new = [other for other in left if (other.setting, other.effect) not in known]
+                if not new:
                     break
                 hidden += new
         except ScenarioError as error:
@@ -292,9 +303,10 @@ def find_risks(cluster: Scenario) -> Iterator[tuple[Risk, list[Risk]]]:
 
 def _applicable_risks(cluster: Scenario) -> Iterator[Risk]:
     """Yield the adapter's risks. For a single node, omit the risks and the scenarios that need replicas."""
-    several = {name for name, each in fault_scenarios.of_system(cluster.system).items() if each.nodes > 1}
+    offered = fault_scenarios.of_system(cluster.system)
+    need_replicas = {name for name, fault_scenario in offered.items() if fault_scenario.nodes > 1}
     for risk in _system(cluster).risks():
-        possible = tuple(name for name in risk.fault_scenarios if name not in several)
+        possible = tuple(name for name in risk.fault_scenarios if name not in need_replicas)
         if cluster.nodes > 1:
             yield risk
         elif not risk.replicas and (possible or not risk.fault_scenarios):

@@ -43,13 +43,13 @@ class FailoverWatch:
         if run.name != self._running:
             return run
         self._running = ""
-        first = run.first_attempt
+        first_attempt = run.first_attempt
         replaced = [fact.met for fact in run.preconditions if fact.that in _FAILOVER and fact.applies]
         if self.advice:
             return replace(run, skipped=None, headline=self.advice)
-        if any(replaced) or run.failovers or (first and first.failovers):
+        if any(replaced) or run.failovers or (first_attempt and first_attempt.failovers):
             self._waiting.clear()
-        elif replaced and first and first.verdict is run.verdict is Verdict.INCONCLUSIVE:
+        elif replaced and first_attempt and first_attempt.verdict is run.verdict is Verdict.INCONCLUSIVE:
             self.advice = (
                 f"no failover happened in {run.name} or its retry. "
                 "If the deployment has no failover manager, add --failover manual"
@@ -59,7 +59,8 @@ class FailoverWatch:
 
 def _needs_manager(run: VerifyRun) -> bool:
     scenario = run.scenario
-    kind = FAULT_SCENARIOS.get(run.fault or "")
-    if not (kind and kind.failover and assembly.is_deployment(scenario.system)) or scenario.does_not_apply:
+    fault_scenario = FAULT_SCENARIOS.get(run.fault or "")
+    needs_failover = fault_scenario and fault_scenario.failover and not scenario.does_not_apply
+    if not needs_failover or not assembly.is_deployment(scenario.system):
         return False
     return assembly.system(scenario).contract().failover.kind is Failover.AUTOMATIC

@@ -1,6 +1,6 @@
 """Summarizes which fault scenarios of `acked verify` lost acknowledged writes, for each replication mode."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -20,12 +20,16 @@ from harness.verify.verify_run import VerifyRun
 
 def losses_by_mode(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResult]) -> LossesByMode | None:
     """Return the summary for each mode, or None if no fault scenario was planned."""
-    fault_scenarios = {name: each for run in planned for name, each in of_system(run.scenario.system).items()}
+    fault_scenarios = {
+        name: scenario for run in planned for name, scenario in of_system(run.scenario.system).items()
+    }
     runs = [run for run in planned if run.fault in fault_scenarios]
-    several = len({run.scenario.backend for run in runs}) > 1
+    several_backends = len({run.scenario.backend for run in runs}) > 1
     rows: dict[str, list[VerifyRun]] = {}
     for run in runs:
-        title = run.scenario.mode_name + f" on {run.scenario.backend} machines" * several
+        title = run.scenario.mode_name
+        if several_backends:
+            title += f" on {run.scenario.backend} machines"
         rows.setdefault(title, []).append(run)
     if not rows:
         return None
@@ -44,23 +48,14 @@ def count_losses(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResu
     by_name = {test_case.name: test_case for test_case in test_cases}
     tests = [run for run in planned if run.fault not in WITHOUT_FAULTS]
     runs = [run for run in tests if run.fault in of_system(run.scenario.system)]
-    asked = [run for run in runs if by_name[run.test_case].state.counts]
-    if names := {run.fault for run in asked}:
-        passed = names - {
-            run.fault for run in asked if by_name[run.test_case].state.verdict is not Verdict.PASSED
-        }
-        mode, *more = {run.scenario.mode_name for run in asked}
-        subject = mode if plugins.load(System, asked[0].scenario.system).knows_mode else "the deployment"
-        who = f"each of {len(more) + 1} modes" if more else subject
-        share = f"{len(passed)} of {plural(len(names), 'scenario')}"
-        yield (
-            f"in {share}, {who} kept its guarantee"
-            if passed
-            else "no scenario passed" + " in all modes" * bool(more)
-        )
+    counted = [run for run in runs if by_name[run.test_case].state.counts]
+    if counted:
+        yield _count_passes(counted, by_name)
     if others := [by_name[run.test_case] for run in tests if run not in runs]:
-        yield overview.describe_passes(others, "other run" if names else "run")
-    yield from () if tests else [*_probed(test_cases), "no fault scenario was run"]
+        yield overview.describe_passes(others, "other run" if counted else "run")
+    if not tests:
+        yield from _probed(test_cases)
+        yield "no fault scenario was run"
     yield from overview.describe_problems(test_cases, "run")
     examples = {run.test_case: example for run in runs if (example := by_name[run.test_case].example)}
     permitted = {name for name, run in examples.items() if run.permitted and run.verdict is Verdict.PASSED}
@@ -68,6 +63,22 @@ def count_losses(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResu
         yield f"{' and '.join(sorted(losing))} had permitted losses"
     if without_crash := [name for name, run in examples.items() if run.lost and run.only_maintenance]:
         yield f"writes were lost although no machine failed: {overview.first_names(without_crash)}"
+
+
+def _count_passes(runs: Sequence[VerifyRun], by_name: Mapping[str, TestCaseResult]) -> str:
+    """Return a phrase that says how many of the fault scenarios passed in all modes."""
+    names = {run.fault for run in runs}
+    not_passed = {run.fault for run in runs if by_name[run.test_case].state.verdict is not Verdict.PASSED}
+    modes = {run.scenario.mode_name for run in runs}
+    if names == not_passed:
+        return "no scenario passed in all modes" if len(modes) > 1 else "no scenario passed"
+    if len(modes) > 1:
+        who = f"each of {len(modes)} modes"
+    elif plugins.load(System, runs[0].scenario.system).knows_mode:
+        who = runs[0].scenario.mode_name
+    else:
+        who = "the deployment"
+    return f"in {len(names - not_passed)} of {plural(len(names), 'scenario')}, {who} kept its guarantee"
 
 
 def headline(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResult]) -> str:
@@ -98,21 +109,18 @@ def _describe(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResult]
     A scenario is reported as losing no writes only if all its test cases passed and were checked for lost writes.
     """
     by_name = {test_case.name: test_case for test_case in test_cases}
-    inapplicable = [
-        test
-        for test in planned
-        if (run := by_name[test.test_case].example) and not run.applies and not run.lost
-    ]
+    inapplicable = [test for test in planned if _did_not_apply(by_name[test.test_case].example)]
     planned = [test for test in planned if test not in inapplicable]
     losing = {}
     broken = []
     unchecked = []
-    for name, test_case in ((str(test.fault), by_name[test.test_case]) for test in planned):
+    for test in planned:
+        name = str(test.fault)
+        test_case = by_name[test.test_case]
         run = test_case.example
         if run and run.lost:
-            losing[name] = (
-                f"{name} ({summary_text.loss(run)}{', although no machine failed' * run.only_maintenance})"
-            )
+            remark = ", although no machine failed" if run.only_maintenance else ""
+            losing[name] = f"{name} ({summary_text.loss(run)}{remark})"
         if test_case.state is TestCaseState.FAILING:
             if not run or not run.lost or _breaks_more(run):
                 broken.append(name)
@@ -129,10 +137,17 @@ def _describe(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResult]
     else:
         text = "loses no acknowledged write without a fault" if harmless else "passed no scenario"
     for words, affected in (("it breaks another guarantee in", broken), ("Acked could not check", unchecked)):
-        if which := len(set(affected) - mentioned) if counted else ", ".join(affected):
+        which = len(set(affected) - mentioned) if counted else ", ".join(affected)
+        if which:
             text += f"; {words} {which}"
         mentioned.update(affected)
-    return text + f"; {len(inapplicable)} did not apply" * bool(inapplicable)
+    if inapplicable:
+        text += f"; {len(inapplicable)} did not apply"
+    return text
+
+
+def _did_not_apply(run: RunSummary | None) -> bool:
+    return run is not None and not run.applies and not run.lost
 
 
 def _breaks_more(run: RunSummary) -> bool:

@@ -78,7 +78,7 @@ class Verification(ListedRuns[VerifyRun]):
         test_cases = [
             test_case for mode in plan.modes or Mode if columns for test_case in self._row(mode, columns)
         ]
-        test_cases = list(self._with_one_search(test_cases))
+        test_cases = list(self._limit_crash_points(test_cases))
         modes = tuple(
             dict.fromkeys(test_case.scenario.mode for test_case in test_cases if not test_case.skipped)
         )
@@ -100,14 +100,7 @@ class Verification(ListedRuns[VerifyRun]):
                 "; ".join(f"{name} cannot run: {why}" for name, why in self._not_applicable.items())
             )
         super().__init__(runs, rank=VerifyRun.rank_for_failure if fail_fast else VerifyRun.rank_for_speed)
-        self.positions = {
-            run.test_case: (
-                f"{run.fault} ({run.variant})" if run.variant else run.fault,
-                run.scenario.mode_name + f" on {run.scenario.backend}" * (len(plan.backends) > 1),
-            )
-            for run in self._tests
-            if run.fault
-        }
+        self.positions = {run.test_case: _position(run, plan) for run in self._tests if run.fault}
         """The row and the column of each test case in the matrix."""
         self._watch = FailoverWatch(self._tests)
 
@@ -129,7 +122,8 @@ class Verification(ListedRuns[VerifyRun]):
             self._trials = ListedRuns(self._plan_trials(self._explainer))
         if self._trials:
             return self._trials.next(left_s, busy)
-        return (run := super().next(left_s, busy)) and self._watch.start(run)
+        run = super().next(left_s, busy)
+        return self._watch.start(run) if run else None
 
     def may_start(self, run: VerifyRun) -> bool:
         """Return False while the run must wait to see whether the deployment fails over at all."""
@@ -152,95 +146,113 @@ class Verification(ListedRuns[VerifyRun]):
         done = [(run, summaries[run.name]) for run in self.runs if run.name in summaries]
         only_probes = all(run.fault == PROBE for run in self.runs)
         alone = all(run.scenario.nodes == 1 for run in self.runs)
-        without = (
-            {} if only_probes or alone or _preconditions_suffice(plan) else _without_failover(done, self.runs)
-        )
-        trials = [
-            run for name, run in self._ended.items() if name.startswith(explanation.FIX) and self._trials
-        ]
-        lines = tuple(f"{mode}: no failover was tested; {why}" for mode, why in without.items())
-        searched = tuple(
-            f"{run.name}: {fact.text}"
-            for _, run in done
-            for fact in run.preconditions
-            if fact.that == CRASH_POINTS
-        )
+        needs_no_failover = only_probes or alone or _preconditions_suffice(plan)
+        without_failover = {} if needs_no_failover else _without_failover(done, self.runs)
+        untested = tuple(f"{mode}: no failover was tested; {why}" for mode, why in without_failover.items())
         result = super().conclude(batch)
-        named = {
-            run.test_case: run.fault
-            for run in self._tests
-            if run.fault in fault_scenarios.of_system(plan.system)
-        }
-        if gaps := (
-            *filter(None, [self._watch.advice]),
-            *conclusion.gaps_if_nothing_tested(named, result.test_cases),
-            *(() if batch.record.allow_skipped else self._gaps_if_not_applicable(result.test_cases)),
-            *(lines if plan.expect_no_loss else ()),
-        ):
+        gaps = list(self._gaps(batch, result.test_cases))
+        if plan.expect_no_loss:
+            gaps += untested
+        if gaps:
             result = conclusion.conclude_batch(batch, result.test_cases, gaps=gaps)
+        about = f"{result.about}, seed {plan.seed}"
+        if plan.expect_no_loss:
+            about += ", every loss counts as a violation"
+        compared = None
+        if not only_probes:
+            compared = comparison.compare_modes(list(_recorded(done, batch.directory)), plan.backends[0])
+        runs = [summary for _, summary in done]
         result = replace(
             result,
             test_cases=tuple(map(self._with_position, result.test_cases)),
             headline="; ".join((*count_losses(self._tests, result.test_cases), *result.gaps[:1])),
-            about=f"{result.about}, seed {plan.seed}"
-            + ", every loss counts as a violation" * plan.expect_no_loss,
-            probes=(
-                *conclusion.probes([run for _, run in done]),
-                *conclusion.probes(trials, " with the fix"),
-            ),
-            comparison=None
-            if only_probes
-            else comparison.compare_modes(list(_recorded(done, batch.directory)), plan.backends[0]),
+            about=about,
+            probes=(*conclusion.probes(runs), *conclusion.probes(self._ended_trials(), " with the fix")),
+            comparison=compared,
             answer=losses_by_mode(self.runs, result.test_cases),
-            sections=(
-                Section("Modes without a failover", () if plan.expect_no_loss else lines),
-                Section("Crash points", searched),
-                Section("Timeouts", tuple(self._timeout_notes)),
-                Section("How the scenarios were run", tuple(self._notes), detail=True),
-                Section("Not applicable to this cluster", self._describe_omitted(alone=alone)),
-            ),
+            sections=self._sections(runs, untested, alone=alone),
         )
-        if self._explainer and (losses := result.answer):
-            runs = [run for _, run in done]
-            asked = [run for run in self.runs if run.fault in losses.fault_scenarios]
-            gaps = () if result.verdict is Verdict.FAILED else result.gaps[:1]
-            rest = gaps if len(asked) == len(self.runs) else (result.headline,)
-            result = replace(
-                result,
-                headline="; ".join((headline(asked, result.test_cases), *rest)),
-                configuration=self._explainer.answer(runs, self._ended, losses, batch.directory),
-            )
+        result = self._with_explanation(result, runs, batch.directory)
         if all(map(assembly.is_simulator, plan.backends)):
             result = replace(result, headline=f"{result.headline}; {_SIMULATED}")
         return VerifyResult(
             **asdict(replace(result, headline=qualify(result.headline, batch_text.caveats(result)))),
             seed=plan.seed,
             expect_no_loss=plan.expect_no_loss,
-            failovers=sum(run.failovers for _, run in done),
-            without_failover=without,
+            failovers=sum(run.failovers for run in runs),
+            without_failover=without_failover,
         )
 
-    def _gaps_if_not_applicable(self, test_cases: Sequence[TestCaseResult]) -> Iterator[str]:
+    def _ended_trials(self) -> list[RunSummary]:
+        """Return the results of the runs that tested the suggested fix."""
+        if not self._trials:
+            return []
+        return [run for name, run in self._ended.items() if name.startswith(explanation.FIX)]
+
+    def _gaps(self, batch: Batch, test_cases: Sequence[TestCaseResult]) -> Iterator[str]:
+        """Yield the reasons why the test cases, even if they passed, did not test what the user asked for."""
+        if self._watch.advice:
+            yield self._watch.advice
+        offered = fault_scenarios.of_system(self._plan.system)
+        scenario_names = {run.test_case: run.fault for run in self._tests if run.fault in offered}
+        yield from conclusion.gaps_if_nothing_tested(scenario_names, test_cases)
         counted = {test_case.name for test_case in test_cases if test_case.state.counts}
         applicable = {run.fault or run.title for run in self._tests if run.test_case in counted}
-        if applicable and (missing := [name for name in self._plan.named if name not in applicable]):
+        missing = [name for name in self._plan.named if name not in applicable]
+        if applicable and missing and not batch.record.allow_skipped:
             yield f"no selected mode can run {', '.join(missing)} (--allow-skipped accepts this)"
 
-    def _describe_omitted(self, *, alone: bool) -> tuple[str, ...]:
-        if alone and self._plan.by_default and (count := len(self._not_applicable)):
-            return (f"Acked left out {count} scenarios that need more than one node.",)
-        return overview.by_reason(self._not_applicable)
+    def _sections(
+        self, runs: Sequence[RunSummary], without_failover: tuple[str, ...], *, alone: bool
+    ) -> tuple[Section, ...]:
+        crash_points = tuple(
+            f"{run.name}: {fact.text}"
+            for run in runs
+            for fact in run.preconditions
+            if fact.that == CRASH_POINTS
+        )
+        omitted = overview.by_reason(self._not_applicable)
+        if omitted and alone and self._plan.by_default:
+            omitted = (f"Acked left out {len(self._not_applicable)} scenarios that need more than one node.",)
+        return (
+            Section("Modes without a failover", () if self._plan.expect_no_loss else without_failover),
+            Section("Crash points", crash_points),
+            Section("Timeouts", tuple(self._timeout_notes)),
+            Section("How the scenarios were run", tuple(self._notes), detail=True),
+            Section("Not applicable to this cluster", omitted),
+        )
+
+    def _with_explanation(
+        self, result: BatchResult, runs: Sequence[RunSummary], directory: Path
+    ) -> BatchResult:
+        """If the user supplied a server configuration, add which of its settings lose writes."""
+        losses = result.answer
+        if not self._explainer or not losses:
+            return result
+        explained = [run for run in self.runs if run.fault in losses.fault_scenarios]
+        phrases = [headline(explained, result.test_cases)]
+        if len(explained) < len(self.runs):
+            phrases.append(result.headline)
+        elif result.verdict is not Verdict.FAILED:
+            phrases += result.gaps[:1]
+        configuration = self._explainer.answer(runs, self._ended, losses, directory)
+        return replace(result, headline="; ".join(phrases), configuration=configuration)
 
     def _with_position(self, test_case: TestCaseResult) -> TestCaseResult:
         row, column = self.positions.get(test_case.name, ("", ""))
         return replace(test_case, row=row, column=column)
 
     def _plan_trials(self, explainer: Explainer) -> Iterator[VerifyRun]:
+        """Yield runs that repeat the probe, and each test case that has a fix, with all those fixes applied."""
         test_cases = [run for run in self.runs if explainer.fix([self._ended[run.name]])]
-        if test_cases and (
-            fixed := explainer.apply_fix(explainer.fix([self._ended[run.name] for run in test_cases]))
-        ):
-            for test_case in (run for run in self.runs if run in test_cases or run.fault == PROBE):
+        if not test_cases:
+            return
+        fix = explainer.fix([self._ended[run.name] for run in test_cases])
+        fixed = explainer.apply_fix(fix)
+        if not fixed:
+            return
+        for test_case in self.runs:
+            if test_case in test_cases or test_case.fault == PROBE:
                 # The duration of a fault depends on the server's timeouts, and a fix may remove a timeout. Keep
                 # the original duration, so that the run cannot pass merely because the fault is shorter.
                 column = MatrixColumn(str(test_case.fault))
@@ -293,23 +305,22 @@ class Verification(ListedRuns[VerifyRun]):
                 if not verbatim and column.name != PROBE:
                     self._timeout_notes |= dict.fromkeys(timeouts.describe(cluster))
 
-    def _with_one_search(self, runs: list[VerifyRun]) -> Iterator[VerifyRun]:
+    def _limit_crash_points(self, runs: list[VerifyRun]) -> Iterator[VerifyRun]:
         """Test the crash points only in the strictest mode, unless the user has named the scenario."""
         modes = [run.scenario.mode for run in runs if run.fault == CRASH_POINTS and not run.skipped]
         strictest = min(modes, key=_BY_STRICTNESS.index, default=None)
         for run in runs:
             why = f"it is slow, so it runs only in the mode {strictest} unless --scenario names it"
-            spared = (
-                run.fault == CRASH_POINTS
-                and run.fault not in self._plan.named
-                and run.scenario.mode != strictest
-            )
-            yield replace(run, scenario=replace(run.scenario, does_not_apply=why)) if spared else run
+            is_optional = run.fault == CRASH_POINTS and run.fault not in self._plan.named
+            if is_optional and run.scenario.mode != strictest:
+                yield replace(run, scenario=replace(run.scenario, does_not_apply=why))
+            else:
+                yield run
 
     def _with_longer_timeouts(self, cluster: Scenario) -> Scenario:
-        longer = (
-            timeouts.to_lengthen(cluster, self._plan.least_timeout_s) if self._plan.least_timeout_s else ()
-        )
+        if not self._plan.least_timeout_s:
+            return cluster
+        longer = timeouts.to_lengthen(cluster, self._plan.least_timeout_s)
         self._timeout_notes |= dict.fromkeys(
             f"{timeout.name} is {timeout.seconds:g} s. Acked used {to_s:g} s, because these machines are slow."
             for timeout, to_s in longer
@@ -323,6 +334,15 @@ class Verification(ListedRuns[VerifyRun]):
         except ScenarioError as error:
             self._rejections.append(error)
             return replace(run, skipped=str(error))
+
+
+def _position(run: VerifyRun, plan: Plan) -> tuple[str, str]:
+    """Return the headings of the row and the column in which reports show a test case."""
+    row = f"{run.fault} ({run.variant})" if run.variant else str(run.fault)
+    column = run.scenario.mode_name
+    if len(plan.backends) > 1:
+        column += f" on {run.scenario.backend}"
+    return row, column
 
 
 def _is_refused(scenario: Scenario) -> bool:
@@ -363,7 +383,9 @@ def _examples(plan: Plan) -> Iterator[VerifyRun]:
     ]
     matrix.refuse_unknown("scenario", plan.examples, tuple(example.name for example in examples))
     for example in examples:
-        if example.name in plan.examples if plan.examples else not plan.modes or example.mode in plan.modes:
+        in_selected_mode = not plan.modes or example.mode in plan.modes
+        selected = example.name in plan.examples if plan.examples else in_selected_mode
+        if selected:
             scenario = replace(example, seed=matrix.seed_of(plan.seed, example.name), system=plan.system)
             yield VerifyRun(name=example.name, test_case=example.name, scenario=scenario)
 

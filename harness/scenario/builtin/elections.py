@@ -56,7 +56,9 @@ def _voter_crashes(timing: ScenarioTiming) -> Iterator[FaultStep]:
     end_s = voters_back_s + STEP_GAP_S
     rejoined = tuple[Precondition, ...]()
     for number in range(_attempts(timing, 6)):
-        old, voters, winner = (f"{role}-{number + 1}" for role in ("old", "voters", "winner"))
+        old = f"old-{number + 1}"
+        voters = f"voters-{number + 1}"
+        winner = f"winner-{number + 1}"
         steps = (
             _step(DELAY, "all", 0, counted_s, before=rejoined, options={"delay_ms": delay_ms}),
             _step("kill", "primary", STEP_GAP_S, old_back_s, bind=old, quiet=True),
@@ -134,20 +136,20 @@ def _change_majorities(
         absent = f"absent-{number}"
         majority = f"majority-{number}"
         last = number == times
+        written = writes_acknowledged(after=majority)
         yield _step(
             "kill",
             _minority(timing, "primary"),
             at_s,
-            at_s + turn_s + BRIEF_S * (not last),
+            at_s + turn_s if last else at_s + turn_s + BRIEF_S,
             bind=absent,
             before=before,
-            during=(writes_acknowledged(after=majority),) * last,
+            during=(written,) if last else (),
         )
         yield crash(f"all - ${absent}{still_down}", at_s + STEP_GAP_S, at_s + BRIEF_S, bind=majority)
         many = replace(writes_attempted(None, 4 * timing.calm_s), after=majority, count=_SNAPSHOT_WRITES)
-        written = writes_acknowledged(after=majority)
         before = (written, many) if number == times - 2 else (written,)
-        at_s = at_s + turn_s
+        at_s += turn_s
         still_down = f" - ${absent}"
 
 
@@ -165,7 +167,10 @@ def _timeout_s(timing: ScenarioTiming) -> float:
 
 def _attempts(timing: ScenarioTiming, most: int) -> int:
     """Return the number of attempts. The reference store gets half as many, which keeps its matrix short."""
-    return max(2, min(most, int(_ATTEMPTS_TIMEOUT_S / _timeout_s(timing) / (1 if timing.real else 2))))
+    fitting = _ATTEMPTS_TIMEOUT_S / _timeout_s(timing)
+    if not timing.real:
+        fitting /= 2
+    return max(2, min(most, int(fitting)))
 
 
 def _minority(timing: ScenarioTiming, primary: str) -> str:

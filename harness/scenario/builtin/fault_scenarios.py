@@ -76,11 +76,19 @@ def of_system(system: str) -> Mapping[str, FaultScenario]:
 
 
 def _without_lag(contract: Contract) -> str:
-    return (
-        ""
-        if contract.spare or contract.copies.degrades
-        else "no replica can lag, because each write waits for all replicas"
-    )
+    if contract.spare or contract.copies.degrades:
+        return ""
+    return "no replica can lag, because each write waits for all replicas"
+
+
+def _needs_operator_after_power_cut(contract: Contract) -> str:
+    if contract.copies.quorum_shrinks:
+        return "an operator must restart the cluster after each power cut"
+    return ""
+
+
+def _crash_point_search_s(timing: ScenarioTiming) -> float:
+    return min(90.0, 50 + 5 * timing.longest_timeout_s) if timing.real else 25.0
 
 
 def usual(offered: Iterable[str]) -> tuple[str, ...]:
@@ -88,7 +96,7 @@ def usual(offered: Iterable[str]) -> tuple[str, ...]:
     return tuple(name for name in offered if name != NONE)
 
 
-def _alone(timing: ScenarioTiming, seconds: float) -> Precondition:
+def _wrote_alone(timing: ScenarioTiming, seconds: float) -> Precondition:
     """Return the precondition that clients wrote to the isolated primary, or were blocked for `seconds`.
 
     If the mode needs no replica to acknowledge a write, the primary should not block. In such a mode, a real
@@ -114,7 +122,7 @@ def _isolate_primary(for_s: float, *preconditions: Precondition) -> FaultStep:
     )
 
 
-def _back(timing: ScenarioTiming, after: str) -> Iterator[Precondition]:
+def _old_primary_returned(timing: ScenarioTiming, after: str) -> Iterator[Precondition]:
     """Yield the preconditions that the old primary has returned, and that clients have attempted writes on it."""
     yield Precondition(PreconditionKind.RETURNED, of="old", after=after, count=2)
     if timing.real and timing.longest_timeout_s:
@@ -153,7 +161,7 @@ def _primary_destroyed(timing: ScenarioTiming) -> Iterator[FaultStep]:
     unsent_s = min(UNSENT_S, timing.shortest_timeout_s / 4) or UNSENT_S
     yield replace(_isolate_primary(destroyed_at_s(unsent_s)), target="primary")
     yield from destroy_primary(
-        timing, unsent_s, replace(_alone(timing, unsent_s), of="alone"), primary="$alone"
+        timing, unsent_s, replace(_wrote_alone(timing, unsent_s), of="alone"), primary="$alone"
     )
 
 
@@ -179,7 +187,7 @@ def _destroy_isolated_primary(timing: ScenarioTiming, *, replicas_down: bool = F
     yield pin(destroyed_at_s(timing.alone_s))
     blocked_s = max(timing.beyond_s, BLOCKED_S if timing.real else 0)
     yield from destroy_primary(
-        timing, timing.alone_s, _alone(timing, blocked_s), primary="$old", replicas_down=replicas_down
+        timing, timing.alone_s, _wrote_alone(timing, blocked_s), primary="$old", replicas_down=replicas_down
     )
 
 
@@ -202,14 +210,15 @@ def _flush_pending(timing: ScenarioTiming) -> Iterator[FaultStep]:
     waits = timing.contract.copies.count > 1
     # The reference store gets a shorter flush delay, because its client times out within 1 s.
     delay_s = PENDING_MS / 1000 if timing.real else BRIEF_S
-    if spares := waits and timing.contract.spare:
+    has_spares = waits and timing.contract.spare
+    if has_spares:
         yield FaultStep(fault="partition", target="spare", at_s=0, for_s=end_s, bind="lag", options=_ISOLATED)
     yield FaultStep(
         fault="slow-disk",
         target="needed" if waits else "replicas",
         at_s=slow_s,
         for_s=cut_s + STEP_GAP_S - slow_s,
-        before=(writes_acknowledged(since="lag"),) if spares else (),
+        before=(writes_acknowledged(since="lag"),) if has_spares else (),
         optional=True,  # no delay is needed if the replica never flushes
         bind="slow",
         options={"delay_ms": round(delay_s * 1000)},
@@ -230,7 +239,7 @@ def _flush_pending(timing: ScenarioTiming) -> Iterator[FaultStep]:
 
 def _primary_paused(timing: ScenarioTiming) -> Iterator[FaultStep]:
     replaced = Precondition(PreconditionKind.SUCCESSOR, of="old", count=SOME_WRITES)
-    yield pin(LAG_S + BRIEF_S, *_back(timing, "paused"))
+    yield pin(LAG_S + BRIEF_S, *_old_primary_returned(timing, "paused"))
     yield FaultStep(fault="pause", target="$old", at_s=0, for_s=LAG_S, bind="paused", during=(replaced,))
     if timing.manual:
         yield FaultStep(fault=PROMOTE, target=SUCCESSOR, at_s=BRIEF_S)
@@ -239,7 +248,7 @@ def _primary_paused(timing: ScenarioTiming) -> Iterator[FaultStep]:
 def _logs_diverge(timing: ScenarioTiming) -> Iterator[FaultStep]:
     replaced = Precondition(PreconditionKind.SUCCESSOR, of="old", count=SOME_WRITES)
     heal_s = LAG_S + BRIEF_S + STEP_GAP_S
-    yield pin(heal_s + BRIEF_S, *_back(timing, "alone"))
+    yield pin(heal_s + BRIEF_S, *_old_primary_returned(timing, "alone"))
     yield _isolate_primary(heal_s, replace(replaced, after="restart"))
     if timing.manual:
         yield FaultStep(fault=PROMOTE, target=SUCCESSOR, at_s=BRIEF_S)
@@ -248,7 +257,7 @@ def _logs_diverge(timing: ScenarioTiming) -> Iterator[FaultStep]:
         target="new-primary",
         at_s=LAG_S,
         for_s=BRIEF_S,
-        before=(_alone(timing, BRIEF_S), replace(replaced, since="alone")),
+        before=(_wrote_alone(timing, BRIEF_S), replace(replaced, since="alone")),
         bind="restart",
     )
 
@@ -272,9 +281,8 @@ def _flush_fails(timing: ScenarioTiming) -> Iterator[FaultStep]:
 
 
 def _disk_fills(timing: ScenarioTiming) -> Iterator[FaultStep]:
-    full_s = (
-        3 * timing.calm_s
-    )  # long enough for a log write to fail, even if writes to other files fail first
+    # This is long enough for a log write to fail, even if writes to other files fail first.
+    full_s = 3 * timing.calm_s
     yield FaultStep(
         fault="disk-full",
         options={"within_s": FILLING_S},
@@ -375,10 +383,8 @@ FAULT_SCENARIOS: Mapping[str, FaultScenario] = {
         what="the power fails just before or after each distinct file operation, the rarest first",
         asks="are votes, snapshots and log compaction safe against a crash at any moment?",
         steps=_restart_all,
-        search_s=lambda timing: min(90.0, 50 + 5 * timing.longest_timeout_s) if timing.real else 25.0,
-        ruled_out=lambda contract: (
-            "an operator must restart the cluster after each power cut" * contract.copies.quorum_shrinks
-        ),
+        search_s=_crash_point_search_s,
+        ruled_out=_needs_operator_after_power_cut,
     ),
     **ELECTIONS,
     **MAINTENANCE,

@@ -58,11 +58,11 @@ def _switchover(timing: ScenarioTiming) -> Iterator[FaultStep]:
 def _rolling_restart(timing: ScenarioTiming) -> Iterator[FaultStep]:
     """Restart the nodes one by one, waiting for each to catch up. Stop the primary last, with writes in flight."""
     replicas = len(timing.contract.nodes) - 1
-    back = tuple[Precondition, ...]()
+    rejoined = tuple[Precondition, ...]()
     for number in range(replicas):
         name = f"turn-{number + 1}"
-        yield replace(_stop(number * _TURN_S, BRIEF_S, name), before=back, wait_s=timing.start_s)
-        back = (
+        yield replace(_stop(number * _TURN_S, BRIEF_S, name), before=rejoined, wait_s=timing.start_s)
+        rejoined = (
             Precondition(PreconditionKind.CAUGHT_UP, of=name, after=name),
             Precondition(PreconditionKind.ACKNOWLEDGED, after=name),
         )
@@ -70,9 +70,10 @@ def _rolling_restart(timing: ScenarioTiming) -> Iterator[FaultStep]:
         yield _stop(0, BRIEF_S, "last")
         return
     at_s = replicas * _TURN_S
-    delay = replace(_delay(timing, at_s, 2 * STEP_GAP_S), before=back, options=_SHUTDOWN_DELAY)
-    # Acked cannot delay the packets of a deployment.
-    yield replace(delay, fault="slow", otherwise=None, options={}) if timing.failover_timeout_s else delay
+    delay = replace(_delay(timing, at_s, 2 * STEP_GAP_S), before=rejoined, options=_SHUTDOWN_DELAY)
+    if timing.failover_timeout_s:  # Acked cannot delay the packets of a deployment
+        delay = replace(delay, fault="slow", otherwise=None, options={})
+    yield delay
     yield replace(
         _stop(at_s + STEP_GAP_S, BRIEF_S, "last"),
         target="$lag",
@@ -85,11 +86,13 @@ def _replicas_stopped(timing: ScenarioTiming) -> Iterator[FaultStep]:
     names = [*(f"turn-{number}" for number in range(1, len(timing.contract.nodes) - 1)), "alone"]
     lost_s = len(names) * LAG_S
     yield pin(destroyed_at_s(lost_s))
-    went_on: tuple[Precondition, ...] = ()
+    kept_writing: tuple[Precondition, ...] = ()
     for number, name in enumerate(names):
-        yield replace(_stop(number * LAG_S, destroyed_at_s(lost_s) - number * LAG_S, name), before=went_on)
-        went_on = (writes_attempted(name, timing.beyond_s, "old"),)
-    yield from destroy_primary(timing, lost_s, *went_on, primary="$old", replicas_down=True)
+        yield replace(
+            _stop(number * LAG_S, destroyed_at_s(lost_s) - number * LAG_S, name), before=kept_writing
+        )
+        kept_writing = (writes_attempted(name, timing.beyond_s, "old"),)
+    yield from destroy_primary(timing, lost_s, *kept_writing, primary="$old", replicas_down=True)
 
 
 def _stale_node_returns(timing: ScenarioTiming) -> Iterator[FaultStep]:

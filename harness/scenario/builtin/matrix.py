@@ -79,9 +79,9 @@ class Plan(Struct, frozen=True, kw_only=True):
         They do not run if the user names fault scenarios or faults. They also do not run if the user names
         examples or scenario files without naming a mode.
         """
-        return not (self.fault_scenarios or self.faults) and bool(
-            self.modes or not (self.examples or self.scenarios)
-        )
+        if self.fault_scenarios or self.faults:
+            return False
+        return bool(self.modes) or not (self.examples or self.scenarios)
 
     @property
     def has_columns(self) -> bool:
@@ -118,11 +118,11 @@ def select_scenarios(plan: Plan, names: Sequence[str]) -> Plan:
         offered = fault_scenarios.of_system(plan.system)
     except UsageError as error:
         raise UsageError(f"--system {plan.system}: {error}") from error
-    examples = [
-        scenario_file.parse(text, f"examples/{file}").name
-        for file, text in example_texts(plan.system)
-        if not set(names) <= offered.keys()
-    ]
+    examples = []
+    if not set(names) <= offered.keys():
+        examples = [
+            scenario_file.parse(text, f"examples/{file}").name for file, text in example_texts(plan.system)
+        ]
     for name in names:
         if name in offered or name in examples:
             continue
@@ -156,10 +156,10 @@ def fit_to_backends(plan: Plan, *, configured: bool) -> tuple[Plan, Sequence[str
     default = choices[0]
     if configured and default.saves_time:  # a reduced matrix could miss a flaw in the user's configuration
         default = replace(default, fault_scenarios=(), modes=())
-    fewer = (default.fault_scenarios and plan.by_default and not plan.full) or (
-        default.modes and not plan.modes
-    )
-    if plan.by_default and not plan.full:
+    uses_default_scenarios = plan.by_default and not plan.full
+    omits_scenarios = default.fault_scenarios and uses_default_scenarios
+    omits_modes = default.modes and not plan.modes
+    if uses_default_scenarios:
         plan = replace(plan, fault_scenarios=default.fault_scenarios or offered)
     plan = replace(
         plan,
@@ -178,7 +178,9 @@ def fit_to_backends(plan: Plan, *, configured: bool) -> tuple[Plan, Sequence[str
         return plan, ()
     chosen = {"modes": plan.modes, "scenarios": plan.fault_scenarios, "faults": plan.faults}
     outline = [f"  {what}: {', '.join(names)}" for what, names in chosen.items() if names]
-    return plan, [*outline, default.why] if fewer else outline
+    if omits_scenarios or omits_modes:
+        outline.append(default.why)
+    return plan, outline
 
 
 def refuse_changes(changes: Sequence[Override]) -> None:
@@ -194,11 +196,10 @@ def columns(plan: Plan) -> list[MatrixColumn]:
     """Return the columns of a plan; raises UsageError for unknown names."""
     offered = tuple(fault_scenarios.of_system(plan.system))
     refuse_unknown("scenario", plan.fault_scenarios, offered)
-    columns = [
-        MatrixColumn(name)
-        for name in (fault_scenarios.usual(offered) if plan.by_default else plan.fault_scenarios)
-    ]
-    for fault in FULL_MATRIX_FAULTS if plan.by_default and plan.full else plan.faults:
+    names = fault_scenarios.usual(offered) if plan.by_default else plan.fault_scenarios
+    faults = FULL_MATRIX_FAULTS if plan.by_default and plan.full else plan.faults
+    columns = [MatrixColumn(name) for name in names]
+    for fault in faults:
         try:
             columns += every_variant(fault)
         except InvalidValue as error:
@@ -293,26 +294,37 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: f
         cluster = probe.prepare(cluster)
     timing = _timing(cluster, seed, outlast_s)
     placed = tuple(_place(_steps(column, cluster, timing), timing, cluster))
-    search_s = round(fault_scenario.search_s(timing), 1)
-    if search_s and timing.real and cluster.rate == RATE:
-        cluster = replace(cluster, rate=2 * RATE)  # more writes cause more snapshots
+    crash_points_s = 0.0
+    if search_s := round(fault_scenario.search_s(timing), 1):
+        crash_points_s = cluster.crash_points_s or search_s
+        if timing.real and cluster.rate == RATE:
+            cluster = replace(cluster, rate=2 * RATE)  # more writes cause more snapshots
+    does_not_apply = fault_scenario.ruled_out(timing.contract) if system.knows_mode else ""
+    reconnect_s = timing.contract.failover.reconnect_s or 0
     end_s = max((step.at_s + (step.for_s or 0) for step in placed), default=timing.calm_s)
     return replace(
-        cluster,
+        _with_load(cluster, fault_scenario),
         description=f"Mode {cluster.mode_name}: {fault_scenario.what} ({fault_scenario.asks})",
         seed=seed,
         faults=placed,
-        crash_points_s=cluster.crash_points_s or search_s if search_s else 0.0,
-        does_not_apply=fault_scenario.ruled_out(timing.contract) if system.knows_mode else "",
+        crash_points_s=crash_points_s,
+        does_not_apply=does_not_apply,
         time_limit_s=round(end_s + 1.5 * timing.calm_s, 3),
         settings={**cluster.settings, **_small_files(cluster, fault_scenario)},
-        workload_options={**cluster.workload_options, **_large_writes(cluster, fault_scenario)},
-        recovery_s=max(cluster.recovery_s, 1.5 * (timing.contract.failover.reconnect_s or 0)),
+        recovery_s=max(cluster.recovery_s, 1.5 * reconnect_s),
+    )
+
+
+def _with_load(cluster: Scenario, fault_scenario: FaultScenario) -> Scenario:
+    """Return the cluster with its clients adjusted to the limits of a fault scenario."""
+    clients = min(cluster.clients, fault_scenario.most_clients or cluster.clients)
+    rate_limits = [rate for rate in (cluster.rate, fault_scenario.most_rate) if rate]  # 0 means no limit
+    return replace(
+        cluster,
+        clients=max(clients, fault_scenario.least_clients),
+        rate=min(rate_limits, default=cluster.rate),
         operation_timeout_s=max(cluster.operation_timeout_s, fault_scenario.operation_timeout_s),
-        rate=min(filter(None, (cluster.rate, fault_scenario.most_rate)), default=cluster.rate),
-        clients=max(
-            fault_scenario.least_clients, min(cluster.clients, fault_scenario.most_clients or cluster.clients)
-        ),
+        workload_options={**cluster.workload_options, **_large_writes(cluster, fault_scenario)},
     )
 
 
@@ -349,6 +361,7 @@ def _large_writes(cluster: Scenario, fault_scenario: FaultScenario) -> Mapping[s
 
 
 def _small_files(cluster: Scenario, fault_scenario: FaultScenario) -> Mapping[str, Any]:
+    """Return settings that make the system create new files or snapshots soon, unless the user has set them."""
     maker = plugins.load(System, cluster.system)
     small = maker.crash_settings if fault_scenario.small_files else {}
     if fault_scenario is FAULT_SCENARIOS[fault_scenarios.CRASH_POINTS]:

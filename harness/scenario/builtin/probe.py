@@ -82,7 +82,7 @@ def notes(cluster: Scenario) -> Iterator[str]:
 def steps(timing: ScenarioTiming) -> Iterator[FaultStep]:
     """Yield the long stalls, the partitions, and then the short stalls. Times are relative to the first stall."""
     contract = timing.contract
-    copies = timing.contract.copies
+    copies = contract.copies
     for_s = min(max(timing.shortest_timeout_s / 8, _SHORTEST_S), _LONGEST_S)
     stall = FaultStep(
         fault="flush-stall",
@@ -94,27 +94,32 @@ def steps(timing: ScenarioTiming) -> Iterator[FaultStep]:
     )
     # The shape `primary-cut-off` separates any targets from the other nodes and from the clients.
     shape = "primary-cut-off" if copies.client_replicates else "isolated"
-    cut = replace(stall, fault="partition", options={"shape": shape, "brief": True})
+    partition = replace(stall, fault="partition", options={"shape": shape, "brief": True})
     replicas = numbered_replicas(len(contract.nodes))
     sets, critical = _replica_sets(contract, replicas)
     with_primary = ["primary"]
     if contract.mode is Mode.QUORUM and len(replicas) > 1:  # a quorum need not include the primary
         with_primary.append("+".join(("primary", *replicas[copies.count - 1 :])))
     at_s = 0.0
-    for step, targets, pause_s in ((stall, with_primary + sets, _FLOW_S), (cut, sets, for_s + _RESEND_S)):
+    for step, targets, pause_s in (
+        (stall, with_primary + sets, _FLOW_S),
+        (partition, sets, for_s + _RESEND_S),
+    ):
         for target in targets:
             for _ in range(_ROUNDS):
                 yield replace(step, target=target, at_s=at_s, for_s=for_s, when=Condition.ACKNOWLEDGED)
                 at_s += for_s + pause_s
     limit_s = _SLOW_SAMPLING_S if timing.slow_backend else _SAMPLING_S
     # A write that waits for a replica's disk also waits for its memory, so one kind of stall is enough.
+    replica_step = partition if copies.replica_storage is Medium.MEMORY else stall
+    primary_target = with_primary[-1] if copies.any_majority else "primary"
     for step, targets, within_s in (
-        (stall, with_primary[-1:] if copies.any_majority else with_primary[:1], limit_s),
-        (cut if copies.replica_storage is Medium.MEMORY else stall, critical, 2 * limit_s),
+        (stall, [primary_target], limit_s),
+        (replica_step, critical, 2 * limit_s),
     ):
         # TCP must retransmit between two partitions, or a connection could starve until a timeout expires.
-        pause_s = _RESEND_S if step is cut else 0.0
-        series = [(cut, SHORT_STALLS)]
+        pause_s = _RESEND_S if step is partition else 0.0
+        series = [(partition, SHORT_STALLS)]
         if step is stall:
             counts = {1: SHORT_STALLS} | dict.fromkeys(_LATER_FLUSHES, _LATER_STALLS)
             series = [(replace(stall, options={"release_flush": flush}), counts[flush]) for flush in counts]
@@ -136,13 +141,15 @@ def _replica_sets(contract: Contract, replicas: Sequence[str]) -> tuple[list[str
     sets = [*replicas, *("+".join(replicas[-size:]) for size in range(2, len(replicas) + 1))]
     if contract.copies.required_nodes or not needed:
         return sets, list(replicas[:needed])
-    spare, critical = (_subsets(replicas, len(replicas) - needed + more) for more in (0, 1))
+    spare = _subsets(replicas, len(replicas) - needed)
+    critical = _subsets(replicas, len(replicas) - needed + 1)
     return list(dict.fromkeys((*sets, *spare, *critical))), critical
 
 
 def _subsets(replicas: Sequence[str], size: int) -> list[str]:
     """Return the sets of one size. If there are too many, return those whose members are adjacent in a ring."""
-    if math.comb(count := len(replicas), size) <= _MOST_SETS:
+    count = len(replicas)
+    if math.comb(count, size) <= _MOST_SETS:
         return ["+".join(nodes) for nodes in combinations(replicas, size) if nodes]
     return [
         "+".join(node for index, node in enumerate(replicas) if (index - first) % count < size)

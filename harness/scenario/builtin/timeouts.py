@@ -26,8 +26,11 @@ def shorten(cluster: Scenario) -> Scenario:
 def to_lengthen(cluster: Scenario, least_s: float) -> Sequence[tuple[Timeout, float]]:
     """Return new, longer values for the timeouts if all are below `least_s` and the user has not set any."""
     timeouts = [timeout for timeout in _timeouts(cluster) if timeout.unit_s and timeout.seconds <= NEVER_S]
-    chosen = cluster.config or any(timeout.name.partition(".")[0] in cluster.settings for timeout in timeouts)
-    if chosen or not 0 < (now_s := longest_s(cluster)) < least_s:
+    set_by_user = cluster.config or any(
+        timeout.name.partition(".")[0] in cluster.settings for timeout in timeouts
+    )
+    now_s = longest_s(cluster)
+    if set_by_user or not 0 < now_s < least_s:
         return ()
     return [(timeout, timeout.seconds * math.ceil(least_s / now_s)) for timeout in timeouts]
 
@@ -74,8 +77,13 @@ def _to_shorten(timeouts: Sequence[Timeout]) -> list[tuple[Timeout, float]]:
     Servers may require one timeout to exceed another. The timeouts therefore keep their order, and each new value
     is at least three times as long as any timeout that was short to begin with.
     """
-    staying_s = max((timeout.seconds for timeout in timeouts if timeout.seconds <= LONGEST_S), default=0.0)
+    longest_unchanged_s = max(
+        (timeout.seconds for timeout in timeouts if timeout.seconds <= LONGEST_S), default=0.0
+    )
     long = [timeout for timeout in timeouts if timeout.unit_s and LONGEST_S < timeout.seconds <= NEVER_S]
     ranks = sorted({timeout.seconds for timeout in long})
-    wanted = ((timeout, max(SHORT_S, 3 * staying_s) * (1 + ranks.index(timeout.seconds))) for timeout in long)
+    wanted = (
+        (timeout, max(SHORT_S, 3 * longest_unchanged_s) * (1 + ranks.index(timeout.seconds)))
+        for timeout in long
+    )
     return [(timeout, to_s) for timeout, to_s in wanted if to_s < timeout.seconds]

@@ -64,49 +64,51 @@ MOST_TRIGGERS = 6
 class Planner:
     """Generates fault plans."""
 
-    def __init__(self, steps: StepGenerator) -> None:
-        self._steps = steps
-        self._draws = steps.draws
-        kinds = steps.kinds
-        self._chains = Chains(steps)
-        self._between = {kind: options for kind in kinds if (options := in_fuzzing()[kind].between)}
+    def __init__(self, generator: StepGenerator) -> None:
+        self._generator = generator
+        self._draws = generator.draws
+        self._chains = Chains(generator)
+        self._bridging = {
+            kind: options for kind in generator.kinds if (options := in_fuzzing()[kind].between)
+        }
 
     def plan(self, *, long: bool) -> tuple[FaultStep, ...]:
         """Generate a plan. A `long` plan fills the whole run."""
         draws = self._draws
-        end_s = self._steps.end_s
+        end_s = self._generator.end_s
         at_s = 0.2 + draws.unit() * min(GAP_S, end_s / 2)
         if self._allows_lease_race() and draws.chance(LEASE_RACE):
             steps = list(self._lease_race())
-            steps = self._timed(steps[-1].at_s + self._gap_s(steps[-1]), steps)
-        elif self._steps.careful and self._steps.isolating and draws.chance(ISOLATION):
+            steps = self._with_random_steps(steps[-1].at_s + self._gap_s(steps[-1]), steps)
+        elif self._generator.careful and self._generator.isolating and draws.chance(ISOLATION):
             steps = list(self._isolation(at_s))
-            steps = self._timed(steps[-1].at_s + FAILOVER_S, steps)
+            steps = self._with_random_steps(steps[-1].at_s + FAILOVER_S, steps)
         else:
             steps = self._extended(at_s, [])
         while long and steps:
-            if (at_s := max(map(ends_at_s, steps))) + sum(step.wait_s or 0 for step in steps) >= end_s:
+            at_s = max(map(ends_at_s, steps))
+            if at_s + sum(step.wait_s or 0 for step in steps) >= end_s:
                 break
             steps = self._extended(at_s, steps)
         if draws.chance(OVERLAPPED):
             self._add_overlap(steps)
-        return ordered(_stretched(steps, self._steps.scale))
+        return ordered(_stretched(steps, self._generator.scale))
 
     def enrich(self, plan: Sequence[FaultStep]) -> tuple[FaultStep, ...]:
         """Add rare faults, a period in degraded mode, and faults with a trigger to some nonempty plans."""
         draws = self._draws
-        steps = _stretched(plan, 1 / self._steps.scale, digits=9)
-        for kind in filter(is_built_in, possible(self._steps.lacking)):
+        steps = _stretched(plan, 1 / self._generator.scale, digits=9)
+        for kind in filter(is_built_in, possible(self._generator.lacking)):
             if draws.chance(in_fuzzing()[kind].extra):
-                at_s = min(0.2 + draws.unit() * self._moment_s(steps), self._steps.end_s)
-                steps.append(self._steps.step_of(kind, at_s, self._steps.duration_s()))
-        if self._steps.degrades and draws.chance(DEGRADED):
-            for_s = max(self._steps.timeouts_s) + self._steps.duration_s()
+                at_s = min(0.2 + draws.unit() * self._moment_s(steps), self._generator.end_s)
+                steps.append(self._generator.step_of(kind, at_s, self._generator.duration_s()))
+        if self._generator.degrades and draws.chance(DEGRADED):
+            for_s = max(self._generator.timeouts_s) + self._generator.duration_s()
             at_s = max(NEAR_S, self._moment_s(steps) - for_s * (0.5 + draws.unit()))
             steps.append(self._chains.removal(draws.choice(("replica", "replicas")), at_s, for_s))
-        if self._steps.triggers and draws.chance(TRIGGERED):
+        if self._generator.triggers and draws.chance(TRIGGERED):
             steps += [self._triggered(self._moment_s(steps)) for _ in range(1 + draws.below(MOST_TRIGGERS))]
-        return ordered(_stretched(list(self._expose_damage(steps)), self._steps.scale))
+        return ordered(_stretched(list(self._expose_damage(steps)), self._generator.scale))
 
     def _expose_damage(self, steps: Sequence[FaultStep]) -> Iterator[FaultStep]:
         """Yield the steps, but heal a damaged disk last, and restart its node before that.
@@ -115,111 +117,127 @@ class Planner:
         A node that first restarted after the heal would stay down, which makes the run inconclusive.
         """
         last_s = max(map(ends_at_s, steps))
-        crash = next(kind for kind in self._steps.kinds if in_fuzzing()[kind].crash)
+        crash = next(kind for kind in self._generator.kinds if in_fuzzing()[kind].crash)
         for step in steps:
             if set(DAMAGE).isdisjoint(assembly.fault(step).effects or ()):
                 yield step
             else:
                 yield replace(step, for_s=last_s + FAILOVER_S - step.at_s, bind="damaged")
-                crash_s = min(last_s, self._steps.end_s)
+                crash_s = min(last_s, self._generator.end_s)
                 yield FaultStep(fault=crash, target="$damaged", at_s=crash_s, for_s=NEAR_S)
 
     def _moment_s(self, steps: Sequence[FaultStep]) -> float:
         """Choose a time just before one of the steps begins or ends, which is when rare messages are sent."""
         step = self._draws.choice(steps)
-        return max(0.0, min(self._steps.end_s, self._draws.choice((step.at_s, ends_at_s(step)))) - 0.001)
+        return max(0.0, min(self._generator.end_s, self._draws.choice((step.at_s, ends_at_s(step)))) - 0.001)
 
     def _triggered(self, at_s: float) -> FaultStep:
         """Generate a fault on whichever node reaches a random trigger. It may last until the next election."""
         draws = self._draws
-        kind = draws.choice([kind for kind in self._steps.kinds if in_fuzzing()[kind].triggered])
+        kind = draws.choice([kind for kind in self._generator.kinds if in_fuzzing()[kind].triggered])
         options = {
-            **self._steps.isolating.get(kind, {}),
-            "at": draws.choice(self._steps.triggers),
+            **self._generator.isolating.get(kind, {}),
+            "at": draws.choice(self._generator.triggers),
             "count": draws.choice((1, 1, 1, 2)),
             "within_s": draws.choice((2.0, 4.0)),
         }
-        step = FaultStep(fault=kind, target="all", at_s=at_s, for_s=self._steps.duration_s(), options=options)
-        if self._steps.manual or draws.chance(0.7):
+        step = FaultStep(
+            fault=kind, target="all", at_s=at_s, for_s=self._generator.duration_s(), options=options
+        )
+        if self._generator.manual or draws.chance(0.7):
             return step
         return self._chains.link(replace(step, for_s=NEAR_S), until=Condition.NEW_PRIMARY)
 
     def _step(self, at_s: float) -> FaultStep:
         """Generate one step that begins at `at_s`."""
-        kind = self._draws.choice(self._steps.kinds)
-        step = self._steps.step_of(kind, round(at_s, 3), self._steps.duration_s())
+        kind = self._draws.choice(self._generator.kinds)
+        step = self._generator.step_of(kind, round(at_s, 3), self._generator.duration_s())
         if step.target in ONE and self._draws.chance(0.2):
             # Target a node by name, which works even while the cluster has no primary.
-            return replace(step, target=self._draws.choice(self._steps.names))
+            return replace(step, target=self._draws.choice(self._generator.names))
         return step
 
     def _extended(self, at_s: float, earlier: Sequence[FaultStep]) -> list[FaultStep]:
-        if self._steps.removing and self._draws.chance(CHAINED):
+        """Return `earlier`, followed by either chains or random steps that begin at `at_s`."""
+        if self._generator.removing and self._draws.chance(CHAINED):
             return [*earlier, *self._chains.draw(at_s)]
-        return self._timed(at_s, earlier)
+        return self._with_random_steps(at_s, earlier)
 
-    def _timed(self, at_s: float, earlier: Sequence[FaultStep]) -> list[FaultStep]:
+    def _with_random_steps(self, at_s: float, earlier: Sequence[FaultStep]) -> list[FaultStep]:
         """Add up to six random steps that begin at `at_s` or later. If failover is manual, add promotions too."""
         draws = self._draws
         steps = list(earlier)
         for _ in range(1 + draws.below(6)):
-            if at_s >= self._steps.end_s:
+            if at_s >= self._generator.end_s:
                 break
-            steps.append(self._ended_with(self._maybe_reuse_targets(self._step(at_s), steps), steps))
-            if self._steps.manual and draws.chance(0.5):
-                if self._steps.careful:
-                    steps += self._steps.failover(steps[-1])
+            step = self._maybe_reuse_targets(self._step(at_s), steps)
+            steps.append(self._maybe_end_together(step, steps))
+            if self._generator.manual and draws.chance(0.5):
+                if self._generator.careful:
+                    steps += self._generator.failover(steps[-1])
                     at_s = steps[-1].at_s + FAILOVER_S
                 else:
-                    promotion_s = round(min(self._steps.end_s, at_s + 0.3), 3)
-                    steps.append(self._steps.step_of(PROMOTE, promotion_s, 0.5))
+                    promotion_s = round(min(self._generator.end_s, at_s + 0.3), 3)
+                    steps.append(self._generator.step_of(PROMOTE, promotion_s, 0.5))
             at_s += self._gap_s(steps[-1])
         return steps
 
     def _isolation(self, at_s: float) -> Iterator[FaultStep]:
         """Yield a fault that isolates the primary for longer than a timeout, and a failover if it is manual."""
-        fault, options = next(iter(self._steps.isolating.items()))
-        for_s = self._draws.choice(self._steps.timeouts_s) * (1.5 + self._draws.unit())
-        yield (cut := FaultStep(fault=fault, target="primary", at_s=at_s, for_s=for_s, options=options))
-        if self._steps.manual:
-            yield from self._steps.failover(cut)
+        fault, options = next(iter(self._generator.isolating.items()))
+        for_s = self._draws.choice(self._generator.timeouts_s) * (1.5 + self._draws.unit())
+        isolation = FaultStep(fault=fault, target="primary", at_s=at_s, for_s=for_s, options=options)
+        yield isolation
+        if self._generator.manual:
+            yield from self._generator.failover(isolation)
 
     def _add_overlap(self, steps: list[FaultStep]) -> None:
         """Add a step that begins during a fault of another kind, on either the same node or a different one."""
         choices = [
-            (during, kind, same)
-            for during, kind, same in product(filter(_has_targets, steps), self._steps.kinds, (True, False))
-            if kind != during.fault and during.at_s < self._steps.end_s
+            (during, kind, same_node)
+            for during, kind, same_node in product(
+                filter(_has_targets, steps), self._generator.kinds, (True, False)
+            )
+            if kind != during.fault and during.at_s < self._generator.end_s
         ]
         if not choices:
             return
-        during, kind, same = self._draws.choice(choices)
-        steps[steps.index(during)] = during = replace(during, bind=during.bind or "overlapped")
-        at_s = min(self._steps.end_s, during.at_s + (0.2 + 0.6 * self._draws.unit()) * (during.for_s or 0))
-        step = self._steps.step_of(kind, at_s, self._steps.duration_s())
-        target = f"${during.bind}" if same else "replica" if during.target == "primary" else step.target
+        during, kind, same_node = self._draws.choice(choices)
+        name = during.bind or "overlapped"
+        steps[steps.index(during)] = replace(during, bind=name)
+        at_s = min(
+            self._generator.end_s, during.at_s + (0.2 + 0.6 * self._draws.unit()) * (during.for_s or 0)
+        )
+        step = self._generator.step_of(kind, at_s, self._generator.duration_s())
+        target = step.target
+        if same_node:
+            target = f"${name}"
+        elif during.target == "primary":
+            target = "replica"
         steps.append(step if in_fuzzing()[kind].own_target else replace(step, target=target))
 
     def _allows_lease_race(self) -> bool:
-        timeouts_s = self._steps.timeouts_s
-        long = len(timeouts_s) > 1 and timeouts_s[1] < self._steps.quiet_s <= self._steps.end_s / 2
-        return long and self._steps.nodes > 2 and bool(self._between)
+        timeouts_s = self._generator.timeouts_s
+        pauses_suffice = (
+            len(timeouts_s) > 1 and timeouts_s[1] < self._generator.quiet_s <= self._generator.end_s / 2
+        )
+        return pauses_suffice and self._generator.nodes > 2 and bool(self._bridging)
 
     def _lease_race(self) -> Iterator[FaultStep]:
         """Yield the partition for a lease race, and then a brief crash of a node that can reach both sides."""
         draws = self._draws
-        quiet_s = self._steps.quiet_s
-        fault, options = next(iter(self._between.items()))
+        quiet_s = self._generator.quiet_s
+        fault, options = next(iter(self._bridging.items()))
         yield FaultStep(
             fault=fault,
             target="replica",
             at_s=round(quiet_s + NEAR_S, 3),
-            for_s=round(quiet_s + self._steps.duration_s(), 3),
+            for_s=round(quiet_s + self._generator.duration_s(), 3),
             bind="f0",
             options=options(draws),
         )
-        if crashes := [kind for kind in self._steps.kinds if in_fuzzing()[kind].crash]:
-            at_s = round(2 * quiet_s - draws.unit() * self._steps.timeouts_s[0], 3)
+        if crashes := [kind for kind in self._generator.kinds if in_fuzzing()[kind].crash]:
+            at_s = round(2 * quiet_s - draws.unit() * self._generator.timeouts_s[0], 3)
             yield FaultStep(fault=draws.choice(crashes), target="$f0", at_s=at_s, for_s=draws.choice(SOON_S))
 
     def _gap_s(self, before: FaultStep) -> float:
@@ -228,7 +246,7 @@ class Planner:
         lasted_s = before.for_s or 0.5
         match draws.below(6):
             case 0:
-                return self._steps.near_timeout_s()
+                return self._generator.near_timeout_s()
             case 1:
                 return 0.02 + draws.unit() * 0.5
             case 2:
@@ -238,7 +256,7 @@ class Planner:
             case _:
                 return 0.2 + draws.unit() * GAP_S
 
-    def _ended_with(self, step: FaultStep, steps: Sequence[FaultStep]) -> FaultStep:
+    def _maybe_end_together(self, step: FaultStep, steps: Sequence[FaultStep]) -> FaultStep:
         """Sometimes make a step end together with an overlapping step, so that their nodes recover at once."""
         ends_s = [other.at_s + other.for_s for other in steps if other.for_s]
         ends_s = [end_s for end_s in ends_s if end_s > step.at_s + 2 * NEAR_S]
@@ -254,7 +272,8 @@ class Planner:
         if named and not in_fuzzing()[step.fault].own_target and draws.chance(0.3):
             return replace(step, target=f"${draws.choice(named)}")
         bound = {other.bind for other in steps}
-        name = next(name for number in range(len(steps) + 1) if (name := f"f{number}") not in bound)
+        candidates = (f"f{number}" for number in range(len(steps) + 1))
+        name = next(name for name in candidates if name not in bound)
         return replace(step, bind=name) if _has_targets(step) else step
 
 
@@ -263,8 +282,10 @@ def ordered(steps: Sequence[FaultStep]) -> tuple[FaultStep, ...]:
     known: set[str | None] = set()
     plan: list[FaultStep] = []
     for step in sorted(steps, key=lambda step: step.at_s):
-        aim = _referenced_step(step)
-        plan.append(replace(step, target="primary") if aim is not None and aim not in known else step)
+        referenced = _referenced_step(step)
+        plan.append(
+            replace(step, target="primary") if referenced is not None and referenced not in known else step
+        )
         known.add(step.bind)
     used = {_referenced_step(step) for step in plan}
     return tuple(step if step.bind in used else replace(step, bind=None) for step in plan)

@@ -83,7 +83,8 @@ class StepGenerator:
     """Generates fault steps of the given `kinds`. No step begins in the final `last_s` seconds of the run.
 
     Times are generated for a system with short timeouts, and the caller multiplies them by `scale`.
-    The attribute `removing` lists the kinds of fault that make a node unavailable.
+    The attribute `removing` lists the kinds of fault that make a node unavailable. `isolating` maps each kind that
+    can isolate a node to the options for that. `end_s` is the latest time at which a step may begin.
     """
 
     def __init__(
@@ -95,7 +96,7 @@ class StepGenerator:
         self.manual = timing.manual
         self.careful = timing.careful
         self.scale = timing.scale
-        self.isolating = {kind: cut for kind in kinds if (cut := in_fuzzing()[kind].isolating)}
+        self.isolating = {kind: options for kind in kinds if (options := in_fuzzing()[kind].isolating)}
         self.removing = [
             kind for kind in kinds if kind in self.isolating or effects(kind) & {Effect.KILLED, Effect.PAUSED}
         ]
@@ -126,8 +127,8 @@ class StepGenerator:
     def failover(self, during: FaultStep) -> Iterator[FaultStep]:
         """Yield steps that crash the primary near the end of `during` and promote the most advanced replica."""
         at_s = min(self.end_s, during.at_s + 0.8 * (during.for_s or 0.5))
-        for crash in [kind for kind in usual(self.lacking) if in_fuzzing()[kind].crash][:1]:
-            yield FaultStep(fault=crash, target="primary", at_s=at_s, for_s=FAILOVER_S)
+        if crashes := [kind for kind in usual(self.lacking) if in_fuzzing()[kind].crash]:
+            yield FaultStep(fault=crashes[0], target="primary", at_s=at_s, for_s=FAILOVER_S)
         yield careful_promotion(at_s)
 
     def duration_s(self) -> float:
@@ -159,31 +160,31 @@ BRIEF_S = (0.005, 0.1, 0.5)
 class Chains:
     """Generates chains of steps. At least one of the faults must be able to make a node unavailable."""
 
-    def __init__(self, steps: StepGenerator) -> None:
-        self._steps = steps
+    def __init__(self, generator: StepGenerator) -> None:
+        self._generator = generator
         self._numbers = itertools.count()
 
     def draw(self, at_s: float) -> list[FaultStep]:
         """Generate one or two chains. The second begins when the first has ended."""
-        draws = self._steps.draws
+        draws = self._generator.draws
         steps = list[FaultStep]()
         for _ in range(1 + draws.below(2)):
             chain = draws.choice((self._successions, self._successions, self._catch_up, self._last_holders))
             steps += chain(at_s, f"c{next(self._numbers)}")
             at_s = max(map(ends_at_s, steps)) + draws.choice(BRIEF_S)
-        return [step for step in steps if step.at_s < self._steps.end_s]
+        return [step for step in steps if step.at_s < self._generator.end_s]
 
     def _successions(self, at_s: float, name: str) -> Iterator[FaultStep]:
         """Yield two or three faults on the primary, each of which lasts until there is a new primary.
 
         Each former primary rejoins. The next fault may wait until that node has caught up.
         """
-        draws = self._steps.draws
+        draws = self._generator.draws
         for number in range(2 + draws.below(2)):
             when = draws.choice((None, Condition.ACKNOWLEDGED, Condition.CAUGHT_UP)) if number else None
             step = self.removal("primary", at_s, draws.choice(BRIEF_S))
             step = self.link(step, when=when, bind=f"{name}-{number}")
-            if self._steps.manual:
+            if self._generator.manual:
                 former = f"${name}-{number - 1}" if number and draws.chance(0.5) else None
                 links = self._handover(step, former)
             else:
@@ -193,45 +194,51 @@ class Chains:
 
     def _handover(self, removal: FaultStep, successor: str | None) -> list[FaultStep]:
         """Return `removal`, followed by the steps of a manual failover."""
-        if self._steps.careful and Effect.KILLED in effects(removal.fault):
+        if self._generator.careful and Effect.KILLED in effects(removal.fault):
             return [replace(removal, for_s=FAILOVER_S), careful_promotion(removal.at_s)]
-        if self._steps.careful:
-            return [removal, *self._steps.failover(removal)]
-        promotion = self._steps.step_of(PROMOTE, removal.at_s + NEAR_S, NEAR_S)
+        if self._generator.careful:
+            return [removal, *self._generator.failover(removal)]
+        promotion = self._generator.step_of(PROMOTE, removal.at_s + NEAR_S, NEAR_S)
         return [removal, replace(promotion, target=successor or promotion.target)]
 
     def _catch_up(self, at_s: float, name: str) -> Iterator[FaultStep]:
         """Yield a fault that makes a node lag, and then faults on that node or the primary during the catch-up."""
-        draws = self._steps.draws
+        draws = self._generator.draws
         away_s = draws.choice((0.5, 1.5, 3.0))
         yield replace(self.removal(draws.choice(("replica", "replica", "primary")), at_s, away_s), bind=name)
         at_s += away_s + BRIEF_S[0]
-        kinds = [kind for kind in self._steps.kinds if not in_fuzzing()[kind].own_target]
+        kinds = [kind for kind in self._generator.kinds if not in_fuzzing()[kind].own_target]
         for target in draws.shuffled((f"${name}", "primary"))[: 1 + draws.below(2)]:
-            step = self._steps.step_of(draws.choice(kinds), at_s, self._steps.duration_s())
+            step = self._generator.step_of(draws.choice(kinds), at_s, self._generator.duration_s())
             yield self.link(step, target=target, when=draws.choice((None, Condition.CATCHING_UP)))
             at_s += draws.choice(BRIEF_S)
 
     def _last_holders(self, at_s: float, name: str) -> Iterator[FaultStep]:
         """Yield a fault that makes replicas miss writes, and then faults on the nodes that have those writes."""
-        draws = self._steps.draws
-        lag_s = draws.choice((0.1, 0.5, self._steps.near_timeout_s()))
-        alone = self._steps.nodes < 3 or draws.chance(0.3)
+        draws = self._generator.draws
+        lag_s = draws.choice((0.1, 0.5, self._generator.near_timeout_s()))
+        alone = self._generator.nodes < 3 or draws.chance(0.3)
         yield self.removal("replicas" if alone else "slowest", at_s, lag_s + 2 * NEAR_S)
         holders = ("primary",) if alone else draws.choice((("holder", "primary"), ("primary+holder",)))
         for number, target in enumerate(holders):
-            step = self.removal(target, at_s + lag_s + number * NEAR_S, self._steps.duration_s())
-            step = step if number else self.link(step, when=Condition.ACKNOWLEDGED, bind=name)
-            yield from self._handover(step, None) if self._steps.manual and "primary" in target else (step,)
+            step = self.removal(target, at_s + lag_s + number * NEAR_S, self._generator.duration_s())
+            if number == 0:
+                step = self.link(step, when=Condition.ACKNOWLEDGED, bind=name)
+            if self._generator.manual and "primary" in target:
+                yield from self._handover(step, None)
+            else:
+                yield step
 
     def removal(self, target: str, at_s: float, for_s: float) -> FaultStep:
         """Return a step that makes `target` unavailable."""
-        kind = self._steps.draws.choice(self._steps.removing)
-        step = self._steps.step_of(kind, at_s, for_s)
-        options = self._steps.isolating.get(kind, step.options)
+        kind = self._generator.draws.choice(self._generator.removing)
+        step = self._generator.step_of(kind, at_s, for_s)
+        options = self._generator.isolating.get(kind, step.options)
         return replace(step, target=target, for_s=for_s, options=options)
 
     def link(self, step: FaultStep, **changes: Condition | str | None) -> FaultStep:
         """Apply `changes` to a step. If it has a condition, let it wait for longer than any timeout."""
         step = replace(step, **changes)
-        return replace(step, wait_s=1.5 * max(self._steps.timeouts_s)) if step.when or step.until else step
+        return (
+            replace(step, wait_s=1.5 * max(self._generator.timeouts_s)) if step.when or step.until else step
+        )

@@ -42,17 +42,17 @@ class Rounds:
     only at the end of the plan, when all nodes have caught up.
     """
 
-    def __init__(self, steps: StepGenerator, *, named: bool) -> None:
-        self._steps = steps
-        self._draws = steps.draws
-        self._timeout_s = max(steps.timeouts_s)
-        self._erasing = [kind for kind in steps.kinds if Effect.DISK_LOST in effects(kind) and not named]
-        kinds = [kind for kind in steps.kinds if kind not in self._erasing]
-        self._removing = [kind for kind in steps.removing if kind in kinds]
+    def __init__(self, generator: StepGenerator, *, named: bool) -> None:
+        self._generator = generator
+        self._draws = generator.draws
+        self._timeout_s = max(generator.timeouts_s)
+        self._erasing = [kind for kind in generator.kinds if Effect.DISK_LOST in effects(kind) and not named]
+        kinds = [kind for kind in generator.kinds if kind not in self._erasing]
+        self._removing = [kind for kind in generator.removing if kind in kinds]
         self._crashing = [kind for kind in kinds if in_fuzzing()[kind].crash] or self._removing
-        self._random = [kind for kind in kinds if kind not in self._crashing] or kinds
-        self._delays = DELAY in (kinds if named else possible(steps.lacking))
-        self._isolating = list(steps.isolating) or self._removing
+        self._other_kinds = [kind for kind in kinds if kind not in self._crashing] or kinds
+        self._may_delay = DELAY in (kinds if named else possible(generator.lacking))
+        self._isolating = list(generator.isolating) or self._removing
         self._plan: list[FaultStep] = []
         self._now_s = 0.2
 
@@ -63,16 +63,18 @@ class Rounds:
             *(self._isolate_primary, self._isolate_primary, self._crash_replicas),
             *(self._crash_voters, self._crash_holder, self._interrupt_catch_up, self._crash_all) * 2,
         )
-        while not self._plan or self._now_s < self._steps.end_s:
+        while not self._plan or self._now_s < self._generator.end_s:
             if draws.chance(RANDOM_STEP):
-                step = self._steps.step_of(draws.choice(self._random), self._now_s, self._steps.duration_s())
+                step = self._generator.step_of(
+                    draws.choice(self._other_kinds), self._now_s, self._generator.duration_s()
+                )
                 self._plan.append(replace(step, for_s=min(2.0, step.for_s or GAP_S)))
-                self._pass(GAP_S, self._plan[-1].for_s or GAP_S)
+                self._advance(GAP_S, self._plan[-1].for_s or GAP_S)
             absent = draws.choice(openings)()
             while draws.chance(SUCCESSION):
                 absent = self._remove_successor(absent)
             self._end(absent, until=Condition.ACKNOWLEDGED)
-            self._pass(0.1, 0.5, 1.0)
+            self._advance(0.1, 0.5, 1.0)
         for kind in self._erasing:
             self._now_s = max(self._now_s, *(round(ends_at_s(step) + GAP_S, 3) for step in self._plan))
             erased = self._begin(kind, draws.choice(("primary", "replica")), when=Condition.CAUGHT_UP)
@@ -88,7 +90,7 @@ class Rounds:
 
     def _remove_successor(self, absent: int) -> int:
         """Remove the primary soon after its election or its first write, and end the step `absent`."""
-        self._pass(0.1)
+        self._advance(0.1)
         when = self._draws.choice((Condition.NEW_PRIMARY, Condition.ACKNOWLEDGED, Condition.ACKNOWLEDGED))
         successor = self._remove("last-primary", when=when)
         if when is Condition.ACKNOWLEDGED:  # its log must stay short, even if the injection is slow
@@ -101,9 +103,11 @@ class Rounds:
 
         A packet delay lets the voters crash after their votes, but before they hear from the winner.
         """
-        if not self._delays or self._draws.chance(0.3):
+        if not self._may_delay or self._draws.chance(0.3):
             primary = self._remove(self._minority("last-primary"), self._crashing)
-            return self._depend_on(primary, self._crash(self._except("minority", primary), at_point=1))
+            return self._depend_on(
+                primary, self._crash(self._except("minority", primary), crash_point_chance=1)
+            )
         delay_ms = min(250, round(80 * self._timeout_s))
         delay = self._begin(DELAY, "all", {"delay_ms": delay_ms})
         primary = self._remove(self._minority("last-primary"), self._crashing[:1])  # a kill is quickest
@@ -111,7 +115,7 @@ class Rounds:
         voters = self._remove(
             f"{self._except('all', primary)} - candidate", self._crashing, when=Condition.VOTED
         )
-        self._pass(2 * delay_ms / 1000)  # the votes must reach the candidate
+        self._advance(2 * delay_ms / 1000)  # the votes must reach the candidate
         winner = self._depend_on(primary, voters)
         self._end(delay)
         return winner
@@ -119,24 +123,27 @@ class Rounds:
     def _crash_holder(self) -> int:
         """Make a minority lag, and crash some of the other nodes, on whose logs the cluster must then rely."""
         lagging = self._remove(self._minority("replica"))
-        self._pass(0.1, 0.5, 1.5)
-        return self._depend_on(lagging, self._crash(self._except("minority", lagging), at_point=0.7))
+        self._advance(0.1, 0.5, 1.5)
+        return self._depend_on(
+            lagging, self._crash(self._except("minority", lagging), crash_point_chance=0.7)
+        )
 
     def _crash_replicas(self) -> int:
         """Crash all replicas at once, and let them continue without the primary."""
-        return self._depend_on(self._crash("replicas", at_point=0.2))
+        return self._depend_on(self._crash("replicas", crash_point_chance=0.2))
 
     def _crash_all(self) -> int:
         """Crash all nodes, either at once or each at its own crash point."""
-        return self._crash("all", at_point=0.8)
+        return self._crash("all", crash_point_chance=0.8)
 
     def _interrupt_catch_up(self) -> int:
         """Crash a node while it catches up or discards entries, and then remove the primary."""
         lagging = self._remove(self._draws.choice(("replica", "last-primary")))
-        self._pass(0.3, 1.0, 2.0)
+        self._advance(0.3, 1.0, 2.0)
         self._end(lagging, until=Condition.ACKNOWLEDGED)
-        self._end(self._crash(self._name(lagging), at_point=0.8, when=Condition.CATCHING_UP))
-        self._pass(GAP_S, 0.3)
+        crash = self._crash(self._name(lagging), crash_point_chance=0.8, when=Condition.CATCHING_UP)
+        self._end(crash)
+        self._advance(GAP_S, 0.3)
         return self._remove("last-primary")
 
     def _depend_on(self, *absent: int) -> int:
@@ -147,16 +154,18 @@ class Rounds:
         # With a lead, the first node that returns is the first to start an election.
         lead_s = self._timeout_s * self._draws.choice((0.0, 0.2, 0.3))
         for step in absent:
-            self._pass(lead_s * (step != absent[0]))
+            self._advance(0.0 if step == absent[0] else lead_s)
             self._end(step)
         return others
 
-    def _crash(self, target: str, *, at_point: float, when: Condition | None = None) -> int:
-        """Crash `target` at a crash point with the probability `at_point`, and otherwise when `when` is true."""
+    def _crash(self, target: str, *, crash_point_chance: float, when: Condition | None = None) -> int:
+        """Crash `target` at a crash point with the given probability, and otherwise when `when` is true."""
         draws = self._draws
-        lacking = self._steps.lacking
+        lacking = self._generator.lacking
         kind = draws.choice(self._crashing)
-        if CrashPoints.__name__ in lacking or not (in_fuzzing()[kind].crash and draws.chance(at_point)):
+        if CrashPoints.__name__ in lacking or not (
+            in_fuzzing()[kind].crash and draws.chance(crash_point_chance)
+        ):
             return self._remove(target, [kind], when=when)
         frequent = draws.choice(_FREQUENT).value
         rare = draws.choice(_RARE)
@@ -171,7 +180,7 @@ class Rounds:
     def _remove(self, target: str, kinds: Sequence[str] = (), *, when: Condition | None = None) -> int:
         """Make `target` unavailable with one of `kinds`, or by default with any fault that can do so."""
         kind = self._draws.choice(kinds or self._removing)
-        options = dict(self._steps.isolating.get(kind, {}))
+        options = dict(self._generator.isolating.get(kind, {}))
         if "shape" in options:  # the next step must not wait for the pings that confirm the partition
             options["brief"] = True
         return self._begin(kind, target, options, when=when)
@@ -179,27 +188,32 @@ class Rounds:
     def _begin(
         self, kind: str, target: str, options: Mapping[str, Any] = {}, when: Condition | None = None
     ) -> int:
+        """Add a step that begins now, and return its index. It stays active until `_end` is called."""
         self._plan.append(FaultStep(fault=kind, target=target, at_s=self._now_s, when=when, options=options))
-        self._pass(GAP_S)
+        self._advance(GAP_S)
         return len(self._plan) - 1
 
     def _end(self, index: int, until: Condition | None = None) -> None:
+        """Make a step end now, or as soon as `until` is true."""
         if until:  # replies that were on their way when the last action was taken must not end the wait
-            self._pass(0.1)
+            self._advance(0.1)
         step = replace(self._plan[index], for_s=round(self._now_s - self._plan[index].at_s, 3), until=until)
         self._plan[index] = replace(step, wait_s=1 + 2 * self._timeout_s) if step.when or until else step
-        self._pass(GAP_S)
+        self._advance(GAP_S)
 
-    def _pass(self, *choices_s: float) -> None:
+    def _advance(self, *choices_s: float) -> None:
+        """Advance the plan's current time by one of these durations."""
         self._now_s = round(self._now_s + self._draws.choice(choices_s), 3)
 
     def _name(self, index: int) -> str:
+        """Give a step a name, and return the target that stands for its nodes."""
         self._plan[index] = replace(self._plan[index], bind=f"f{index}")
         return f"$f{index}"
 
     def _except(self, role: str, *indexes: int) -> str:
+        """Return a target that consists of `role` without the nodes of these steps."""
         return " - ".join((role, *map(self._name, indexes)))
 
     def _minority(self, role: str) -> str:
         """Return a target that consists of `role` and of as many replicas as the cluster can also spare."""
-        return "+".join((role, *numbered_replicas((self._steps.nodes - 1) // 2)))
+        return "+".join((role, *numbered_replicas((self._generator.nodes - 1) // 2)))

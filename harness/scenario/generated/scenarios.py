@@ -112,7 +112,9 @@ def scenario(seed: int, fuzz_target: FuzzTarget) -> Scenario:
     kinds = fuzz_target.faults or _few_kinds(draws, mode, usual(fuzz_target.lacking))
     may_be_long = simulated and fuzz_target.span_s >= SPAN_S and "time_limit_s" not in fuzz_target.assigned
     long = may_be_long and draws.chance(LONG)
-    cut = simulated or (POWER_CUT in (fuzz_target.faults or usual()) and draws.chance(REAL_FINAL_CUT))
+    wants_final_cut = simulated or (
+        POWER_CUT in (fuzz_target.faults or usual()) and draws.chance(REAL_FINAL_CUT)
+    )
     setup = asdict(_setup(draws, seed, mode, kinds, fuzz_target))
     setup["rate"] = setup.pop("pace") * fuzz_target.rate
     generated = Scenario(
@@ -133,10 +135,12 @@ def scenario(seed: int, fuzz_target: FuzzTarget) -> Scenario:
             generated = replace(generated, nodes=fuzz_target.nodes or NODES, settings=fuzz_target.settings)
     timing = _timing(fuzz_target.applied_to(generated), fuzz_target)
     span_s = round(fuzz_target.span_s * timing.scale * (LONG_FACTOR if long else 1), 3)
-    generated = replace(generated, time_limit_s=span_s, final_power_cut=cut and timing.final_cut)
+    generated = replace(generated, time_limit_s=span_s, final_power_cut=wants_final_cut and timing.final_cut)
     generated = fuzz_target.applied_to(generated)
-    if timing.majorities and not simulated and (dense := _with_rounds(draws, generated, timing, fuzz_target)):
-        return dense
+    if timing.majorities and not simulated:
+        with_rounds = _with_rounds(draws, generated, timing, fuzz_target)
+        if with_rounds:
+            return with_rounds
     # A real run is costly to start, so its plan fills it. Many careless promotions would make it inconclusive.
     long = long or (timing.careful and not simulated)
     faults = Planner(_steps(draws, generated, timing, fuzz_target, kinds)).plan(long=long)
@@ -195,10 +199,10 @@ def _with_rounds(
     """Return the scenario with a plan of rounds, or None if none of the faults can make a node unavailable."""
     kinds = usual(fuzz_target.lacking)
     basic = [kind for kind in kinds if in_fuzzing()[kind].crash or in_fuzzing()[kind].isolating]
-    few = fuzz_target.faults or (*basic, *draws.shuffled(kinds)[: draws.below(4)])
+    preferred = fuzz_target.faults or (*basic, *draws.shuffled(kinds)[: draws.below(4)])
     scenario = fuzz_target.applied_to(replace(scenario, time_limit_s=ROUNDS_SHARE * fuzz_target.span_s))
     lacking = timing.lacking if scenario.trace_files else (*timing.lacking, TracesFiles.__name__)
-    steps = _steps(draws, scenario, replace(timing, scale=1.0, lacking=lacking), fuzz_target, few)
+    steps = _steps(draws, scenario, replace(timing, scale=1.0, lacking=lacking), fuzz_target, preferred)
     if not steps.removing:
         return None
     faults = Rounds(steps, named=bool(fuzz_target.faults)).plan()
@@ -248,32 +252,36 @@ def _timing(scenario: Scenario, fuzz_target: FuzzTarget) -> Timing:
         contract = system.contract()
     except SettingError:  # the invalid setting is reported when the scenario runs
         return Timing(timeouts_s=TIMEOUTS_S, lacking=fuzz_target.lacking)
-    timeouts_s = tuple(each.seconds for each in system.timeouts if each.seconds <= LONGEST_S) or TIMEOUTS_S
+    timeouts_s = (
+        tuple(timeout.seconds for timeout in system.timeouts if timeout.seconds <= LONGEST_S) or TIMEOUTS_S
+    )
     scale = 1.0 if plugins.implements(system, System.draw_setup) else max(1.0, max(timeouts_s) / PLANNED_S)
     methods = (need for kind in in_fuzzing() for need in needs(kind).values() if not isinstance(need, type))
     lacking = tuple(method.__name__ for method in methods if not plugins.implements(system, method))
+    elects = contract.mode is Mode.QUORUM and contract.failover.kind is Failover.AUTOMATIC
+    majorities = elects and contract.spare > 0 and not contract.copies.quorum_shrinks
+    final_cut = POWER_CUT in possible(fuzz_target.lacking) and not plugins.implements(
+        system, System.open_copy
+    )
     # Promoting a stale replica loses writes even in a correct system. If the nodes do not report what they stored,
     # Acked cannot tell such a loss from a bug, so the plan always promotes the most advanced replica.
     return Timing(
         timeouts_s=timeouts_s,
         scale=scale,
         manual=contract.failover.kind is Failover.MANUAL and plugins.implements(system, System.promote),
-        majorities=(contract.mode, contract.failover.kind) == (Mode.QUORUM, Failover.AUTOMATIC)
-        and contract.spare > 0
-        and not contract.copies.quorum_shrinks,
+        majorities=majorities,
         degrades=contract.copies.degrades,
         triggers=system.triggers,
         careful=not plugins.implements(system, System.report),
-        final_cut=POWER_CUT in possible(fuzz_target.lacking)
-        and not plugins.implements(system, System.open_copy),
+        final_cut=final_cut,
         lacking=fuzz_target.lacking + lacking,
     )
 
 
 def _steps(
-    draws: Draws, scenario: Scenario, timing: Timing, fuzz_target: FuzzTarget, few: Sequence[str] = ()
+    draws: Draws, scenario: Scenario, timing: Timing, fuzz_target: FuzzTarget, preferred: Sequence[str] = ()
 ) -> StepGenerator:
-    """Return a generator for the faults in `few`. If none is supported, use all faults of the fuzz target."""
+    """Return a generator for the `preferred` faults. If none is supported, use all faults of the fuzz target."""
     operates = timing.manual and (fuzz_target.faults or not timing.careful)
     candidates = fuzz_target.faults or usual(fuzz_target.lacking)
     kinds = [kind for kind in candidates if operates or not in_fuzzing()[kind].operated]
@@ -283,5 +291,5 @@ def _steps(
             f"no fault can be generated for {fuzz_target.system} on {fuzz_target.backend} machines "
             f"with these options"
         )
-    chosen = [kind for kind in kinds if kind in few] or kinds
+    chosen = [kind for kind in kinds if kind in preferred] or kinds
     return StepGenerator(draws, chosen, scenario, timing, fuzz_target.last_s)

@@ -68,13 +68,17 @@ def fuzz_target(
         nodes = accepted[0].nodes
     elif assembly.is_remote(backend):  # all seeds share the same machines
         nodes = nodes or base.nodes or NODES
+    if len(accepted) != len(Mode):
+        wanted = tuple(scenario.mode for scenario in accepted)
+    if not assembly.is_simulator(backend):
+        assigned = {**REAL_PATIENCE, **assigned}
     return replace(
         base,
         system=system,
         backend=backend,
-        modes=wanted if len(accepted) == len(Mode) else tuple(scenario.mode for scenario in accepted),
+        modes=wanted,
         settings={**base.settings, **assigned.get("settings", {})},
-        assigned=assigned if assembly.is_simulator(backend) else {**REAL_PATIENCE, **assigned},
+        assigned=assigned,
         faults=named or base.faults,
         nodes=base.nodes if nodes is None else nodes,
     )
@@ -96,6 +100,7 @@ def _accepted(wanted: Sequence[Mode], changes: Sequence[Override]) -> list[Scena
 
 
 def _assigned(changes: Sequence[Override], scenario: Scenario) -> dict[str, Any]:
+    """Return the fields of `scenario` that the changes set. Raises UsageError for one that the fuzzer sets."""
     names = set()
     for change in changes:
         first, *rest = change.path
@@ -137,7 +142,8 @@ def bugs(system: str = scenario.DEFAULT_SYSTEM) -> Mapping[str, Bug]:
 
 def one_of(name: str, names: Iterable[str], option: str) -> str:
     """Return `name` if it is among `names`. Otherwise raise a UsageError that suggests similar names."""
-    if name in (names := tuple(names)):
+    names = tuple(names)
+    if name in names:
         return name
     known = f"known: {', '.join(names)}"
     if len(names) > MOST_NAMES:

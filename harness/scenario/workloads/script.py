@@ -67,19 +67,19 @@ class script(StandardWorkload):  # noqa: N801 - named as in scenarios
     """
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        read = _Options.read(options)
-        self._base: Workload = BASES[read.of](read.base_options)
-        self._until_ns = round(read.until * 1e9)
+        parsed = _Options.read(options)
+        self._base: Workload = BASES[parsed.of](parsed.base_options)
+        self._until_ns = round(parsed.until * 1e9)
         self._calls = tuple(
-            _call(place, entry, _OPERATIONS[read.of]) for place, entry in enumerate(read.calls)
+            _call(index, entry, _OPERATIONS[parsed.of]) for index, entry in enumerate(parsed.calls)
         )
         self._refuse_ambiguous()
-        for place, call in enumerate(self._calls):
+        for index, call in enumerate(self._calls):
             if call.invocation.f != "txn":
                 continue
             if isinstance(self._base, bank):
                 if not self._base.knows(call.invocation.args[0]):
-                    raise SettingError("calls", f"calls.{place} is neither a transfer nor an audit")
+                    raise SettingError("calls", f"calls.{index} is neither a transfer nor an audit")
             elif any(f == "increment" for f, _ in _written(call.invocation)):
                 raise SettingError("calls", "a transaction can increment a counter only with `of: bank`")
         self.operations = tuple(dict.fromkeys(call.invocation.f for call in self._calls))
@@ -90,13 +90,14 @@ class script(StandardWorkload):  # noqa: N801 - named as in scenarios
         base = self._base.generator(nodes, seed=seed)
         generated, _ = reserve(self._base, base, RESERVED)
         written = {element for write in generated for element in self._base.writes(write)}
-        for place, call in enumerate(self._calls):
-            for key, value in written.intersection(self._base.writes(call.invocation)):
-                raise UsageError(f"calls.{place}: {key}={value} collides with one of Acked's own writes")
-        lines: dict[int, list[_Call]] = {}
+        for index, call in enumerate(self._calls):
+            if collisions := written.intersection(self._base.writes(call.invocation)):
+                key, value = next(iter(collisions))
+                raise UsageError(f"calls.{index}: {key}={value} collides with one of Acked's own writes")
+        calls_by_worker: dict[int, list[_Call]] = {}
         for call in sorted(self._calls, key=lambda call: call.at_ns):
-            lines.setdefault(call.by, []).append(call)
-        listed = _Listed(lines=lines, left=len(self._calls), span_ns=self._until_ns)
+            calls_by_worker.setdefault(call.by, []).append(call)
+        listed = _Listed(calls_by_worker=calls_by_worker, left=len(self._calls), span_ns=self._until_ns)
         return in_order([*generated, listed])
 
     def final_reads(self, keys: Iterable[str], node: str) -> Iterator[Invocation]:
@@ -107,16 +108,16 @@ class script(StandardWorkload):  # noqa: N801 - named as in scenarios
         """Reject a script if the final reads could not determine whether each of its writes survived."""
         seen: dict[Element, int] = {}
         kinds: dict[str, tuple[str, int]] = {}
-        for place, call in enumerate(self._calls):
+        for index, call in enumerate(self._calls):
             for element in self._base.writes(call.invocation):
                 if element in seen:
-                    clash = f"calls.{place} writes {element[0]}={element[1]}, as calls.{seen[element]} does"
+                    clash = f"calls.{index} writes {element[0]}={element[1]}, as calls.{seen[element]} does"
                     raise SettingError("calls", f"{clash}: each write needs a value of its own")
-                seen[element] = place
+                seen[element] = index
             for f, key in _written(call.invocation):
-                kind, before = kinds.setdefault(key, (_KINDS[f], place))
-                if kind != _KINDS[f] or (kind == "register" and before != place):
-                    clash = f"calls.{place} writes {key}, as calls.{before} does"
+                kind, before = kinds.setdefault(key, (_KINDS[f], index))
+                if kind != _KINDS[f] or (kind == "register" and before != index):
+                    clash = f"calls.{index} writes {key}, as calls.{before} does"
                     raise SettingError(
                         "calls", f"{clash}: only appends to a list or adds to a set may share a key"
                     )
@@ -135,8 +136,8 @@ def _written(invocation: Invocation) -> Iterator[tuple[str, str]]:
 class _Listed(Struct, frozen=True, kw_only=True):
     """The calls of each worker, and the index of each worker's next call."""
 
-    lines: Mapping[int, Sequence[_Call]]
-    places: Mapping[int, int] = {}
+    calls_by_worker: Mapping[int, Sequence[_Call]]
+    next_indexes: Mapping[int, int] = {}
     left: int
     span_ns: int
     start_ns: int | None = None
@@ -144,37 +145,37 @@ class _Listed(Struct, frozen=True, kw_only=True):
     def next(self, context: Context) -> tuple[Step, Generator]:
         start_ns = context.now_ns if self.start_ns is None else self.start_ns
         begun = self if self.start_ns is not None else replace(self, start_ns=start_ns)
-        line = self.lines.get(context.worker, ())
-        place = self.places.get(context.worker, 0)
-        if place < len(line):
-            call = line[place]
+        calls = self.calls_by_worker.get(context.worker, ())
+        index = self.next_indexes.get(context.worker, 0)
+        if index < len(calls):
+            call = calls[index]
             if context.now_ns < start_ns + call.at_ns:
                 return Wait(start_ns + call.at_ns), begun
-            places = {**self.places, context.worker: place + 1}
-            return call.invocation, replace(begun, places=places, left=self.left - 1)
+            next_indexes = {**self.next_indexes, context.worker: index + 1}
+            return call.invocation, replace(begun, next_indexes=next_indexes, left=self.left - 1)
         if context.now_ns < start_ns + self.span_ns:
             return Wait(start_ns + self.span_ns), begun
         return (BLOCKED if self.left else None), begun
 
 
-def _call(place: int, entry: Any, known: tuple[str, ...]) -> _Call:
-    where = f"calls.{place}"
+def _call(index: int, entry: Any, known: tuple[str, ...]) -> _Call:
+    where = f"calls.{index}"
     if not isinstance(entry, Mapping):
         raise SettingError(
             "calls", f"{where} is not a mapping such as {{at: 1.5, by: 0, f: put, args: [k, 1]}}"
         )
     try:
-        read = _Entry.read(entry)
+        parsed = _Entry.read(entry)
     except SettingError as error:
         raise SettingError("calls", f"{where}: {error}", error.allowed) from error
-    if read.f not in known:
-        raise SettingError("calls", f"{where}.f cannot be {read.f!r}; allowed: {', '.join(known)}")
-    if not takes(read.f, read.args):
+    if parsed.f not in known:
+        raise SettingError("calls", f"{where}.f cannot be {parsed.f!r}; allowed: {', '.join(known)}")
+    if not takes(parsed.f, parsed.args):
         raise SettingError(
-            "calls", f"{where}.args: {read.f} takes {ARGUMENTS[read.f][0]}, not {list(read.args)!r}"
+            "calls", f"{where}.args: {parsed.f} takes {ARGUMENTS[parsed.f][0]}, not {list(parsed.args)!r}"
         )
-    invocation = Invocation(f=read.f, args=_tuples(read.args), node=read.node)
-    return _Call(at_ns=round(read.at * 1e9), by=read.by, invocation=invocation)
+    invocation = Invocation(f=parsed.f, args=_tuples(parsed.args), node=parsed.node)
+    return _Call(at_ns=round(parsed.at * 1e9), by=parsed.by, invocation=invocation)
 
 
 def _tuples(value: Any) -> Any:

@@ -25,7 +25,7 @@ _REMEMBERED = 8
 
 _Values = Int64 | list[Int64] | None
 
-_ANSWERED: Mapping[str, Any] = {
+_REPLY_TYPES: Mapping[str, Any] = {
     "cas": bool,
     "txn": list[tuple[str, str, _Values]],
     "get": _Values,
@@ -85,9 +85,9 @@ class StandardWorkload(Workload):
         args = operation.args
         if f in ARGUMENTS and not takes(f, args):
             return f"{f} takes {ARGUMENTS[f][0]}, not {args!r:.100}"
-        answered = _ANSWERED.get(f) if operation.outcome is Outcome.OK else None
+        reply_type = _REPLY_TYPES.get(f) if operation.outcome is Outcome.OK else None
         try:
-            msgspec.convert(operation.value, answered or Any)
+            msgspec.convert(operation.value, reply_type or Any)
         except msgspec.ValidationError as error:
             return f"{f}: {error}"
         return None
@@ -115,7 +115,7 @@ class StandardOptions(Options, frozen=True):
     @property
     def read_operations(self) -> tuple[str, ...]:
         """The operations that `draw_read` and the final reads use."""
-        return ("get", "peek", *(("get_within",) if self.bounded else ()))
+        return ("get", "peek", "get_within") if self.bounded else ("get", "peek")
 
     def draw_read(self, key: str, draws: Draws, nodes: tuple[str, ...]) -> Invocation:
         """Return a read of a key."""
@@ -193,25 +193,25 @@ class mixed(_RandomWorkload[_MixedOptions]):  # noqa: N801 - named as in scenari
     def _draw(self, state: WriteState, draws: Draws) -> tuple[Invocation, WriteState]:
         value = state.value
         generation = state.value // self._options.length
-        long = self._options.key_bytes
+        key_bytes = self._options.key_bytes
         match draws.choice(self._kinds):
             case "put":
-                key = padded(f"put-{value}", long)
+                key = padded(f"put-{value}", key_bytes)
                 return Invocation(f="put", args=(key, value)), state.after(key)
             case "cas":
-                key = padded(f"cas-{value}", long)
+                key = padded(f"cas-{value}", key_bytes)
                 return Invocation(f="cas", args=(key, None, value)), state.after(key)
             case "add":
-                key = padded(f"set-{generation}", long)
+                key = padded(f"set-{generation}", key_bytes)
                 return Invocation(f="add", args=(key, value)), state.after(key)
             case "append":
-                key = padded(f"list-{generation}-{draws.below(3)}", long)
+                key = padded(f"list-{generation}-{draws.below(3)}", key_bytes)
                 return Invocation(f="append", args=(key, value)), state.after(key)
             case "increment":
                 key = f"{COUNTER}{draws.below(self._options.counters)}"
                 return Invocation(f="increment", args=(key, 1 + draws.below(3))), state
             case _:
-                return _transaction(state, generation, draws, long)
+                return _transaction(state, generation, draws, key_bytes)
 
 
 def padded(key: str, key_bytes: int) -> str:
@@ -224,21 +224,22 @@ def _transaction(
 ) -> tuple[Invocation, WriteState]:
     first = draws.below(3)
     lists = [padded(f"list-{generation}-{(first + place) % 3}", key_bytes) for place in range(3)]
-    micro: list[tuple[str, str, int | None]] = [
+    steps: list[tuple[str, str, int | None]] = [
         ("append", lists[0], state.value),
         ("append", lists[1], state.value + 1),
     ]
     if draws.chance(0.5):
         third = (("append", lists[2]), ("add", padded(f"set-{generation}", key_bytes)))
         f, key = draws.choice((*third, ("put", padded(f"put-{state.value + 2}", key_bytes))))
-        micro.append((f, key, state.value + 2))
-    written = tuple(key for _, key, _ in micro)
+        steps.append((f, key, state.value + 2))
+    written = tuple(key for _, key, _ in steps)
     if state.recent and draws.chance(0.3):
-        micro.append(("get", draws.choice(state.recent), None))
-    return Invocation(f="txn", args=(tuple(micro),)), state.after(*written)
+        steps.append(("get", draws.choice(state.recent), None))
+    return Invocation(f="txn", args=(tuple(steps),)), state.after(*written)
 
 
 def _refused(operation: Operation | Invocation) -> bool:
+    """Return whether a compare-and-set has completed without writing."""
     return (
         isinstance(operation, Operation) and operation.outcome is Outcome.OK and operation.value is not True
     )

@@ -1,5 +1,6 @@
 """Which test cases a plan has: stable under its seed, extended by `full`, narrowed down by the options."""
 
+from collections.abc import Iterator
 from typing import Any
 
 import pytest
@@ -8,6 +9,8 @@ from msgspec.structs import replace
 from harness import plugins
 from harness.api.backend import Backend
 from harness.api.contract import Mode
+from harness.api.fault_scenario import THIS_FAULT, FaultScenario, ScenarioTiming, destroy_primary
+from harness.api.steps import FaultStep
 from harness.errors import UsageError
 from harness.scenario import overrides
 from harness.scenario.assembly import in_matrix
@@ -276,3 +279,19 @@ def test_a_system_adds_its_own_fault_scenarios_around_the_destruction_of_the_pri
     assert restart.at_s + (restart.for_s or 0) < promotion.at_s
     with pytest.raises(UsageError, match="unknown scenario"):
         Verification(Plan(fault_scenarios=("late-replicas-restart",)))
+
+
+def test_a_fault_can_declare_a_scenario_of_several_steps(monkeypatch: pytest.MonkeyPatch) -> None:
+    def steps(timing: ScenarioTiming) -> Iterator[FaultStep]:
+        yield FaultStep(fault=THIS_FAULT, target="replica", at_s=0, for_s=1)
+        yield from destroy_primary(timing, 0.5)
+
+    declared = FaultScenario(what="a replica is paused", asks="is it promoted?", steps=steps, nodes=3)
+    monkeypatch.setattr(matrix, "in_matrix", lambda: {"pause": {"then-failover": declared}})
+    (column,) = matrix.every_variant("pause")
+    cluster = Scenario(name="x", mode=Mode.QUORUM, backend="sim")
+    built = matrix.scenario(cluster, column, seed=1)
+    assert [step.fault for step in built.faults] == ["pause", "power-cut", "disk-loss"]
+    assert built.faults[0].before, "it waits for the clients, as a built-in scenario does"
+    pair = Scenario(name="x", mode=Mode.SYNC, backend="sim", nodes=2)
+    assert matrix.lacks(pair, column) == "it needs 3 nodes with data"

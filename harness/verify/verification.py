@@ -66,25 +66,23 @@ class Verification(ListedRuns[VerifyRun]):
         self._explainer: Explainer | None = None
         self._ended: dict[str, RunSummary] = {}
         self._trials: ListedRuns[VerifyRun] | None = None
+        """The runs that test the suggested fix. They are planned once all other runs have ended."""
         _require_plugins(plan)
         self._plan = plan
         self._changes = changes
         columns = matrix.columns(plan)
         self._rejections: list[ScenarioError] = []
+        """The errors of the scenarios that are invalid with the user's changes."""
         self._not_applicable: dict[str, str] = {}
+        """The reason for each mode and each fault scenario that the cluster cannot run."""
         self._settings: dict[Mode, Mapping[str, Any]] = {}
         self._notes: dict[str, None] = {}
         self._timeout_notes: dict[str, None] = {}
-        test_cases = [
-            test_case for mode in plan.modes or Mode if columns for test_case in self._row(mode, columns)
-        ]
-        test_cases = list(self._limit_crash_points(test_cases))
-        modes = tuple(
-            dict.fromkeys(test_case.scenario.mode for test_case in test_cases if not test_case.skipped)
-        )
+        in_matrix = self._matrix_runs(columns)
+        modes = tuple(dict.fromkeys(run.scenario.mode for run in in_matrix if not run.skipped))
         test_cases = [
             *map(self._apply_changes, _scenario_file_runs(plan)),
-            *test_cases,
+            *in_matrix,
             *map(self._apply_changes, _examples(plan)),
         ]
         self._tests = [
@@ -259,6 +257,12 @@ class Verification(ListedRuns[VerifyRun]):
                 before_s = timeouts.longest_s(test_case.scenario)
                 scenario = matrix.scenario(fixed, column, self._plan.seed, outlast_s=before_s)
                 yield explanation.plan_trial(test_case, scenario)
+
+    def _matrix_runs(self, columns: Sequence[MatrixColumn]) -> list[VerifyRun]:
+        if not columns:
+            return []
+        runs = [run for mode in self._plan.modes or Mode for run in self._row(mode, columns)]
+        return list(self._limit_crash_points(runs))
 
     def _row(self, mode: Mode, columns: Sequence[MatrixColumn]) -> Iterator[VerifyRun]:
         """Yield the test cases of a mode. An unsupported mode is omitted, unless the user selected it."""

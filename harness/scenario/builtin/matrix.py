@@ -371,12 +371,12 @@ def _small_files(cluster: Scenario, fault_scenario: FaultScenario) -> Mapping[st
 
 def _place(steps: Sequence[FaultStep], timing: ScenarioTiming, cluster: Scenario) -> Iterator[FaultStep]:
     """Delay the steps so that the run starts without faults. Add wait limits and the common preconditions."""
-    enough = min(ENOUGH_WRITES, math.ceil(cluster.rate * timing.calm_s / 4) or ENOUGH_WRITES)
+    least_writes = min(ENOUGH_WRITES, math.ceil(cluster.rate * timing.calm_s / 4) or ENOUGH_WRITES)
     first_fault_s = min((step.at_s for step in steps if step.at_s >= 0), default=0)
     for step in steps:
         before = step.before
         when = step.when
-        more_s = 0.0 if timing.failover_timeout_s else timing.start_s / 4
+        extra_wait_s = 0.0 if timing.failover_timeout_s else timing.start_s / 4
         if step.at_s == first_fault_s:
             writing = Precondition(
                 PreconditionKind.WRITING, seconds=max(timing.calm_s, cluster.operation_timeout_s)
@@ -384,10 +384,10 @@ def _place(steps: Sequence[FaultStep], timing: ScenarioTiming, cluster: Scenario
             before = (writing, *before)
             when = when or Condition.ACKNOWLEDGED
         if step.at_s == steps[0].at_s:
-            before = (Precondition(PreconditionKind.ACKNOWLEDGED, count=enough), *before)
-            more_s = timing.start_s
+            before = (Precondition(PreconditionKind.ACKNOWLEDGED, count=least_writes), *before)
+            extra_wait_s = timing.start_s
         # An unmet precondition makes the run inconclusive, so a step with preconditions gets extra time.
-        wait_s = timing.bound_s + (more_s if before or step.during else 0)
+        wait_s = timing.bound_s + (extra_wait_s if before or step.during else 0)
         waiting = replace(step, before=before, when=when)
         yield replace(
             waiting,

@@ -12,6 +12,7 @@ from typing import Annotated, Any, TypeVar, cast
 
 from msgspec import Meta
 
+from harness.api.builtin_interfaces import Simulated
 from harness.api.capabilities import BASIC_POINTS, FILE_OPERATIONS
 from harness.api.fault import (
     CrashPoints,
@@ -234,8 +235,9 @@ class TriggeredFault(Fault):
             self.needs += (StopsAtTriggers,)
 
     def bind(self, system: System) -> None:
-        if self.trigger and self.trigger.at not in system.triggers:
-            allowed = (*self._crash_points, *system.triggers)
+        triggers = system.triggers if isinstance(system, Simulated) else ()
+        if self.trigger and self.trigger.at not in triggers:
+            allowed = (*self._crash_points, *triggers)
             raise SettingError(
                 "at", f"at cannot be {self.trigger.at!r} for the system {system.name}", allowed
             )

@@ -18,6 +18,7 @@ from harness.api.fault import (
     World,
     database_pids,
     idle,
+    interfaces,
     status_of,
     together,
 )
@@ -67,11 +68,12 @@ class PinClients(Fault):
 
 def _set_pins(world: World, pins: list[Pin]) -> None:
     world.pins[:] = pins
-    world.system.pinned = {pin.node for pin in pins}
+    if isinstance(world.system, interfaces.ManualFailover):
+        world.system.pinned = {pin.node for pin in pins}
 
 
 async def _release(world: World, name: str) -> Evidence:
-    if name in world.system.pinned:
+    if any(pin.node == name for pin in world.pins):
         return Evidence(what=f"another fault still pins clients to {name}", shown=True)
     manual = world.system.contract().failover.kind is Failover.MANUAL
     stopped = f"Acked's operator stopped the old primary {name}"

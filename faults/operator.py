@@ -11,7 +11,7 @@ import os
 import signal
 import tempfile
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Annotated, Any
+from typing import Annotated, Any, cast
 
 from msgspec import Meta
 
@@ -32,6 +32,7 @@ from harness.api.fault import (
     System,
     World,
     idle,
+    interfaces,
     status_of,
     together,
 )
@@ -58,7 +59,7 @@ class _PromoteOptions(Options, frozen=True):
 class Promote(Fault):
     """Makes the target the primary, as an operator would. Healing does not undo the promotion."""
 
-    needs = (System.promote,)
+    needs = (interfaces.ManualFailover,)
     in_fuzzing = FuzzSpec(injection=_draw_injection, operated=True, own_target=True)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
@@ -80,8 +81,9 @@ class Promote(Fault):
         epoch_before = 0
         if manual:
             _, epoch_before = await _role_and_epoch(world, name)
+        system = cast(interfaces.ManualFailover, world.system)
         try:
-            await _retry_until_received(world, name, lambda: world.system.promote(name, force=self._force))
+            await _retry_until_received(world, name, lambda: system.promote(name, force=self._force))
         except OperationFailed as error:
             return (idle(f"{name} was not promoted: {error}", name),)
         loop = asyncio.get_running_loop()
@@ -107,7 +109,7 @@ class Switchover(Fault):
     Unlike a promotion, a switchover must not lose writes, unless the system's declared guarantees permit that.
     """
 
-    needs = (System.switch_over,)
+    needs = (interfaces.Switchover,)
     effects: tuple[Effect, ...] = (Effect.SWITCHED_OVER,)
     in_fuzzing = FuzzSpec(injection=_draw_successor, own_target=True, extra=0.25)
 
@@ -127,9 +129,10 @@ class Switchover(Fault):
         if not before or name in before:
             return (idle(f"no other node was the primary, so none could hand over to {name}", name),)
         error_suffix = ""
-        by = f"by {world.system.switchover_by}"
+        system = cast(interfaces.Switchover, world.system)
+        by = f"by {system.switchover_by}"
         try:
-            await world.system.switch_over(name)
+            await system.switch_over(name)
         except OperationFailed as error:
             return (idle(f"there was no switchover to {name}: {error}", name),)
         except NodeError as error:
@@ -164,8 +167,9 @@ class _OperateOptions(Options, frozen=True):
 class Operate(Fault):
     """Calls a method of the system's adapter once for each target, to imitate an action of an operator.
 
-    `System.operations` declares the effects of each method, such as killing a server. If the method is not listed
-    there, any violation that it might have caused is reported as inconclusive. Healing does not undo the action.
+    `Maintenance.operations` declares the effects of each method, such as killing a server. If the method is not
+    listed there, any violation that it might have caused is reported as inconclusive. Healing does not undo the
+    action.
     """
 
     def __init__(self, options: Mapping[str, Any]) -> None:
@@ -176,7 +180,7 @@ class Operate(Fault):
 
     def bind(self, system: System) -> None:
         """Raise SettingError if the system lacks the method, or if the method does not accept the arguments."""
-        listed = system.operations
+        listed = system.operations if isinstance(system, interfaces.Maintenance) else {}
         method = getattr(system, self._method, None)
         if self._method.startswith("_") or not inspect.iscoroutinefunction(method):
             raise SettingError("method", f"{system.name} has no method {self._method!r}", tuple(listed))
@@ -253,11 +257,11 @@ class _Options(Options, frozen=True):
 class FailoverCommand(Fault):
     """Runs `command` on the harness's host, and expects a different server to take over within `within_s`.
 
-    The failover counts only if the server's identity (`System.identity`) changes, whatever the command's exit
-    code. Healing kills the command if it is still running, but does not undo the failover.
+    The failover counts only if the server's identity (`ManagedService.identity`) changes, whatever the command's
+    exit code. Healing kills the command if it is still running, but does not undo the failover.
     """
 
-    needs = (System.identity,)
+    needs = (interfaces.ManagedService,)
     effects = (Effect.FAILED_OVER,)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
@@ -274,7 +278,7 @@ class FailoverCommand(Fault):
         return "n1"
 
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
-        system = world.system
+        system = cast(interfaces.ManagedService, world.system)
         before = await system.identity(targets[0])
         again = await system.identity(targets[0])
         if again != before:
@@ -321,7 +325,7 @@ class FailoverCommand(Fault):
                 tail = Mask(self._argv).text(output.read(_TAIL_BYTES).decode(errors="replace"))
                 self._outcome += f": {tail.strip()[-300:]}"
 
-    async def _watch(self, system: System, node: str, before: str) -> None:
+    async def _watch(self, system: interfaces.ManagedService, node: str, before: str) -> None:
         loop = asyncio.get_running_loop()
         began = loop.time()
         while self._takeover is None and loop.time() - began < self._within_s:

@@ -25,6 +25,7 @@ from harness.api.fault import (
     World,
     database_pids,
     idle,
+    interfaces,
     together,
 )
 from harness.api.fault_scenario import single_faults
@@ -180,7 +181,7 @@ class Stop(_ProcessFault, NodeFault):
         )
 
     async def _heal_on(self, world: World, name: str) -> tuple[Evidence, ...]:
-        release = await world.system.upgrade(name)
+        release = await world.system.upgrade(name) if isinstance(world.system, interfaces.Maintenance) else ""
         started = await self._downtime.end(world, name)
         if not release:
             return (started,)
@@ -196,7 +197,7 @@ class Stop(_ProcessFault, NodeFault):
         system = world.system
         machine = world.machine(name)
         grace_s = self._grace_s + world.cluster.patience_s / 4
-        for process in system.database_processes or ("",):
+        for process in system.traits.database_processes or ("",):
             # Signal 0 kills nothing. It only tells the backend to expect this process to exit.
             await machine.terminate(process, by=0)
         try:

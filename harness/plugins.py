@@ -2,6 +2,7 @@
 
 If a plugin misspelled a method or an attribute, the base class's default would silently apply, and that could
 change a verdict. The loader therefore rejects any public name that is very similar to a member of the base class.
+It also rejects a member of an optional interface if the plugin does not derive from that interface.
 """
 
 import abc
@@ -50,17 +51,27 @@ _SIMILAR = 0.83
 """The lowest difflib similarity that counts as a misspelling. One typo in six letters scores 0.833."""
 
 
+class Interface:
+    """The base of optional interfaces. A plugin derives from one to declare an ability."""
+
+
 class Plugin(abc.ABC):
     """The base of all plugin classes. A plugin must set each attribute that its base declares without a value."""
 
     entry_point_group: ClassVar[str]
+
+    _interfaces: ClassVar[tuple[type, ...]] = ()
+    """The optional interfaces whose members a plugin may define only if it derives from the interface."""
+
+    _misplaced_attributes: ClassVar[Mapping[str, str]] = {}
+    """Maps each other name that has no effect as an attribute of the plugin to the correction."""
 
 
 P = TypeVar("P", bound=Plugin)
 
 
 def implements(plugin: object, method: Callable[..., object]) -> bool:
-    """Return whether a plugin or its class overrides an optional method, such as `System.promote`."""
+    """Return whether a plugin or its class overrides an optional method, such as `Fault.suits`."""
     actual = getattr(plugin, method.__name__, method)
     return getattr(actual, "__func__", actual) is not method
 
@@ -102,8 +113,7 @@ def load(base: type[P], name: str) -> type[P]:
     plugin = lookup(base.entry_point_group, name)
     kind = f"{GROUPS[base.entry_point_group]} {name}"
     if not (isinstance(plugin, type) and issubclass(plugin, base)):
-        module = base.__module__.removesuffix(".system")  # adapters import from the package itself
-        raise UsageError(f"{kind} is not a subclass of {module}.{base.__name__}")
+        raise UsageError(f"{kind} is not a subclass of {spell_class(base)}")
     if mistake := _mistake_in_methods(plugin):
         raise UsageError(f"{kind} {mistake}")
     return plugin
@@ -164,6 +174,12 @@ def load_installed(base: type[P], name: str) -> type[P]:
     return base
 
 
+def spell_class(cls: type) -> str:
+    """Return the dotted name by which a plugin imports a base class or an interface."""
+    is_for_adapters = cls.__module__ in ("harness.api.system", "harness.api.interfaces")
+    return f"{'harness.api' if is_for_adapters else cls.__module__}.{cls.__name__}"
+
+
 def spell_method(method: Callable[..., object]) -> str:
     """Return the first line of a method's definition, without types."""
     parameters = (
@@ -213,14 +229,46 @@ def _members(cls: type) -> _Members:
     return _Members(methods, tuple(name for name in declared if name not in methods), namespaces)
 
 
+def _find_ignored(cls: type[Plugin], values: Mapping[str, object]) -> str | None:
+    """Return an error message if one of a plugin's own names would take effect only if it were declared elsewhere.
+
+    `values` maps the names that no base class declares to their values.
+    """
+    for name in sorted(values):
+        corrections = _corrections(cls, with_methods=callable(values[name]))
+        problem = f"has `{name}`, which Acked would ignore"
+        if name in corrections:
+            return f"{problem}: {corrections[name]}. If it has another purpose, call it `_{name}`"
+        if meant := _similar_member(name, corrections):
+            advice = f"If so, rename it and {corrections[meant]}. If not, call it `_{name}`"
+            return f"{problem}: did you mean `{meant}`? {advice}"
+    return None
+
+
 @functools.cache
-def _mistake_in_methods(cls: type) -> str | None:
-    methods, _, namespaces = _members(cls)
+def _corrections(cls: type[Plugin], *, with_methods: bool) -> Mapping[str, str]:
+    """Map each name that Acked knows, but would ignore in this class, to what the author must change."""
+    corrections = dict(cls._misplaced_attributes)
+    for interface in cls._interfaces:
+        if not issubclass(cls, interface):
+            methods, attributes, _ = _members(interface)
+            names = (*methods, *attributes) if with_methods else attributes
+            corrections |= dict.fromkeys(names, f"add {spell_class(interface)} to its base classes")
+    return corrections
+
+
+@functools.cache
+def _mistake_in_methods(cls: type[Plugin]) -> str | None:
+    methods, attributes, namespaces = _members(cls)
     for namespace in namespaces:
         helpers = [
             name for name in _public(namespace) if name not in methods and _is_method(getattr(cls, name))
         ]
         if mistake := _find_misspelling(helpers, methods.keys() - namespace.keys()):
+            return mistake
+        # Acked reads some attributes from the class, so this check cannot wait until there is an instance.
+        own_names = _public(namespace).keys() - {*methods, *attributes}
+        if mistake := _find_ignored(cls, {name: getattr(cls, name) for name in own_names}):
             return mistake
     if missing := sorted(getattr(cls, "__abstractmethods__", ())):
         return f"lacks required members: {', '.join(missing)}"
@@ -265,6 +313,8 @@ def _mistake_in_attributes(instance: Plugin) -> str | None:
         similar_kind = members if _is_method(given[name]) else set(attributes)
         if mistake := _find_misspelling([name], similar_kind - given.keys()):
             return mistake
+        if mistake := _find_ignored(type(instance), {name: given[name]}):
+            return mistake
     if missing := [name for name in attributes if not hasattr(instance, name)]:
         return f"lacks required members: {', '.join(missing)}"
     return None
@@ -272,19 +322,20 @@ def _mistake_in_attributes(instance: Plugin) -> str | None:
 
 def _find_misspelling(names: Iterable[str], members: Collection[str]) -> str | None:
     for name in sorted(names):
-        # A typo hardly changes a name's length. Comparing lengths keeps `restart` from being taken for `start`.
-        candidates = [
-            member for member in members if abs(len(member) - len(name)) <= max(1, len(member) // 6)
-        ]
-        matches = difflib.get_close_matches(name.lower(), candidates, n=1, cutoff=_SIMILAR)
-        # difflib gives a low score to swapped letters in a short name, such as `stpo`.
-        matches += [member for member in candidates if sorted(member) == sorted(name)]
-        if matches:
-            meant = matches[0]
+        if meant := _similar_member(name, members):
             return (
                 f"has `{name}`, which Acked would ignore: did you mean `{meant}`? If not, call it `_{name}`"
             )
     return None
+
+
+def _similar_member(name: str, members: Collection[str]) -> str | None:
+    # A typo hardly changes a name's length. Comparing lengths keeps `restart` from being taken for `start`.
+    candidates = [member for member in members if abs(len(member) - len(name)) <= max(1, len(member) // 6)]
+    matches = difflib.get_close_matches(name.lower(), candidates, n=1, cutoff=_SIMILAR)
+    # difflib gives a low score to swapped letters in a short name, such as `stpo`.
+    matches += [member for member in candidates if sorted(member) == sorted(name)]
+    return matches[0] if matches else None
 
 
 def _public(namespace: Mapping[str, object]) -> dict[str, object]:

@@ -26,7 +26,8 @@ from harness.analysis import (
 )
 from harness.analysis.checking import detect_damaged_history, out_of_memory, run_catching_errors
 from harness.analysis.grouping import steps_of
-from harness.api import System, checker, server_failures
+from harness.api import checker, server_failures
+from harness.api.builtin_interfaces import UnknownReplication
 from harness.api.checker import (
     Answer,
     CheckResult,
@@ -41,6 +42,7 @@ from harness.api.checker import (
     result_of,
 )
 from harness.api.configuration import Measurement
+from harness.api.interfaces import NodeEvents
 from harness.api.system import shortest_timeout_s
 from harness.history.history import without_positions
 from harness.history.record.recording import Recording
@@ -91,7 +93,9 @@ def analyze(recording: Recording, *, limits: Limits | None = None, live: bool = 
                 version=state.version,
                 server=state.server,
                 settings=state.settings,
-                required_copies=run.contract.guarantee if recording.system.knows_mode else "",
+                required_copies=""
+                if isinstance(recording.system, UnknownReplication)
+                else run.contract.guarantee,
             )
 
 
@@ -139,7 +143,7 @@ def build_recorded_run(recording: Recording, state: RunState, limits: Limits) ->
         stopped_ns = max((op.return_ns or op.call_ns for op in recording.history), default=0)
     history = recording.history
     reports = recording.reports
-    if plugins.implements(recording.system, System.report) and not reports.complete:
+    if isinstance(recording.system, NodeEvents) and not reports.complete:
         # Ignore the log positions (epoch and offset) in replies, because only complete node events show in which
         # epoch an entry was written. A new primary may acknowledge an entry from an older epoch.
         history = without_positions(history)
@@ -237,7 +241,8 @@ def _run_checks(run: RecordedRun, recording: Recording, *, killed: bool) -> RunR
     installed = state.installed if state else checking.third_party()
     # No installed checker is a file. Another user could have put such a name in the directory during the run.
     installed = tuple(name for name in installed if not plugins.is_file(name))
-    usual = recording.system.choose_checkers(run.guarantee)
+    system = recording.system
+    usual = system.choose_checkers(run.guarantee) if isinstance(system, UnknownReplication) else None
     for check in checking.run_checkers(run, scenario.checkers, installed, usual):
         earlier = checks_before_limit.get(check.checker, check)
         checks.append(earlier if earlier.verdict is Verdict.FAILED or not check.applies else check)

@@ -11,24 +11,28 @@ The authors of other plugins import from one module each: `harness.api.fault`, `
 
 from harness.api import servers
 from harness.api.capabilities import NamedProcesses
-from harness.api.clients import ClientProgram
+from harness.api.clients import Client, ClientProgram
 from harness.api.configuration import ServerSetting
 from harness.api.contract import Contract, Failover, IsolationLevel, Mode, Visibility, contract_for
 from harness.api.injection import Effect, Evidence
+from harness.api.interfaces import (
+    ClientRouting,
+    ColdStandby,
+    Diagnostics,
+    Inspection,
+    LogComparison,
+    Maintenance,
+    ManagedService,
+    ManualFailover,
+    NodeEvents,
+    ServerConfiguration,
+    ServerOrigin,
+    Switchover,
+)
 from harness.api.machine import Cluster, CommandResult, Machine, OwnFiles, Process, UserDirectories
 from harness.api.options import HARMLESS, Options, PortOptions
 from harness.api.replica_group import Demotable, ReplicaGroup, ReplicatedServer
-from harness.api.system import (
-    Client,
-    Inspection,
-    NodeStatus,
-    Role,
-    ServerOrigin,
-    System,
-    SystemConfig,
-    Timeout,
-    wait_for_roles,
-)
+from harness.api.system import NodeStatus, Role, System, SystemConfig, Timeout, Traits, wait_for_roles
 from harness.api.workload import COUNTER
 from harness.errors import DoesNotExist, MissingError, NodeError, OperationFailed, SettingError, UsageError
 from harness.history.history import Reply
@@ -39,21 +43,29 @@ __all__ = [
     "HARMLESS",
     "Client",
     "ClientProgram",
+    "ClientRouting",
     "Cluster",
+    "ColdStandby",
     "CommandResult",
     "Contract",
     "Demotable",
+    "Diagnostics",
     "DoesNotExist",
     "Effect",
     "Evidence",
     "Failover",
     "Inspection",
     "IsolationLevel",
+    "LogComparison",
     "Machine",
+    "Maintenance",
+    "ManagedService",
+    "ManualFailover",
     "MissingError",
     "Mode",
     "NamedProcesses",
     "NodeError",
+    "NodeEvents",
     "NodeStatus",
     "OperationFailed",
     "Options",
@@ -64,12 +76,15 @@ __all__ = [
     "ReplicatedServer",
     "Reply",
     "Role",
+    "ServerConfiguration",
     "ServerOrigin",
     "ServerSetting",
     "SettingError",
+    "Switchover",
     "System",
     "SystemConfig",
     "Timeout",
+    "Traits",
     "UsageError",
     "UserDirectories",
     "Visibility",

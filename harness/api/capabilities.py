@@ -191,7 +191,7 @@ class TracesFiles(Protocol):
 
 
 class Trigger(Struct, frozen=True):
-    """The moment at which nodes reach `at`, one of `System.triggers`, for the `count`th time within `within_s`."""
+    """The moment at which nodes reach `at` for the `count`th time within `within_s`. See `Simulated.triggers`."""
 
     at: str
     count: int

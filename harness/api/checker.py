@@ -38,11 +38,12 @@ from harness.api.events import (
     Waiting,
 )
 from harness.api.injection import Effect, Injection
+from harness.api.interfaces import Inspection
 from harness.api.machine import CLIENTS, Link, UnexpectedExit
 from harness.api.observer import StatusSample
 from harness.api.options import Options
 from harness.api.server_failures import Absence
-from harness.api.system import Inspection, Repair, Role
+from harness.api.system import Repair, Role
 from harness.api.workload import Element, Workload, is_final_read
 from harness.errors import SettingError
 from harness.history.history import History, Int64, Operation, Outcome

@@ -1,4 +1,4 @@
-"""Ready-made clients for use by an adapter, the class that connects Acked to one database system.
+"""The interface `Client`, and ready-made clients for use by an adapter.
 
 `ClientProgram` lets you write the client in any language, as a program that reads requests and writes answers
 with one JSON object per line (see `docs/how-to/write-an-adapter.md`). One process serves all clients of a run, so
@@ -15,7 +15,7 @@ import os
 import signal
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
-from typing import Any, Literal
+from typing import Any, Literal, Protocol
 
 import msgspec
 
@@ -31,6 +31,27 @@ _WITH_VALUE = ("get", "get_within", "peek", "txn", "cas", "increment")
 
 Server = Callable[[], Mapping[str, Any]]
 """Returns the details, such as the address, that the program needs to connect to a client's current server."""
+
+
+class Client(Protocol):
+    """The connection of one client process to one node. A client needs no base class.
+
+    The client needs a coroutine method for each operation that the workload uses. A method returns a `Reply`, or
+    raises OperationFailed for a definite failure. Any other exception leaves the outcome unknown.
+
+    - `append(key, element)` appends to a list, `add(key, element)` adds to a set, and `put(key, value)` writes a
+      register.
+    - `get(key)` reads as an application would. It must fail on a node that cannot serve the primary's data.
+    - `cas(key, old, new)` returns whether it changed the value.
+    - `increment(key, by)` returns the new value.
+    - `txn([(f, key, value), ...])` runs the list as a transaction, and returns it with the values read filled in.
+    - `peek(keys)` returns this node's values, even if they are stale. If the client implements `txn`, the values
+      must come from a single snapshot.
+    - `get_within(key, max_lag_ms)` reads from this node, and fails if the node may lag by more than `max_lag_ms`.
+    """
+
+    async def close(self) -> None:
+        """Close the connection. This method must not raise."""
 
 
 class _Answer(Reply, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -1,9 +1,9 @@
 """Records for testing a user's own server configuration (`--config`) and for explaining lost writes.
 
-1. `ConfigurableSystem.read_config` converts the user's files to a `Configuration`.
+1. `ServerConfiguration.read_config` converts the user's files to a `Configuration`.
 2. Acked starts one server with it, and stores the settings that the server reports in `Configuration.answers`.
 3. From those settings, the adapter derives the timeouts and the contract (the replication mode's guarantees).
-4. After the test runs, `ConfigurableSystem.risks` explains each lost write and proposes a fix, which Acked tests.
+4. After the test runs, `ServerConfiguration.risks` explains each lost write and proposes a fix, which Acked tests.
 
 A `Measurement` is the result of a probe: a run that stalls disk flushes to find out which copies of a write the
 system waits for before it acknowledges the write.

@@ -1,8 +1,9 @@
 """Node events: what a node reports about its log and its role. They are the evidence for copies and elections.
 
-Node events are optional. A node prints them to standard output, and `System.report` converts each line to one of
-the records below. The harness stores the output outside the node, so wiping a disk destroys no evidence. A node
-must print each event *before* acting on it. For example, it must print `Stored` before it acknowledges a write.
+Node events are optional. A node prints them to standard output, and `NodeEvents.report` converts each line to
+one of the records below. The harness stores the output outside the node, so wiping a disk destroys no evidence.
+A node must print each event *before* acting on it. For example, it must print `Stored` before it acknowledges a
+write.
 
 `at_ns` is the node's CLOCK_MONOTONIC, relative to the start of the run. An epoch is what Raft calls a term.
 """

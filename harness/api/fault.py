@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, Protocol
 
+from harness.api import interfaces
 from harness.api.capabilities import (
     Clocks,
     Cloggable,
@@ -104,6 +105,7 @@ __all__ = [
     "database_pids",
     "derive",
     "idle",
+    "interfaces",
     "status_of",
     "together",
 ]

@@ -1,7 +1,7 @@
 """Defines `FaultScenario`, the only kind of entry in the matrix, and steps from which entries can be built.
 
 The *matrix* is the set of test cases that `acked verify` runs: every fault scenario in every replication mode.
-Acked defines its own scenarios in `harness.scenario.builtin`. An adapter adds some in `System.fault_scenarios`,
+Acked defines its own scenarios in `harness.scenario.builtin`. An adapter adds some in `Traits.fault_scenarios`,
 and a fault declares those that `acked verify --fault` runs in `Fault.in_matrix`. For example:
 
     def slow_replicas(timing):

@@ -22,8 +22,8 @@ CLIENTS = "clients"
 MACHINE = "machine"
 """The value of `UnexpectedExit.process` if the whole machine crashed."""
 
-Capability = Callable[..., object]
-"""A `Protocol` class that a machine or a network implements, or an optional method such as `System.promote`."""
+Capability = type
+"""A `Protocol` class that a machine or a network implements, or an interface of an adapter."""
 
 Link = tuple[str, str]
 """A direction of traffic, as (source, destination). Each is a machine name or CLIENTS."""

@@ -42,7 +42,7 @@ class Observer:
         """Called after the nodes were asked for their status. This never happens in a simulation."""
 
     def on_report(self, node: str, line: bytes) -> None:
-        """Called for each line that a node prints, if the system implements `System.report`."""
+        """Called for each line that a node prints, if the system implements `NodeEvents.report`."""
 
     def on_warning(self, text: str) -> None:
         """Called for a problem that does not affect the verdict, such as a log file near its size limit."""

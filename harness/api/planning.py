@@ -54,7 +54,7 @@ class FuzzSpec(Struct, frozen=True, kw_only=True):
     crash: bool = False
     """The fault can be injected at an exact point in a write, such as just before a flush."""
     triggered: bool = False
-    """The fault accepts one of `System.triggers` as its option `at`."""
+    """The fault accepts one of `Simulated.triggers` as its option `at`."""
     extra: float = 0.0
     """The fraction of simulated plans that get this fault in addition to their other faults."""
     operated: bool = False

@@ -221,7 +221,7 @@ class ReplicaGroup:
     """
 
     OPERATOR: Final = "Acked's operator"
-    """The value for `System.switchover_by` if switchovers are performed by this group, not by the system."""
+    """The value for `Switchover.switchover_by` if switchovers are performed by this group, not by the system."""
 
     MARKER: Final = "node-marker"
     """The name of the idle process next to each server. `System.stop` must also end this process."""

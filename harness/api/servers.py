@@ -55,7 +55,7 @@ def server_parameters(options: ServerOptions, reserved: Collection[str]) -> dict
 def describe_given(
     given: Mapping[str, object], *, presets: Mapping[str, object], defaults: Mapping[str, object]
 ) -> Sequence[ServerSetting]:
-    """Implement `System.settings` for a server that cannot be queried for its settings.
+    """Implement `Diagnostics.settings` for a server that cannot be queried for its settings.
 
     The values `given` by the scenario override Acked's `presets`, which override the `defaults`. Pass the server's
     documented defaults for the settings that affect durability.

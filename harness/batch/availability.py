@@ -23,7 +23,7 @@ from harness.api import Cluster
 from harness.api.backend import Backend, Host, Hosts
 from harness.api.capabilities import WipeableDisk
 from harness.api.machine import Capability, ClusterConfig, require
-from harness.api.system import System, set_up
+from harness.api.system import set_up
 from harness.errors import AckedError, UsageError
 from harness.files import Scratch
 from harness.history.record.run_directory import ELSEWHERE
@@ -218,7 +218,9 @@ def fit(fuzz_target: FuzzTarget, named: Collection[str] = ()) -> FuzzTarget:
         raise UsageError(f"--backend {backend}: fuzzing cannot run on your own hosts; choose another backend")
     needed = (need for fault in in_fuzzing() for need in fault_steps.needs(fault).values())
     subjects = {
-        need.__name__: (need,) for need in (*capabilities.BUILT_IN, *needed) if isinstance(need, type)
+        need.__name__: (need,)
+        for need in (*capabilities.BUILT_IN, *needed)
+        if not issubclass(need, plugins.Interface)
     }
     sample = replace(scenarios.scenario(0, fuzz_target), faults=())
     answers = on_backend(backend, {"": sample, **subjects})
@@ -227,7 +229,7 @@ def fit(fuzz_target: FuzzTarget, named: Collection[str] = ()) -> FuzzTarget:
     lacking = tuple(sorted(name for name in subjects if answers[name].works is False))
     fuzz_target = replace(fuzz_target, lacking=lacking)
     # If the number of copies is unknown, a random plan could destroy every copy of a write.
-    if not (plugins.load(System, sample.system).knows_mode or named):
+    if not (assembly.knows_mode(sample.system) or named):
         fuzz_target = replace(fuzz_target, lacking=(*fuzz_target.lacking, WipeableDisk.__name__))
     possible = fault_steps.possible(fuzz_target.lacking)
     if impossible := [name for name in named if name not in possible]:

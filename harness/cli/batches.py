@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from harness import files, host
 from harness.api import sharing
 from harness.api.backend import Hosts
-from harness.api.system import DeployedSystem
+from harness.api.deployed_system import DeployedSystem
 from harness.batch import batch_directory, conclusion, workers
 from harness.batch.attempts import Attempts
 from harness.batch.availability import require_host, trial_directory

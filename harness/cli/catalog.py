@@ -12,7 +12,6 @@ from msgspec.structs import replace
 
 from harness import plugins
 from harness.analysis.checking import HARNESS_CHECK_DESCRIPTIONS
-from harness.api import System
 from harness.api.contract import TEXTS, Mode
 from harness.api.fault import Fault
 from harness.api.options import OptionField, OptionSurvey
@@ -27,9 +26,10 @@ from harness.history.record.summary import CommandFailure, RunSummary
 from harness.nightly.outcome import NightlyResult
 from harness.nightly.plan import TestCaseList
 from harness.run import capabilities
-from harness.scenario import assembly, scenario, scenario_file
+from harness.scenario import assembly, scenario_file
 from harness.scenario.builtin import known_issues, matrix
 from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
+from harness.scenario.generated import target
 from harness.scenario.scenario import ROLES, CheckerSpec, Scenario
 from harness.scenario.yaml_document import hint
 from harness.text import suggest
@@ -155,7 +155,7 @@ def _describe_fault(group: str, name: str) -> _Draft:
     fault, fields = _survey(lambda survey: plugins.make(Fault, name, survey))
     source = fault or plugins.load(Fault, name)
     needs = source.needs
-    of_backend = tuple(capability for capability in needs if isinstance(capability, type))
+    of_backend = tuple(capability for capability in needs if not issubclass(capability, plugins.Interface))
     given = ", ".join(f"{field.name}: …" for field in fields if field.required)
     facts = {
         "needs": "; ".join(map(capabilities.describe, of_backend)),
@@ -267,7 +267,7 @@ def _list_fields(scenario: Scenario) -> Iterator[OptionField]:
 
 
 def _list_bugs(name: str | None) -> list[CatalogEntry]:
-    bugs = plugins.load(System, scenario.DEFAULT_SYSTEM).planted_bugs
+    bugs = target.bugs()
     return [
         CatalogEntry(
             name=bug, description=[bugs[bug].summary], facts={"find it": f"`acked fuzz --bug {bug}`"}

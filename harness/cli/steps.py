@@ -162,7 +162,7 @@ def header(subject: str) -> str:
 
 def system_title(system: str) -> str:
     """Return the name of a system as a header shows it."""
-    return plugins.load_installed(System, system).title or Path(system).name
+    return plugins.load_installed(System, system).traits.title or Path(system).name
 
 
 def report_line(directory: Path) -> str:

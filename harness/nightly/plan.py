@@ -424,7 +424,7 @@ def _supported_modes(changes: Sequence[Override], base: Path) -> Sequence[Mode]:
 def _available_scenarios(changes: Sequence[Override]) -> _AvailableScenarios:
     system = scenario_file.system_of(changes)
     try:
-        examples = matrix.example_files(system) if plugins.load(System, system).examples else ()
+        examples = matrix.example_files(system) if plugins.load(System, system).traits.examples else ()
         return _AvailableScenarios(fault_scenarios.of_system(system), examples)
     except UsageError:  # an unknown system is reported later, when its test cases are built
         return _AvailableScenarios(fault_scenarios.FAULT_SCENARIOS)

@@ -13,6 +13,7 @@ from msgspec import Struct
 from harness import files, plugins
 from harness.api import runbook
 from harness.api.backend import Backend
+from harness.api.builtin_interfaces import UnknownReplication
 from harness.api.contract import TEXTS, Contract
 from harness.errors import AckedError, PluginError, UsageError
 from harness.history import json_lines
@@ -156,7 +157,7 @@ def load(recording: Recording, result: RunResult | None = None) -> RunPage:
         scenario=recording.mask.record(scenario),
         info=info,
         contract=contract,
-        knows_mode=bool(system and system.knows_mode),
+        knows_mode=system is not None and not isinstance(system, UnknownReplication),
         timeline=timeline,
         started_ns=started_ns,
         commands=tuple(commands(directory, scenario)),

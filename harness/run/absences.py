@@ -14,10 +14,10 @@ import contextlib
 import re
 from collections.abc import Collection, Mapping
 
-from harness import plugins
-from harness.api import Effect, NodeError, NodeStatus, Role, System, runbook, server_failures
+from harness.api import Effect, NodeError, NodeStatus, Role, runbook, server_failures
 from harness.api.capabilities import Activity, ShowsActivity
 from harness.api.contract import Failover
+from harness.api.interfaces import ColdStandby
 from harness.api.server_failures import EXITS, START_FACTOR, Absence, AbsenceKind
 from harness.api.system import database_pids
 from harness.history.record import starvation
@@ -213,7 +213,7 @@ class RecoveryWatch:
     async def _wait_for_write(self, replicas: list[str]) -> list[str]:
         """Return the replicas on which Acked's last write does not become visible within `recovery_s`."""
         run = self._run
-        if run.last_own_write is None or plugins.implements(run.system, System.open_copy):
+        if run.last_own_write is None or isinstance(run.system, ColdStandby):
             return []
         element = run.workload.writes(run.last_own_write)[0]
         began_ns = run.clock.now_ns()

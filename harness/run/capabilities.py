@@ -11,7 +11,9 @@ from msgspec.structs import replace
 
 from harness import plugins
 from harness.api import capabilities
+from harness.api.builtin_interfaces import Simulated
 from harness.api.fault import Fault
+from harness.api.interfaces import ManagedService, ManualFailover, Switchover
 from harness.api.machine import Capability, Cluster, MissingCapability
 from harness.api.steps import NOTHING, FaultStep
 from harness.api.system import System
@@ -35,9 +37,9 @@ BUILT_IN: Mapping[Capability, str] = {
     capabilities.TrafficShaper: "a network that can delay and lose packets",
     capabilities.Cloggable: "a network that can hold back packets",
     capabilities.ResetsConnections: "a network that can break connections",
-    System.identity: "a system that can identify the server behind an endpoint",
-    System.promote: "a system in which an operator can promote a node",
-    System.switch_over: "a system whose primary can hand over to a replica",
+    ManagedService: "a system that can identify the server behind an endpoint",
+    ManualFailover: "a system in which an operator can promote a node",
+    Switchover: "a system whose primary can hand over to a replica",
 }
 """How messages describe each built-in capability. Any other capability is shown by its class name."""
 
@@ -106,8 +108,8 @@ def is_supported(capability: Capability, cluster: Cluster, system: System | None
 
     A capability that is listed in `Cluster.missing` is unsupported, even if its interface is implemented.
     """
-    if not isinstance(capability, type):
-        return plugins.implements(system, capability)
+    if issubclass(capability, plugins.Interface):
+        return isinstance(system, capability)
     machines: Iterable[Any] = cluster.machines.values()
     return capability.__name__ not in cluster.missing and (
         isinstance(cluster, capability)
@@ -125,7 +127,7 @@ def _fallback(step: FaultStep, system: System) -> tuple[FaultStep, Fault]:
 def _why(capability: Capability, cluster: Cluster, system: System) -> str:
     neither = f"neither the {cluster.backend} machines nor the system {system.name} can do that"
     why = cluster.missing.get(capability.__name__) or neither
-    if isinstance(why, MissingCapability) and not system.simulated_program:
+    if isinstance(why, MissingCapability) and not isinstance(system, Simulated):
         real = [backend for backend in why.backends if not assembly.is_simulator(backend)]
         why = replace(why, backends=real)
     return str(why)

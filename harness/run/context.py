@@ -14,15 +14,17 @@ from typing import Any, TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from harness import files, plugins
-from harness.api import Cluster, System
+from harness import files
+from harness.api import Cluster
 from harness.api.capabilities import TracesFiles
+from harness.api.deployed_system import DeployedSystem
 from harness.api.fault import Fault
+from harness.api.interfaces import NodeEvents
 from harness.api.machine import Capability, ClusterConfig, HasSimulatedTime, LogTime, UnexpectedExit
 from harness.api.observer import Observer, StatusSample
 from harness.api.server_failures import with_exit
 from harness.api.steps import FaultStep
-from harness.api.system import DeployedSystem, NodeStatus, Repair
+from harness.api.system import NodeStatus, Repair
 from harness.errors import AckedError, DirectoryError
 from harness.history.history import HOST_TIME, Clock, Invocation, Operation, Origin
 from harness.history.record.node_events import EvidenceRecorder
@@ -271,7 +273,7 @@ class RunContext:
             needs=needs,
             ports=self.system.ports,
             on_port_conflict=self._on_port_conflict,
-            on_line=self._on_line if plugins.implements(self.system, System.report) else None,
+            on_line=self._on_line if isinstance(self.system, NodeEvents) else None,
             on_unexpected_exit=self._on_unexpected_exit,
             on_action=self._on_action,
             on_log_time=self._on_log_time,

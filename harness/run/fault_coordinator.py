@@ -77,7 +77,7 @@ class FaultCoordinator:
             killed = [proc for proc in running if proc.returncode == -signal.SIGKILL]
             spared = [proc for proc in running if proc not in killed and proc.name != ReplicaGroup.MARKER]
             killed_server = any(
-                not spared or proc.name in self.system.database_processes[:1] for proc in killed
+                not spared or proc.name in self.system.traits.database_processes[:1] for proc in killed
             )
             server_is_down = killed_server or not await self.machine(name).alive()
             self._kills[name][by] = _PartialKill(killed, spared, server_is_down)
@@ -143,12 +143,14 @@ class FaultCoordinator:
         return not server_stays_down
 
     async def _lacks_server(self, name: str, missing: Collection[str]) -> bool:
-        if missing and not self.system.database_processes:  # only a request shows which process is the server
+        if (
+            missing and not self.system.traits.database_processes
+        ):  # only a request shows which process is the server
             try:
                 await status_of(self.system, name)
             except NodeError:
                 return True
-        server_missing = any(server in missing for server in self.system.database_processes[:1])
+        server_missing = any(server in missing for server in self.system.traits.database_processes[:1])
         return server_missing or not await self.runs(name)
 
     def _pausable(self, name: str) -> Pausable:

@@ -11,9 +11,10 @@ from collections.abc import Awaitable, Callable, Sequence
 
 from msgspec.structs import replace
 
-from harness import plugins
+from harness.api.builtin_interfaces import UnknownReplication
+from harness.api.interfaces import ColdStandby, Diagnostics
 from harness.api.server_failures import Absence, AbsenceKind
-from harness.api.system import System, primary_of
+from harness.api.system import primary_of
 from harness.api.workload import Workload
 from harness.errors import NodeError
 from harness.history.history import History, Invocation, Outcome, Reply
@@ -74,7 +75,7 @@ async def _read_all(run: RunContext) -> tuple[list[str], str | None]:
         keys, client_works = _scan_history(read_recorded(run.directory / HISTORY_FILE), run.workload)
         # Even if recovery failed, the client is known to work, because it wrote data earlier in the run.
         client_works = client_works or (state.recovered is False and state.final_primary is not None)
-        only_primary = plugins.implements(run.system, System.primary_lags)  # its replicas need not recover
+        only_primary = isinstance(run.system, UnknownReplication)  # its replicas need not recover
         nodes = tuple(filter(None, [state.final_primary])) if only_primary else run.nodes
         reads = together(_examine(run, keys, node, client_works=client_works) for node in nodes)
         failures = await run.with_grace(reads)
@@ -114,13 +115,15 @@ async def _examine(run: RunContext, keys: tuple[str, ...], node: str, *, client_
     if node in looping_nodes(run):
         return f"{node} could not be read, because its server keeps exiting"
     try:
-        if state.final_primary not in (None, node):
+        if isinstance(system, ColdStandby) and state.final_primary not in (None, node):
             await system.open_copy(node)
         failure = await _read_node(run, keys, node, client_works=client_works)
     except NodeError as error:
         failure = f"{node} could not be read: {error}"
+    if state.final_primary is None or not isinstance(system, Diagnostics):
+        return failure
     try:
-        inspection = None if state.final_primary is None else await system.inspect(node)
+        inspection = await system.inspect(node)
     except NodeError as error:
         return failure or f"the files of {node} could not be checked: {error}"
     if inspection is not None:

@@ -9,9 +9,11 @@ from pathlib import Path
 from harness import files, host, plugins
 from harness.api import Machine, System, runbook, wait_for_roles
 from harness.api.backend import Backend
+from harness.api.deployed_system import DeployedSystem
 from harness.api.generator import Generator, by_turns, rate, time_limit
+from harness.api.interfaces import ColdStandby, Diagnostics, NodeEvents, ServerConfiguration
 from harness.api.machine import LOG_CUT
-from harness.api.system import STATUS_S, ConfigurableSystem, DeployedSystem, find_unready, primary_of, set_up
+from harness.api.system import STATUS_S, find_unready, primary_of, set_up
 from harness.api.workload import MOST_ATTEMPTS, reserve
 from harness.errors import NodeError
 from harness.history.record.run_directory import CONTRACT_FILE, LOGS
@@ -46,7 +48,7 @@ def check_capabilities(run: RunContext) -> bool:
         run.state.skipped = run.state.skipped or capabilities.why_lacking(
             field, capability, run.cluster, run.system
         )
-    if run.final_plan and plugins.implements(run.system, System.open_copy):
+    if run.final_plan and isinstance(run.system, ColdStandby):
         run.state.skipped = (
             f"final_power_cut needs reads from running replicas, which {run.system.name} does not support"
         )
@@ -102,17 +104,18 @@ async def _start(run: RunContext) -> None:
         run.state.version = await asyncio.wait_for(system.version(primary), run.scenario.ready_s)
     except (NodeError, TimeoutError) as error:
         run.warn(f"{primary} did not report its version: {str(error) or 'timed out'}")
-    try:
-        run.state.server = await asyncio.wait_for(system.origin(primary), run.scenario.ready_s)
-    except (NodeError, TimeoutError) as error:
-        run.warn(f"the origin of the server on {primary} is unknown: {str(error) or 'timed out'}")
-    if run.scenario.config and isinstance(system, ConfigurableSystem):
+    if isinstance(system, Diagnostics):
+        try:
+            run.state.server = await asyncio.wait_for(system.origin(primary), run.scenario.ready_s)
+        except (NodeError, TimeoutError) as error:
+            run.warn(f"the origin of the server on {primary} is unknown: {str(error) or 'timed out'}")
+    if run.scenario.config and isinstance(system, ServerConfiguration):
         run.state.caveats = tuple(map(run.mask.text, system.deployment().warnings))
     elif isinstance(system, DeployedSystem):
         run.state.caveats = tuple(map(run.mask.text, await system.caveats()))
     for warning in run.state.caveats:
         run.warn(warning)
-    if plugins.implements(system, System.settings):
+    if isinstance(system, Diagnostics):
         try:
             run.state.settings = run.mask.record(tuple(await system.settings(primary)))
         except NodeError as error:
@@ -180,7 +183,7 @@ async def run_clients(run: RunContext, generator: Generator) -> None:
             state.stopped_ns = run.clock.now_ns()
             state.interrupted = run.interrupts.stop.is_set()
             await run.stop_observers(observers)
-        if not plugins.implements(run.system, System.report) or run.evidence.cut:
+        if not isinstance(run.system, NodeEvents) or run.evidence.cut:
             await run.with_grace(_find_last_primary(run))
 
 
@@ -251,7 +254,8 @@ async def fetch_logs(run: RunContext) -> None:
 
 
 async def _fetch_logs(run: RunContext, machine: Machine) -> None:
-    for path in run.system.log_files(machine):
+    paths = run.system.log_files(machine) if isinstance(run.system, Diagnostics) else ()
+    for path in paths:
         copy = run.directory / LOGS / machine.name / Path(path).name
         try:
             if await machine.exists(path):

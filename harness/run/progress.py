@@ -11,11 +11,11 @@ import msgspec
 from msgspec.structs import replace
 from typing_extensions import override
 
-from harness import plugins
 from harness.api.events import Applied, Elected, Started, SteppedDown, Stored, Truncated
 from harness.api.injection import Effect, Injection
+from harness.api.interfaces import NodeEvents
 from harness.api.observer import Observer, StatusSample
-from harness.api.system import NodeStatus, Role, System, primary_of
+from harness.api.system import NodeStatus, Role, primary_of
 from harness.errors import DirectoryError
 from harness.history.history import Clock, Operation, Outcome
 from harness.history.record import run_state
@@ -66,7 +66,7 @@ class ProgressLog(Observer):
     def on_start(self, clock: Clock, *, simulated: bool) -> None:
         self._clock = clock
         system = self._run.system
-        if simulated and plugins.implements(system, System.report):
+        if simulated and isinstance(system, NodeEvents):
             self._reported = ReportedStatus(system, system.contract().nodes)
 
     @override
@@ -208,7 +208,7 @@ def _offset(status: NodeStatus) -> int | None:
 class ReportedStatus:
     """Derives status samples from the events that nodes print. Simulations use this instead of polling."""
 
-    def __init__(self, system: System, data_nodes: Collection[str]) -> None:
+    def __init__(self, system: NodeEvents, data_nodes: Collection[str]) -> None:
         self._system = system
         self._data_nodes = data_nodes
         self._statuses: dict[str, NodeStatus] = {}
@@ -295,7 +295,7 @@ class _ElectionWatch:
         self._unsettled: set[str] = set()
         self.polling: dict[str, asyncio.Task[None]] = {}
         terms = run.system.contract().failover.election_terms
-        self._enabled = terms and not plugins.implements(run.system, System.report)
+        self._enabled = terms and not isinstance(run.system, NodeEvents)
 
     def note(self, node: str, status: NodeStatus | None) -> NodeStatus | None:
         """Remember the answer for a regular sample at the moment when it arrives, and return it."""

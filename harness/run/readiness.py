@@ -12,10 +12,10 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from harness import plugins
 from harness.api import Contract, server_failures
 from harness.api.capabilities import NamedProcesses
 from harness.api.contract import Failover
+from harness.api.interfaces import ColdStandby
 from harness.api.system import STATUS_S, NodeStatus, Role, System, primary_of
 from harness.api.workload import Element
 from harness.errors import HarnessError, NodeError, UsageError
@@ -170,7 +170,7 @@ async def wait_for_copies(run: RunContext, primary: str, deadline_s: float) -> N
     Replicas are skipped if they cannot be read, or if they are configured to apply writes late. Missing the
     deadline causes only a warning, because it is up to the checkers to report a write that never arrives.
     """
-    if plugins.implements(run.system, System.open_copy) or run.system.contract().reads.apply_delay_s:
+    if isinstance(run.system, ColdStandby) or run.system.contract().reads.apply_delay_s:
         return
     assert run.last_own_write, "the primary has acknowledged a write"
     element = run.workload.writes(run.last_own_write)[0]
@@ -248,7 +248,7 @@ async def _has_only_daemons(run: RunContext, node: str) -> bool:
     if not isinstance(machine, NamedProcesses):
         return False
     statuses = {name: process.returncode for name, process in machine.supervised().items()}
-    servers = run.system.database_processes or statuses
+    servers = run.system.traits.database_processes or statuses
     if any(status is None for name, status in statuses.items() if name in servers):
         return False
     # After an exit with status 0, the server itself may be starting as a daemon.

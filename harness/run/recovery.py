@@ -12,13 +12,15 @@ import math
 from collections import deque
 from collections.abc import Mapping
 from functools import partial
+from typing import cast
 
 from msgspec.structs import replace
 
-from harness import plugins
-from harness.api import Effect, NodeError, NodeStatus, Role, System, runbook
+from harness.api import Effect, NodeError, NodeStatus, Role, runbook
+from harness.api.builtin_interfaces import UnknownReplication
 from harness.api.fault import effects_of
 from harness.api.injection import Injection
+from harness.api.interfaces import LogComparison, ManualFailover
 from harness.api.server_failures import AbsenceKind
 from harness.api.steps import MOST_ADVANCED, FaultStep
 from harness.api.system import primary_of
@@ -174,7 +176,7 @@ async def _recover(run: RunContext) -> None:
     state = run.state
     async with harness_session(run) as session:
         try:
-            if plugins.implements(run.system, System.primary_lags):
+            if isinstance(run.system, UnknownReplication):
                 await _recover_primary(run, session)
                 return
             began_ns = run.clock.now_ns()
@@ -236,7 +238,7 @@ async def _recover_primary(run: RunContext, session: Session) -> None:
     if deployments.is_watched(run):
         await deployments.wait_for_replicas(run, present)
     began_ns = run.clock.now_ns()
-    catches_up = partial(_catches_up, run.system, state.final_primary)
+    catches_up = partial(_catches_up, cast(UnknownReplication, run.system), state.final_primary)
     caught_up = await catches_up(wait_s)
     extra_s = 0 if caught_up else _grant_extra_time(run, began_ns)
     if extra_s:
@@ -245,7 +247,7 @@ async def _recover_primary(run: RunContext, session: Session) -> None:
     state.settled = None
 
 
-async def _catches_up(system: System, primary: str, wait_s: float) -> bool:
+async def _catches_up(system: UnknownReplication, primary: str, wait_s: float) -> bool:
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(wait_s):
             while await system.primary_lags(primary):  # noqa: ASYNC110
@@ -332,7 +334,7 @@ async def _rescue(run: RunContext) -> bool:
     machines = tuple(run.cluster.machines)
     statuses = await ask(system, machines)
     counted = run.state.counted = tuple(node for node, status in statuses.items() if status.counts)
-    possible = plugins.implements(system, System.promote) and plugins.implements(system, System.compare)
+    possible = isinstance(system, ManualFailover) and isinstance(system, LogComparison)
     if primary_of(statuses) is not None or not possible or not run.scenario.recovery_expected:
         return False
     run.spool.drain()

@@ -13,6 +13,7 @@ import sys
 import tempfile
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
+from typing import cast
 
 import msgspec
 from msgspec import Struct
@@ -22,8 +23,10 @@ from harness import files, interpreter, masking, plugins
 from harness.api import ServerSetting
 from harness.api.backend import Backend, Hosts
 from harness.api.configuration import Configuration
+from harness.api.deployed_system import DeployedSystem
+from harness.api.interfaces import ServerConfiguration
 from harness.api.machine import ClusterConfig, UnexpectedExit
-from harness.api.system import ConfigurableSystem, DeployedSystem, set_up
+from harness.api.system import System, set_up
 from harness.errors import AckedError, HarnessError, MissingError, NodeError, UsageError
 from harness.history.record.run_directory import LOGS
 from harness.masking import Mask
@@ -65,7 +68,7 @@ def ask(scenario: Scenario, hosts: Hosts | None, directory: Path) -> Configurati
     if reply.kind in _ERRORS:
         raise _ERRORS[reply.kind](mask.text(". ".join((reply.error, *reply.notes))))
     logs = (files.read(path).decode(errors="replace") for path in sorted(directory.glob(f"{LOGS}/*/*.log")))
-    pattern = plugins.load(ConfigurableSystem, scenario.system).refusal
+    pattern = cast(type[ServerConfiguration], plugins.load(System, scenario.system)).refusal
     if refusal := describe_refusal(scenario.config, pattern, "\n".join((*logs, reply.error))):
         raise UsageError(mask.text(". ".join((refusal.rstrip("."), *reply.notes))))
     raise NodeError(mask.text(f"{scenario.system} did not come up with this configuration: {reply.error}"))
@@ -186,13 +189,13 @@ async def _start_and_ask(scenario: Scenario, backend: Backend, directory: Path) 
                     await system.start(cluster.machines[node])
                     while not unexpected_exits:
                         try:
-                            return _Reply(tuple(await system.settings(node)))
+                            return _Reply(tuple(await cast(ServerConfiguration, system).settings(node)))
                         except NodeError as error:
                             reason = str(error)
                         await asyncio.sleep(_POLL_S)
             raise NodeError(replace(unexpected_exits[0], log="").description if unexpected_exits else reason)
         except (NodeError, UsageError) as error:
-            release = await system.which_release(node) if isinstance(system, ConfigurableSystem) else ""
+            release = await system.which_release(node) if isinstance(system, ServerConfiguration) else ""
             if release:
                 error.add_note(release)
             raise

@@ -14,8 +14,8 @@ from typing import Any
 
 from msgspec import Struct
 
-from harness.api.clients import find_operation
-from harness.api.system import Client
+from harness.api.clients import Client, find_operation
+from harness.api.system import routed_client
 from harness.errors import DoesNotExist, HarnessError, OperationFailed, UsageError
 from harness.history.history import Invocation, Operation, Outcome, Reply
 from harness.run.context import RunContext
@@ -137,7 +137,7 @@ class Session:
         with self._timer:
             if node not in self._clients:
                 self._clients[node] = (
-                    system.routed_client(self.process) if node is None else system.client(node)
+                    routed_client(system, self.process) if node is None else system.client(node)
                 )
             method = find_operation(self._clients[node], invocation.f)
             # Only the harness's own calls, which have negative process ids, are checked for hangs here.
@@ -170,7 +170,7 @@ class Session:
         self.process = next(self._processes)
         scenario = self._run.scenario
         if scenario.keep_clients and self.process >= 0:
-            if self._run.system.reusable_clients:
+            if self._run.system.traits.reusable_clients:
                 return
             if not scenario.generated:
                 self._run.warn(

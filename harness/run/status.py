@@ -6,8 +6,8 @@ from dataclasses import dataclass, field
 from itertools import combinations
 from weakref import WeakValueDictionary
 
-from harness import plugins
 from harness.api.events import Medium
+from harness.api.interfaces import LogComparison
 from harness.api.steps import MOST_ADVANCED
 from harness.api.system import STATUS_S, NodeStatus, System, primary_of, status_of
 from harness.errors import NodeError
@@ -144,7 +144,7 @@ async def extremes(role: str, system: System, replicas: Mapping[str, NodeStatus]
 
 
 async def _difference(system: System, replicas: Mapping[str, NodeStatus], one: str, other: str) -> int | None:
-    if plugins.implements(system, System.compare):
+    if isinstance(system, LogComparison):
         return await system.compare(one, other)
     if system.contract().copies.replica_storage is Medium.MEMORY:
         return None  # flushed offsets are not enough, because a replica may hold more data in memory

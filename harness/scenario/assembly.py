@@ -16,14 +16,16 @@ from msgspec.structs import replace
 
 from harness import plugins
 from harness.api.backend import Backend, Hosts
+from harness.api.builtin_interfaces import Simulated, UnknownReplication
 from harness.api.checker import Checker, Expectation
+from harness.api.deployed_system import DeployedSystem
 from harness.api.fault import Fault, effects_of
 from harness.api.fault_scenario import FaultScenario
 from harness.api.options import is_port
 from harness.api.planning import FuzzSpec
 from harness.api.protocol import ProtocolSimulator
 from harness.api.steps import FaultStep
-from harness.api.system import DeployedSystem, System, Timeout
+from harness.api.system import System, Timeout
 from harness.api.workload import Workload
 from harness.errors import SettingError, UsageError
 from harness.scenario import yaml_document
@@ -57,7 +59,7 @@ def backend(scenario: Scenario, hosts: Hosts | None = None) -> Backend:
 
 def require_compatible(system: str, backend: str) -> None:
     """Raise UsageError if a system can never run on a backend."""
-    only = plugins.load(System, system).only_backend
+    only = plugins.load(System, system).traits.only_backend
     no_shell = plugins.load(Backend, backend).no_shell
     # An adapter from another package may only connect to servers, and then needs no shell.
     group = System.entry_point_group
@@ -111,12 +113,18 @@ def is_remote(backend: str) -> bool:
 
 def can_simulate(system: str) -> bool:
     """Return whether a system runs on simulated machines."""
-    return bool(plugins.load(System, system).simulated_program)
+    return issubclass(plugins.load(System, system), Simulated)
+
+
+def knows_mode(system: str) -> bool:
+    """Return whether the mode in a system's contract describes how the system really replicates."""
+    return not issubclass(plugins.load(System, system), UnknownReplication)
 
 
 def protocol_simulator(system: str) -> ProtocolSimulator | None:
     """Return the simulator of a system's protocol, or None if it has none."""
-    return plugins.load(System, system).protocol_simulator()
+    adapter = plugins.load(System, system)
+    return adapter.protocol_simulator() if issubclass(adapter, Simulated) else None
 
 
 def patience_s(scenario: Scenario) -> float:
@@ -183,8 +191,8 @@ def workload(scenario: Scenario, system: System | None = None) -> Workload:
             f"the workload needs {built.least_clients} clients (numbered 0 to {built.least_clients - 1}), "
             f"but the scenario has {scenario.clients}",
         )
-    if system is not None and system.client_class is not None:
-        lacking = ", ".join(f for f in built.operations if not hasattr(system.client_class, f))
+    if system is not None and system.traits.client_class is not None:
+        lacking = ", ".join(f for f in built.operations if not hasattr(system.traits.client_class, f))
         if lacking:
             raise UsageError(
                 f"{system.name} cannot run the workload {scenario.workload}: its client lacks {lacking}"

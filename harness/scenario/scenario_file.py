@@ -25,6 +25,7 @@ from harness.api.checker import OfInjection
 from harness.api.compose import COMPOSE, Compose
 from harness.api.configuration import Configuration
 from harness.api.contract import Failover, Guarantee, Mode
+from harness.api.interfaces import ServerConfiguration
 from harness.api.steps import (
     MOST_REPETITIONS,
     NOTHING,
@@ -33,7 +34,7 @@ from harness.api.steps import (
     PreconditionKind,
     Repeat,
 )
-from harness.api.system import ConfigurableSystem, System
+from harness.api.system import System
 from harness.api.workload import Workload
 from harness.errors import UsageError
 from harness.scenario import assembly, fields, overrides, yaml_document
@@ -249,7 +250,7 @@ def _read_config(system: str, validator: Validator, node: YamlNode) -> Configura
     """Read the field `config`. It names configuration files, or holds the sanitized copy that `dump` wrote."""
     try:
         maker = plugins.load(System, system)
-        if not issubclass(maker, ConfigurableSystem):
+        if not issubclass(maker, ServerConfiguration):
             raise InvalidValue(
                 f"{system} reads no configuration file; choose a system such as --system postgresql"
             )

@@ -16,6 +16,7 @@ from harness import api, plugins
 from harness.api import Cluster, Failover, OperationFailed, Reply, System, together, wait_for_roles
 from harness.api.capabilities import Killable, Switch
 from harness.api.fault import Fault
+from harness.api.interfaces import Diagnostics, LogComparison, ManualFailover, Switchover
 from harness.api.machine import UnexpectedExit
 from harness.api.system import primary_of, set_up, status_of
 from harness.errors import PluginError
@@ -307,7 +308,7 @@ async def _kill(subject: SystemUnderTest) -> str:
 async def _compare(subject: SystemUnderTest) -> str:
     system = subject.system
     others = [node for node in subject.nodes if node != subject.killed]
-    if not plugins.implements(system, System.compare):
+    if not isinstance(system, LogComparison):
         if system.contract().failover.kind is not Failover.MANUAL:
             return "`compare` is optional, because the system chooses its own primary"
         raise _Missing("without `compare`, Acked uses `status` to find the most advanced replica")
@@ -331,7 +332,7 @@ async def _fail_over(subject: SystemUnderTest) -> str:
     if not others or (contract.failover.kind is Failover.AUTOMATIC and not contract.elects(others)):
         raise _Missing("the other nodes are too few for a failover")
     if contract.failover.kind is Failover.MANUAL:
-        if not plugins.implements(system, System.promote):
+        if not isinstance(system, ManualFailover):
             raise _Missing("without `promote`, Acked cannot test whether a failover loses writes")
         await system.promote(others[0])
     if subject.is_needed(subject.killed):
@@ -363,7 +364,7 @@ async def _stop(subject: SystemUnderTest) -> str:
 
 
 async def _switch_over(subject: SystemUnderTest) -> str:
-    if not plugins.implements(subject.system, System.switch_over):
+    if not isinstance(subject.system, Switchover):
         return "without `switch_over`, `acked verify` does not test switchovers"
     await subject.settle()
     awaited = (await status_of(subject.system, subject.primary)).awaited
@@ -446,7 +447,7 @@ async def _order(subject: SystemUnderTest) -> str:
     cluster = subject.cluster
     manual = system.contract().failover.kind is Failover.MANUAL
     replicas = sorted((node for node in subject.nodes if node != subject.primary), key=subject.is_needed)
-    if not (manual and plugins.implements(system, System.compare)) or len(replicas) < 2:
+    if not (manual and isinstance(system, LogComparison)) or len(replicas) < 2:
         return "Acked does not rank this system's replicas for a promotion"
     if not isinstance(cluster, Switch):
         raise api.MissingError("this network cannot be partitioned")
@@ -472,12 +473,12 @@ async def _order(subject: SystemUnderTest) -> str:
 
 
 async def _logs(subject: SystemUnderTest) -> str:
-    if not plugins.implements(subject.system, System.log_files):
-        return "only the output of the processes is kept"
     machine = subject.cluster.machines[subject.primary]
-    paths = subject.system.log_files(machine)
+    paths = subject.system.log_files(machine) if isinstance(subject.system, Diagnostics) else ()
+    if not paths:
+        return "only the output of the processes is kept"
     existing = [path for path in paths if await machine.exists(path)]
-    if paths and not existing:
+    if not existing:
         raise _Missing(f"none of the `log_files` exists: {', '.join(paths)}")
     return f"{len(existing)} of {len(paths)} log files exist"
 

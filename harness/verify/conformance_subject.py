@@ -10,11 +10,12 @@ import itertools
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
 from typing import Any, TypeVar
 
-from harness import api, plugins
+from harness import api
 from harness.api import Cluster, NodeError, NodeStatus, Reply, Role, System, together
 from harness.api.capabilities import Pausable
+from harness.api.interfaces import ColdStandby
 from harness.api.machine import HasSimulatedTime
-from harness.api.system import status_of
+from harness.api.system import routed_client, status_of
 from harness.errors import PluginError
 from harness.run.blocking import BLOCK_S, LoopWatchdog
 from harness.run.hangs import Watchdog
@@ -92,7 +93,7 @@ class SystemUnderTest:
     @contextlib.asynccontextmanager
     async def client(self, node: str | None = None) -> AsyncIterator[Any]:
         """Open a client for one node, or a client that routes its own requests if `node` is None."""
-        client = self.system.client(node) if node else self.system.routed_client(next(self._processes))
+        client = self.system.client(node) if node else routed_client(self.system, next(self._processes))
         try:
             yield client
         finally:
@@ -160,7 +161,7 @@ class SystemUnderTest:
     async def replicated(self) -> None:
         """Raise AdapterError unless every node has the last write."""
         readable = self.nodes
-        if plugins.implements(self.system, System.open_copy):  # clients cannot read the replicas
+        if isinstance(self.system, ColdStandby):  # clients cannot read the replicas
             await self.find_primary()
             applied = [(await status_of(self.system, node)).applied for node in self.nodes]
             if len(set(applied)) > 1:

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from harness.analysis import log_patterns
 from harness.api import Failover
 from harness.api.configuration import Configuration, Fix, Risk
-from harness.api.system import ConfigurableSystem
+from harness.api.interfaces import ServerConfiguration
 from harness.batch.suite import Purpose
 from harness.history.record.batch_result import ConfigAnswer, Explanation, LossCause, LossesByMode, Snippet
 from harness.history.record.run_directory import LOGS
@@ -48,7 +48,7 @@ class Explainer:
         assert cluster.config is not None, "only a configuration can be explained"
         self._cluster = cluster
         self._system = system
-        self._contract = system.contract()
+        self._contract = assembly.system(cluster).contract()
         self._config: Configuration = cluster.config
         self._with_hidden = tuple(find_risks(cluster))
         self._deployment = system.deployment()
@@ -343,7 +343,7 @@ def _wrap(sentences: str) -> list[str]:
     return textwrap.wrap(sentences, _WIDTH, subsequent_indent="   ", break_on_hyphens=False)
 
 
-def _system(cluster: Scenario) -> ConfigurableSystem:
+def _system(cluster: Scenario) -> ServerConfiguration:
     system = assembly.system(cluster)
-    assert isinstance(system, ConfigurableSystem), "only a configurable system has a configuration"
+    assert isinstance(system, ServerConfiguration), "only a configurable system has a configuration"
     return system

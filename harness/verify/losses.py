@@ -4,13 +4,12 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from harness import plugins
-from harness.api import System
 from harness.batch.conclusion import describe_scenarios, measurements
 from harness.history.record.batch_result import LossesByMode, TestCaseResult, TestCaseState
 from harness.history.record.result import qualify
 from harness.history.record.summary import RunSummary
 from harness.report import overview, summary_text
+from harness.scenario import assembly
 from harness.scenario.builtin.fault_scenarios import WITHOUT_FAULTS, of_system
 from harness.scenario.builtin.probe import PROBE
 from harness.text import plural
@@ -74,7 +73,7 @@ def _count_passes(runs: Sequence[VerifyRun], by_name: Mapping[str, TestCaseResul
         return "no scenario passed in all modes" if len(modes) > 1 else "no scenario passed"
     if len(modes) > 1:
         who = f"each of {len(modes)} modes"
-    elif plugins.load(System, runs[0].scenario.system).knows_mode:
+    elif assembly.knows_mode(runs[0].scenario.system):
         who = runs[0].scenario.mode_name
     else:
         who = "the deployment"

@@ -288,7 +288,7 @@ class Verification(ListedRuns[VerifyRun]):
             self._settings[mode] = row.scenario.settings
         if row.scenario.config:
             self._explainer = Explainer(row.scenario)
-        knows_mode = plugins.load(System, plan.system).knows_mode
+        knows_mode = assembly.knows_mode(plan.system)
         for column in columns:
             name = f"{mode}-{column.title}" if knows_mode else column.title
             test_case = replace(row, name=name, fault=column.name, variant=column.label)
@@ -379,7 +379,7 @@ def _scenario_file_runs(plan: Plan) -> Iterator[VerifyRun]:
 
 
 def _examples(plan: Plan) -> Iterator[VerifyRun]:
-    own = plugins.load(System, plan.system).examples
+    own = plugins.load(System, plan.system).traits.examples
     if not plan.examples and not (plan.full and plan.by_default and own):
         return
     examples = [

@@ -141,7 +141,7 @@ class Dialect(Struct, frozen=True, kw_only=True):
     booleans: tuple[str, str] = ("off", "on")
 
     def read(self, files: Sequence[Path]) -> Configuration:
-        """Implement `ConfigurableSystem.read_config`."""
+        """Implement `ServerConfiguration.read_config`."""
         beside = self.find_persisted(files)
         files = sorted((*files, *beside), key=lambda file: file.name == self.persisted)
         return replace(self.read_in_order(files), beside=tuple(map(str, beside)))
@@ -338,7 +338,7 @@ class Parameters:
         )
 
     def describe(self, shown: Mapping[str, str], by_role: Collection[str] = ()) -> Sequence[ServerSetting]:
-        """Implement `System.settings`.
+        """Implement `Diagnostics.settings`.
 
         `shown` has the values that a server reports. `by_role` names the options that depend on a node's role.
         """

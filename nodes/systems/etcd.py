@@ -88,13 +88,12 @@ class _Options(ReleaseOptions, frozen=True):
     ] = "put"
 
 
-class EtcdSystem(SystemWithBuild):
+class EtcdSystem(SystemWithBuild, api.ManualFailover, api.Switchover):
     """An etcd cluster. Acked makes the first node the initial leader, and spreads the clients over all members."""
 
     name = "etcd"
-    client_class = EtcdClient
+    traits = api.Traits(client_class=EtcdClient, snapshot_settings={"parameters": {"snapshot-count": 200}})
     key_bytes = 1500
-    snapshot_settings: Mapping[str, Any] = {"parameters": {"snapshot-count": 200}}
     disk_mb = 512  # etcd keeps five log files of 64 MB, and allocates a sixth in advance
     switchover_by = "etcd's move-leader"
     modes = (api.Mode.QUORUM,)

@@ -47,7 +47,7 @@ class LitestreamSystem(SystemWithBuild):
     """One SQLite database, and the Litestream process that replicates it."""
 
     name = "litestream"
-    client_class = SqliteProgramClient
+    traits = api.Traits(client_class=SqliteProgramClient)
     key_bytes = 1500
     modes = (api.Mode.ASYNC,)
     timeouts = ()

@@ -88,15 +88,14 @@ class _Options(api.Options, frozen=True):
     url_env: Annotated[str, Meta(description="the environment variable that holds the URL")] = ""
 
 
-class ManagedSystem(api.System):
+class ManagedSystem(api.System, api.ManagedService):
     """A database service that is operated outside Acked.
 
     Set either `url` or `url_env`, which names an environment variable. A URL with a password requires `url_env`.
     """
 
     name = "managed"
-    client_class = SqlClient
-    only_backend = "external"
+    traits = api.Traits(client_class=SqlClient, only_backend="external")
     modes = (Mode.ASYNC, Mode.SYNC)
     timeouts = (api.Timeout("the assumed timeout of the provider", 2.0),)
 

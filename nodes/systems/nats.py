@@ -197,11 +197,11 @@ class _Options(ReleaseOptions, frozen=True):
     ] = False
 
 
-class NatsSystem(SystemWithBuild):
+class NatsSystem(SystemWithBuild, api.ManualFailover, api.Switchover):
     """JetStream with one to five servers. The leader of the stream is the primary."""
 
     name = "nats"
-    client_class = NatsClient
+    traits = api.Traits(client_class=NatsClient)
     # The effects of the maintenance operations. Those of `remove_server` are unknown, so it has no entry.
     operations: Mapping[str, Collection[api.Effect]] = {
         "add_consumer": (),

@@ -7,7 +7,7 @@ Each request lists the servers, so the program needs no state and can be restart
 
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
@@ -82,22 +82,26 @@ class ProgramSystem(api.System):
     """Your own server, driven by a client program in any language. Select it with `--system FILE.yaml`."""
 
     modes = tuple(api.Mode)  # `__init__` replaces this with the modes in the file
-    switchover_by = "the client program"
+
+    def __new__(cls, config: api.SystemConfig) -> "ProgramSystem":
+        """Return an adapter with the optional interfaces that the file's `requests` ask for."""
+        requests = _Options.read(config.settings).requests
+        mixins = [mixin for request, mixin in _MIXINS.items() if request in requests]
+        return super().__new__(_combine(*mixins, cls))
 
     def __init__(self, config: api.SystemConfig) -> None:
         options = _Options.read(config.settings)
         self._options = options
-        optional = {"promote": self._promote, "compare": self._compare, "version": self._version}
-        optional |= {"stop": self._stop, "switch_over": self._switch_over}
         _refuse_unknown("modes", options.modes, *api.Mode)
-        _refuse_unknown("requests", options.requests, "rejoin", *optional)
+        _refuse_unknown(
+            "requests", options.requests, "rejoin", "promote", "compare", "version", "stop", "switch_over"
+        )
         self.name = options.name
         self.modes = tuple(map(api.Mode, options.modes))
         self.disk_mb = options.disk_mb
         self.key_bytes = options.key_bytes
         self.intended_exits = options.intended_exits
         super().__init__(config)
-        vars(self).update({name: method for name, method in optional.items() if name in options.requests})
         self.ports = api.PortOptions().chosen_ports(**options.ports)
         self.timeouts = tuple(api.Timeout(name, seconds) for name, seconds in options.timeouts.items())
         self._start_argv = list(map(str, options.start))
@@ -156,7 +160,7 @@ class ProgramSystem(api.System):
         """Start the server. Before a restart, the optional `rejoin` request can supply extra arguments."""
         own = self._placeholders_of(machine)
         blank = not await machine.exists(own["directory"])
-        stale = machine.name in self._replaced and machine.name in self.pinned and not blank
+        stale = self._is_pinned(machine.name) and machine.name in self._replaced and not blank
         if stale:
             own["primary"] = machine.address
         else:
@@ -190,29 +194,23 @@ class ProgramSystem(api.System):
     async def disconnect(self) -> None:
         await self._program.stop()
 
+    async def stop(self, node: str) -> None:
+        if "stop" in self._options.requests:
+            await self._ask("stop", node, Any)
+        else:
+            await super().stop(node)
+
+    async def version(self, node: str) -> Any:
+        return await self._ask("version", node, str) if "version" in self._options.requests else ""
+
+    def _is_pinned(self, node: str) -> bool:
+        return isinstance(self, api.ManualFailover) and node in self.pinned
+
     async def _repair(self, machine: api.Machine, placeholders: Mapping[str, str]) -> None:
         argv = [self._path(_fill(word, placeholders), machine) for word in self._repair_argv]
         output = await output_of(machine, *argv)
         if what := " ".join(output.decode(errors="replace").split()):
             self.report_repair(machine.name, what[:_LONGEST_REPAIR])
-
-    async def _promote(self, node: str, *, force: bool = False) -> None:
-        await self._ask("promote", node, Any, force=force)
-        self._replaced.add(self._primary)
-        self._primary = node
-
-    async def _switch_over(self, node: str) -> None:
-        await self._ask("switch_over", node, Any)
-        self._primary = node
-
-    async def _stop(self, node: str) -> None:
-        await self._ask("stop", node, Any)
-
-    async def _compare(self, one: str, other: str) -> Any:
-        return await self._ask("compare", one, int | None, other=self._server(other))
-
-    async def _version(self, node: str) -> Any:
-        return await self._ask("version", node, str)
 
     async def _ask(self, f: str, node: str, answer: Any, **more: Any) -> Any:
         servers = {"server": self._server(node), "servers": list(map(self._server, self.machines))}
@@ -269,6 +267,35 @@ class ProgramSystem(api.System):
         if isinstance(machine, api.OwnFiles):
             return f"{machine.software}/{word.replace('../', '__/')}"
         return str(Path(self._options.directory, word).absolute())
+
+
+class _WithPromote(ProgramSystem, api.ManualFailover):
+    async def promote(self, node: str, *, force: bool = False) -> None:
+        await self._ask("promote", node, Any, force=force)
+        self._replaced.add(self._primary)
+        self._primary = node
+
+
+class _WithCompare(ProgramSystem, api.LogComparison):
+    async def compare(self, one: str, other: str) -> Any:
+        return await self._ask("compare", one, int | None, other=self._server(other))
+
+
+class _WithSwitchover(ProgramSystem, api.Switchover):
+    switchover_by = "the client program"
+
+    async def switch_over(self, node: str) -> None:
+        await self._ask("switch_over", node, Any)
+        self._primary = node
+
+
+_MIXINS = {"promote": _WithPromote, "compare": _WithCompare, "switch_over": _WithSwitchover}
+"""The class that adds an optional interface, for each request that needs one."""
+
+
+@cache
+def _combine(*bases: type) -> type:
+    return type("ProgramSystem", bases, {})
 
 
 class _Status(api.NodeStatus, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -15,6 +15,7 @@ from msgspec import Meta
 
 from harness import api
 from harness.api import Effect, Failover, Mode, NodeError, Reply, Role, SettingError
+from harness.api.builtin_interfaces import PlantedBugs, Simulated
 from harness.api.events import (
     Applied,
     Damaged,
@@ -219,26 +220,38 @@ _Options: Any = msgspec.defstruct(
 )
 
 
-class ReferenceSystem(api.System):
+class ReferenceSystem(
+    api.System,
+    api.ManualFailover,
+    api.LogComparison,
+    api.Switchover,
+    api.ClientRouting,
+    api.NodeEvents,
+    api.Diagnostics,
+    PlantedBugs,
+    Simulated,
+):
     """The reference store as a `System`. With `failover: witness`, the last node is the witness."""
 
     name = "reference"
-    title = "reference store"
+    traits = api.Traits(
+        title="reference store",
+        examples=Path(__file__).with_name("examples"),
+        known_bad_configurations=(
+            KnownBadConfiguration("primary-destroyed", Mode.ASYNC),
+            KnownBadConfiguration("primary-isolated", Mode.ASYNC),
+        ),
+        crash_settings={"segment_kb": 16},
+        snapshot_settings={"snapshot_kb": 4, "retain_kb": 0, "segment_kb": 16},
+        probe_settings={"timeout_ms": 10_000},
+        reusable_clients=True,
+    )
     switchover_by = "the store's own command"
     simulated_program = "nodes.reference"
     triggers = TRIGGERS
-    examples = Path(__file__).with_name("examples")
     planted_bugs = bugs.BUGS
-    known_bad_configurations = (
-        KnownBadConfiguration("primary-destroyed", Mode.ASYNC),
-        KnownBadConfiguration("primary-isolated", Mode.ASYNC),
-    )
-    crash_settings: Mapping[str, Any] = {"segment_kb": 16}
-    snapshot_settings: Mapping[str, Any] = {"snapshot_kb": 4, "retain_kb": 0, "segment_kb": 16}
-    probe_settings: Mapping[str, Any] = {"timeout_ms": 10_000}
     draw_setup = staticmethod(draw_setup)
     modes = tuple(Mode)
-    reusable_clients = True
 
     def __init__(self, config: api.SystemConfig) -> None:
         super().__init__(config)

@@ -22,11 +22,11 @@ from typing import Annotated, Any
 from msgspec import Meta, Struct, field
 
 from harness import host
-from harness.api import System, sharing
+from harness.api import Diagnostics, Maintenance, System, sharing
+from harness.api.interfaces import ServerOrigin
 from harness.api.machine import Check, Cluster, Machine, OwnFiles
 from harness.api.options import HARMLESS
 from harness.api.servers import ServerOptions, output_of
-from harness.api.system import ServerOrigin
 from harness.errors import AckedError, DirectoryError, MissingError, NodeError, SettingError
 from harness.history import json_lines
 from harness.installation import acked_command
@@ -242,7 +242,7 @@ class Build:
         return None if self._own_directory is None else Path(self._own_directory).expanduser().resolve()
 
 
-class SystemWithBuild(System):
+class SystemWithBuild(System, Diagnostics, Maintenance):
     """A system whose `__init__` chooses a `Build`."""
 
     _build: Build

@@ -6,7 +6,7 @@ Each list of the workload is a znode. Each element is a sequential child znode n
 import asyncio
 import contextlib
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 from kazoo.client import KazooClient
@@ -100,8 +100,7 @@ class ZooKeeperSystem(SystemWithBuild):
     """A ZooKeeper ensemble. The clients are spread over all servers."""
 
     name = "zookeeper"
-    snapshot_settings: Mapping[str, Any] = {"parameters": {"snapCount": 400}}
-    client_class = ZooKeeperClient
+    traits = api.Traits(snapshot_settings={"parameters": {"snapCount": 400}}, client_class=ZooKeeperClient)
     modes = (api.Mode.QUORUM,)
 
     def __init__(self, config: api.SystemConfig) -> None:

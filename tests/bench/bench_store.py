@@ -16,7 +16,7 @@ from pathlib import Path
 
 from harness.api.contract import Mode
 from harness.api.machine import ClusterConfig
-from harness.api.system import SystemConfig, set_up
+from harness.api.system import SystemConfig, routed_client, set_up
 from nodes.backends.local.backend import LocalBackend, LocalCluster
 from nodes.systems.reference import ReferenceSystem
 
@@ -37,7 +37,7 @@ async def measure(mode: Mode, clients: int, seconds: float) -> None:
             stop = time.monotonic() + seconds
 
             async def work(number: int) -> None:
-                client = system.routed_client(0)
+                client = routed_client(system, 0)
                 count = 0
                 while time.monotonic() < stop:
                     start = time.perf_counter()

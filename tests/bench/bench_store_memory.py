@@ -14,7 +14,7 @@ from pathlib import Path
 
 from harness.api.contract import Mode
 from harness.api.machine import ClusterConfig
-from harness.api.system import SystemConfig, set_up
+from harness.api.system import SystemConfig, routed_client, set_up
 from nodes.backends.local.backend import LocalBackend, LocalCluster
 from nodes.systems.reference import ReferenceSystem
 from tests.bench.bench_store import NODES, used
@@ -36,7 +36,7 @@ async def measure(seconds: float, keys: int, value_bytes: int) -> None:
 
             async def work(number: int) -> None:
                 nonlocal written
-                client = system.routed_client(0)
+                client = routed_client(system, 0)
                 count = number
                 while time.monotonic() < stop:
                     await client.put(f"k{count % keys}", f"{count:>{value_bytes}}")

@@ -14,6 +14,7 @@ from faults.network import Partition
 from faults.packets import Clog, Flaky
 from faults.power import PowerCut
 from faults.process import Kill, Pause, Slow
+from harness.api import Traits
 from harness.api.machine import CLIENTS, Machine
 from harness.errors import DirectoryError, NodeError
 from harness.run.fault_coordinator import FaultCoordinator
@@ -60,7 +61,7 @@ class Beats:
     """Nodes that send each other heartbeats, report how many they heard, and store lines."""
 
     name = "beats"
-    database_processes = ()
+    traits = Traits()
 
     def __init__(self, cluster: LocalCluster) -> None:
         self._addresses = {name: machine.address for name, machine in cluster.machines.items()}
@@ -441,7 +442,7 @@ async def kills_one(cluster: LocalCluster) -> None:
     world, system = await world_of(cluster)
     machine = cluster.machines["n1"]
     helper = await machine.start("helper", ["sleep", "601"])
-    system.database_processes = ("beats",)
+    system.traits = Traits(database_processes=("beats",))
     kill = Kill({"process": "beats"})
     assert [evidence.shown for evidence in await kill.inject(world, ("n1",))] == [True]
     with pytest.raises(ConnectionRefusedError):

@@ -10,11 +10,10 @@ from harness.cli.command_line import main
 
 MINE = """
 from faults.process import Kill
-from harness.api.injection import Effect
-from harness.errors import OperationFailed
+from harness.api import Effect, Maintenance, OperationFailed
 from nodes.systems.reference import ReferenceSystem
 
-class Mine(ReferenceSystem):
+class Mine(ReferenceSystem, Maintenance):
     operations = {"greet": (Effect.SLOWED,), "refuse": (), "mute": (), "spread": ()}
 
     async def greet(self, node, word):

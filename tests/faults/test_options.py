@@ -11,7 +11,7 @@ from faults.packets import Clog, Flaky, Reset
 from faults.power import PowerCut
 from faults.process import Kill, Pause, Slow
 from harness import plugins
-from harness.api import System, capabilities
+from harness.api import ManualFailover, capabilities
 from harness.api.fault import Fault
 from harness.errors import SettingError
 
@@ -95,7 +95,7 @@ def test_unknown_fault_options_are_refused(
         ("slow", capabilities.Pausable, "primary"),
         ("power-cut", capabilities.PowerControl, "primary"),
         ("disk-loss", capabilities.WipeableDisk, "primary"),
-        ("promote", System.promote, "replica"),
+        ("promote", ManualFailover, "replica"),
         ("flaky", capabilities.TrafficShaper, "primary"),
         ("clog", capabilities.Cloggable, "primary"),
         ("reset", capabilities.ResetsConnections, "primary"),

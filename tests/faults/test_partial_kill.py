@@ -11,7 +11,7 @@ from faults.clients import PinClients
 from faults.disk import DiskLoss, restart_or_replace_disk
 from faults.power import PowerCut
 from faults.process import Kill, Pause, Stop
-from harness.api import Failover, Mode, NodeError, NodeStatus, Role, System, contract_for
+from harness.api import Failover, Mode, NodeError, NodeStatus, Role, System, Traits, contract_for
 from harness.api.fault import Fault
 from harness.run.fault_coordinator import FaultCoordinator
 from nodes.backends.local.backend import LocalCluster
@@ -26,10 +26,10 @@ BOTH = {"server", "sidecar"}
 class Node:
     """An adapter whose `start` always starts a server and a sidecar. The server's command changes each time."""
 
-    stop, upgrade = System.stop, System.upgrade
+    stop = System.stop
 
     def __init__(self, cluster: LocalCluster, *database_processes: str) -> None:
-        self.machines, self.database_processes = cluster.machines, database_processes
+        self.machines, self.traits = cluster.machines, Traits(database_processes=database_processes)
         self.machine, self.starts, self._last_statuses = cluster.machines["n1"], 0, {}
         self.world = FaultCoordinator(cluster=cluster, system=self)
 

@@ -11,6 +11,7 @@ import pytest
 
 from checkers.evidence.fault_effects import destructions
 from harness import plugins
+from harness.api import Traits
 from harness.api.capabilities import PacketFaults
 from harness.api.contract import Mode
 from harness.api.fault import Fault
@@ -319,7 +320,7 @@ class Nothing:
     """A system that starts nothing."""
 
     name = "nothing"
-    database_processes = ()
+    traits = Traits()
 
     async def start(self, machine: Any) -> None:
         pass
@@ -420,8 +421,6 @@ def test_each_capability_is_offered_by_local_machines_or_has_a_reason_why_not() 
         for capability in (fault if fault.needs or name == "operate" else fault({})).needs:
             offered = any(
                 issubclass(kind, capability)
-                if isinstance(capability, type)
-                else plugins.implements(kind, capability)
                 for kind in (LocalCluster, LocalMachine, ReferenceSystem, ManagedSystem)
             )
             assert offered is not (capability.__name__ in ELSEWHERE), capability

@@ -12,7 +12,7 @@ from faults.base import ensure_running
 from faults.disk import restart_or_replace_disk
 from faults.power import PowerCut
 from faults.process import Kill, Pause, Stop
-from harness.api import Effect, Machine, System
+from harness.api import Effect, Machine, System, Traits
 from harness.api.capabilities import Point
 from harness.api.injection import Injection
 from harness.api.machine import UnexpectedExit
@@ -29,10 +29,10 @@ pytestmark = pytest.mark.needs("machines")
 class Shell:
     """A server that runs `on_term` at SIGTERM, with a coordinator if it names its `database_processes`."""
 
-    stop, upgrade = System.stop, System.upgrade
+    stop = System.stop
 
     def __init__(self, cluster: LocalCluster, on_term: str, *database_processes: str) -> None:
-        self.machines, self.database_processes = cluster.machines, database_processes
+        self.machines, self.traits = cluster.machines, Traits(database_processes=database_processes)
         self._script = f"trap '{on_term}' TERM; echo ready; while :; do sleep 0.05; done"
 
     async def start(self, machine: Machine) -> None:

@@ -21,8 +21,8 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from harness import plugins
 from harness.api.events import NodeEvent
+from harness.api.interfaces import NodeEvents
 from harness.api.machine import LOG_LIMIT_MB, ClockSample
 from harness.api.system import System
 from harness.errors import DamagedError, DirectoryError
@@ -168,7 +168,7 @@ def read(directory: Path, nodes: tuple[str, ...], system: System, origin: Origin
     Times are converted to the harness's clock, and the events of each node keep their order. An incomplete last
     line is ignored, and other damage raises DamagedError.
     """
-    if not plugins.implements(system, System.report):
+    if not isinstance(system, NodeEvents):
         return RecordedEvents()
     of_nodes = [_of_node(directory, node, system, origin) for node in nodes]
     events = sorted((event for reported in of_nodes for event in reported.events), key=attrgetter("at_ns"))
@@ -181,7 +181,7 @@ def read(directory: Path, nodes: tuple[str, ...], system: System, origin: Origin
     return RecordedEvents(clock_error_ns=clock_error_ns, cut_ns=cut_ns, before_cut=before_cut)
 
 
-def _of_node(directory: Path, node: str, system: System, origin: Origin) -> RecordedEvents:
+def _of_node(directory: Path, node: str, system: NodeEvents, origin: Origin) -> RecordedEvents:
     path = directory / DIRECTORY / f"{node}.jsonl"
     clock = directory / DIRECTORY / f"{node}{_CLOCK}"
     samples = [sample for _, sample in json_lines.read(clock, ClockSample)] if clock.exists() else []

@@ -14,8 +14,9 @@ from harness.api.checker import CheckResult, ExplanationStep, LossSite, Uncertai
 from harness.api.configuration import Copy, Measurement, ServerSetting
 from harness.api.contract import Guarantee
 from harness.api.injection import Injection
+from harness.api.interfaces import ServerOrigin
 from harness.api.machine import UnexpectedExit
-from harness.api.system import Repair, ServerOrigin
+from harness.api.system import Repair
 from harness.history.history import Int64
 from harness.text import lost_of, plural
 from harness.verdict import Verdict

@@ -14,10 +14,11 @@ from msgspec import Struct
 from harness import files
 from harness.api.capabilities import CrashPoint
 from harness.api.configuration import ServerSetting
+from harness.api.interfaces import Inspection, ServerOrigin
 from harness.api.machine import UnexpectedExit
 from harness.api.observer import StatusSample
 from harness.api.server_failures import Absence
-from harness.api.system import Inspection, Repair, ServerOrigin
+from harness.api.system import Repair
 from harness.history import json_lines
 from harness.history.record.result import Latency, Saturation
 

@@ -11,9 +11,10 @@ from harness.api.capabilities import CrashPoint
 from harness.api.checker import CheckResult
 from harness.api.configuration import Measurement, ServerSetting
 from harness.api.injection import Effect, only_maintenance
+from harness.api.interfaces import ServerOrigin
 from harness.api.machine import UnexpectedExit
 from harness.api.runbook import affected_nodes
-from harness.api.system import Repair, ServerOrigin
+from harness.api.system import Repair
 from harness.history.record.result import (
     FaultTally,
     Latency,

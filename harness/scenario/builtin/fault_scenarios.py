@@ -70,7 +70,7 @@ _ISOLATED = {"shape": "isolated"}
 
 def of_system(system: str) -> Mapping[str, FaultScenario]:
     """Return the built-in fault scenarios, followed by the system's own. Raises UsageError or PluginError."""
-    declared = plugins.load(System, system).fault_scenarios
+    declared = plugins.load(System, system).traits.fault_scenarios
     own = {name: scenario for name, scenario in declared.items() if name not in FAULT_SCENARIOS}
     return {**FAULT_SCENARIOS, **own}
 

@@ -16,8 +16,10 @@ from msgspec.structs import replace
 
 from harness import plugins
 from harness.api.backend import Backend
+from harness.api.builtin_interfaces import UnknownReplication
 from harness.api.contract import Failover, Mode
 from harness.api.fault_scenario import THIS_FAULT, FaultScenario, Group, ScenarioTiming
+from harness.api.interfaces import ManualFailover, Switchover
 from harness.api.planning import KnownBadConfiguration
 from harness.api.replica_group import ReplicaGroup
 from harness.api.steps import Condition, FaultStep, Precondition, PreconditionKind
@@ -229,28 +231,28 @@ def lacks(cluster: Scenario, column: MatrixColumn) -> str | None:
         return None
     system = assembly.system(cluster)
     contract = system.contract()
-    operated = system.switchover_by == ReplicaGroup.OPERATOR
+    operated = _is_operated(system)
     elects = Mode.QUORUM in system.modes and contract.failover.kind is Failover.AUTOMATIC and not operated
     if fault_scenario.group is Group.ELECTIONS and not elects:
         return NO_ELECTIONS
-    if system.why_not_applicable(column.name, fault_scenario.nodes):  # `scenario` marks the test case
+    if _why_not_applicable(system, column.name, fault_scenario.nodes):  # `scenario` marks the test case
         return None
     if len(contract.nodes) < fault_scenario.nodes:
         return f"it needs {fault_scenario.nodes} nodes with data"
     if (
         fault_scenario.failover
         and contract.failover.kind is Failover.MANUAL
-        and not plugins.implements(system, System.promote)
+        and not isinstance(system, ManualFailover)
     ):
         return NO_FAILOVER
-    if fault_scenario.switchover and not plugins.implements(system, System.switch_over):
+    if fault_scenario.switchover and not isinstance(system, Switchover):
         return "the system has no `switch_over` method"
     return None
 
 
 def known_bad_scenario(cluster: Scenario, column: MatrixColumn) -> str:
     """Return the column's name if the cluster's mode is known to lose writes in that column, or else ""."""
-    known_bad_configurations = plugins.load(System, cluster.system).known_bad_configurations
+    known_bad_configurations = plugins.load(System, cluster.system).traits.known_bad_configurations
     return column.name if KnownBadConfiguration(column.name, cluster.mode) in known_bad_configurations else ""
 
 
@@ -263,7 +265,9 @@ def notes(cluster: Scenario, column: MatrixColumn) -> Iterator[str]:
         yield from probe.notes(cluster)
         return
     if fault_scenario.switchover:
-        yield f"The switchover was done by {assembly.system(cluster).switchover_by}."
+        system = assembly.system(cluster)
+        if isinstance(system, Switchover):
+            yield f"The switchover was done by {system.switchover_by}."
     if small := {**_small_files(cluster, fault_scenario), **_large_writes(cluster, fault_scenario)}:
         named = ", ".join(f"{name} = {value}" for name, value in small.items())
         yield f"{column.name} ran with {named}, so that the system soon needs new files or more disk space."
@@ -288,7 +292,7 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: f
         return replace(cluster, seed=seed, faults=steps, description=description)
     cluster = timeouts.shorten(cluster)
     system = assembly.system(cluster)
-    if why := system.why_not_applicable(column.name, fault_scenario.nodes):
+    if why := _why_not_applicable(system, column.name, fault_scenario.nodes):
         return replace(cluster, seed=seed, does_not_apply=why)
     if column.name == probe.PROBE:
         cluster = probe.prepare(cluster)
@@ -299,7 +303,7 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: f
         crash_points_s = cluster.crash_points_s or search_s
         if timing.real and cluster.rate == RATE:
             cluster = replace(cluster, rate=2 * RATE)  # more writes cause more snapshots
-    does_not_apply = fault_scenario.ruled_out(timing.contract) if system.knows_mode else ""
+    does_not_apply = fault_scenario.ruled_out(timing.contract) if assembly.knows_mode(cluster.system) else ""
     reconnect_s = timing.contract.failover.reconnect_s or 0
     end_s = max((step.at_s + (step.for_s or 0) for step in placed), default=timing.calm_s)
     return replace(
@@ -338,10 +342,10 @@ def _timing(cluster: Scenario, seed: int, outlast_s: float) -> ScenarioTiming:
         longest_timeout_s=max(timeouts.longest_s(cluster), outlast_s),
         shortest_timeout_s=shortest_timeout_s(system),
         slow_backend=bool(patience_s),
-        operated=system.switchover_by == ReplicaGroup.OPERATOR,
+        operated=_is_operated(system),
         start_s=cluster.ready_s + patience_s,
         real=not assembly.can_simulate(cluster.system),
-        failover_timeout_s=system.failover_deadline_s,
+        failover_timeout_s=system.failover_deadline_s if isinstance(system, UnknownReplication) else 0.0,
     )
 
 
@@ -360,12 +364,21 @@ def _large_writes(cluster: Scenario, fault_scenario: FaultScenario) -> Mapping[s
     return {name: value for name, value in large.items() if name not in cluster.workload_options}
 
 
+def _is_operated(system: System) -> bool:
+    """Return whether Acked's operator changes the primary, instead of the system itself."""
+    return isinstance(system, Switchover) and system.switchover_by == ReplicaGroup.OPERATOR
+
+
+def _why_not_applicable(system: System, name: str, nodes: int) -> str:
+    return system.why_not_applicable(name, nodes) if isinstance(system, UnknownReplication) else ""
+
+
 def _small_files(cluster: Scenario, fault_scenario: FaultScenario) -> Mapping[str, Any]:
     """Return settings that make the system create new files or snapshots soon, unless the user has set them."""
     maker = plugins.load(System, cluster.system)
-    small = maker.crash_settings if fault_scenario.small_files else {}
+    small = maker.traits.crash_settings if fault_scenario.small_files else {}
     if fault_scenario is FAULT_SCENARIOS[fault_scenarios.CRASH_POINTS]:
-        small = maker.snapshot_settings
+        small = maker.traits.snapshot_settings
     return {name: value for name, value in small.items() if name not in cluster.settings}
 
 
@@ -405,7 +418,7 @@ def seed_of(seed: int, name: str) -> int:
 def example_files(system: str = DEFAULT_SYSTEM) -> list[Path]:
     """Return a system's example files, sorted by name. If it has none, return those of the default system."""
     maker = plugins.load(System, system)
-    return sorted(maker.examples.glob("*.yaml")) if maker.examples else example_files()
+    return sorted(maker.traits.examples.glob("*.yaml")) if maker.traits.examples else example_files()
 
 
 def example_texts(system: str = DEFAULT_SYSTEM) -> Iterator[tuple[str, str]]:

@@ -63,7 +63,7 @@ _RESEND_S = 0.2
 def prepare(cluster: Scenario) -> Scenario:
     """Return the scenario with the `waits` checker, a light load, and timeouts that are longer than a stall."""
     cluster = timeouts.change(cluster, timeouts.to_lengthen(cluster, LEAST_TIMEOUT_S))
-    settings = {**assembly.system(cluster).probe_settings, **cluster.settings}
+    settings = {**assembly.system(cluster).traits.probe_settings, **cluster.settings}
     return replace(
         cluster,
         rate=min(cluster.rate or _RATE, _RATE),

@@ -8,9 +8,11 @@ from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from harness import plugins
+from harness.api.builtin_interfaces import Simulated
 from harness.api.capabilities import TracesFiles
 from harness.api.contract import Failover, Mode
 from harness.api.injection import Effect
+from harness.api.interfaces import ColdStandby, ManualFailover, NodeEvents
 from harness.api.planning import ONE, Setup, SetupConstraints
 from harness.api.runbook import POWER_CUT
 from harness.api.steps import FaultStep
@@ -225,7 +227,7 @@ def _few_kinds(draws: Draws, mode: Mode, kinds: Sequence[str]) -> Sequence[str]:
 
 def _setup(draws: Draws, seed: int, mode: Mode, kinds: Sequence[str], fuzz_target: FuzzTarget) -> Setup:
     space = plugins.load(System, fuzz_target.system)
-    if not plugins.implements(space, System.draw_setup):
+    if not issubclass(space, Simulated):
         workload = fuzz_target.workload or "append"
         setup = Setup(nodes=fuzz_target.nodes or NODES, settings=fuzz_target.settings, workload=workload)
         if assembly.is_simulator(fuzz_target.backend):
@@ -255,24 +257,23 @@ def _timing(scenario: Scenario, fuzz_target: FuzzTarget) -> Timing:
     timeouts_s = (
         tuple(timeout.seconds for timeout in system.timeouts if timeout.seconds <= LONGEST_S) or TIMEOUTS_S
     )
-    scale = 1.0 if plugins.implements(system, System.draw_setup) else max(1.0, max(timeouts_s) / PLANNED_S)
-    methods = (need for kind in in_fuzzing() for need in needs(kind).values() if not isinstance(need, type))
-    lacking = tuple(method.__name__ for method in methods if not plugins.implements(system, method))
+    scale = 1.0 if isinstance(system, Simulated) else max(1.0, max(timeouts_s) / PLANNED_S)
+    needed = [need for kind in in_fuzzing() for need in needs(kind).values()]
+    interfaces = [need for need in needed if issubclass(need, plugins.Interface)]
+    lacking = tuple(interface.__name__ for interface in interfaces if not isinstance(system, interface))
     elects = contract.mode is Mode.QUORUM and contract.failover.kind is Failover.AUTOMATIC
     majorities = elects and contract.spare > 0 and not contract.copies.quorum_shrinks
-    final_cut = POWER_CUT in possible(fuzz_target.lacking) and not plugins.implements(
-        system, System.open_copy
-    )
+    final_cut = POWER_CUT in possible(fuzz_target.lacking) and not isinstance(system, ColdStandby)
     # Promoting a stale replica loses writes even in a correct system. If the nodes do not report what they stored,
     # Acked cannot tell such a loss from a bug, so the plan always promotes the most advanced replica.
     return Timing(
         timeouts_s=timeouts_s,
         scale=scale,
-        manual=contract.failover.kind is Failover.MANUAL and plugins.implements(system, System.promote),
+        manual=contract.failover.kind is Failover.MANUAL and isinstance(system, ManualFailover),
         majorities=majorities,
         degrades=contract.copies.degrades,
-        triggers=system.triggers,
-        careful=not plugins.implements(system, System.report),
+        triggers=system.triggers if isinstance(system, Simulated) else (),
+        careful=not isinstance(system, NodeEvents),
         final_cut=final_cut,
         lacking=fuzz_target.lacking + lacking,
     )

@@ -8,6 +8,7 @@ import msgspec
 from msgspec.structs import replace
 
 from harness import plugins
+from harness.api.builtin_interfaces import PlantedBugs
 from harness.api.contract import Mode
 from harness.api.planning import BUG, Bug
 from harness.api.system import System
@@ -137,7 +138,8 @@ def of(name: str, system: str = scenario.DEFAULT_SYSTEM) -> Bug:
 
 def bugs(system: str = scenario.DEFAULT_SYSTEM) -> Mapping[str, Bug]:
     """Return the planted bugs of a system, by name."""
-    return plugins.load(System, system).planted_bugs
+    adapter = plugins.load(System, system)
+    return adapter.planted_bugs if issubclass(adapter, PlantedBugs) else {}
 
 
 def one_of(name: str, names: Iterable[str], option: str) -> str:

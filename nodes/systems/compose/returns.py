@@ -30,6 +30,7 @@ from msgspec.structs import replace
 
 from harness.api import NodeError, together
 from harness.api.compose import Compose
+from harness.api.deployed_system import RecoveryWait
 from harness.api.machine import UnexpectedExit
 from harness.api.server_failures import (
     EXITS,
@@ -40,7 +41,6 @@ from harness.api.server_failures import (
     was_stopped_by_signal,
 )
 from harness.api.servers import ANSWER_S
-from harness.api.system import RecoveryWait
 from nodes.backends.compose.backend import ComposeCluster
 from nodes.backends.compose.container import listening_ports, program_of, transferred_bytes, working_directory
 from nodes.backends.exit_reasons import find_last_error

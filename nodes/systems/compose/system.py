@@ -24,12 +24,12 @@ from msgspec.structs import replace
 from harness import api
 from harness.api.compose import Compose
 from harness.api.contract import Guarantee
+from harness.api.deployed_system import DeployedSystem, RecoveryWait
 from harness.api.fault_scenario import TOOK_EFFECT, FaultScenario, Group, ScenarioTiming
 from harness.api.machine import CLIENTS
 from harness.api.server_failures import Absence
 from harness.api.servers import asking, until
 from harness.api.steps import FaultStep
-from harness.api.system import DeployedSystem, RecoveryWait
 from harness.tasks import cancel_and_wait
 from nodes.backends.compose.backend import ComposeCluster
 from nodes.backends.compose.container import data_paths
@@ -162,18 +162,22 @@ class UrlClient:
             raise
 
 
-class ComposeSystem(DeployedSystem):
+class ComposeSystem(DeployedSystem, api.ClientRouting, api.Diagnostics, api.Maintenance):
     """The PostgreSQL, MySQL, MariaDB or Redis deployment in your own Compose file. Select it with `--compose`."""
 
-    name = title = "Compose deployment"
+    name = "Compose deployment"
+    traits = api.Traits(
+        title=name, only_backend="compose", client_class=UrlClient, fault_scenarios=_FAULT_SCENARIOS
+    )
     modes = (api.Mode.ASYNC,)
-    knows_mode = False
-    only_backend = "compose"
-    client_class = UrlClient
     disk_mb = 2048
     key_bytes = 1000
-    fault_scenarios = _FAULT_SCENARIOS
     operations = _OPERATIONS
+
+    def __new__(cls, config: api.SystemConfig) -> "ComposeSystem":
+        """Return an adapter that can promote a replica if the user has asked for manual failover."""
+        manual = config.compose is not None and config.compose.failover is api.Failover.MANUAL
+        return super().__new__(_OperatedComposeSystem if manual else cls)
 
     def __init__(self, config: api.SystemConfig) -> None:
         super().__init__(config)
@@ -202,8 +206,6 @@ class ComposeSystem(DeployedSystem):
         self._discarded: Mapping[str, str] = {}
         """For each node that was recreated without one of its files, a remark that names the file."""
         self._manual = self._options.failover is api.Failover.MANUAL
-        if self._manual:
-            vars(self).update(promote=self._promote, compare=self._compare)
 
     def contract(self) -> api.Contract:
         # The mode is unknown, so this is the weakest contract. The scenario's guarantee forbids every loss.
@@ -430,19 +432,6 @@ class ComposeSystem(DeployedSystem):
             await operator.prepare()
             self._operator = operator
 
-    async def _promote(self, node: str, *, force: bool = False) -> None:
-        """Fail over to `node`. Even with `force`, it must be the most advanced replica."""
-        assert self._operator, "the deployment has been formed"
-        try:
-            await self._operator.fail_over(node)
-        finally:
-            self._returns.fenced = self._operator.fenced
-        self._primaries.reached(node, time.monotonic())
-
-    async def _compare(self, one: str, other: str) -> int | None:
-        assert self._operator, "the deployment has been formed"
-        return await self._operator.compare(one, other)
-
     async def _connect(self, wanted: str | None = None) -> Connection:
         """Return a connection that was opened through the URL, and that leads to the node `wanted` if given."""
         if wanted and wanted not in self._primaries.writable:
@@ -490,3 +479,20 @@ class ComposeSystem(DeployedSystem):
         self.identities[state.identity] = node
         self._primaries.writable[node] = state.writable
         return state
+
+
+class _OperatedComposeSystem(ComposeSystem, api.ManualFailover, api.LogComparison):
+    """A deployment in which Acked's operator replaces a failed primary."""
+
+    async def promote(self, node: str, *, force: bool = False) -> None:
+        """Fail over to `node`. Even with `force`, it must be the most advanced replica."""
+        assert self._operator, "the deployment has been formed"
+        try:
+            await self._operator.fail_over(node)
+        finally:
+            self._returns.fenced = self._operator.fenced
+        self._primaries.reached(node, time.monotonic())
+
+    async def compare(self, one: str, other: str) -> int | None:
+        assert self._operator, "the deployment has been formed"
+        return await self._operator.compare(one, other)

@@ -20,6 +20,7 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from harness import api
+from harness.api.builtin_interfaces import PlantedBugs
 from harness.api.servers import output_of, until
 from nodes.mirror import bugs as planted
 from nodes.mirror import flush_rules, network, settings
@@ -69,11 +70,20 @@ class _Options(sqlite.SqliteOptions, frozen=True):
     bug: Annotated[str, api.HARMLESS, Meta(description="the name of a planted bug")] | None = None
 
 
-class MirrorSystem(api.System):
+class MirrorSystem(
+    api.System,
+    api.ManualFailover,
+    api.LogComparison,
+    api.Switchover,
+    api.ColdStandby,
+    api.Diagnostics,
+    PlantedBugs,
+):
     """SQLite or PostgreSQL running on the file mirror. The last of the three nodes is the witness."""
 
     name = "mirror"
-    client_class = sqlite.SqliteClient  # the clients of all applications have the same operations
+    # The clients of all applications have the same operations.
+    traits = api.Traits(client_class=sqlite.SqliteClient)
     planted_bugs = planted.BUGS
     # The mirror fences a deposed primary by failing its file operations, at which PostgreSQL panics.
     intended_exits = ("PANIC: .*: (Input/output error|Transport endpoint is not connected)",)

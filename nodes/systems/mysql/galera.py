@@ -331,7 +331,7 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
         return [f"--wsrep-start-position={match[1]}"] if match else []
 
 
-class GaleraSystem(SqlSystem[GaleraServer]):
+class GaleraSystem(SqlSystem[GaleraServer], api.ManualFailover, api.LogComparison, api.Switchover):
     """MariaDB Galera Cluster. Clients write to one node, as behind a proxy."""
 
     name = "galera"

@@ -13,6 +13,8 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, TypeVar
 
+from msgspec.structs import replace
+
 from harness import api
 from harness.api.configuration import Deployment, Fix, Procedure, Risk
 from harness.api.fault_scenario import (
@@ -70,7 +72,7 @@ class BinlogSystem(OperatedSystem[ServerT]):
     """The base class of `mysql` and `mariadb`. A subclass sets `_flavor` and `_server`."""
 
     operations = _OPERATIONS
-    fault_scenarios = _FAULT_SCENARIOS
+    traits = replace(OperatedSystem.traits, fault_scenarios=_FAULT_SCENARIOS)
     refusal = REFUSAL
     modes = (api.Mode.ASYNC, api.Mode.SEMI_SYNC, api.Mode.SEMI_SYNC_MEMORY)
     _flavor: Flavor

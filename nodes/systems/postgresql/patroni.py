@@ -55,7 +55,7 @@ class _Options(PostgresOptions, frozen=True):
     etcd_api: Annotated[Literal["v2", "v3"], Meta(description="the etcd API that Patroni uses")] = "v3"
 
 
-class PatroniSystem(SqlSystem[PostgresNode]):
+class PatroniSystem(SqlSystem[PostgresNode], api.ManualFailover, api.LogComparison, api.Switchover):
     """Patroni. Its `synchronous_mode` is off in the mode `async`, and on in the two semi-sync modes."""
 
     name = "patroni"
@@ -64,7 +64,9 @@ class PatroniSystem(SqlSystem[PostgresNode]):
     refusal = REFUSAL
     failover_by = "Patroni"
     switchover_by = "patronictl switchover"
-    database_processes = ("patroni", "bin/postgres", "postgres: ", *_COPIERS)
+    traits = replace(
+        SqlSystem.traits, database_processes=("patroni", "bin/postgres", "postgres: ", *_COPIERS)
+    )
     modes = (api.Mode.ASYNC, api.Mode.SEMI_SYNC, api.Mode.SEMI_SYNC_MEMORY)
 
     def __init__(self, config: api.SystemConfig) -> None:

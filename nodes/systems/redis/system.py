@@ -1,6 +1,6 @@
 """The systems `redis` and `valkey`: one primary and its replicas, with optional failover by Sentinel."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Annotated, Literal
 
 from msgspec import Meta
@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from harness import api
 from harness.api import Mode, Role
 from harness.api.configuration import Deployment, Fix, Procedure, Risk
+from harness.api.interfaces import ServerConfiguration
 from harness.api.servers import (
     FAILOVER_AFTER_S,
     FailoverAfter,
@@ -17,7 +18,6 @@ from harness.api.servers import (
     timeout_s,
     until,
 )
-from harness.api.system import ConfigurableSystem
 from nodes.systems.configuration import Parameters, roles
 from nodes.systems.redis import configuration
 from nodes.systems.redis.client import RedisClient, ReplicaWait
@@ -40,15 +40,16 @@ class _Options(ReleaseOptions, frozen=True):
     )
 
 
-class RedisSystem(SystemWithBuild, ConfigurableSystem):
+class RedisSystem(
+    SystemWithBuild, ServerConfiguration, api.ManualFailover, api.LogComparison, api.Switchover
+):
     """A Redis primary and its replicas. The first node starts as the primary."""
 
     name = "redis"
-    client_class = RedisClient
+    traits = api.Traits(client_class=RedisClient, probe_settings={"wait_ms": 10_000})
     read_config = configuration.DIALECT.read
     refusal = configuration.REFUSAL
     switchover_by = "the server's FAILOVER"
-    probe_settings: Mapping[str, int] = {"wait_ms": 10_000}
     modes = (Mode.ASYNC, Mode.SEMI_SYNC_MEMORY)
 
     def __init__(self, config: api.SystemConfig) -> None:
@@ -61,7 +62,7 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
         if self._failover == "sentinel":
             self.failover_by = "Sentinel"
             self.switchover_by = "SENTINEL FAILOVER"
-            self.database_processes = (PROCESS,)
+            self.traits = replace(self.traits, database_processes=(PROCESS,))
         sentinel_port = {"sentinel": 26379} if self._failover == "sentinel" else {}
         self.ports = options.chosen_ports(server=6379, **sentinel_port)
         # A replica checks its connection once a second. A full sync then waits for `repl-diskless-sync-delay`.

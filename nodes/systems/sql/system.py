@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from harness import api
 from harness.api import sharing
+from harness.api.interfaces import ServerConfiguration
 from harness.api.servers import failover_timeouts
-from harness.api.system import ConfigurableSystem
 from nodes.systems.releases import Build, SystemWithBuild
 from nodes.systems.sql.account import ServiceAccount
 from nodes.systems.sql.connections import AdminPool, SqlClient, WorkloadClient
@@ -87,10 +87,10 @@ BACKUP_OPERATIONS: Mapping[str, Collection[api.Effect]] = {
 }
 
 
-class SqlSystem(SystemWithBuild, ConfigurableSystem, Generic[NodeT]):
+class SqlSystem(SystemWithBuild, ServerConfiguration, Generic[NodeT]):
     """The base of all SQL systems. A subclass calls `_configure` in `__init__` and fills `_servers` in `setup`."""
 
-    client_class = WorkloadClient
+    traits = api.Traits(client_class=WorkloadClient)
     key_bytes = 1500
 
     def _configure(self, settings: SqlSettings, isolation: api.IsolationLevel) -> None:
@@ -113,7 +113,7 @@ class SqlSystem(SystemWithBuild, ConfigurableSystem, Generic[NodeT]):
         await api.together(server.admin.close() for server in self._servers.values())
 
 
-class OperatedSystem(SqlSystem[ServerT]):
+class OperatedSystem(SqlSystem[ServerT], api.ManualFailover, api.LogComparison, api.Switchover):
     """A system in which Acked performs failovers. A subclass must also call `_fail_over_after` in `__init__`."""
 
     switchover_by = api.ReplicaGroup.OPERATOR

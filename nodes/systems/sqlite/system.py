@@ -117,11 +117,11 @@ class Sqlite:
         return ["env", f"--chdir={directory}", *map("=".join, env.items()), *argv]
 
 
-class SqliteSystem(api.System):
+class SqliteSystem(api.System, api.Diagnostics):
     """One SQLite database behind a small server."""
 
     name = "sqlite"
-    client_class = SqliteClient
+    traits = api.Traits(client_class=SqliteClient)
     modes = (api.Mode.ASYNC,)
     timeouts = ()
 

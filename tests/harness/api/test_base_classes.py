@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from harness import plugins
-from harness.api import Machine, Mode, SettingError, System, UsageError
+from harness.api import Machine, ManualFailover, Mode, SettingError, System, UsageError
 from harness.api.checker import Checker
 from harness.api.fault import Fault
 from harness.api.workload import Workload
@@ -18,6 +18,7 @@ from nodes.systems import reference
 
 CORRECT = """\
 from harness.api import *
+from harness.api.builtin_interfaces import Simulated
 class Mine(System):
     modes = (Mode.ASYNC, Mode.SYNC)
     ports = {}
@@ -29,6 +30,11 @@ class Mine(System):
 """
 INIT = "def __init__(self, config): super().__init__(config); "
 Build = Callable[..., System]
+
+
+def deriving(interface: str, line: str) -> str:
+    """Return the end of `CORRECT`, followed by a subclass that has an interface and one line."""
+    return f"pass\nclass Mine(Mine, {interface}):\n    {line}"
 
 
 @pytest.fixture
@@ -58,6 +64,15 @@ def test_the_store_is_refused_if_its_timeouts_are_called_deadlines(build: Build)
     ("line", "said"),
     [
         ("pined = True", "mean `pinned`"),
+        ("async def promote(self, node, *, force=False): ...", "add harness.api.ManualFailover to its base"),
+        ("async def swicth_over(self, node): ...", "rename it and add harness.api.Switchover to its base"),
+        (INIT + "self.compare = lambda one, other: 0", "add harness.api.LogComparison to its base"),
+        ("operations = {}", "add harness.api.Maintenance to its base"),
+        ("planted_bugs = {}", "add harness.api.builtin_interfaces.PlantedBugs to its base"),
+        ("client_class = int", "write `traits = Traits(client_class=...)` instead"),
+        (INIT + "self.database_processes = ()", "write `traits = Traits(database_processes=...)` instead"),
+        (deriving("ManualFailover", "pass"), "lacks required members: promote"),
+        (deriving("Switchover", "async def switchover(self, node): ..."), "did you mean `switch_over`?"),
         ("database_process = ()", "mean `database_processes`"),
         ("disk_gb = 1", "mean `disk_mb`"),
         ("async def promtoe(self, node): ...", "mean `promote`"),
@@ -70,12 +85,18 @@ def test_the_store_is_refused_if_its_timeouts_are_called_deadlines(build: Build)
         (INIT + "self.operation = {}", "mean `operations`"),
         (INIT + "self.compares = self.status", "mean `compare`"),
         ("pass\nclass Mine(Mine): timeout = ()", "mean `timeouts`"),
-        (INIT + "self.settings = config.settings", "hides the method `settings`"),
+        (deriving("Diagnostics", INIT + "self.settings = config.settings"), "hides the method `settings`"),
         ("def client(self, *, process, node=None): ...", "as `def client(self, node)`"),
-        ("async def promote(self, node): ...", "as `async def promote(self, node, *, force=False)`"),
+        (
+            deriving("ManualFailover", "async def promote(self, node): ..."),
+            "as `async def promote(self, node, *, force=False)`",
+        ),
         ("async def stop(self): ...", "as `async def stop(self, node)`, or use another name"),
         ("def form(self): ...", "as `async def form(self)`"),
-        ("def draw_setup(self, draws, wanted): ...", "as `@staticmethod def draw_setup(draws, wanted)`"),
+        (
+            deriving("Simulated", "def draw_setup(self, draws, wanted): ..."),
+            "as `@staticmethod def draw_setup(draws, wanted)`",
+        ),
         ("version = '1.0'", "as `async def version(self, node)`"),
         ("def timeouts(self): ...", "`timeouts` as a method"),
         ("timeouts = {'lease': 5}", "must be a tuple of Timeout"),
@@ -87,6 +108,21 @@ def test_the_store_is_refused_if_its_timeouts_are_called_deadlines(build: Build)
 def test_a_mistake_is_rejected_with_a_suggested_fix(build: Build, line: str, said: str) -> None:
     with pytest.raises(UsageError, match=re.escape(said)):
         build(f"{CORRECT}    {line}")
+
+
+MEMBERS_IN_0_5 = """
+    knows_mode failover_deadline_s choose_checkers primary_lags client_class reusable_clients routed_client pinned
+    upgrade switch_over switchover_by promote compare operations database_processes origin settings log_files
+    open_copy inspect report identity fault_scenarios known_bad_configurations title examples planted_bugs
+    snapshot_settings crash_settings probe_settings triggers only_backend simulated_program why_not_applicable
+    draw_setup protocol_simulator
+"""
+
+
+@pytest.mark.parametrize("member", MEMBERS_IN_0_5.split())
+def test_a_former_member_of_the_base_class_is_never_ignored(build: Build, member: str) -> None:
+    with pytest.raises(UsageError, match=f"has `{member}`, which Acked would ignore: (add|write|derive)"):
+        build(f"{CORRECT}    {member} = lambda self: None")
 
 
 def test_ordinary_names_and_the_advised_underscore_are_accepted(build: Build) -> None:
@@ -102,6 +138,7 @@ def test_ordinary_names_and_the_advised_underscore_are_accepted(build: Build) ->
         "formed",
         "primary",
         "failover",
+        "settings",
         "_timeouts",
     ]
     methods = [
@@ -120,7 +157,7 @@ def test_ordinary_names_and_the_advised_underscore_are_accepted(build: Build) ->
     lines += (f"async def {name}(self): ..." for name in methods)
     system = build(CORRECT + "class Mine(Mine):\n" + "".join(f"    {line}\n" for line in lines))
     assert system.name == "Mine"
-    assert plugins.implements(system, System.start) and not plugins.implements(system, System.promote)
+    assert plugins.implements(system, System.start) and not isinstance(system, ManualFailover)
 
 
 @pytest.mark.parametrize(("mode", "allowed"), [(Mode.QUORUM, ("async", "sync")), (Mode.SYNC, ("async",))])
@@ -135,6 +172,11 @@ def test_a_mode_that_the_class_or_the_contract_lacks_is_refused(
 def test_a_system_that_reads_no_settings_refuses_them(build: Build) -> None:
     with pytest.raises(SettingError, match="fsync"):
         build(CORRECT, fsync=False)
+
+
+def test_traits_of_another_type_are_refused(build: Build) -> None:
+    with pytest.raises(PluginError, match="the `traits` of Mine must be a Traits"):
+        build(CORRECT + "    traits = {}")
 
 
 def test_an_error_of_a_constructor_names_the_plugin(build: Build) -> None:

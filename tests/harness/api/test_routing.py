@@ -6,7 +6,7 @@ from unittest.mock import AsyncMock, patch
 import pytest
 
 from harness.api import NodeError, NodeStatus, OperationFailed, Reply, Role, UsageError
-from harness.api.system import status_of
+from harness.api.system import routed_client, status_of
 from nodes.backends.sim.loop import VirtualLoop
 from tests.support.fakes.store import StubSystem
 
@@ -46,7 +46,7 @@ class NotingClient:
 @pytest.mark.parametrize("error", [OperationFailed, ConnectionError])
 def test_a_client_leaves_its_primary_only_after_an_error_or_a_change_of_role(error: type[Exception]) -> None:
     async def main() -> None:
-        client = system.routed_client(0)
+        client = routed_client(system, 0)
         await system.says("n2", Role.REPLICA)
         with pytest.raises(OperationFailed, match="nothing was sent"):
             await client.append()
@@ -95,7 +95,7 @@ def test_an_operation_without_a_route_has_failed_and_the_next_takes_a_new_turn(
 ) -> None:
     system = Told()
     system.route = AsyncMock(side_effect=["n1", error, "n2"])
-    client = system.routed_client(0)
+    client = routed_client(system, 0)
     asyncio.run(client.append())
     with pytest.raises(OperationFailed, match="nothing was sent"):
         asyncio.run(client.append())

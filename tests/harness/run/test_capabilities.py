@@ -1,11 +1,13 @@
 """A missing capability is described in words, without the names of our classes."""
 
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
 from harness import plugins
 from harness.api import capabilities
+from harness.api.builtin_interfaces import Simulated
 from harness.api.fault import Fault
 from harness.api.machine import MissingCapability
 from harness.api.steps import FaultStep
@@ -17,7 +19,6 @@ class NoCapabilities:
 
     backend = "paper"
     name = "idea"
-    simulated_program = ""
 
     def __init__(self) -> None:
         self.machines = {"n1": object()}
@@ -70,7 +71,8 @@ def test_only_machines_on_which_the_system_runs_are_advised(
 ) -> None:
     cluster = NoCapabilities()
     cluster.missing = {"PowerControl": MissingCapability("they have no plug", advised)}
-    system = SimpleNamespace(name="idea", simulated_program="idea") if simulated else NoCapabilities()
+    system = Mock(spec=Simulated) if simulated else NoCapabilities()
+    system.name = "idea"
     plan = [(FaultStep(fault="power-cut", at_s=0), plugins.load(Fault, "power-cut")({}))]
     assert str(lacking(plan, cluster=cluster, system=system)).endswith(f"they have no plug{advice}")
 

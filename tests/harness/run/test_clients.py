@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from harness.api import Traits
 from harness.api.generator import BLOCKED, Context, Source, Step, rate
 from harness.api.observer import Observer
 from harness.errors import DirectoryError, OperationFailed, UsageError
@@ -156,7 +157,7 @@ def test_a_new_process_inherits_the_client_only_if_the_scenario_asks_and_the_sys
         return Reply(value=[client.closed])
 
     factory, warnings = ClientFactory(behaviour), list[str]()
-    monkeypatch.setattr(StubSystem, "reusable_clients", allowed)
+    monkeypatch.setattr(StubSystem, "traits", Traits(reusable_clients=allowed))
     monkeypatch.setattr(observer := Observer(), "on_warning", warnings.append)
     _, after = drive(numbered_calls(2), factory, path, workers=1, observer=observer, keep_clients=asked)
     assert (after.process, list(after.value)) == (1, [False])

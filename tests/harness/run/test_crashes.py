@@ -125,13 +125,14 @@ def test_a_failed_recovery_lists_the_unexpected_exits(went: RunState) -> None:
 
 
 CRASHES_AT_A_RESTART = """
+MineSystem.__bases__ = (api.System, api.LogComparison)
+del MineSystem.promote
+
 class MineSystem(MineSystem):
     async def start(self, machine):
         if not await machine.exists(f"{machine.directory}/server.py"):
             return await super().start(machine)
         await machine.start("server", ["sh", "-c", "echo 'fatal error: fault'; echo 'main.main()'; exit 2"])
-
-    promote = api.System.promote
 """
 
 

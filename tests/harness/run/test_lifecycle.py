@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from harness import files
 from harness.analysis import run_analysis
+from harness.api import LogComparison, ManualFailover
 from harness.api.capabilities import Killable, PowerControl
 from harness.api.contract import Contract, Failover, contract_for
 from harness.api.observer import Observer
@@ -822,7 +823,7 @@ def test_a_machine_that_is_lost_ends_the_run_as_an_error(tmp_path: Path) -> None
     assert fake.cluster.downs == 1
 
 
-class Promotable(FakeSystem):
+class Promotable(FakeSystem, ManualFailover):
     """A store that has no primary from the recovery on, until an operator promotes a node."""
 
     def contract(self) -> Contract:
@@ -833,14 +834,14 @@ class Promotable(FakeSystem):
         self.primary_rules = True
 
 
-class Comparable(Promotable):
+class Comparable(Promotable, LogComparison):
     """One whose nodes can be compared as well: the first has most."""
 
     async def compare(self, one: str, other: str) -> int | None:
         return self.nodes.index(other) - self.nodes.index(one)
 
 
-class Incomparable(Promotable):
+class Incomparable(Promotable, LogComparison):
     """One whose nodes may each have something that the others lack."""
 
     async def compare(self, one: str, other: str) -> int | None:

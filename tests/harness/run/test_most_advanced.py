@@ -5,6 +5,7 @@ from collections.abc import Mapping
 
 import pytest
 
+from harness.api import LogComparison
 from harness.api.contract import Contract, Mode, contract_for
 from harness.api.system import NodeStatus, Role
 from harness.errors import NodeError
@@ -39,7 +40,7 @@ class Plain(StubSystem):
         return self.statuses[node]
 
 
-class Comparing(Plain):
+class Comparing(Plain, LogComparison):
     """A system whose replicas hold sets of transactions: of two sets neither need contain the other."""
 
     def __init__(self, **sets: str) -> None:

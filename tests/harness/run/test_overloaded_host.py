@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness.api import NodeError
+from harness.api.builtin_interfaces import UnknownReplication
 from harness.history.record import starvation
 from harness.history.record.starvation import StarvationPeriod
 from harness.run import recovery
@@ -41,7 +42,7 @@ class Degraded(Late):
         return replace(await super().status(node), degraded=self.is_late())
 
 
-class Lagging(Late):
+class Lagging(Late, UnknownReplication):
     """After the fault, the primary does not apply its writes until `released` is set."""
 
     applied = False

@@ -13,14 +13,15 @@ from harness.scenario.trust import ONLY_HARMLESS
 
 THEIRS = """\
 from pathlib import Path
+from harness.api import Traits
+from harness.api.builtin_interfaces import PlantedBugs, Simulated
 from harness.api.planning import Bug, Setup
 from tests.support.fakes.store import StubSystem as Plain
 
-class Rich(Plain):
+class Rich(Plain, Simulated, PlantedBugs):
     simulated_program = "theirs"
-    examples = Path(__file__).parent
+    traits = Traits(examples=Path(__file__).parent)
     planted_bugs = {"lazy": Bug(name="lazy", summary="It never flushes.", edits=())}
-    crash_settings = {}
 
     @staticmethod
     def draw_setup(draws, wanted):

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from harness.cli import command_line
+from nodes.systems import reference
 
 ADAPTERS = Path(__file__).parents[2] / "support/fakes/wrong_adapters.py"
 
@@ -46,6 +47,9 @@ def test_compare_is_missing_only_if_an_operator_fails_over(
     failover: str, state: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     options = ["--set", "backend=sim", "--set", f"settings.failover={failover}", "--results", str(tmp_path)]
-    command_line.main(["system", "check", f"{ADAPTERS}:WithoutCompare", "--json", *options])
+    source = Path(reference.__file__).read_text()
+    adapter = tmp_path / "without_compare.py"
+    adapter.write_text(source.replace("api.LogComparison,", "").replace("def compare(", "def _compare("))
+    command_line.main(["system", "check", f"{adapter}:ReferenceSystem", "--json", *options])
     steps = json.loads(capsys.readouterr().out)["steps"]
     assert [step["state"] for step in steps if step["step"] == "compare"] == [state]

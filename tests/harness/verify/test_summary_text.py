@@ -17,6 +17,7 @@ from harness.scenario.builtin.matrix import Plan
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
 from harness.verify.verification import Verification
+from nodes.systems.reference import ReferenceSystem
 from tests.support.fakes.batch import batch, entry
 
 PLAN = Plan(modes=(Mode.ASYNC,), fault_scenarios=("none", "primary-restarts", "primary-destroyed"))
@@ -27,7 +28,9 @@ UNKNOWN = "loses no acknowledged write in 1 scenario; Acked could not check prim
 @pytest.fixture(autouse=True)
 def without_controls(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let `async` pass without a loss."""
-    monkeypatch.setattr("nodes.systems.reference.ReferenceSystem.known_bad_configurations", ())
+    monkeypatch.setattr(
+        ReferenceSystem, "traits", replace(ReferenceSystem.traits, known_bad_configurations=())
+    )
 
 
 def conclude(last: dict[str, Any] | None, plan: Plan = PLAN) -> BatchResult:

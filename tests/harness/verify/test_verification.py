@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from harness.api import ManualFailover
 from harness.api.contract import Contract, Failover, Mode, contract_for
 from harness.report import junit, markdown
 from harness.scenario import assembly
@@ -27,7 +28,7 @@ class FailoverSystem(StubSystem):
         return contract_for(Mode.ASYNC, ("n1", "n2", "n3"), failover=self.failover)
 
 
-class Promotable(FailoverSystem):
+class Promotable(FailoverSystem, ManualFailover):
     async def promote(self, node: str, *, force: bool = False) -> None: ...
 
 

@@ -8,9 +8,9 @@ from unittest import mock
 import pytest
 
 from harness.api.compose import Compose
+from harness.api.deployed_system import RecoveryWait
 from harness.api.machine import UnexpectedExit
 from harness.api.server_failures import AbsenceKind
-from harness.api.system import RecoveryWait
 from nodes.systems.compose import discovery, returns
 from nodes.systems.compose.discovery import ManagerState
 from nodes.systems.compose.protocols import MYSQL, Link

@@ -8,8 +8,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from harness import plugins
-from harness.api import ClientProgram, Mode, System
+from harness.api import ClientProgram, LogComparison, ManualFailover, Mode, Reply, Switchover
 from harness.api.machine import CommandResult
 from harness.api.system import set_up
 from harness.batch.fingerprint import fingerprint
@@ -55,7 +54,22 @@ def test_a_mistake_has_its_line(file: Path, before: str, after: str, message: st
 def test_a_scenario_changes_single_settings_and_gets_only_the_listed_requests(file: Path) -> None:
     _, system, _ = scenario_file.build({**SCENARIO, "settings": {"ports": {"peer": 9}}}, "", base=file.parent)
     assert (system.name, system.ports) == ("mine", {"client": 2379, "peer": 9})
-    assert plugins.implements(system, System.version) and not plugins.implements(system, System.promote)
+    assert not isinstance(system, ManualFailover)
+
+
+@pytest.mark.parametrize("requests", [[], ["promote"], ["compare", "switch_over"], ["version", "stop"]])
+def test_the_listed_requests_decide_the_interfaces(
+    file: Path, monkeypatch: pytest.MonkeyPatch, requests: list[str]
+) -> None:
+    _, system, _ = scenario_file.build({**SCENARIO, "settings": {"requests": requests}}, "", base=file.parent)
+    interfaces = {"promote": ManualFailover, "compare": LogComparison, "switch_over": Switchover}
+    for request, interface in interfaces.items():
+        assert isinstance(system, interface) is (request in requests)
+    monkeypatch.setattr(ClientProgram, "request", AsyncMock(return_value=Reply(value="1.0")))
+    system.machines = {"n1": AsyncMock(address="n1")}
+    assert asyncio.run(system.version("n1")) == ("1.0" if "version" in requests else "")
+    asyncio.run(system.stop("n1"))
+    assert system.machines["n1"].terminate.called is ("stop" not in requests)
 
 
 def test_fuzzing_has_the_modes_of_the_file(file: Path) -> None:

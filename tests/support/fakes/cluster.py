@@ -3,6 +3,7 @@
 from collections.abc import Collection, Mapping
 from typing import Any
 
+from harness.api import ManualFailover
 from harness.api.contract import Contract, Mode, contract_for
 from harness.api.machine import Link
 from harness.api.system import NodeStatus, Role
@@ -107,7 +108,7 @@ class FakeCluster:
         return self._all_cuts().isdisjoint({(source, target), (target, source)})
 
 
-class FakeSystem(StubSystem):
+class FakeSystem(StubSystem, ManualFailover):
     """Starts one process on a machine that is idle and has power, and complains otherwise."""
 
     name = "fake"

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, 
 from pathlib import Path
 from typing import Any
 
+from harness.api import ClientRouting, Diagnostics, NodeEvents
 from harness.api.capabilities import Killable
 from harness.api.checker import Checker, CheckResult, Finding, RecordedRun
 from harness.api.contract import Contract, Mode, contract_for
@@ -149,7 +150,7 @@ class StubSystem(System):
     def client(self, node: str) -> Any: ...
 
 
-class FakeSystem(StubSystem):
+class FakeSystem(StubSystem, ClientRouting, Diagnostics):
     """A store that copies each write to every running node at once; one switch for each way to misbehave."""
 
     def __init__(self, *, nodes: int = 3, mode: Mode = Mode.SYNC) -> None:
@@ -229,7 +230,7 @@ class FakeSystem(StubSystem):
         return Reply(value=[list(self.data[node].get(key, ())) for key in keys], node=node)
 
 
-class ReportingSystem(FakeSystem):
+class ReportingSystem(FakeSystem, NodeEvents):
     """A store whose nodes' greeting is a report, and that keeps logs."""
 
     def report(self, node: str, line: bytes, origin_ns: int) -> NodeEvent | None:

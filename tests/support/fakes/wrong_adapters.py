@@ -5,7 +5,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from harness.api import Contract, NodeStatus, Reply, System, SystemConfig, Timeout, Visibility
+from harness.api import Contract, NodeStatus, Reply, SystemConfig, Timeout, Visibility
+from harness.api.clients import RoutedClient
 from nodes.systems.reference import ReferenceSystem
 
 
@@ -107,7 +108,8 @@ class SpoiltConnection(ReferenceSystem):
 class RoutedByStatus(ReferenceSystem):
     """Sound. Its primary changes between two steps, as it may after any pause."""
 
-    routed_client = System.routed_client
+    def routed_client(self, process: int) -> Any:
+        return RoutedClient(self.client, self.route, process)
 
     async def version(self, node: str) -> str:
         machine: Any = self.machines[node]
@@ -120,10 +122,6 @@ class RoutedByStatus(ReferenceSystem):
 class NeverHandsOver(ReferenceSystem):
     async def switch_over(self, node: str) -> None:
         """Report a success, and do nothing."""
-
-
-class WithoutCompare(ReferenceSystem):
-    compare = System.compare
 
 
 class TextAsEpoch(ReferenceSystem):

@@ -4,17 +4,20 @@ import ast
 import enum
 import inspect
 import itertools
+import pkgutil
 import re
 from collections.abc import Iterator
-from operator import attrgetter
 
 import msgspec
 
 from harness import api, plugins
 
 USUAL = {
-    "The base class": "System SystemConfig Timeout NodeStatus Role wait_for_roles",
-    "The contract": "contract_for Contract CopyRules FailoverRules ReadRules Mode Failover Visibility",
+    "The base class": "System Traits SystemConfig Timeout NodeStatus Role wait_for_roles",
+    "Optional interfaces": "ManualFailover LogComparison Switchover ClientRouting NodeEvents Diagnostics "
+    "Maintenance ColdStandby ManagedService",
+    "The contract": "contract_for Contract contract.CopyRules contract.FailoverRules contract.ReadRules "
+    "Mode Failover Visibility",
     "Clients": "Client Reply OperationFailed DoesNotExist ClientProgram",
     "Machines": "Machine Process CommandResult Cluster OwnFiles UserDirectories NamedProcesses",
     "Settings and errors": "Options PortOptions ServerSetting SettingError UsageError MissingError NodeError",
@@ -22,7 +25,7 @@ USUAL = {
     "servers.cannot_connect together",
     "Failover by Acked": "ReplicaGroup ReplicatedServer Demotable Effect",
 }
-"""The names that the page describes in full, by heading."""
+"""The names that the page describes in full, by heading. A prefix is a module of `harness.api`."""
 
 SPECIAL = {
     "the setting `parameters`": "servers.ServerOptions servers.server_parameters servers.check_parameter "
@@ -31,19 +34,15 @@ SPECIAL = {
     "the timeouts of `asking` and `until`": "servers.ANSWER_S servers.WAIT_S",
     "settings that need no `--trust`": "HARMLESS",
     "transactions": "COUNTER IsolationLevel",
-    "`--config`": "ConfigurableSystem Configuration ConfigLine Deployment Risk Copy Fix Procedure",
-    "`--compose`": "DeployedSystem Compose CLIENTS RecoveryWait Absence AbsenceKind UnexpectedExit "
-    "server_failures.EXITS server_failures.START_FACTOR server_failures.TIMED_OUT "
-    "server_failures.was_stopped_by_signal",
-    "`report_repair`": "OnRepair Repair",
-    "`choose_checkers`": "Guarantee",
-    "`operations`": "Evidence",
-    "`report`": "NodeEvent Started Stored Applied Truncated Elected SteppedDown Waiting Degraded Restored Damaged",
-    "`origin` and `inspect`": "ServerOrigin Inspection",
-    "`fault_scenarios` and `known_bad_configurations`": "FaultScenario KnownBadConfiguration",
-    "`draw_setup` and `planted_bugs`": "Setup SetupConstraints Draws derive Bug Edit Where",
-    "`protocol_simulator`": "ProtocolSimulator ProtocolSearch ProtocolOutcome ProtocolViolation",
-    "tasks, and values that runs share": "cancel_and_wait sharing",
+    "`--config`": "ServerConfiguration configuration.Configuration configuration.ConfigLine "
+    "configuration.Deployment configuration.Risk configuration.Copy configuration.Fix configuration.Procedure",
+    "`report_repair`": "system.OnRepair",
+    "`Maintenance`": "Evidence",
+    "`NodeEvents`": "events.NodeEvent events.Started events.Stored events.Applied events.Truncated "
+    "events.Elected events.SteppedDown events.Waiting events.Degraded events.Restored events.Damaged",
+    "`Diagnostics`": "ServerOrigin Inspection",
+    "`Traits`": "fault_scenario.FaultScenario planning.KnownBadConfiguration",
+    "values that runs share": "sharing",
 }
 """The names that only one optional feature needs."""
 
@@ -61,12 +60,16 @@ def lines() -> Iterator[str]:
     for heading, names in USUAL.items():
         yield from (f"## {heading}", "")
         for name in names.split():
-            yield from (f"### {name}", "", *_describe(attrgetter(name)(api)), "")
-    yield from ("## Optional features", "", "Use Python's `help` to read about these names.", "")
+            yield from (f"### {name}", "", *_describe(_resolve(name)), "")
+    yield from ("## Optional features", "", "A prefix is a module of `harness.api`. See Python's `help`.", "")
     yield from ("| Feature | Names |", "| --- | --- |")
     for purpose, names in SPECIAL.items():
-        assert attrgetter(*names.split())(api)
+        assert all(_resolve(name) is not None for name in names.split())
         yield f"| {purpose} | {', '.join(f'`{name}`' for name in names.split())} |"
+
+
+def _resolve(name: str) -> object:
+    return pkgutil.resolve_name(f"harness.api.{name}")
 
 
 def _describe(thing: object) -> Iterator[str]:

@@ -6,7 +6,7 @@ import contextlib
 import pytest
 
 from harness.api import Mode, NodeError, OperationFailed, Role, SystemConfig, together
-from harness.api.system import set_up
+from harness.api.system import routed_client, set_up
 from nodes.systems.mysql.galera import GaleraSystem
 from nodes.systems.mysql.system import MariaDBSystem
 from nodes.systems.postgresql.system import PostgresSystem
@@ -29,7 +29,7 @@ async def running(kind, cluster, mode=Mode.SEMI_SYNC, **settings):
 
 
 async def call(system, method, *args, node=None):
-    client = system.client(node) if node else system.routed_client(0)
+    client = system.client(node) if node else routed_client(system, 0)
     try:
         return await getattr(client, method)(*args)
     finally:

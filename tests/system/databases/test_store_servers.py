@@ -15,7 +15,7 @@ import pytest
 from harness import plugins
 from harness.api import Mode, NodeError, OperationFailed, Role, System, SystemConfig, together
 from harness.api.servers import until
-from harness.api.system import database_pids, set_up
+from harness.api.system import database_pids, routed_client, set_up
 from tests.support.backends.local_cluster import on_cluster
 
 pytestmark = pytest.mark.needs("machines", "etcd", "nats-server", "redis-server")
@@ -35,7 +35,7 @@ async def running(name, mode, cluster, **settings):
 
 
 async def call(system, node, method, *args):
-    client = system.client(node) if node else system.routed_client(0)
+    client = system.client(node) if node else routed_client(system, 0)
     try:
         return await getattr(client, method)(*args)
     finally:
@@ -82,7 +82,7 @@ async def etcd(cluster):
     async with running("etcd", Mode.QUORUM, cluster, ports={"client": 15000, "peer": 15001}) as system:
         await promotion_and_outcomes(system, cluster)
         await cluster.machines["n2"].kill()
-        roaming = system.routed_client(0)
+        roaming = routed_client(system, 0)
         for node in ("n1", "n2"):
             with pytest.raises(OperationFailed, match=node):
                 await roaming.append("key", 4)

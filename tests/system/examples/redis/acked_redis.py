@@ -21,7 +21,9 @@ from harness.api import (
     Client,
     Contract,
     Failover,
+    LogComparison,
     Machine,
+    ManualFailover,
     Mode,
     NodeError,
     NodeStatus,
@@ -40,7 +42,7 @@ class _Options(PortOptions, frozen=True):
     appendfsync: Literal["always", "everysec", "no"] = "always"
 
 
-class RedisSystem(System):
+class RedisSystem(System, ManualFailover, LogComparison):
     """Redis with one primary. Settings: `appendfsync` (always, everysec or no) and `ports`."""
 
     name = "redis"

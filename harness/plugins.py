@@ -52,7 +52,10 @@ _SIMILAR = 0.83
 
 
 class Interface:
-    """The base of optional interfaces. A plugin derives from one to declare an ability."""
+    """The base of optional interfaces. A plugin derives from one to declare an ability.
+
+    An interface that has abstract methods must also derive from `abc.ABC`.
+    """
 
 
 class Plugin(abc.ABC):

@@ -33,7 +33,6 @@ FOR_PLUGINS = ("api", "history", "root files")
 """What machines, systems, faults and checkers may import from `harness`."""
 
 NAMING_COMPOSE = {
-    "harness/api/__init__.py",
     "harness/api/compose.py",
     "harness/api/system.py",
     "harness/cli/batch_options.py",

@@ -1,12 +1,15 @@
-"""`harness.api` offers everything that a plugin needs, and the docs and examples import nothing else."""
+"""`harness.api` stays small, each other kind of plugin has one module, and the docs import nothing else."""
 
 import ast
 import importlib
+import inspect
 import re
 import subprocess
 import sys
 from pathlib import Path
 from types import ModuleType
+
+import pytest
 
 from harness import api
 from tests.support.pages import adapter_api
@@ -14,15 +17,17 @@ from tests.support.pages import adapter_api
 ROOT = Path(__file__).parents[1]
 
 
-OF_THE_ENGINE = {
-    "OfInjection",
-    "Observer",
-    "OptionField",
-    "OptionSurvey",
-    "ProgramClient",
-    "RoutedClient",
-}
-"""The classes in `harness/api` that no plugin makes or receives by name."""
+FOR_AUTHORS = (
+    "harness.api",
+    *(f"harness.api.{kind}" for kind in ("fault", "checker", "workload", "backend")),
+)
+"""The module from which the author of each kind of plugin imports."""
+
+OWN_SYSTEMS = {"reference.py", "mirror", "compose"}
+"""The adapters that implement `harness.api.builtin_interfaces`, which the adapter reference omits."""
+
+UTILITIES = {"harness.randomness.Draws", "harness.randomness.derive", "harness.tasks.cancel_and_wait"}
+"""Conveniences that our adapters use. Other adapters can use `random` and `asyncio` instead."""
 
 INSTALLERS = {"installing.py", "releases.py", "own_code.py", "planting.py"}
 """The modules of `nodes/systems` that fetch the servers of Acked's catalog, or copy Acked's own."""
@@ -48,9 +53,10 @@ def test_docs_and_examples_import_only_public_names_that_exist() -> None:
     assert {path.suffix for path, *_ in found} == {".md", ".py", ".in"}
     for path, source, names, module in found:
         if (source, names) != ("harness", "api"):
-            assert (source or module) in ("harness.api", "harness.testing.strategies"), path
+            assert (source or module) in (*FOR_AUTHORS, "harness.testing.strategies"), path
         for name in re.findall(r"\w+", names):
-            assert hasattr(importlib.import_module(source), name), f"{path}: {name}"
+            imported = importlib.import_module(source)
+            assert name in getattr(imported, "__all__", vars(imported)), f"{path}: {name}"
 
 
 def names_from_the_harness(source: str) -> set[str]:
@@ -71,39 +77,44 @@ def test_our_adapters_use_only_the_names_in_the_adapter_reference() -> None:
     assert names_from_the_harness("from harness import host; api.system.set_up") == {"harness.host", "system"}
     patterns = ("nodes/systems/**/*.py", "tests/system/examples/*/*.py", "harness/**/*.py.in")
     for path in (path for each in patterns for path in ROOT.glob(each) if path.name not in INSTALLERS):
-        assert names_from_the_harness(path.read_text().replace("@Name@", "")) <= adapter_api.NAMES, path
+        if OWN_SYSTEMS.isdisjoint(path.relative_to(ROOT).parts):
+            used = names_from_the_harness(path.read_text().replace("@Name@", ""))
+            assert used - adapter_api.NAMES - UTILITIES == set(), path
 
 
 def test_docs_mention_only_names_that_are_exported() -> None:
-    hidden = {path.stem for path in (ROOT / "harness/api").glob("*.py")} - {
-        "generators",
-        "servers",
-        "sharing",
-    }
     mentioned = {name for path in PUBLIC for name in re.findall(r"\bharness\.api\.(\w+)", path.read_text())}
+    modules = {name.rpartition(".")[2] for name in FOR_AUTHORS} | {
+        name.split(".")[0] for name in adapter_api.NAMES
+    }
     assert mentioned
-    assert {name for name in mentioned if name in hidden or not hasattr(api, name)} == set()
+    assert mentioned - {*api.__all__, *modules} == set()
 
 
-def test_a_plugin_or_a_page_uses_every_exported_name() -> None:
-    plugins = ("nodes", "checkers", "faults", "harness/scenario/workloads")
-    users = {path for directory in plugins for path in (ROOT / directory).rglob("*.py")}
-    users |= {path for path in PUBLIC if path.suffix != ".py" or "examples" in path.parts}
-    used = {word for path in users for word in re.findall(r"\w+", path.read_text())}
-    exported = {
+def test_the_package_exports_few_names_and_the_reference_lists_them() -> None:
+    public = {
         name for name, value in vars(api).items() if name[0] != "_" and not isinstance(value, ModuleType)
     }
-    assert exported - used == set()
+    assert set(api.__all__) == public | {"servers"}
+    assert len(api.__all__) <= 60
+    assert public <= adapter_api.NAMES
 
 
-def test_every_public_class_is_exported() -> None:
-    classes = {
-        node.name
-        for path in (ROOT / "harness/api").glob("*.py")
-        for node in ast.parse(path.read_text()).body
-        if isinstance(node, ast.ClassDef) and not node.name.startswith("_")
-    }
-    assert classes - vars(api).keys() - vars(api.servers).keys() == OF_THE_ENGINE
+def test_the_base_class_of_adapters_stays_small() -> None:
+    annotated = {name for base in api.System.__mro__ for name in inspect.get_annotations(base)}
+    public = {name for name in (*dir(api.System), *annotated) if name[0] != "_"}
+    assert len(public) <= 20, sorted(public)
+
+
+def test_the_adapter_reference_omits_what_only_our_own_systems_need() -> None:
+    page = (ROOT / "docs/reference/adapter-api.md").read_text()
+    assert re.findall(r"planted_bugs|triggers|simulated_program|draw_setup|protocol_simulator", page) == []
+
+
+@pytest.mark.parametrize("package", ["faults", "checkers"])
+def test_our_faults_and_checkers_do_not_need_the_names_for_adapters(package: str) -> None:
+    for path in (ROOT / package).rglob("*.py"):
+        assert names_from_the_harness(path.read_text()).isdisjoint(api.__all__), path
 
 
 def test_importing_the_api_loads_no_heavy_library() -> None:

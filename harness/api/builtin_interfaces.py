@@ -1,10 +1,10 @@
 """The optional interfaces that only Acked's own systems implement. An adapter for a real database needs none.
 
-The reference store and the file mirror exist to test Acked itself. The system `compose` runs the user's own
+The reference store and the file mirror exist to test Acked itself. A `DeployedSystem` runs the user's own
 deployment. These interfaces are declared in the same way as those in `harness.api.interfaces`.
 """
 
-from abc import abstractmethod
+from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 
 from harness.api.contract import Guarantee
@@ -21,7 +21,7 @@ class PlantedBugs(Interface):
     """The bugs that the setting `bug` can enable, by name. Set this on the class."""
 
 
-class Simulated(Interface):
+class Simulated(Interface, ABC):
     """The backend `sim` can run the system.
 
     The system must override `System.route` or implement `ClientRouting`, because the default routing relies on
@@ -45,7 +45,7 @@ class Simulated(Interface):
         return None
 
 
-class UnknownReplication(Interface):
+class UnknownReplication(Interface, ABC):
     """The adapter neither controls nor knows how the system replicates.
 
     The contract's mode is a placeholder. Reports omit it, and it makes no scenario inapplicable. The fuzzer

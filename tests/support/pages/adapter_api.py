@@ -14,8 +14,6 @@ from harness import api, plugins
 
 USUAL = {
     "The base class": "System Traits SystemConfig Timeout NodeStatus Role wait_for_roles",
-    "Optional interfaces": "ManualFailover LogComparison Switchover ClientRouting NodeEvents Diagnostics "
-    "Maintenance ColdStandby ManagedService",
     "The contract": "contract_for Contract contract.CopyRules contract.FailoverRules contract.ReadRules "
     "Mode Failover Visibility",
     "Clients": "Client Reply OperationFailed DoesNotExist ClientProgram",
@@ -26,6 +24,12 @@ USUAL = {
     "Failover by Acked": "ReplicaGroup ReplicatedServer Demotable Effect",
 }
 """The names that the page describes in full, by heading. A prefix is a module of `harness.api`."""
+
+INTERFACES = (
+    "ManualFailover LogComparison Switchover ClientRouting NodeEvents Diagnostics Maintenance ColdStandby "
+    "ManagedService"
+)
+"""The optional interfaces, which the page describes in one table."""
 
 SPECIAL = {
     "the setting `parameters`": "servers.ServerOptions servers.server_parameters servers.check_parameter "
@@ -46,7 +50,7 @@ SPECIAL = {
 }
 """The names that only one optional feature needs."""
 
-NAMES = frozenset(" ".join((*USUAL.values(), *SPECIAL.values())).split())
+NAMES = frozenset(" ".join((*USUAL.values(), INTERFACES, *SPECIAL.values())).split())
 
 _ONLY_MEMBERS = {
     "Contract": (*api.Contract.__struct_fields__, "with_copies", "with_failover", "with_reads"),
@@ -61,7 +65,18 @@ def lines() -> Iterator[str]:
         yield from (f"## {heading}", "")
         for name in names.split():
             yield from (f"### {name}", "", *_describe(_resolve(name)), "")
-    yield from ("## Optional features", "", "A prefix is a module of `harness.api`. See Python's `help`.", "")
+    yield from ("## Optional interfaces", "", "| Interface or member | Description |", "| --- | --- |")
+    for name in INTERFACES.split():
+        interface = _resolve(name)
+        yield f"| **`{name}`** | {' '.join(interface.__doc__.split())} |"
+        yield from (f"| `{member}` | {' '.join(text.split())} |" for member, text in _members(interface))
+    yield from (
+        "",
+        "## Optional features",
+        "",
+        "A prefix is a module of `harness.api`. See Python's `help`.",
+        "",
+    )
     yield from ("| Feature | Names |", "| --- | --- |")
     for purpose, names in SPECIAL.items():
         assert all(_resolve(name) is not None for name in names.split())

@@ -51,13 +51,6 @@ _SIMILAR = 0.83
 """The lowest difflib similarity that counts as a misspelling. One typo in six letters scores 0.833."""
 
 
-class Interface:
-    """The base of optional interfaces. A plugin derives from one to declare an ability.
-
-    An interface that has abstract methods must also derive from `abc.ABC`.
-    """
-
-
 class Plugin(abc.ABC):
     """The base of all plugin classes. A plugin must set each attribute that its base declares without a value."""
 
@@ -68,6 +61,10 @@ class Plugin(abc.ABC):
 
     _misplaced_attributes: ClassVar[Mapping[str, str]] = {}
     """Maps each other name that has no effect as an attribute of the plugin to the correction."""
+
+
+class Interface(Plugin):
+    """The base of optional interfaces. A plugin class derives from one as well to declare an ability."""
 
 
 P = TypeVar("P", bound=Plugin)

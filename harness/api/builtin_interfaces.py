@@ -4,7 +4,7 @@ The reference store and the file mirror exist to test Acked itself. A `DeployedS
 deployment. These interfaces are declared in the same way as those in `harness.api.interfaces`.
 """
 
-from abc import ABC, abstractmethod
+from abc import abstractmethod
 from collections.abc import Mapping, Sequence
 
 from harness.api.contract import Guarantee
@@ -21,7 +21,7 @@ class PlantedBugs(Interface):
     """The bugs that the setting `bug` can enable, by name. Set this on the class."""
 
 
-class Simulated(Interface, ABC):
+class Simulated(Interface):
     """The backend `sim` can run the system.
 
     The system must override `System.route` or implement `ClientRouting`, because the default routing relies on
@@ -45,7 +45,7 @@ class Simulated(Interface, ABC):
         return None
 
 
-class UnknownReplication(Interface, ABC):
+class UnknownReplication(Interface):
     """The adapter neither controls nor knows how the system replicates.
 
     The contract's mode is a placeholder. Reports omit it, and it makes no scenario inapplicable. The fuzzer

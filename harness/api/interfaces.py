@@ -8,7 +8,7 @@ Acked asks for an ability with `isinstance`. It rejects an adapter that lacks a 
 and one that defines a member such as `promote` without deriving from its interface.
 """
 
-from abc import ABC, abstractmethod
+from abc import abstractmethod
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 
@@ -40,7 +40,7 @@ class Inspection(Struct, frozen=True, kw_only=True):
     damage: tuple[str, ...] = ()
 
 
-class ManualFailover(Interface, ABC):
+class ManualFailover(Interface):
     """An operator can promote a node. Without this interface, Acked skips every manual failover."""
 
     pinned: Collection[str] = ()
@@ -56,7 +56,7 @@ class ManualFailover(Interface, ABC):
         """
 
 
-class LogComparison(Interface, ABC):
+class LogComparison(Interface):
     """The adapter can tell which of two nodes has the longer log.
 
     Without this interface, Acked compares `NodeStatus.flushed`, and does not promote a node when a run ends
@@ -72,7 +72,7 @@ class LogComparison(Interface, ABC):
         """
 
 
-class Switchover(Interface, ABC):
+class Switchover(Interface):
     """The running primary can hand over to a replica. Without this interface, Acked tests no switchover."""
 
     switchover_by: str = "the adapter"
@@ -86,7 +86,7 @@ class Switchover(Interface, ABC):
         """
 
 
-class ClientRouting(Interface, ABC):
+class ClientRouting(Interface):
     """The system's driver finds the primary itself, so Acked does not call `System.route`."""
 
     @abstractmethod
@@ -94,7 +94,7 @@ class ClientRouting(Interface, ABC):
         """Return a new client that chooses the node for each operation. `process` is the client's number."""
 
 
-class NodeEvents(Interface, ABC):
+class NodeEvents(Interface):
     """The nodes print events, such as "stored entry 5", which let Acked track every copy of a write.
 
     Without this interface, Acked relies on status samples and on the injected faults.
@@ -146,7 +146,7 @@ class Maintenance(Interface):
         return ""
 
 
-class ColdStandby(Interface, ABC):
+class ColdStandby(Interface):
     """Clients cannot read a replica until it has been opened."""
 
     @abstractmethod
@@ -154,7 +154,7 @@ class ColdStandby(Interface, ABC):
         """Make a replica readable for the final reads."""
 
 
-class ManagedService(Interface, ABC):
+class ManagedService(Interface):
     """A node is an endpoint whose server a provider replaces. The fault `failover-command` needs this."""
 
     @abstractmethod
@@ -165,7 +165,7 @@ class ManagedService(Interface, ABC):
         """
 
 
-class ServerConfiguration(Diagnostics, ABC):
+class ServerConfiguration(Diagnostics):
     """The adapter can read the server's own configuration files, for `--config`.
 
     If `SystemConfig.configuration` is set, the adapter ignores `SystemConfig.mode` and derives the contract's mode

@@ -9,7 +9,6 @@ from msgspec.structs import replace
 from harness import api
 from harness.api import Mode, Role
 from harness.api.configuration import Deployment, Fix, Procedure, Risk
-from harness.api.interfaces import ServerConfiguration
 from harness.api.servers import (
     FAILOVER_AFTER_S,
     FailoverAfter,
@@ -41,7 +40,7 @@ class _Options(ReleaseOptions, frozen=True):
 
 
 class RedisSystem(
-    SystemWithBuild, ServerConfiguration, api.ManualFailover, api.LogComparison, api.Switchover
+    SystemWithBuild, api.ServerConfiguration, api.ManualFailover, api.LogComparison, api.Switchover
 ):
     """A Redis primary and its replicas. The first node starts as the primary."""
 

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from harness import api
 from harness.api import sharing
-from harness.api.interfaces import ServerConfiguration
 from harness.api.servers import failover_timeouts
 from nodes.systems.releases import Build, SystemWithBuild
 from nodes.systems.sql.account import ServiceAccount
@@ -87,7 +86,7 @@ BACKUP_OPERATIONS: Mapping[str, Collection[api.Effect]] = {
 }
 
 
-class SqlSystem(SystemWithBuild, ServerConfiguration, Generic[NodeT]):
+class SqlSystem(SystemWithBuild, api.ServerConfiguration, Generic[NodeT]):
     """The base of all SQL systems. A subclass calls `_configure` in `__init__` and fills `_servers` in `setup`."""
 
     traits = api.Traits(client_class=WorkloadClient)

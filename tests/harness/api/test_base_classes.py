@@ -174,14 +174,6 @@ def test_a_system_that_reads_no_settings_refuses_them(build: Build) -> None:
         build(CORRECT, fsync=False)
 
 
-@pytest.mark.parametrize("interface", plugins.Interface.__subclasses__())
-def test_the_abstract_methods_of_each_interface_are_enforced(interface: type) -> None:
-    abstract = {
-        name for name in vars(interface) if getattr(vars(interface)[name], "__isabstractmethod__", False)
-    }
-    assert abstract <= type("Mine", (System, interface), {}).__abstractmethods__
-
-
 def test_traits_of_another_type_are_refused(build: Build) -> None:
     with pytest.raises(PluginError, match="the `traits` of Mine must be a Traits"):
         build(CORRECT + "    traits = {}")

@@ -90,7 +90,7 @@ def _resolve(name: str) -> object:
 def _describe(thing: object) -> Iterator[str]:
     if not isinstance(thing, type):
         yield from (f"`{_signature(thing)}`", "")
-    elif issubclass(thing, msgspec.Struct) and thing.__struct_fields__:
+    elif issubclass(thing, msgspec.Struct) and set(thing.__struct_fields__) - _documented(thing):
         yield from (f"Fields: {', '.join(f'`{name}`' for name in thing.__struct_fields__)}.", "")
     yield from (inspect.getdoc(thing), "")
     if isinstance(thing, type) and (members := list(_members(thing))):
@@ -99,6 +99,10 @@ def _describe(thing: object) -> Iterator[str]:
             return
         yield from ("| Member | Description |", "| --- | --- |")
         yield from (f"| `{member}` | {' '.join(text.split())} |" for member, text in members)
+
+
+def _documented(cls: type) -> set[str]:
+    return {member.split()[0] for member, text in _members(cls) if text}
 
 
 def _members(cls: type) -> Iterator[tuple[str, str]]:

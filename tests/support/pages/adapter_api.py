@@ -46,6 +46,9 @@ SPECIAL = {
     "events.Elected events.SteppedDown events.Waiting events.Degraded events.Restored events.Damaged",
     "`Diagnostics`": "ServerOrigin Inspection",
     "`Traits`": "fault_scenario.FaultScenario planning.KnownBadConfiguration",
+    "the steps of a `FaultScenario`": "steps.FaultStep fault_scenario.ScenarioTiming fault_scenario.Group "
+    "fault_scenario.destroy_primary fault_scenario.destroyed_at_s fault_scenario.writes_attempted "
+    "fault_scenario.TOOK_EFFECT fault_scenario.STEP_GAP_S",
     "values that runs share": "sharing",
 }
 """The names that only one optional feature needs."""

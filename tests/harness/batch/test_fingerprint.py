@@ -56,6 +56,6 @@ def test_a_copy_of_the_code_in_another_directory_has_the_same_fingerprint(tmp_pa
 
 def test_another_version_of_acked_changes_the_fingerprint(monkeypatch):
     before = take_fingerprint()
-    monkeypatch.setattr(fingerprint, "_installed", fingerprint._installed.__wrapped__)
+    monkeypatch.setattr(fingerprint, "_hash_installed_code", fingerprint._hash_installed_code.__wrapped__)
     monkeypatch.setattr(fingerprint.metadata, "version", lambda _: "99")
     assert take_fingerprint() != before

@@ -36,7 +36,7 @@ def test_the_terminal_the_page_and_the_json_name_a_saturated_harness_only(
     cpu: float, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     readings = (Usage(seconds=at, calls=500 * at, cpu_s=cpu * at, queued_s=0) for at in itertools.count())
-    monkeypatch.setattr(clients, "_read", lambda _: next(readings))
+    monkeypatch.setattr(clients, "_measure_usage", lambda _: next(readings))
     monkeypatch.setattr(clients, "WINDOW_S", 0)
     run = FakeRun(tmp_path, rate=1000.0)
     result = run.execute()

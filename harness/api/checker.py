@@ -444,12 +444,12 @@ def describe_undeclared(run: RecordedRun) -> str | None:
 
 def assume_all_effects(run: RecordedRun) -> RecordedRun:
     """Return a copy of the run in which faults without declared effects have all effects."""
-    silent = _undeclared(run)
+    undeclared = _undeclared(run)
     return replace(
         run,
         injections=tuple(
             replace(injection, effects=tuple(Effect), targets=injection.targets or run.contract.nodes)
-            if injection in silent
+            if injection in undeclared
             else injection
             for injection in run.injections
         ),

@@ -9,7 +9,6 @@ a slow runtime such as a JVM starts only once. If the program fails, the outcome
 
 import asyncio
 import contextlib
-import functools
 import itertools
 import os
 import signal
@@ -24,6 +23,7 @@ from harness.files import Scratch
 from harness.history.history import Reply
 
 HELLO_S = 30.0
+"""How long a client program may take to answer its first request."""
 
 _LONGEST_LINE_BYTES = 1 << 28
 _MALFORMED = (msgspec.DecodeError, ValueError, RecursionError)
@@ -62,6 +62,8 @@ class _Answer(Reply, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 class _Addressed(msgspec.Struct):
+    """The part of a malformed answer that identifies its request."""
+
     id: int
 
 
@@ -77,7 +79,7 @@ class ClientProgram:
         self._home: Scratch | None = None
         self._ids = itertools.count(1)
         self._starting = asyncio.Lock()
-        self._running: _Running | None = None
+        self._running: _RunningProgram | None = None
 
     async def start(self) -> None:
         """Start the program and wait until it answers. Raises MissingError, NodeError or UsageError."""
@@ -103,7 +105,7 @@ class ClientProgram:
         """Send a request and return the answer. A program that has exited is started again."""
         async with self._starting:
             if self._running is None or self._running.exited:
-                self._running = _Running(self._argv[0], await self._spawn())
+                self._running = _RunningProgram(self._argv[0], await self._spawn())
         answer = await self._running.ask(next(self._ids), fields)
         match answer.outcome:
             case "ok" if answer.error:
@@ -157,7 +159,7 @@ class ProgramClient:
     def __getattr__(self, f: str) -> Callable[..., Awaitable[Reply]]:
         if f.startswith("_"):
             raise AttributeError(f)
-        return functools.partial(self._call, f)
+        return partial(self._call, f)
 
     async def close(self) -> None:
         """Ask the program to drop this client's connections."""
@@ -168,7 +170,9 @@ class ProgramClient:
         return await self._program.request(body)
 
 
-class _Running:
+class _RunningProgram:
+    """One process of a client program, and the requests that wait for its answers."""
+
     def __init__(self, name: str, process: asyncio.subprocess.Process) -> None:
         self.exited = False
         self._name = name
@@ -219,7 +223,10 @@ class _Running:
         assert self._process.stdout is not None, "the program was started with a pipe"
         failure = NodeError(f"{self._name} exited")
         try:
-            while (line := await self._process.stdout.readline()).endswith(b"\n"):
+            while True:
+                line = await self._process.stdout.readline()
+                if not line.endswith(b"\n"):
+                    break
                 for answer in self._answers(line):
                     waiting = self._waiting.get(answer.id)  # None if the request has timed out
                     if waiting is not None and not waiting.done():
@@ -258,7 +265,9 @@ class RoutedClient:
 
     async def close(self) -> None:
         """Drop the connection."""
-        client, self._client, self._node = self._client, None, None
+        client = self._client
+        self._client = None
+        self._node = None
         if client is not None:
             await client.close()
 
@@ -272,7 +281,8 @@ class RoutedClient:
             raise OperationFailed(f"nothing was sent: {error}") from error
         if node != self._node:
             await self.close()
-            self._node, self._client = node, self._connect(node)
+            self._client = self._connect(node)
+            self._node = node
         try:
             reply = await find_operation(self._client, f)(*args)
         except DoesNotExist:

@@ -81,7 +81,8 @@ class Measurement(Struct, frozen=True, kw_only=True):
         if self.behaves_as and self.exceeds:
             return f"seems to behave as {self.behaves_as}"
         if self.behaves_as:
-            return f"behaves as {self.behaves_as}" + ", with fewer copies than guaranteed" * bool(self.broken)
+            shortfall = ", with fewer copies than guaranteed" if self.broken else ""
+            return f"behaves as {self.behaves_as}{shortfall}"
         if Copy.PRIMARY_DISK in self.broken:
             return "waits for fewer copies than any mode guarantees"
         partly = any(copy.measured is not None for copy in self.copies)

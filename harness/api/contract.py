@@ -213,10 +213,10 @@ class Contract(Struct, frozen=True, kw_only=True):
 
     def under(self, injections: Iterable[Injection]) -> "Contract":
         """Return the contract for a run with these faults. A fault that defeats fencing permits stale reads."""
-        hindering = (
-            (Effect.PARTLY_KILLED, Effect.PAUSED, Effect.SLOWED) if self.failover.fenced_by_supervisor else ()
-        )
-        unfenced = any(injection.has_effect(Effect.UNFENCED, *hindering) for injection in injections)
+        defeat_fencing = [Effect.UNFENCED]
+        if self.failover.fenced_by_supervisor:
+            defeat_fencing += (Effect.PARTLY_KILLED, Effect.PAUSED, Effect.SLOWED)
+        unfenced = any(injection.has_effect(*defeat_fencing) for injection in injections)
         return self.with_reads(stale_reads=True) if unfenced else self
 
     @property
@@ -261,9 +261,9 @@ class Contract(Struct, frozen=True, kw_only=True):
         else:
             needs = [f"a majority ({self._majority} of {len(self.nodes)} nodes)"]
         if self.mode is Mode.SEMI_SYNC:
-            needs.append(f"{self._logs} logs, so that every write is in at least one of them")
+            needs.append(f"{self._logs_to_compare} logs, so that every write is in at least one of them")
         if self.mode is Mode.SEMI_SYNC_MEMORY:
-            needs.append(f"the last primary, or {self._logs} logs that no power cut has shortened")
+            needs.append(f"the last primary, or {self._logs_to_compare} logs that no power cut has shortened")
         if self.mode in (Mode.SYNC, Mode.HYBRID):
             needs.append(f"a log of {' or '.join(self.copies.required_nodes)}")
         if self.copies.degrades:
@@ -284,14 +284,14 @@ class Contract(Struct, frozen=True, kw_only=True):
         if self.mode in (Mode.SYNC, Mode.HYBRID):
             return not logs.isdisjoint(self.copies.required_nodes)
         if self.mode is Mode.SEMI_SYNC_MEMORY:
-            return last in members or len(logs.difference(after_power_cut)) >= self._logs
-        return self.mode is not Mode.SEMI_SYNC or len(logs) >= self._logs
+            return last in members or len(logs.difference(after_power_cut)) >= self._logs_to_compare
+        return self.mode is not Mode.SEMI_SYNC or len(logs) >= self._logs_to_compare
 
     def cover_all_writes(self, logs: Collection[str]) -> bool:
         """Return whether the replicas in `logs` together have every write that had to be replicated."""
         if self.copies.required_nodes:
             return not set(logs).isdisjoint(self.copies.required_nodes)
-        return len(logs) >= (self._logs if self.copies.count > 1 else 1)
+        return len(logs) >= (self._logs_to_compare if self.copies.count > 1 else 1)
 
     @property
     def _majority(self) -> int:
@@ -299,17 +299,21 @@ class Contract(Struct, frozen=True, kw_only=True):
         return (len(self.nodes) + witnesses) // 2 + 1
 
     @property
-    def _logs(self) -> int:
+    def _logs_to_compare(self) -> int:
         """The number of logs that an election must compare to be certain to find every acknowledged write."""
         return len(self.nodes) - self.copies.count + 1
 
     def enough(self, *, primary: str, on_disk: Collection[str], in_memory: Collection[str] = ()) -> bool:
         """Return whether these copies are enough to acknowledge a write that is not marked as degraded."""
-        held = set(on_disk)
+        holders = set(on_disk)
         if self.copies.replica_storage is Medium.MEMORY:
-            held |= set(in_memory)
+            holders |= set(in_memory)
         primary_ok = self.copies.any_majority or primary in on_disk
-        return primary_ok and len(held) >= self.copies.count and held.issuperset(self.copies.required_nodes)
+        return (
+            primary_ok
+            and len(holders) >= self.copies.count
+            and holders.issuperset(self.copies.required_nodes)
+        )
 
 
 def contract_for(
@@ -366,7 +370,8 @@ def contract_for(
             required_nodes = ()
             permits = (Permit.HOLDERS_DISKS_LOST,)
             guarantee = f"on the disks of a majority ({copies} of {len(nodes)})"
-            guarantee += "" if any_majority else ", the primary's included"
+            if not any_majority:
+                guarantee += ", the primary's included"
         case Mode.HYBRID:
             required_nodes = required_nodes or nodes[:2]
             copies = 2
@@ -374,19 +379,19 @@ def contract_for(
             guarantee = f"on both disks of the pair ({', '.join(required_nodes)})"
     if lossy_switchover:
         permits = (*permits, Permit.SWITCHOVER_SUFFIX)
+    copy_rules = CopyRules(
+        count=copies,
+        required_nodes=required_nodes,
+        replica_storage=Medium.MEMORY if mode is Mode.SEMI_SYNC_MEMORY else Medium.DISK,
+        any_majority=any_majority,
+        degrades=degrades,
+    )
+    has_elections = mode is Mode.QUORUM and failover is Failover.AUTOMATIC
     return Contract(
         mode=mode,
         nodes=nodes,
-        copies=CopyRules(
-            count=copies,
-            required_nodes=required_nodes,
-            replica_storage=Medium.MEMORY if mode is Mode.SEMI_SYNC_MEMORY else Medium.DISK,
-            any_majority=any_majority,
-            degrades=degrades,
-        ),
-        failover=FailoverRules(
-            kind=failover, election_terms=mode is Mode.QUORUM and failover is Failover.AUTOMATIC
-        ),
+        copies=copy_rules,
+        failover=FailoverRules(kind=failover, election_terms=has_elections),
         reads=ReadRules(visibility=visibility),
         permits=(*permits, Permit.OPERATOR_PROMOTED_NON_HOLDER),
         guarantee=guarantee,

@@ -181,7 +181,7 @@ class Fault(Plugin):
 
     needs: tuple[Capability, ...] = ()
     """The capabilities that the fault requires. Each is a protocol that the machines or the network must
-    implement, or an optional method of `System`."""
+    implement, or one of the `interfaces` of an adapter."""
 
     effects: Collection[Effect] | None = None
     """What the fault does, which determines the losses that are permitted. `inject` may update this to match what

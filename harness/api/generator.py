@@ -115,11 +115,11 @@ class _Stateful(Struct, frozen=True, kw_only=True):
     seed: int
 
     def next(self, context: Context) -> tuple[Step, Generator]:
-        bits, following = advance(self.seed)
+        bits, next_seed = advance(self.seed)
         step, state = self.step(context, self.state, Draws(bits))
         if step is None:
             return None, EMPTY
-        seed = following if isinstance(step, Invocation) else self.seed
+        seed = next_seed if isinstance(step, Invocation) else self.seed
         return step, _Stateful(step=self.step, state=state, seed=seed)
 
 
@@ -193,6 +193,8 @@ class _TimeLimit(Struct, frozen=True, kw_only=True):
 
 
 class _Pace(Struct, frozen=True, kw_only=True):
+    """The generator that `rate` returns. `next_ns` is the first time slot that no worker has been assigned."""
+
     child: Generator
     interval_ns: float
     next_ns: float | None
@@ -227,7 +229,7 @@ class _ByTurns(Struct, frozen=True, kw_only=True):
     def next(self, context: Context) -> tuple[Step, Generator]:
         start_ns = context.now_ns if self.start_ns is None else self.start_ns
         turns = (context.now_ns - start_ns) // self.span_ns
-        if turns % 2:
+        if turns % 2:  # every second span is a pause
             return Wait(start_ns + (turns + 1) * self.span_ns), self
         step, child = self.child.next(context)
         if step is None:

@@ -155,22 +155,30 @@ class Injection(Struct, frozen=True, kw_only=True):
     @property
     def flushes_stalled(self) -> dict[str, tuple[int, int]]:
         """For each node, the interval in which its flushes were certainly stalled. It may end before the heal."""
+        if self.injected_ns is None:
+            return {}
         return {
-            evidence.node: (self.injected_ns, until_ns)
-            for evidence in self.injected
-            if evidence.shown and evidence.node and evidence.stall and self.injected_ns is not None
-            if (until_ns := self.from_ns + evidence.stall.for_ns) > self.injected_ns
+            node: (self.injected_ns, self.from_ns + stall.for_ns)
+            for node, stall in self._stalls
+            if self.from_ns + stall.for_ns > self.injected_ns
         }
 
     @property
     def later_flushes_stalled(self) -> dict[str, tuple[int, int]]:
         """For each node, the interval in which only flushes of data from before the interval could finish."""
+        if self.injected_ns is None:
+            return {}
         return {
-            evidence.node: (self.injected_ns + stall.later_from_ns, self.from_ns + stall.later_for_ns)
-            for evidence in self.injected
-            if evidence.shown and evidence.node and self.injected_ns is not None
-            if (stall := evidence.stall) and stall.later_for_ns
+            node: (self.injected_ns + stall.later_from_ns, self.from_ns + stall.later_for_ns)
+            for node, stall in self._stalls
+            if stall.later_for_ns
         }
+
+    @property
+    def _stalls(self) -> list[tuple[str, Stall]]:
+        """Each confirmed stall, with its node."""
+        confirmed = (evidence for evidence in self.injected if evidence.shown)
+        return [(evidence.node, evidence.stall) for evidence in confirmed if evidence.node and evidence.stall]
 
     @property
     def effective_ns(self) -> int | None:
@@ -186,7 +194,11 @@ class Injection(Struct, frozen=True, kw_only=True):
     @property
     def idle(self) -> bool:
         """Whether the fault certainly had no effect on any node."""
-        return not self.targets and self._settled and any(evidence.idle for evidence in self.injected)
+        return (
+            not self.targets
+            and self._all_evidence_is_definite
+            and any(evidence.idle for evidence in self.injected)
+        )
 
     @property
     def never_injected(self) -> bool:
@@ -196,10 +208,14 @@ class Injection(Struct, frozen=True, kw_only=True):
     @property
     def injection_proven(self) -> bool:
         """Whether at least one observation confirms the injection, and all the others are `shown` or `idle`."""
-        return self._settled and not self.idle and any(evidence.shown for evidence in self.injected)
+        return (
+            self._all_evidence_is_definite
+            and not self.idle
+            and any(evidence.shown for evidence in self.injected)
+        )
 
     @property
-    def _settled(self) -> bool:
+    def _all_evidence_is_definite(self) -> bool:
         return all(evidence.shown or evidence.idle for evidence in self.injected)
 
     @property
@@ -210,5 +226,7 @@ class Injection(Struct, frozen=True, kw_only=True):
 
 def only_maintenance(injections: Iterable[Injection]) -> bool:
     """Return whether the faults were only maintenance: clean shutdowns or switchovers, possibly with slowdowns."""
-    acted = [fault for fault in injections if not fault.idle and fault.effects != (Effect.SLOWED,)]
-    return bool(acted) and all(fault.has_effect(Effect.SHUT_DOWN, Effect.SWITCHED_OVER) for fault in acted)
+    effective = [fault for fault in injections if not fault.idle and fault.effects != (Effect.SLOWED,)]
+    return bool(effective) and all(
+        fault.has_effect(Effect.SHUT_DOWN, Effect.SWITCHED_OVER) for fault in effective
+    )

@@ -67,7 +67,8 @@ class UnexpectedExit(Struct, frozen=True, kw_only=True):
         else:
             what = f"{self.process} on {self.node} {_ending(self.status)}"
         detail = f": {self.last_line}" if self.last_line else ""
-        return f"{what}{detail}" + (f" ({self.log})" if self.log else "")
+        log = f" ({self.log})" if self.log else ""
+        return f"{what}{detail}{log}"
 
 
 def _ending(status: int) -> str:
@@ -345,11 +346,11 @@ def describe_unexpected_exits(unexpected_exits: Iterable[UnexpectedExit]) -> tup
     for crash in unexpected_exits:
         key = crash.node, crash.process, crash.status, re.sub(r"\d+", "", crash.last_line)
         groups.setdefault(key, []).append(crash)
-    return tuple(
-        f"at {first.at_ns / 1e9:.3f} s {first.description}"
-        + f"; this happened {len(later) + 1} times" * bool(later)
-        for first, *later in groups.values()
-    )
+    lines = []
+    for group in groups.values():
+        repetitions = f"; this happened {len(group)} times" if len(group) > 1 else ""
+        lines.append(f"at {group[0].at_ns / 1e9:.3f} s {group[0].description}{repetitions}")
+    return tuple(lines)
 
 
 class Check(NamedTuple):

@@ -107,7 +107,7 @@ class Options(Struct, frozen=True):
         """Return the options. Raises SettingError if an option is unknown, missing or has an invalid value."""
         fields = _fields(cls)
         if isinstance(given, OptionSurvey):
-            given.fields.update((name, _described(field)) for name, field in fields.items())
+            given.fields.update((name, _describe(field)) for name, field in fields.items())
             given.types.update((name, field.type) for name, field in fields.items())
         for name in given:
             if name not in fields:
@@ -115,7 +115,7 @@ class Options(Struct, frozen=True):
         for name, field in fields.items():
             if field.required and name not in given:
                 raise SettingError(name, f"{name} is missing")
-        return cls(**{fields[name].name: _converted(fields[name], value) for name, value in given.items()})
+        return cls(**{fields[name].name: _convert(fields[name], value) for name, value in given.items()})
 
 
 class PortOptions(Options, frozen=True):
@@ -145,20 +145,22 @@ def is_port(value: object) -> bool:
 
 def allowed_by(declared: Any) -> str:
     """Describe the values of a simple type, as in "a whole number from 1 to 9". Return "" for other types."""
-    kind, _ = _unwrapped(declared)
+    kind, _ = _unwrap(declared)
     noun = _NOUNS.get(type(kind), "")
-    limits = {
-        name: str(limit).removesuffix(".0")
-        for name in _BOUNDS
-        if (limit := getattr(kind, name, None)) is not None
-    }
+    limits = {}
+    for name in _BOUNDS:
+        limit = getattr(kind, name, None)
+        if limit is not None:
+            limits[name] = str(limit).removesuffix(".0")
     bounds = [f"{_BOUNDS[name]} {limit}" for name, limit in limits.items()]
     if isinstance(kind, inspect.IntType) and limits.keys() == {"ge", "le"}:
         return f"{noun} from {limits['ge']} to {limits['le']}"
     if "le" in limits:
         return f"{noun} {', '.join(bounds)}"
+    if "ge" in limits:
+        return f"{noun} of {' and '.join(bounds)}"
     if limits:
-        return f"{noun} {'of ' * ('ge' in limits)}{' and '.join(bounds)}"
+        return f"{noun} {' and '.join(bounds)}"
     return f"{noun} that is not empty" if noun and getattr(kind, "min_length", None) else noun
 
 
@@ -167,28 +169,30 @@ def _fields(options: type[Options]) -> Mapping[str, msgspec.structs.FieldInfo]:
     return {field.encode_name: field for field in msgspec.structs.fields(options)}
 
 
-def _converted(field: msgspec.structs.FieldInfo, value: object) -> Any:
+def _convert(field: msgspec.structs.FieldInfo, value: object) -> Any:
     try:
         return msgspec.convert(value, field.type)
     except msgspec.ValidationError as error:
         name = field.encode_name
-        kind, _ = _unwrapped(field.type)
+        kind, _ = _unwrap(field.type)
         if choices := _choices(kind):
             raise SettingError(name, f"{name} cannot be {value!r}", choices) from error
         # msgspec's message contains " - at `" if the invalid value is nested in a list or a mapping.
-        if not (expected := allowed_by(field.type)) or " - at `" in str(error):
+        is_nested = " - at `" in str(error)
+        expected = allowed_by(field.type)
+        if is_nested or not expected:
             raise SettingError(name, f"{name} cannot be {value!r}: {error}") from error
         allowed = ("true", "false") if isinstance(kind, inspect.BoolType) else ()
         raise SettingError(name, f"{name} must be {expected}, not {value!r}", allowed) from error
 
 
-def _described(field: msgspec.structs.FieldInfo) -> OptionField:
-    kind, meaning = _unwrapped(field.type)
+def _describe(field: msgspec.structs.FieldInfo) -> OptionField:
+    kind, meaning = _unwrap(field.type)
     default = None if field.default is msgspec.NODEFAULT else msgspec.to_builtins(field.default)
     return OptionField(field.encode_name, default, field.required, meaning, _choices(kind))
 
 
-def _unwrapped(declared: Any) -> tuple[inspect.Type, str]:
+def _unwrap(declared: Any) -> tuple[inspect.Type, str]:
     """Return the declared type with any `| None` removed, and the description from its `Meta` annotation."""
     kind = inspect.type_info(declared)
     meaning = ""

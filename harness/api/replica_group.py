@@ -85,36 +85,42 @@ class _Member:
         require_methods(server, ReplicatedServer)
         self.server = server
         self.machine = server.machine
-        self.needs_clone = False
-        self.caught_up = False
+        self.needs_clone = False  # its data is missing or may have diverged from the primary's
+        self.caught_up = False  # it has reached the primary's position in the current epoch
         self.log_start = 0  # a clone may be unable to serve the log before this position
-        self.led = 0  # the epoch in which this node was the primary, or 0 if its data has since been replaced
-        self.left_alone = False
-        self.problem = ""
+        self.primary_epoch = (
+            0  # the epoch in which it was the primary, or 0 if its data has since been replaced
+        )
+        self.left_alone = False  # see `ReplicaGroup.leave_alone`
+        self.problem = ""  # the last error that kept it from taking its role
         self.joining: asyncio.Task[None] | None = None
         self._process: Process | None = None
-        self._guard: asyncio.Task[None] | None = None
+        self._process_watcher: asyncio.Task[None] | None = None
 
     @property
     def up(self) -> bool:
-        return self._guard is not None and not self._guard.done()
+        """Whether the node has been started, and neither its marker nor its server has exited since."""
+        return self._process_watcher is not None and not self._process_watcher.done()
 
     @property
     def running(self) -> bool:
+        """Whether the node is up and its server's process runs. This is false during a clone."""
         return self.up and self._process is not None and self._process.returncode is None
 
     @property
     def stale(self) -> bool:
         """Whether the node still acts as primary although it has been replaced."""
-        return self.left_alone and self.needs_clone and bool(self.led)
+        return self.left_alone and self.needs_clone and bool(self.primary_epoch)
 
     async def boot(self) -> None:
+        """Start the marker and begin to watch the node's processes. The server is not started."""
         await self.close()
         self._process = None
         marker = await self.machine.start(ReplicaGroup.MARKER, ["sleep", "infinity"])
-        self._guard = asyncio.create_task(self._watch_processes(marker))
+        self._process_watcher = asyncio.create_task(self._watch_processes(marker))
 
     async def launch(self, primary: Machine) -> None:
+        """Start the server, unless it has been started already."""
         if self._process is None:
             await self.server.kill()  # an interrupted start may have left a process
             self._process = await self.server.start(primary)
@@ -127,6 +133,7 @@ class _Member:
             await self.server.kill()
 
     async def join(self, primary: "_Member", *, retry: bool) -> None:
+        """Bring the node into its role. Without `retry`, an error is raised if the server has not started."""
         while True:
             try:
                 await self._outlast_pause()
@@ -144,11 +151,14 @@ class _Member:
         await self.server.detach()
 
     async def hand_over(self, successor: "_Member") -> int:
+        """Demote this primary, wait until `successor` has its whole log, and return the log's final position."""
         # Stop watching the process. `demote` may shut the server down, which must not mark the node as down.
-        process, self._process = self._process, None
+        process = self._process
+        self._process = None
         try:
             async with asyncio.timeout(WAIT_S):
-                await successor.reach(end := await cast(Demotable, self.server).demote(successor.machine))
+                end = await cast(Demotable, self.server).demote(successor.machine)
+                await successor.reach(end)
         except (NodeError, TimeoutError) as error:
             why = str(error) or f"{successor.machine.name} did not catch up within {WAIT_S:g} s"
             raise OperationFailed(f"{self.machine.name} stays the primary: {why}") from error
@@ -157,18 +167,20 @@ class _Member:
         return end
 
     async def interrupt(self) -> None:
-        joining, self.joining = self.joining, None
+        """Cancel the task that brings the node into its role."""
+        joining = self.joining
+        self.joining = None
         await _cancel(joining)
 
     async def close(self) -> None:
-        await _cancel(self._guard)
+        await _cancel(self._process_watcher)
         await self.interrupt()
 
     async def _take_role(self, primary: "_Member") -> None:
         if self.stale:
             primary = self
         elif self.needs_clone:
-            self.led = 0
+            self.primary_epoch = 0
             if self is primary:
                 raise NodeError("the primary has lost its data and is waiting for a failover")
             await self.kill()
@@ -195,7 +207,8 @@ class _Member:
         """Wait until the server answers with at least this position, and return its position."""
         while True:
             with contextlib.suppress(NodeError):
-                if (position := await self.server.position()) >= wanted:
+                position = await self.server.position()
+                if position >= wanted:
                     return position
             await asyncio.sleep(_POLL_S)
 
@@ -252,7 +265,7 @@ class ReplicaGroup:
     def epoch_of(self, node: str) -> int:
         """Return a node's `NodeStatus.epoch`. A replica reports the current epoch only once it has caught up."""
         member = self._members[node]
-        return self.epoch if member.caught_up or node == self.primary else member.led
+        return self.epoch if member.caught_up or node == self.primary else member.primary_epoch
 
     def caught_up(self, node: str) -> bool:
         """Return whether a failover may rely on the node's log (`NodeStatus.counts`)."""
@@ -277,7 +290,7 @@ class ReplicaGroup:
             await member.boot()
             if (self._formed or node != self.primary) and not await member.server.has_data():
                 member.needs_clone = True
-                member.led = 0
+                member.primary_epoch = 0
             if member.needs_clone or self._contract.copies.replica_storage is Medium.MEMORY:
                 member.caught_up = False
             if member.stale or not member.needs_clone:
@@ -326,7 +339,8 @@ class ReplicaGroup:
         """Undo `leave_alone`. If the node is a replaced primary, stop it, begin to clone it, and return True."""
         member = self._members[node]
         async with self._lock:
-            if replaced := member.stale:
+            replaced = member.stale
+            if replaced:
                 await member.interrupt()
                 await member.kill()
             member.left_alone = False
@@ -344,12 +358,12 @@ class ReplicaGroup:
                 raise OperationFailed(f"{node} is down")
             affected = list(self._members.values()) if node == self.primary else [member]
             try:
-                for stale in affected:
-                    await stale.interrupt()
-                    stale.needs_clone = True
-                    stale.caught_up = False
-                    stale.led = 0
-                    await stale.kill()
+                for outdated in affected:
+                    await outdated.interrupt()
+                    outdated.needs_clone = True
+                    outdated.caught_up = False
+                    outdated.primary_epoch = 0
+                    await outdated.kill()
                 await replace()
                 member.needs_clone = False
             finally:
@@ -377,6 +391,7 @@ class ReplicaGroup:
                 member.joining = asyncio.create_task(joining)
 
     async def _watch(self) -> None:
+        """Fail over whenever the primary has not answered for `silence_s`."""
         while True:
             epoch = self.epoch
             try:
@@ -392,6 +407,7 @@ class ReplicaGroup:
             await asyncio.sleep(2 * _POLL_S)
 
     def _safe_choice(self, positions: Mapping[str, int]) -> str | None:
+        """Return the replica with the longest log, or None if all these replicas might lack a guaranteed write."""
         if not self._contract.cover_all_writes(tuple(filter(self.caught_up, positions))):
             return None
         return max(positions, key=positions.__getitem__)
@@ -409,21 +425,25 @@ class ReplicaGroup:
         async with self._lock:
             replicas = (name for name, member in self._members.items() if member.up and name != self.primary)
             positions = await self._positions(replicas, detach=False)
-            if (chosen := choose(positions)) is None:
+            chosen = choose(positions)
+            if chosen is None:
                 return False
             old = self._members[self.primary]
-            handed = {}
+            demoted_positions = {}
             try:
                 await together(member.interrupt() for member in self._members.values())
                 if planned:
-                    handed[self.primary] = await old.hand_over(self._members[chosen])
+                    demoted_positions[self.primary] = await old.hand_over(self._members[chosen])
                 elif not old.left_alone:
                     await old.kill()
-                positions = await self._positions(positions, detach=True) | handed
-                if (chosen := choose(positions)) is None:
+                positions = await self._positions(positions, detach=True) | demoted_positions
+                chosen = choose(positions)
+                if chosen is None:
                     return False
-                old.led = 0 if planned or old.needs_clone else self.epoch
-                self.primary, self.epoch = chosen, self.epoch + 1
+                old.primary_epoch = 0 if planned or old.needs_clone else self.epoch
+                self.primary = chosen
+                self.epoch += 1
+                # A replica can follow only from a position that the new primary's log contains.
                 can_follow = range(self._members[chosen].log_start, positions[chosen] + 1)
                 for name, member in self._members.items():
                     member.needs_clone = name != chosen and positions.get(name, -1) not in can_follow
@@ -434,6 +454,7 @@ class ReplicaGroup:
                 self._join(*self._members.values())
 
     async def _positions(self, replicas: Iterable[str], *, detach: bool) -> dict[str, int]:
+        """Return the log position of each replica that answers and needs no clone."""
 
         async def ask(name: str) -> tuple[str, int | None]:
             server = self._members[name].server

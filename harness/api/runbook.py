@@ -40,30 +40,31 @@ def reason(
     """
     if contract.failover.kind is Failover.MANUAL:
         return "only an operator can promote a node"
+    if contract.copies.quorum_shrinks:
+        if any(injection.compared for injection in injections):
+            return "no member had a quorum"
+        if names := ", ".join(affected_nodes(injections, (Effect.DISK_FAILED,))):
+            return f"the disk of {names} failed, and a member that cannot apply a write leaves the cluster"
     failed = affected_nodes(injections, (*DESTROYS_DATA, Effect.DISK_FAILED))
-    if contract.copies.quorum_shrinks and any(injection.compared for injection in injections):
-        return "no member had a quorum"
-    if contract.copies.quorum_shrinks and (unable := affected_nodes(injections, (Effect.DISK_FAILED,))):
-        return f"the disk of {', '.join(unable)} failed, and a member that cannot apply a write leaves the cluster"
     if contract.copies.resync_invalidates_copy and failed and set(counted).isdisjoint(contract.nodes):
         return f"faults affected the disk of {', '.join(failed)}, and no node is sure to have a complete copy"
-    gone = tuple(node for node in affected_nodes(injections, DESTROYS_DATA) if node not in counted)
-    if not gone:
+    damaged = tuple(node for node in affected_nodes(injections, DESTROYS_DATA) if node not in counted)
+    if not damaged:
         return None
-    left = set(contract.nodes).difference(gone).union(counted)
-    if contract.copies.degrades and not left.issubset(counted):
-        return f"faults affected the disk of {', '.join(gone)}, which may have been the only node in sync"
+    damage = f"faults affected the disk of {', '.join(damaged)}"
+    intact = set(contract.nodes).difference(damaged).union(counted)
+    if contract.copies.degrades and not intact.issubset(counted):
+        return f"{damage}, which may have been the only node in sync"
     if contract.failover.refuses_lagging_replicas:
-        return f"faults affected the disk of {', '.join(gone)}, and the other nodes may lag too far to be promoted"
-    if contract.elects(left, last=(last := _last_primary(events))):
-        powerless = left.intersection(affected_nodes(injections, (Effect.MEMORY_LOST,))).difference(counted)
-        if contract.elects(left, last=last, after_power_cut=powerless):
-            return None
-        return (
-            f"faults affected the disk of {', '.join(gone)}, and {', '.join(sorted(powerless))} lost power: "
-            "these nodes may have had the only copies of a write"
-        )
-    return f"too few members are sure to have kept their data: faults affected the disk of {', '.join(gone)}"
+        return f"{damage}, and the other nodes may lag too far to be promoted"
+    last_primary = _last_primary(events)
+    if not contract.elects(intact, last=last_primary):
+        return f"too few members are sure to have kept their data: {damage}"
+    powerless = intact.intersection(affected_nodes(injections, (Effect.MEMORY_LOST,))).difference(counted)
+    if contract.elects(intact, last=last_primary, after_power_cut=powerless):
+        return None
+    names = ", ".join(sorted(powerless))
+    return f"{damage}, and {names} lost power: these nodes may have had the only copies of a write"
 
 
 def affected_nodes(injections: Iterable[Injection], effects: Iterable[Effect]) -> tuple[str, ...]:
@@ -78,10 +79,10 @@ def _last_primary(events: Iterable[NodeEvent]) -> str | None:
     An epoch without entries is ignored, because its primary may have crashed before any disk recorded the epoch.
     """
     primaries = dict[int, str]()
-    begun = {0}
+    epochs_with_entries = {0}
     for event in events:
         if isinstance(event, Elected):
             primaries[event.epoch] = event.node
         elif isinstance(event, Stored):
-            begun.add(event.epoch)
-    return primaries.get(max(begun))
+            epochs_with_entries.add(event.epoch)
+    return primaries.get(max(epochs_with_entries))

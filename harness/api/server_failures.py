@@ -31,8 +31,16 @@ MAY_STOP_A_SERVER = (Effect.DISK_FAILED, Effect.DISK_LOST, *UNRELIABLE_DISK, Eff
 """After a fault with one of these effects, the server on the affected node may stop or crash."""
 
 _COVERED = {
-    *(Effect.KILLED, Effect.PARTLY_KILLED, Effect.MEMORY_LOST, Effect.SHUT_DOWN, Effect.STOP_TIMED_OUT),
-    *(Effect.PAUSED, Effect.SLOWED, Effect.FLUSHES_STALLED, Effect.NETWORK_CUT, Effect.SWITCHED_OVER),
+    Effect.KILLED,
+    Effect.PARTLY_KILLED,
+    Effect.MEMORY_LOST,
+    Effect.SHUT_DOWN,
+    Effect.STOP_TIMED_OUT,
+    Effect.PAUSED,
+    Effect.SLOWED,
+    Effect.FLUSHES_STALLED,
+    Effect.NETWORK_CUT,
+    Effect.SWITCHED_OVER,
     Effect.PINNED,
 }
 """After faults with only these effects, every server must be able to start on its own disk."""
@@ -104,9 +112,9 @@ def with_exit(exits: Sequence[UnexpectedExit], ending: UnexpectedExit) -> tuple[
 
     A backend attributes a crash report to a child if the process that it has started does not exit at once.
     """
-    own = [other for other in exits if (other.node, other.process) == (ending.node, ending.process)]
-    if own and own[-1].child and not ending.child:
-        report = own[-1]
+    earlier = [other for other in exits if (other.node, other.process) == (ending.node, ending.process)]
+    if earlier and earlier[-1].child and not ending.child:
+        report = earlier[-1]
         if (report.crashed_by, report.last_line) == (ending.crashed_by, ending.last_line):
             exits = [other for other in exits if other is not report]
     return (*exits, ending)
@@ -147,8 +155,8 @@ def explain_exit(ending: UnexpectedExit) -> str:
 
 def faults_before_recovery(injections: Sequence[Injection], stopped_ns: int) -> list[Injection]:
     """Return the injections that may have had an effect, except a promotion by Acked during recovery."""
-    acted = (fault for fault in injections if not fault.idle)
-    return [fault for fault in acted if not (fault.compared and fault.from_ns >= stopped_ns)]
+    effective = (fault for fault in injections if not fault.idle)
+    return [fault for fault in effective if not (fault.compared and fault.from_ns >= stopped_ns)]
 
 
 def why_not_covered(
@@ -166,7 +174,7 @@ def why_not_covered(
         # The heal of a kill has no evidence if the server exits before Acked has seen its process.
         if not (fault.heal_proven or (fault.until_ns and fault.has_effect(Effect.KILLED))):
             return f"the fault {fault.fault}, which may not have been healed"
-    if contract.copies.quorum_shrinks and contract.nodes[1:]:
+    if contract.copies.quorum_shrinks and len(contract.nodes) > 1:
         return "the loss of the quorum, after which an operator must bootstrap the cluster"
     return ""
 
@@ -194,14 +202,14 @@ def reconnection_s(contract: Contract, injections: Sequence[Injection], stopped_
     Because of TCP's exponential backoff, reconnecting after a partition may take as long as the partition lasted.
     The result is 0 if no fault was healed, or if the contract states no time for reconnecting.
     """
-    began_s = stopped_ns / 1e9
-    heard_s = []
+    recovery_began_s = stopped_ns / 1e9
+    reachable_s = []
     for fault in injections:
         if fault.until_ns and not fault.idle:
             until_s = fault.until_ns / 1e9
-            began_s = max(began_s, until_s)
+            recovery_began_s = max(recovery_began_s, until_s)
             backoff_s = min(until_s - fault.from_ns / 1e9, TCP_PAUSE_S)
-            heard_s.append(until_s + backoff_s if fault.has_effect(Effect.NETWORK_CUT) else until_s)
-    if not (heard_s and contract.failover.reconnect_s):
+            reachable_s.append(until_s + backoff_s if fault.has_effect(Effect.NETWORK_CUT) else until_s)
+    if not (reachable_s and contract.failover.reconnect_s):
         return 0.0
-    return max(heard_s) + contract.failover.reconnect_s + RESUME_S - began_s
+    return max(reachable_s) + contract.failover.reconnect_s + RESUME_S - recovery_began_s

@@ -85,7 +85,8 @@ def timeout_s(
     """Return a server's timeout in seconds. A bare number is a multiple of `unit_s`. Raises SettingError."""
     value = str(parameters.get(name, default))
     units = {"": unit_s, "us": 1e-6, "ms": 1e-3, "s": 1, "min": 60, "h": 3600, "d": 86400}
-    if not (match := re.fullmatch(rf"\s*([0-9]+(?:\.[0-9]*)?)\s*({'|'.join(units)})\s*", value)):
+    match = re.fullmatch(rf"\s*([0-9]+(?:\.[0-9]*)?)\s*({'|'.join(units)})\s*", value)
+    if not match:
         raise SettingError("parameters", f"{name} must be a duration, not {value!r}")
     return float(match[1]) * units[match[2]]
 
@@ -94,8 +95,8 @@ def server_timeout(
     parameters: Mapping[str, Parameter], name: str, *, unit_s: float = 1.0, default: float = 0
 ) -> Timeout:
     """Return a parameter as a `Timeout`. The lookup ignores case and treats `-` as `_`. Raises SettingError."""
-    spelled = (key for key in parameters if key.lower().replace("-", "_") == name.lower().replace("-", "_"))
-    name = next(spelled, name)
+    spellings = (key for key in parameters if key.lower().replace("-", "_") == name.lower().replace("-", "_"))
+    name = next(spellings, name)
     seconds = timeout_s(parameters, name, unit_s=unit_s, default=str(default))
     return Timeout(f"parameters.{name}", seconds, unit_s)
 
@@ -116,16 +117,17 @@ def cannot_connect(server: str, error: BaseException) -> OperationFailed:
 
 async def output_of(machine: Machine, *argv: str, stdin: bytes = b"") -> bytes:
     """Run a command and return its output. Raises NodeError if the command fails."""
-    done = await machine.run(argv, stdin=stdin)
-    if done.returncode != 0:
-        reason = " ".join(done.stderr.decode(errors="replace").split()) or f"status {done.returncode}"
+    result = await machine.run(argv, stdin=stdin)
+    if result.returncode != 0:
+        reason = " ".join(result.stderr.decode(errors="replace").split()) or f"status {result.returncode}"
         raise NodeError(f"{machine.name}: {argv[0]} failed: {reason}")
-    return done.stdout
+    return result.stdout
 
 
 async def write_file(machine: Machine, path: str, text: str) -> None:
     """Write and flush one file. Other files are not flushed, because that could hide lost writes."""
-    if (await machine.run(["cmp", "-s", "-", path], stdin=text.encode())).returncode == 0:
+    comparison = await machine.run(["cmp", "-s", "-", path], stdin=text.encode())
+    if comparison.returncode == 0:
         return  # skip an unchanged file, because on ext4 flushing it would also make the server's files durable
     await output_of(machine, "mkdir", "-p", str(PurePosixPath(path).parent))
     await output_of(machine, "dd", f"of={path}", "conv=fsync", stdin=text.encode())

@@ -315,7 +315,8 @@ class System(Plugin):
         statuses = self._last_statuses
         if current in statuses and statuses[current].role is Role.PRIMARY:
             return current
-        if (primary := primary_of(statuses)) is None:
+        primary = primary_of(statuses)
+        if primary is None:
             raise OperationFailed("no node reports that it is the primary")
         return primary
 

@@ -107,46 +107,46 @@ def is_final_read(operation: Operation, *, node: str | None, stopped_ns: int) ->
     )
 
 
-def _key(value: Any) -> bool:
+def _is_key(value: Any) -> bool:
     return isinstance(value, str)
 
 
-def _whole(value: Any) -> bool:
+def _is_whole(value: Any) -> bool:
     return isinstance(value, int) and not isinstance(value, bool) and abs(value) < 1 << 63
 
 
-def _whole_or_none(value: Any) -> bool:
-    return value is None or _whole(value)
+def _is_whole_or_none(value: Any) -> bool:
+    return value is None or _is_whole(value)
 
 
-def _keys(value: Any) -> bool:
-    return isinstance(value, list | tuple) and all(map(_key, value))
+def _are_keys(value: Any) -> bool:
+    return isinstance(value, list | tuple) and all(map(_is_key, value))
 
 
-def _step(value: Any) -> bool:
+def _is_step(value: Any) -> bool:
     match value:
         case ["append" | "add" | "put" | "increment", key, written]:
-            return _key(key) and _whole(written)
+            return _is_key(key) and _is_whole(written)
         case ["get", key, None]:
-            return _key(key)
+            return _is_key(key)
     return False
 
 
-def _steps(value: Any) -> bool:
-    return isinstance(value, list | tuple) and all(map(_step, value))
+def _are_steps(value: Any) -> bool:
+    return isinstance(value, list | tuple) and all(map(_is_step, value))
 
 
-_WRITE = ("a key and a whole number", (_key, _whole))
+_WRITE = ("a key and a whole number", (_is_key, _is_whole))
 ARGUMENTS: Mapping[str, tuple[str, tuple[Callable[[Any], bool], ...]]] = {
     "append": _WRITE,
     "add": _WRITE,
     "put": _WRITE,
     "increment": _WRITE,
-    "cas": ("a key, a whole number or null, and a whole number", (_key, _whole_or_none, _whole)),
-    "get": ("a key", (_key,)),
-    "get_within": ("a key and a whole number of milliseconds", (_key, _whole)),
-    "peek": ("a list of keys", (_keys,)),
-    "txn": ("a list of steps such as [append, k, 1] or [get, k, null]", (_steps,)),
+    "cas": ("a key, a whole number or null, and a whole number", (_is_key, _is_whole_or_none, _is_whole)),
+    "get": ("a key", (_is_key,)),
+    "get_within": ("a key and a whole number of milliseconds", (_is_key, _is_whole)),
+    "peek": ("a list of keys", (_are_keys,)),
+    "txn": ("a list of steps such as [append, k, 1] or [get, k, null]", (_are_steps,)),
 }
 """For each standard operation (see `Client`), a description of its arguments and one test for each argument."""
 

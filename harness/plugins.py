@@ -64,7 +64,7 @@ class Plugin(abc.ABC):
 
 
 class Interface(Plugin):
-    """The base of optional interfaces. A plugin class derives from one as well to declare an ability."""
+    """The base of optional interfaces. A plugin class derives from one as well to declare a capability."""
 
 
 P = TypeVar("P", bound=Plugin)

@@ -1,10 +1,10 @@
 """The optional interfaces of an adapter.
 
-An adapter declares an optional ability by deriving from its interface as well as from `System`:
+An adapter declares an optional capability by deriving from its interface as well as from `System`:
 
     class MySystem(System, ManualFailover, LogComparison): ...
 
-Acked asks for an ability with `isinstance`. It rejects an adapter that lacks a required member of an interface,
+Acked asks for a capability with `isinstance`. It rejects an adapter that lacks a required member of an interface,
 and one that defines a member such as `promote` without deriving from its interface.
 """
 
@@ -130,7 +130,7 @@ class Diagnostics(Interface):
 
 
 class Maintenance(Interface):
-    """The adapter can perform an operator's planned work. Override either member."""
+    """The adapter can perform maintenance on a node. Override either member."""
 
     operations: Mapping[str, Collection[Effect]] = {}
     """The methods that the fault `operate` may invoke, and their effects. A method without effects must not cause

@@ -182,7 +182,7 @@ class System(Plugin):
     defaults, because every verdict depends on them. Attributes can be set on the class or in `__init__`. Methods
     must never block the event loop: call a synchronous driver with `asyncio.to_thread`.
 
-    For each optional ability, also derive from an interface, such as `ManualFailover`.
+    For each optional capability, also derive from an interface, such as `ManualFailover`.
     """
 
     entry_point_group = "acked.systems"

@@ -60,7 +60,7 @@ class Plugin(abc.ABC):
     """The optional interfaces whose members a plugin may define only if it derives from the interface."""
 
     _misplaced_attributes: ClassVar[Mapping[str, str]] = {}
-    """Maps each other name that has no effect as an attribute of the plugin to the correction."""
+    """Maps names that would have no effect to a correction, if deriving from an interface is not the usual one."""
 
 
 class Interface(Plugin):
@@ -248,13 +248,13 @@ def _find_ignored(cls: type[Plugin], values: Mapping[str, object]) -> str | None
 @functools.cache
 def _corrections(cls: type[Plugin], *, with_methods: bool) -> Mapping[str, str]:
     """Map each name that Acked knows, but would ignore in this class, to what the author must change."""
-    corrections = dict(cls._misplaced_attributes)
+    corrections: dict[str, str] = {}
     for interface in cls._interfaces:
         if not issubclass(cls, interface):
             methods, attributes, _ = _members(interface)
             names = (*methods, *attributes) if with_methods else attributes
             corrections |= dict.fromkeys(names, f"add {spell_class(interface)} to its base classes")
-    return corrections
+    return {**corrections, **cls._misplaced_attributes}
 
 
 @functools.cache

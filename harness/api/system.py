@@ -202,6 +202,7 @@ class System(Plugin):
         UnknownReplication,
     )
     _misplaced_attributes: ClassVar[Mapping[str, str]] = {
+        "choose_checkers": "use the scenario field `checkers` instead",
         "knows_mode": f"derive from {spell_class(UnknownReplication)} instead",
         **{field: f"write `traits = Traits({field}=...)` instead" for field in Traits.__struct_fields__},
     }

@@ -121,7 +121,7 @@ MEMBERS_IN_0_5 = """
 
 @pytest.mark.parametrize("member", MEMBERS_IN_0_5.split())
 def test_a_former_member_of_the_base_class_is_never_ignored(build: Build, member: str) -> None:
-    with pytest.raises(UsageError, match=f"has `{member}`, which Acked would ignore: (add|write|derive)"):
+    with pytest.raises(UsageError, match=f"has `{member}`, which Acked would ignore: (add|write|derive|use)"):
         build(f"{CORRECT}    {member} = lambda self: None")
 
 

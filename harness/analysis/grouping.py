@@ -4,6 +4,16 @@ A finding is a problem that a checker reports. It may have a diagnosis, which na
 the violation step by step. Findings form one group if they have the same verdict, checker and rule, and the same
 kinds of explanation steps. A diagnosis may also list possible causes of the finding. If a checker found one of
 those causes and it affects the same operations, the finding is listed as a consequence of that cause.
+
+The grouping has three steps:
+
+1. The findings of one check that share a `Diagnosis` object become a *symptom*.
+2. A symptom that another symptom explains gets that one as its *parent*. A symptom without a parent is a *root*.
+3. The symptoms whose roots have the same key become one `RootCause`.
+
+For example, `durability` finds that a failover lost the writes 7 and 8, and `dirty-read` finds that a client read
+write 7. The second diagnosis names `durability` as a possible cause, and involves only a write that the first one
+affects. The report therefore has one cause, the loss, and lists the reads as its consequence.
 """
 
 from collections import Counter
@@ -71,6 +81,7 @@ class _Symptom:
     label: str = ""
     uncertainty: Uncertainty = Uncertainty.UNEXPLAINED
     findings: list[tuple[int, int]] = field(default_factory=list)
+    """For each finding, the index of its check and its index in that check."""
     parent: "_Symptom | None" = None
 
     @cached_property
@@ -80,7 +91,11 @@ class _Symptom:
 
     @property
     def published_key(self) -> str:
-        """The key in reports. Known findings match by prefix, so no other key may be a prefix of a violation's."""
+        """The key in reports, by which a user can accept the finding as known.
+
+        An accepted key also covers the keys that begin with it. Other verdicts therefore begin their keys with the
+        verdict, so that accepting one of those never accepts a violation.
+        """
         if self.verdict in (Verdict.PASSED, Verdict.FAILED):
             return self.key
         if self.key == self.checker:
@@ -113,7 +128,9 @@ def _symptoms(index: int, check: CheckResult) -> Iterator[_Symptom]:
     # Ignore findings that are more severe than the verdict of their check.
     allowed = _MOST_SEVERE_FIRST[_MOST_SEVERE_FIRST.index(check.verdict) :]
     yield from (symptom for symptom in symptoms.values() if symptom.verdict in allowed)
-    if check.verdict not in (Verdict.PASSED, *(verdict for verdict, *_ in symptoms)):
+    # A check that did not pass needs a symptom even if none of its findings has its verdict.
+    finding_verdicts = {symptom.verdict for symptom in symptoms.values()}
+    if check.verdict is not Verdict.PASSED and check.verdict not in finding_verdicts:
         yield _Symptom(check.checker, check.verdict, Diagnosis(clause="", title=str(check.summary)))
 
 
@@ -139,12 +156,10 @@ def _default_diagnosis(check: CheckResult, first: Finding) -> Diagnosis:
 
 def _find_parent(symptom: _Symptom, symptoms: Sequence[_Symptom]) -> _Symptom | None:
     """Return the symptom that caused this symptom, or None if other symptoms do not fully explain it."""
-    if symptom.verdict is not Verdict.FAILED:  # several checks may be inconclusive for the same reason
-        for other in symptoms[: symptoms.index(symptom)]:
-            alike = other.verdict is symptom.verdict and other.diagnosis.title == symptom.diagnosis.title
-            covered = symptom.uncertainty in (other.uncertainty, Uncertainty.UNTESTED)
-            if alike and covered and not other.diagnosis.clause:
-                return other
+    if symptom.verdict is not Verdict.FAILED:
+        for earlier in symptoms[: symptoms.index(symptom)]:
+            if _is_repetition(symptom, earlier):
+                return earlier
     candidates = [
         other
         for name in symptom.diagnosis.possible_causes
@@ -152,23 +167,40 @@ def _find_parent(symptom: _Symptom, symptoms: Sequence[_Symptom]) -> _Symptom | 
         if f"{other.key}/".startswith(f"{name}/") and other.verdict is symptom.verdict
         if other.root is not symptom
     ]
-    votes = Counter[_Symptom]()
+    # Each set of involved operations must overlap a candidate's. The candidate that explains the most sets is the
+    # parent. If the diagnosis involves no operations, the first candidate is.
+    explained_sets = Counter[_Symptom]()
     for ids in symptom.diagnosis.involved_ids:
         match = next((other for other in candidates if not other.operations.isdisjoint(ids)), None)
         if match is None:
             return None
-        votes[match] += 1
-    return max(candidates, key=votes.__getitem__, default=None)
+        explained_sets[match] += 1
+    return max(candidates, key=explained_sets.__getitem__, default=None)
+
+
+def _is_repetition(symptom: _Symptom, earlier: _Symptom) -> bool:
+    """Return whether a symptom only repeats an earlier one, as when several checks lack the same final reads."""
+    if earlier.diagnosis.clause:  # it is about a specific rule, so it cannot stand for another check
+        return False
+    if earlier.verdict is not symptom.verdict or earlier.diagnosis.title != symptom.diagnosis.title:
+        return False
+    # The parent decides whether the run may be retried, so it must not permit more than the symptom does.
+    return symptom.uncertainty in (earlier.uncertainty, Uncertainty.UNTESTED)
 
 
 def _cause(symptoms: Sequence[_Symptom]) -> RootCause:
+    """Merge a group of symptoms. The first root provides the explanation, and the followers the consequences.
+
+    Lost writes may belong to a follower, as when a wrong election is the root. They count for the whole group, so
+    the details of the loss and the rules that classified it come from the symptoms that have lost writes.
+    """
     roots = [symptom for symptom in symptoms if symptom.parent is None]
     followers = [symptom for symptom in symptoms if symptom.parent]
     followers.sort(key=lambda symptom: not symptom.diagnosis.lost)
     root = roots[0]
     diagnosis = root.diagnosis
     losses = [symptom for symptom in symptoms if symptom.diagnosis.lost]
-    loss = next((symptom.diagnosis for symptom in (root, *losses) if symptom.diagnosis.lost), None)
+    first_loss = next((symptom.diagnosis for symptom in (root, *losses) if symptom.diagnosis.lost), None)
     abbreviate = str if root.verdict is Verdict.ERROR else brief
     steps = tuple(replace(step, text=abbreviate(step.text)) for step in diagnosis.steps)
     consequences = (symptom.diagnosis for symptom in followers if symptom.diagnosis.title != diagnosis.title)
@@ -197,10 +229,13 @@ def _cause(symptoms: Sequence[_Symptom]) -> RootCause:
         without_power=diagnosis.without_power,
         rules=dict(rules),
     )
-    if loss is None:
+    if first_loss is None:
         return cause
     return replace(
-        cause, lost_write=next(map(int, loss.operations), None), lost_ns=loss.lost_ns, site=loss.site
+        cause,
+        lost_write=next(map(int, first_loss.operations), None),
+        lost_ns=first_loss.lost_ns,
+        site=first_loss.site,
     )
 
 

@@ -3,10 +3,16 @@
 A scenario can request a final power cut. In that case, if all checks pass after the `read` phase, all nodes lose
 power, and the phases `recover` and `read` are repeated.
 
-Even after an error, the run heals its faults, checks what it recorded, and tears down the machines. After the
-first interrupt (Ctrl-C or SIGTERM), it stops the clients and shortens the remaining phases. After a second
-interrupt, the run only heals and tears down. It does the same if an unrelated server takes one of the database's
-ports, or if the adapter blocks the event loop.
+Even after an error, the run heals its faults, checks what it recorded, and tears down the machines. Three events
+end a run early:
+
+- `run.interrupts.stop` is the first interrupt (Ctrl-C or SIGTERM). The clients stop, and the remaining phases are
+  shortened.
+- `run.interrupts.abort` is the second interrupt. The run only heals and tears down.
+- `run.aborted` means that continuing is pointless, because an unrelated server has taken one of the database's
+  ports, or because the adapter has blocked the event loop. The remaining phases are canceled.
+
+`unless(event, work)` awaits `work`, but cancels it and raises `Interrupted` if `event` happens first.
 """
 
 import asyncio
@@ -87,9 +93,9 @@ async def execute(run: RunContext) -> RunResult:
             lambda _, context: run.warn(context["message"], context.get("exception"))
         )
     try:
-        with _watching_loop(run):
+        with _detect_blocked_loop(run):
             await _record(run)
-        _note_block(run)
+        _note_blocked_loop(run)
         result = _save(run, _analyze(run))
     except asyncio.CancelledError:
         run.state.interrupted = True
@@ -100,36 +106,46 @@ async def execute(run: RunContext) -> RunResult:
     return _save(run, replace(result, warnings=(*result.warnings, *warnings), seconds=run.state.seconds))
 
 
-def _watching_loop(run: RunContext) -> contextlib.AbstractContextManager[None]:
-    def before_exit() -> None:
+def _detect_blocked_loop(run: RunContext) -> contextlib.AbstractContextManager[None]:
+    """Abort the run if the adapter blocks the event loop. If it stays blocked, the watchdog ends the process."""
+
+    def save_before_exit() -> None:
         if not (run.directory / RESULTS_FILE).exists():
-            _note_block(run)
+            _note_blocked_loop(run)
             _save_state(run)
             _save(run, unchecked_result(run.scenario, run.state, Verdict.ERROR))
 
     return (
-        contextlib.nullcontext() if run.simulated else run.loop_watchdog.watch(run.aborted.set, before_exit)
+        contextlib.nullcontext()
+        if run.simulated
+        else run.loop_watchdog.watch(run.aborted.set, save_before_exit)
     )
 
 
-def _note_block(run: RunContext) -> None:
+def _note_blocked_loop(run: RunContext) -> None:
     """If the adapter blocked the event loop, record that error instead of the timeouts that it caused."""
     if error := run.loop_watchdog.error:
         state = run.state
-        state.error = state.recovered = state.settled = state.protected = None
+        # Forget every result of waiting for the servers, because the blocked loop made those waits time out.
+        state.error = None
+        state.recovered = None
+        state.settled = None
+        state.protected = None
         state.absences = ()
-        state.blocked = state.cut_short = True
+        state.blocked = True
+        state.cut_short = True
         state.interrupted = run.interrupts.stop.is_set()
         run.fail(error)
 
 
 async def _record(run: RunContext) -> None:
+    """Open the run's files, start the background tasks, and execute the phases that precede the analysis."""
     try:
         with Spool(threaded=not run.simulated) as spool, contextlib.closing(run.evidence):
             run.open_files(spool)
-            async with _watching(run, spool):
+            async with _run_background_tasks(run, spool):
                 with contextlib.ExitStack() as stack, contextlib.suppress(Interrupted):
-                    work = _recorded_phases(run, stack)
+                    work = _execute_phases(run, stack)
                     if not run.simulated:
                         work = unless(run.aborted.wait(), work)
                     await work
@@ -139,39 +155,42 @@ async def _record(run: RunContext) -> None:
         run.fail(error)
 
 
-async def _recorded_phases(run: RunContext, stack: contextlib.ExitStack) -> None:
+async def _execute_phases(run: RunContext, stack: contextlib.ExitStack) -> None:
+    """Execute the phases from `up` to `logs`. An error in one phase does not prevent the later ones."""
     try:
-        with _recording_errors(run):
+        with _continue_after_errors(run):
             work = _until_clients_stop(run, stack)
             if isinstance(run.cluster, DetectsUnreachableMachines):
                 work = unless(_machine_lost(run.cluster), work)
             await work
     finally:
-        with _recording_errors(run):
+        with _continue_after_errors(run):
             await phases.heal(run)
-    if run.state.started_ns is not None and not run.state.port_conflict:
+    clients_have_started = run.state.started_ns is not None
+    if clients_have_started and not run.state.port_conflict:
         await _recover_and_read(run)
-        with _recording_errors(run):
+        with _continue_after_errors(run):
             if run.final_plan and await _passes_so_far(run):
                 await recovery.cut_power(run)
                 await _recover_and_read(run)
             elif run.final_plan and run.interrupts.stop.is_set():
                 run.state.interrupted = True
-    if "start" in run.state.seconds:
-        if run.traced:
-            with _recording_errors(run):
+    servers_were_started = "start" in run.state.seconds
+    if servers_were_started:
+        if run.traced:  # the servers' file operations were traced, to find crash points
+            with _continue_after_errors(run):
                 run.state.crash_points = await crash_points.collect(run)
-        with _recording_errors(run):
+        with _continue_after_errors(run):
             await phases.fetch_logs(run)
         if not run.simulated and not run.interrupts.abort.is_set():
-            with _recording_errors(run):
+            with _continue_after_errors(run):
                 await recovery.check_adapter_health(run)
 
 
 async def _recover_and_read(run: RunContext) -> None:
-    with _recording_errors(run):
+    with _continue_after_errors(run):
         await recovery.recover(run)
-    with _recording_errors(run):
+    with _continue_after_errors(run):
         await final_reads.read(run, partial(recovery.recover_again, run))
 
 
@@ -215,7 +234,7 @@ async def _machine_lost(cluster: DetectsUnreachableMachines) -> None:
 
 
 @contextlib.contextmanager
-def _recording_errors(run: RunContext) -> Iterator[None]:
+def _continue_after_errors(run: RunContext) -> Iterator[None]:
     """Record an error or an interrupt instead of raising it, so that the next phase still runs."""
     try:
         with refuse_stray_cancellation("a phase of the run"):
@@ -229,8 +248,11 @@ def _recording_errors(run: RunContext) -> Iterator[None]:
 
 
 @contextlib.asynccontextmanager
-async def _watching(run: RunContext, spool: Spool) -> AsyncIterator[None]:
-    """Run background tasks that sample node status, detect CPU starvation, and simulate an on-call operator."""
+async def _run_background_tasks(run: RunContext, spool: Spool) -> AsyncIterator[None]:
+    """Run background tasks that sample node status, detect CPU starvation, and simulate an on-call operator.
+
+    A simulation has no such tasks, except that it samples the status if a precondition needs that.
+    """
     preconditions = (condition for step in run.scenario.faults for condition in (*step.before, *step.during))
     if not run.observed and not any(condition.sampled for condition in preconditions):
         yield
@@ -266,18 +288,20 @@ def _analyze(run: RunContext) -> RunResult:
 async def _tear_down(run: RunContext) -> tuple[str, ...]:
     """Heal, disconnect and stop the machines. Errors are returned as warnings and do not change the verdict."""
     try:
-        with refuse_stray_cancellation("the teardown of the machines"), _watching_loop(run):
+        with refuse_stray_cancellation("the teardown of the machines"), _detect_blocked_loop(run):
             async with contextlib.AsyncExitStack() as afterwards:
                 afterwards.push_async_callback(phases.down, run)
                 afterwards.push_async_callback(phases.disconnect, run.system)
                 await phases.heal(run)
     except Exception as error:
+        # If the watchdog canceled the teardown, its error says more than the cancellation.
         cause = run.loop_watchdog.error if isinstance(error.__cause__, asyncio.CancelledError) else None
         return (run.mask.text(f"the teardown failed: {type(cause or error).__name__}: {cause or error}"),)
     return ()
 
 
 def _completed_state(run: RunContext) -> run_state.RunState:
+    """Add the facts about this host that a later analysis on another host could not determine."""
     run.state.installed = checking.third_party()
     run.state.sealed = capabilities.is_supported(SealedDisk, run.cluster, run.system)
     return run.state

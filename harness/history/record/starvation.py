@@ -47,7 +47,7 @@ class CpuPressure:
 
     def __init__(self) -> None:
         self._waited_s = 0.0
-        self.share(1.0)
+        self.share(1.0)  # the first call only reads the counter
 
     def share(self, seconds: float) -> float:
         """Return the fraction of time in which a process waited for a CPU. `seconds` is the time between calls.

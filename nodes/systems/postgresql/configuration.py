@@ -1,6 +1,18 @@
 """Parses a user's `postgresql.conf`, and defines which parameters Acked copies to its test servers.
 
-This module also lists the risks, which are the settings and actions that can lose acknowledged writes.
+`DIALECT` puts each parameter into one of these groups:
+
+- `durable`: it affects durability, so Acked copies it and shows it in the report. The table gives its default.
+- `texts`: its value is text, which Acked copies only if it has the given form.
+- `left_out`: it would break the test cluster, so Acked never copies it.
+- `needed` and `reserved`: Acked sets it itself, on all nodes alike or for each node.
+
+Any other parameter is copied only if its value is a number or a boolean. `_RULES` describes the values that Acked
+cannot reproduce. A rule with `advice` rejects the file, and one without causes a warning.
+
+This module also lists the risks, which are the settings and actions that can lose acknowledged writes. When a
+run loses writes, Acked blames the risk whose `fault_scenarios` include the run's scenario, whose `log` matches the
+servers' output, or that `skips` a copy that the probe found to be missing.
 """
 
 import re
@@ -32,6 +44,7 @@ REFUSAL = (
     r"(?:LOG|FATAL|HINT): +((?:invalid value|unrecognized conf|parameter \"|Available values|Valid units"
     r"|.*is outside the valid range|.*(?:must|cannot) be |.*requires ).*?)(?: in file .*)?$"
 )
+"""Matches the line with which a server rejects its configuration. Group 1 is the reason."""
 
 _MANUAL = "https://www.postgresql.org/docs/current/"
 _LINE = re.compile(
@@ -61,7 +74,7 @@ def _parse(file: Path, text: str) -> Iterator[ConfigLine | Include]:
 _RULES = {
     "no-network": Rule(
         names="listen_addresses",
-        values="",
+        values="",  # only the empty value matches
         effect="prevents standbys from connecting",
         advice=SINGLE_NODE_ADVICE,
         replicas=True,
@@ -123,9 +136,12 @@ DIALECT = Dialect(
         "constraint_exclusion|plan_cache_mode|compute_query_id|default_toast_compression": WORD,
     },
     left_out=(
+        # Extensions, logging, debugging, and features that need the user's host.
         r".*\..*|(sys)?log_.*|logging_collector|debug_(?!io_direct).*|trace_.*|jit.*|lc_.*|bonjour.*|krb_.*|event_source"
+        # Archives, libraries and tablespaces that the nodes lack, and the replication that Acked sets up itself.
         r"|archive_.*|recovery_target.*|primary_.*|.*_libraries|.*_tablespaces?|exit_on_error|.*_auth_delay"
         r"|hot_standby|max_replication_slots|sync_replication_slots|synchronized_.*"
+        # Limits on Acked's connections, sizes that may not fit a test machine, and obsolete names.
         r"|(max|reserved)_connections|default_transaction_.*|db_user_namespace|allow_alter_system"
         r"|huge_page.*|.*_buffers|.*shared_memory.*|max_stack_depth|temp_file_limit|wal_keep_segments"
         r"|idle_session_timeout"

@@ -263,7 +263,7 @@ def test_only_the_managers_of_the_tested_database_count_as_servers(url, commands
         (ConnectionResetError(), {3306}, "Failed to open", True),
     ],
 )
-def test_a_proxy_that_forwards_nothing_is_absent(world, monkeypatch, error, ports, reason, is_explained):
+def test_a_proxy_that_forwards_nothing_is_absent(world, monkeypatch, *, error, ports, reason, is_explained):
     monkeypatch.setattr(returns, "listening_ports", lambda pids: ports)
     world.deployment.find_proxy_ports.return_value = [3306]
     world.deployment.connect_through = lambda name, port: world.servers["b"]

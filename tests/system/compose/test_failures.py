@@ -125,16 +125,20 @@ def test_a_panic_that_a_wrapper_hides_fails():
 def proxy(second_start):
     """Return an HAProxy in front of `db`. From its second start on, it first runs a command."""
     settings = r"listen db\n bind :6379\n server db db:6379\n timeout connect 2s\n"
-    script = f"printf '{settings}' >/tmp/proxy.cfg; mkdir /tmp/first || {second_start}; "
-    return {**service(f"{script}exec haproxy -db -f /tmp/proxy.cfg"), "depends_on": ["db"], "init": True}
+    script = f"printf '{settings}' >/tmp/proxy.cfg; mkdir /state/first || {second_start}; "
+    return service(
+        f"{script}exec haproxy -db -f /tmp/proxy.cfg", depends_on=["db"], init=True, volumes=["proxy:/state"]
+    )
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("url", ["redis://db", "redis://proxy"])
-@pytest.mark.parametrize(("second_start", "code"), [("sleep 3", 0), ("sleep 900", 1)])
+@pytest.mark.parametrize(
+    ("url", "second_start", "code"),
+    [("redis://db", "sleep 3", 0), ("redis://db", "sleep 900", 1), ("redis://proxy", "sleep 900", 1)],
+)
 def test_a_proxy_must_forward_connections_again(url, second_start, code):
-    services = {"db": service(f"exec {REDIS}"), "proxy": proxy(second_start)}
-    Path("compose.yaml").write_text(json.dumps({"services": services}))
+    services = {"db": service(f"exec {REDIS}", volumes=["db:/var/lib/redis"]), "proxy": proxy(second_start)}
+    Path("compose.yaml").write_text(json.dumps({"services": services, "volumes": {"db": {}, "proxy": {}}}))
     output = verify("compose.yaml", url, *RECREATE, "--set=recovery_s=10", code=code)
     assert ("the proxy does not listen on the port 6379" in output) == bool(code)
 

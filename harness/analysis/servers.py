@@ -49,6 +49,7 @@ ABSENCE_CLAUSES = {
     AbsenceKind.EXITED: "failed-recovery",
     AbsenceKind.SILENT: "no-answer",
     AbsenceKind.NOT_REPLICATING: "replication-stopped",
+    AbsenceKind.NO_MANAGER: "no-manager",
 }
 """The clause of the violation for each kind of absence."""
 
@@ -287,6 +288,8 @@ def _describe_absences(kind: AbsenceKind, nodes: str, waited_s: float) -> str:
         return f"the recovery failed, because {nodes} kept exiting"
     if kind is AbsenceKind.SILENT:
         return f"the recovery failed, because {nodes} did not answer for {waited_s:.0f} s"
+    if kind is AbsenceKind.NO_MANAGER:
+        return f"the failover manager in {nodes} did not return within {waited_s:.0f} s"
     return f"{nodes} did not replicate again within {waited_s:.0f} s"
 
 

@@ -89,6 +89,8 @@ class AbsenceKind(enum.StrEnum):
     """The server does not answer."""
     NOT_REPLICATING = "not-replicating"
     """The server answers, but does not receive the writes of the primary."""
+    NO_MANAGER = "no-manager"
+    """The failover manager in a running container has not started. A database beside it may still answer."""
 
 
 class Absence(Struct, frozen=True, kw_only=True):

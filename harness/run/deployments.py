@@ -9,7 +9,7 @@ from typing import cast
 from harness.api import Effect, NodeError
 from harness.api.deployed_system import DeployedSystem, RecoveryWait
 from harness.api.fault import effects_of
-from harness.api.server_failures import Absence
+from harness.api.server_failures import Absence, AbsenceKind
 from harness.history.record import starvation
 from harness.run.absences import LACK_OF_CPU
 from harness.run.context import RunContext
@@ -53,8 +53,11 @@ def _wait(run: RunContext) -> RecoveryWait:
 
 
 def _record(run: RunContext, absences: Sequence[Absence]) -> Collection[str]:
-    """Add absences to those of earlier waits, which remain evidence even if the server has returned since."""
+    """Add absences to those of earlier waits, which remain evidence even if the server has returned since.
+
+    Return the servers that do not work. A node that lacks only its manager is not among them.
+    """
     known = {(absence.node, absence.kind) for absence in run.state.absences}
     added = tuple(absence for absence in absences if (absence.node, absence.kind) not in known)
     run.state.absences += run.mask.record(added)
-    return {absence.node for absence in absences}
+    return {absence.node for absence in absences if absence.kind is not AbsenceKind.NO_MANAGER}

@@ -317,10 +317,10 @@ class ReturnWatch:
         state = await self._deployment.observe_manager(name)
         if state >= self._managers[name]:
             return None
-        problem = "is not running" if state is ManagerState.NOT_RUNNING else "listens on no port"
-        return _with_observation(
-            await self._observe_silent(name, "", wait), f"its failover manager {problem}"
-        )
+        lapse = await self._observe_silent(name, "", wait)
+        lapse = lapse._replace(absence=replace(lapse.absence, kind=AbsenceKind.NO_MANAGER))
+        problem = "it is not running" if state is ManagerState.NOT_RUNNING else "it listens on no port"
+        return _with_observation(lapse, problem)
 
     async def _observe_proxy(self, name: str, wait: RecoveryWait) -> Lapse | None:
         ports = self._proxy_ports[name]
@@ -443,7 +443,8 @@ class ReturnWatch:
             for name in sorted(absences.keys() - exited.keys()):
                 wait.warn(f"{name} did not answer while {', '.join(exited)} was down.")
             return exited
-        if len(self._options.nodes) > 1 and absences.keys() >= set(self._options.nodes):
+        silent = {name for name, absence in absences.items() if absence.kind is not AbsenceKind.NO_MANAGER}
+        if len(self._options.nodes) > 1 and silent.issuperset(self._options.nodes):
             cause = "that the nodes wait for each other"
             return {name: replace(absence, other_cause=cause) for name, absence in absences.items()}
         return dict(absences)

@@ -11,7 +11,7 @@ Any other parameter is copied only if its value is a number or a boolean. `_RULE
 cannot reproduce. A rule with `advice` rejects the file, and one without causes a warning.
 
 This module also lists the risks, which are the settings and actions that can lose acknowledged writes. When a
-run loses writes, Acked blames the risk whose `fault_scenarios` include the run's scenario, whose `log` matches the
+run loses writes, Acked names the risk whose `fault_scenarios` include the run's scenario, whose `log` matches the
 servers' output, or that `skips` a copy that the probe found to be missing.
 """
 

@@ -15,7 +15,7 @@ from nodes.systems.reference import ReferenceSystem
 
 pytestmark = pytest.mark.slow
 
-EXAMPLE = ReferenceSystem.examples
+EXAMPLE = ReferenceSystem.traits.examples
 
 
 def unshape(workload: str, mode: Mode = Mode.QUORUM, **settings: str) -> Scenario:

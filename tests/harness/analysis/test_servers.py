@@ -276,7 +276,11 @@ def test_a_cluster_that_needs_a_bootstrap_is_inconclusive_but_its_crash_stands()
 
 @pytest.mark.parametrize(
     ("kind", "key"),
-    [(AbsenceKind.SILENT, "servers/no-answer"), (AbsenceKind.NOT_REPLICATING, "servers/replication-stopped")],
+    [
+        (AbsenceKind.SILENT, "servers/no-answer"),
+        (AbsenceKind.NO_MANAGER, "servers/no-manager"),
+        (AbsenceKind.NOT_REPLICATING, "servers/replication-stopped"),
+    ],
 )
 def test_a_silent_server_and_a_dead_replica_are_violations_unless_an_observation_explains_them(kind, key):
     (cause,) = causes(after(), absences=absent("n2", kind=kind, reason="Failed to open the relay log"))

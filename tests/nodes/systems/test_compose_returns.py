@@ -282,8 +282,8 @@ def test_a_proxy_that_forwards_nothing_is_absent(world, monkeypatch, *, error, p
     ("before", "after", "reasons"),
     [
         (ManagerState.RUNNING, ManagerState.RUNNING, []),
-        (ManagerState.RUNNING, ManagerState.NOT_RUNNING, ["its failover manager is not running"]),
-        (ManagerState.LISTENING, ManagerState.RUNNING, ["its failover manager listens on no port"]),
+        (ManagerState.RUNNING, ManagerState.NOT_RUNNING, ["it is not running"]),
+        (ManagerState.LISTENING, ManagerState.RUNNING, ["it listens on no port"]),
     ],
 )
 def test_a_manager_must_start_as_far_as_before_the_faults(world, before, after, reasons):
@@ -291,4 +291,6 @@ def test_a_manager_must_start_as_far_as_before_the_faults(world, before, after, 
     world.deployment.observe_manager.return_value = before
     asyncio.run(world.watch.survey(managers=["b"], proxies=[]))
     world.deployment.observe_manager.return_value = after
-    assert [absence.reason for absence in world.absent_servers()] == reasons
+    absences = world.absent_servers()
+    assert [absence.reason for absence in absences] == reasons
+    assert all(absence.kind is AbsenceKind.NO_MANAGER for absence in absences)

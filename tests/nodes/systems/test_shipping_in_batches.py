@@ -19,7 +19,7 @@ def simulate(directory: Path, example: str, *changes: str) -> RunResult:
     given = [overrides.of_set(each) for each in ("backend=sim", "workload.rate=50", *changes)]
     directory.mkdir()
     return lifecycle.perform(
-        Recording(directory, scenario_file.load(ReferenceSystem.examples / f"{example}.yaml", given))
+        Recording(directory, scenario_file.load(ReferenceSystem.traits.examples / f"{example}.yaml", given))
     )
 
 

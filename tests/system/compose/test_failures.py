@@ -148,4 +148,4 @@ def test_a_manager_that_does_not_start_in_a_running_container_fails():
     start = "echo 'sentinel monitor db 127.0.0.1 6379 1' >/tmp/s.conf; redis-server /tmp/s.conf --sentinel"
     script = f"if mkdir first; then {start} & sleep 1; fi; exec {REDIS}"
     output = run_kill({"db": service(script)}, "--set=recovery_s=10", code=1)
-    assert "its failover manager is not running" in output
+    assert "the failover manager in db did not return" in output

@@ -270,9 +270,23 @@ def _mistake_in_methods(cls: type[Plugin]) -> str | None:
         own_names = _public(namespace).keys() - {*methods, *attributes}
         if mistake := _find_ignored(cls, {name: getattr(cls, name) for name in own_names}):
             return mistake
+    if mistake := _find_hidden_member(cls):
+        return mistake
     if missing := sorted(getattr(cls, "__abstractmethods__", ())):
         return f"lacks required members: {', '.join(missing)}"
     return next(filter(None, (_misfit(cls, name, model) for name, model in methods.items())), None)
+
+
+def _find_hidden_member(cls: type[Plugin]) -> str | None:
+    """Return an error message if an interface comes before a base class that implements one of its members."""
+    methods, attributes, _ = _members(cls)
+    for name in (*methods, *attributes):
+        owners = [base for base in cls.__mro__ if name in vars(base)]
+        hidden = [base for base in owners if not base.__module__.startswith("harness.api.")]
+        if hidden and owners[0] in cls._interfaces:
+            advice = f"put {hidden[0].__name__} before {owners[0].__name__} in its base classes"
+            return f"has `{name}`, which Acked would ignore: {advice}"
+    return None
 
 
 def _misfit(cls: type, name: str, model: Callable[..., object]) -> str | None:

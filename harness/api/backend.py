@@ -211,6 +211,8 @@ def _find_contradiction(backend: type[Backend]) -> str | None:
         return "overrides `provision`, so it must set `remote = True`"
     if backend.needs_hosts and not backend.remote:
         return "sets `needs_hosts`, so it must set `remote = True`"
+    if backend.no_shell and not backend.exclusive and not implements(backend, Backend.enter):
+        return "sets `no_shell` and does not isolate its runs in `enter`, so it must set `exclusive = True`"
     if backend.remote and not backend.exclusive:
         return "sets `remote`, so it must set `exclusive = True`"
     return None

@@ -10,6 +10,7 @@ import re
 from collections.abc import Collection, Sequence
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from harness.api.contract import Contract
 from harness.api.injection import UNRELIABLE_DISK, Effect, Injection
@@ -50,6 +51,9 @@ _FAILOVER = {Effect.PROMOTED, Effect.UNFENCED}
 
 _STOP_SIGNALS = (1, 2, 3, 9, 15, 24, 25)
 """SIGHUP, SIGINT, SIGQUIT, SIGKILL, SIGTERM, SIGXCPU and SIGXFSZ, which come from outside the process."""
+
+_CRASH_REPORT_NS = 10_000_000_000
+"""How long a process may take to print its crash report and to exit."""
 
 _NOT_EXECUTED = (126, 127)
 """The statuses with which a shell or the dynamic linker reports that it could not run a program."""
@@ -109,16 +113,24 @@ class Absence(Struct, frozen=True, kw_only=True):
     """Any other observation that may explain it, as the end of the sentence "The cause may be ..."."""
 
 
+def is_same_crash(earlier: UnexpectedExit, later: UnexpectedExit) -> bool:
+    """Return whether two records of one process describe a single crash."""
+    has_same_cause = (earlier.crashed_by, earlier.last_line) == (later.crashed_by, later.last_line)
+    return has_same_cause and later.at_ns - earlier.at_ns <= _CRASH_REPORT_NS
+
+
 def with_exit(exits: Sequence[UnexpectedExit], ending: UnexpectedExit) -> tuple[UnexpectedExit, ...]:
     """Return `exits` followed by `ending`, which replaces an earlier record of the same crash.
 
     A backend attributes a crash report to a child if the process that it has started does not exit at once.
+    The merged record has the time of the report, because a fault that began later cannot explain the crash.
     """
     earlier = [other for other in exits if (other.node, other.process) == (ending.node, ending.process)]
     if earlier and earlier[-1].child and not ending.child:
         report = earlier[-1]
-        if (report.crashed_by, report.last_line) == (ending.crashed_by, ending.last_line):
+        if is_same_crash(report, ending):
             exits = [other for other in exits if other is not report]
+            ending = replace(ending, at_ns=report.at_ns)
     return (*exits, ending)
 
 

@@ -131,6 +131,10 @@ OnRepair = Callable[[str, str], None]
 """Receives the name of a node, and what was done to repair it."""
 
 
+INSTANCE_TRAITS = ("client_class", "reusable_clients", "database_processes")
+"""The fields of `Traits` that Acked reads from an instance. It reads the others from the class."""
+
+
 class Traits(Struct, frozen=True, kw_only=True):
     """Optional facts about a system, and hints for `acked verify` and `acked fuzz`.
 

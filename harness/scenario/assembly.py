@@ -25,7 +25,7 @@ from harness.api.options import is_port
 from harness.api.planning import FuzzSpec
 from harness.api.protocol import ProtocolSimulator
 from harness.api.steps import FaultStep
-from harness.api.system import System, Timeout
+from harness.api.system import INSTANCE_TRAITS, System, Timeout, Traits
 from harness.api.workload import Workload
 from harness.errors import SettingError, UsageError
 from harness.scenario import yaml_document
@@ -149,12 +149,23 @@ def _system(scenario: Scenario, settings: Mapping[str, Any]) -> System:
     if not is_sequence or not all(isinstance(timeout, Timeout) for timeout in built.timeouts):
         raise UsageError(f"the `timeouts` of {built.name} must be a tuple of Timeout, not {built.timeouts!r}")
     _check_intended_exits(built)
+    _check_traits(built)
     with plugins.translate_errors(f"the contract of {type(built).__name__}"):
         mode = built.contract().mode
     if mode != scenario.mode and scenario.config is None:
         why = f"with these nodes and settings, {built.name} has the mode {mode}, not {scenario.mode}"
         raise SettingError("mode", why, (mode,))
     return built
+
+
+def _check_traits(system: System) -> None:
+    """Reject traits that an instance has changed although Acked reads them from the class."""
+    of_class = type(system).traits
+    if not isinstance(system.traits, Traits):
+        raise UsageError(f"the `traits` of {system.name} must be a Traits, not {system.traits!r}")
+    for field in Traits.__struct_fields__:
+        if field not in INSTANCE_TRAITS and getattr(system.traits, field) != getattr(of_class, field):
+            raise UsageError(f"{system.name} must set the trait `{field}` on its class, not in `__init__`")
 
 
 def _check_intended_exits(system: System) -> None:

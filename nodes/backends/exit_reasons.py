@@ -39,7 +39,7 @@ _PANIC = re.compile(
     r"|^(Kernel pid terminated|Runtime terminating during boot|init terminating in do_boot)"
 )
 _HANDLED_SIGNAL = re.compile(
-    r"^(?:# +)?(SIG(?:SEGV|ABRT|BUS|ILL|FPE))(?:: | \(0x)|(?:crashed by|got) signal:? (4|6|7|8|11)\b"
+    r"^(?:# +)?(SIG(?:SEGV|ABRT|BUS|ILL|FPE))(?:: | \(0x)|(?:crashed by|got|^Error:) signal:? (4|6|7|8|11)\b"
 )
 """A server's own report of a fatal signal, after which it may exit with an ordinary status."""
 
@@ -90,9 +90,9 @@ NEARBY_LINES = 20
 
 _ABORT_REPORT = re.compile(
     r"^\S+: \S+:\d+: .*Assertion .* failed\.$|^Assertion failed: .*: \d+\)$"
-    r"|^terminate called |^Fatal Python error: "
+    r"|^terminate called |^Fatal Python error: |# ==> \S+:\d+ .* is not true$|# Guru Meditation: "
 )
-"""The lines that glibc, musl, libstdc++ and Python print immediately before they abort."""
+"""The lines that glibc, musl, libstdc++, Python and Redis print immediately before they abort."""
 _RUST_REPORT = re.compile(r"^thread 'main'( \(\d+\))? panicked at ")
 """A Rust program may survive the panic of any other thread."""
 _GO_REPORT = re.compile(r"^(panic|fatal error): ")

@@ -295,7 +295,7 @@ _MIXINS = {"promote": _WithPromote, "compare": _WithCompare, "switch_over": _Wit
 
 @cache
 def _combine(*bases: type) -> type:
-    return type("ProgramSystem", bases, {})
+    return type("ProgramSystem", bases, {"__module__": __name__})
 
 
 class _Status(api.NodeStatus, frozen=True, kw_only=True, forbid_unknown_fields=True):

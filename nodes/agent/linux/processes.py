@@ -36,7 +36,7 @@ _SETTLE_S = 20.0
 _PAUSE_ROUND_S = 0.5
 
 _ABOUT_A_CRASH = re.compile(
-    rb"(by|got) signal|panic|[Ff]atal (Python )?error|Assertion|terminate called|SIG[A-Z]{3}"
+    rb"(by|got|Error:) signal|panic|[Ff]atal (Python )?error|Assertion|terminate called|ASSERTION|Guru|SIG[A-Z]{3}"
 )
 """Matches output that may announce the crash of a child process, whose exit Acked does not see."""
 

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from harness.api import NodeError, together
 from harness.api.machine import UnexpectedExit
-from harness.api.server_failures import CONTAINER
+from harness.api.server_failures import CONTAINER, is_same_crash
 from harness.errors import HarnessError
 from harness.tasks import cancel_and_wait
 from nodes.agent.linux import shortages
@@ -213,6 +213,7 @@ class ExitWatch:
 
     def _report_inner_crash(self, name: str, log: Sequence[LogLine]) -> None:
         texts = [line.text for line in log]
+        previous = None
         for index, line in enumerate(log):
             report = texts[index : index + REPORT_LINES]
             fatal_signal = find_child_crash(line.text.encode())
@@ -221,8 +222,13 @@ class ExitWatch:
                 continue
             before = texts[max(0, index - NEARBY_LINES) : index]
             crashed_by, reason = explain_crash_report(before, report, status)
-            crash = self._describe(name, line.at_ns, status, reason)
-            self._report(replace(crash, crashed_by=crashed_by, child=True))
+            crash = replace(
+                self._describe(name, line.at_ns, status, reason), crashed_by=crashed_by, child=True
+            )
+            # The server, its signal handler and its shell may each report the same crash.
+            if previous is None or not is_same_crash(previous, crash):
+                self._report(crash)
+                previous = crash
 
     def _describe(self, name: str, at_ns: int, status: int, reason: str) -> UnexpectedExit:
         return UnexpectedExit(

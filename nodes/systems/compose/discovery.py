@@ -8,6 +8,7 @@ one image often serves every role.
 import asyncio
 import contextlib
 import enum
+import itertools
 import math
 import re
 import time
@@ -34,6 +35,9 @@ _MOST_RESTARTS = 8
 """Docker doubles its pause before each restart, so this many take at least 13 seconds."""
 
 _POLL_S = 0.5
+
+INIT_PROGRAMS = ("docker-init", "tini", "dumb-init")
+_SHELLS = ("sh", "ash", "dash", "bash")
 
 MANAGER = re.compile(
     r"(?:^|bin/|python\S* \S*/)(patroni|repmgrd|pg_autoctl|stolon-keeper)\b|[ :][\[-]+(sentinel)\b"
@@ -175,7 +179,9 @@ class Deployment:
         """Return the state of the failover manager or the coordination service in a container."""
         pids = []
         for pid in await self._cluster.containers[name].processes():
-            _, command = program_of(pid)
+            program, command = program_of(pid)
+            if program in (*INIT_PROGRAMS, *_SHELLS):  # a wrapper names the manager in its own command line
+                continue
             if self._is_manager(command) or _COORDINATOR.search(command):
                 pids.append(pid)
         if not pids:
@@ -184,10 +190,17 @@ class Deployment:
 
     async def find_proxy_ports(self, name: str) -> list[int]:
         """Return the ports on which a container forwards connections to a database node."""
-        container = self._cluster.containers[name]
-        ports = sorted(listening_ports(await container.processes()))
-        answers = await together(self._find_marker(container, [port]) for port in ports)
-        return [port for port in answers if port]
+
+        async def forwards(port: int) -> bool:
+            try:
+                async with closing(self.connect_through(name, port)) as connection, asyncio.timeout(ANSWER_S):
+                    await connection.describe()
+            except Exception:  # a driver may raise anything if the port uses another protocol
+                return False
+            return True
+
+        ports = sorted(listening_ports(await self._cluster.containers[name].processes()))
+        return list(itertools.compress(ports, await together(map(forwards, ports))))
 
     async def describe_untested(self) -> list[str]:
         """Return a sentence for each container that has a database server, but is not a node."""

@@ -46,6 +46,7 @@ from nodes.backends.compose.container import listening_ports, program_of, transf
 from nodes.backends.exit_reasons import find_last_error
 from nodes.systems.compose.discovery import (
     CLONE_PROGRAMS,
+    INIT_PROGRAMS,
     STARTING,
     Deployment,
     ManagerState,
@@ -67,7 +68,6 @@ _LINK_SAMPLES = 9
 _BUSY_BYTES = 1 << 16
 """A process makes progress if it reads and writes this much between two polls."""
 
-_INIT_PROGRAMS = ("docker-init", "tini", "dumb-init")
 _ABOUT_REPLICATION = re.compile(r"replica|slave|master|primary|relay|\bWAL\b|timeline|wsrep", re.IGNORECASE)
 _SEVERE = re.compile(r"\b(ERROR|FATAL|PANIC)\b|\d # ")
 _REFUSED = re.compile(
@@ -510,7 +510,7 @@ class ReturnWatch:
         for name, container in self._cluster.containers.items():
             if name in self._options.proxies:
                 continue
-            passive = list(_INIT_PROGRAMS)
+            passive = list(INIT_PROGRAMS)
             if name in self._options.nodes:
                 passive += self._deployment.url.database.programs
             if any(program_of(pid)[0] not in passive for pid in await container.processes()):

@@ -314,7 +314,8 @@ class ComposeSystem(DeployedSystem, api.ClientRouting, api.Diagnostics, api.Main
         managers = await self.deployment.find_managers()
         self._cluster.report_exits([*self._options.nodes, *sorted(proxies), *managers])
         self._settled = await self.deployment.wait_until_settled()
-        await self._returns.survey(managers, sorted(proxies))
+        # A node may have started its manager only after it had joined the cluster.
+        await self._returns.survey(await self.deployment.find_managers(), sorted(proxies))
         await api.together(
             until(f"the role of {node}", partial(self._ask, node)) for node in self._options.nodes
         )

@@ -23,6 +23,7 @@ def method(*_: Any) -> None:
         ({"on_hosts": method}, "overrides `on_hosts`, so it must set `needs_hosts = True`"),
         ({"on_hosts": method, "needs_hosts": True}, "sets `needs_hosts`, so it must set `remote = True`"),
         ({"provision": method}, "overrides `provision`, so it must set `remote = True`"),
+        ({"no_shell": "it has none"}, "sets `no_shell` and does not isolate its runs"),
         ({"remote": True}, "sets `remote`, so it must set `exclusive = True`"),
         ({"exclusive": property(method)}, "must set `exclusive` to True or False in its class"),
     ],

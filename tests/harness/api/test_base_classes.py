@@ -73,6 +73,13 @@ def test_the_store_is_refused_if_its_timeouts_are_called_deadlines(build: Build)
         (INIT + "self.database_processes = ()", "write `traits = Traits(database_processes=...)` instead"),
         (deriving("ManualFailover", "pass"), "lacks required members: promote"),
         (deriving("Switchover", "async def switchover(self, node): ..."), "did you mean `switch_over`?"),
+        (INIT + "self.traits = Traits(only_backend='ssh')", "set the trait `only_backend` on its class"),
+        (INIT + "self.traits = {}", "must be a Traits"),
+        (
+            "pass\nclass Tools:\n    async def inspect(self, node): ...\n"
+            "class Mine(Mine, Diagnostics, Tools): ...",
+            "put Tools before Diagnostics",
+        ),
         ("database_process = ()", "mean `database_processes`"),
         ("disk_gb = 1", "mean `disk_mb`"),
         ("async def promtoe(self, node): ...", "mean `promote`"),

@@ -14,6 +14,7 @@ GO_HANDLER = (
     "\ngoroutine 1 [running]:\nmain.serve.func1()\n\t/src/m.go:3\npanic({0x48a160})\n\t/go/panic.go:884\n"
 )
 MYSQL = "261231 10:00:00 [ERROR] mysqld got signal 11 ;"
+REDIS = "7:M # ==> db.c:10 'x' is not true"
 KILLED = {"event": "exit", "process": 0, "status": -9, "unexpected": False}
 
 
@@ -59,6 +60,9 @@ def exits_after(output, directory, ending=KILLED, **fields):
             "db: a.c:7: f: Assertion `n' failed.",
         ),
         ("thread 'main' panicked at a.rs:1:1:\noops\n", "panic", "thread 'main' panicked at a.rs:1:1: oops"),
+        (f"=== ASSERTION FAILED ===\n{REDIS}\n", "assertion", REDIS),
+        ("7:M # Guru Meditation: bad type #t.c:1\n", "panic", "7:M # Guru Meditation: bad type #t.c:1"),
+        ("Error: signal 11:\nproxysql(_Z13crash_handleri+0x2d)\n", "SIGSEGV", "Error: signal 11:"),
         ("Fatal Python error: Aborted\n", "panic", "Fatal Python error: Aborted"),
     ],
 )
@@ -103,7 +107,9 @@ def test_a_late_exit_replaces_only_the_report_of_the_same_crash():
         node="n1", process="db", at_ns=2, status=-11, crashed_by="SIGSEGV", last_line=MYSQL
     )
     report = replace(ending, at_ns=1, child=True)
-    assert with_exit([report], ending) == (ending,)
+    assert with_exit([report], ending) == (replace(ending, at_ns=1),)
+    much_later = replace(ending, at_ns=60 * 10**9)
+    assert with_exit([report], much_later) == (report, much_later)
     for other in (replace(report, last_line="another crash"), replace(report, node="n2"), ending):
         assert with_exit([other], ending) == (other, ending)
     assert with_exit([report], report) == (report, report)

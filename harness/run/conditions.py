@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from harness.analysis import step_preconditions
 from harness.api.injection import Injection
-from harness.api.steps import MOST_ADVANCED, Condition, Precondition, PreconditionKind
+from harness.api.steps import MOST_ADVANCED, Condition, Precondition
 from harness.api.system import NodeStatus, Role, primary_of, shortest_timeout_s
 from harness.errors import NodeError
 from harness.run.context import RunContext
@@ -38,8 +38,6 @@ async def wait_for(run: RunContext, targets: Targets, condition: Condition) -> N
 
 def meets(run: RunContext, precondition: Precondition, injection: Injection) -> bool:
     """Return whether to stop waiting for a fault's precondition: either it is met, or it can never be met."""
-    if precondition.that is PreconditionKind.REPLACED and run.state.absences:
-        return True  # `refuse_erased_replicas` has found that no replica has any data
     observed = step_preconditions.Observed(run.injections.injections, run.writes.values(), run.samples)
     during = injection.injected_ns is not None
     fact = step_preconditions.evaluate(precondition, injection, observed, run.clock.now_ns(), during=during)

@@ -119,9 +119,11 @@ def _distinct(entries: Sequence[tuple[Host, str]]) -> tuple[Host, ...]:
     places: dict[tuple[str, int], str] = {}
     problems = []
     for host, where in entries:
-        former = places.setdefault((host.host, host.port or 22), where)
-        if former != where:
+        endpoint = (host.host, host.port or 22)
+        if former := places.get(endpoint):
             problems.append(Problem(where, "hosts", f"{host.destination} is listed already, at {former}"))
+        else:
+            places[endpoint] = where
     if problems:
         raise ScenarioError(problems)
     return tuple(host for host, _ in entries)

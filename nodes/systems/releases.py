@@ -14,7 +14,7 @@ import shutil
 import stat
 import tarfile
 import tempfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path, PurePosixPath
 from typing import Annotated, Any
@@ -322,7 +322,7 @@ def find_servers(system: str, settings: Mapping[str, Any] | None = None) -> Iter
         source = SOURCES[name]
         program = source.programs[0]
         packaged = glob.glob(f"{source.debian_directory}/{program}") if source.debian_directory else []  # noqa: PTH207
-        program_path = max(packaged, default=None) or shutil.which(program, path=search_path())
+        program_path = find_newest(packaged) or shutil.which(program, path=search_path())
         if program_path and Path(program_path).resolve().name == source.namesake:
             program_path = None
         versions = _versions(name) if name == system else []
@@ -345,6 +345,11 @@ def find_servers(system: str, settings: Mapping[str, Any] | None = None) -> Iter
             missing = f"no {name} {version}" if version else f"no {program}"
             detail = ", ".join(builds) or f"{missing}: {how_to_install(name, version)}"
             yield Check(name, bool(builds), detail)
+
+
+def find_newest(paths: Sequence[str]) -> str | None:
+    """Return the path that has the highest version number in it, or None if there are no paths."""
+    return max(paths, key=lambda path: [int(number) for number in re.findall(r"\d+", path)], default=None)
 
 
 def _versions(system: str) -> list[str]:

@@ -10,6 +10,7 @@ from harness.api import Machine, MissingError, NodeStatus, OperationFailed, Role
 from harness.api.servers import WAIT_S
 from nodes.systems.postgresql.client import CREATE_TABLE, TABLE, PostgresClient
 from nodes.systems.postgresql.settings import PostgresSettings
+from nodes.systems.releases import find_newest
 from nodes.systems.sql.account import ServiceAccount
 from nodes.systems.sql.connections import AdminPool
 
@@ -189,4 +190,4 @@ def record_end(inserted: int) -> int:
 async def packaged_program(machine: Machine, name: str) -> str:
     """Return the path of a program in the newest PostgreSQL package from Debian, or `name` if there is none."""
     result = await machine.run(["find", "/usr/lib/postgresql", "-maxdepth", "3", "-name", name])
-    return max(result.stdout.decode(errors="replace").split(), default=name)
+    return find_newest(result.stdout.decode(errors="replace").split()) or name

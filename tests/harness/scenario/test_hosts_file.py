@@ -103,5 +103,7 @@ def test_node_options_are_parsed_into_hosts() -> None:
         hosts_file.of_options(["a:b:c"])
     with pytest.raises(UsageError, match=r"--node a:99999: expected"):
         hosts_file.of_options(["a:99999"])
+    with pytest.raises(UsageError, match="a is listed already"):
+        hosts_file.of_options(["a", "a"])
     with pytest.raises(UsageError, match=r"--node a: hosts: a is listed already, at --node x@a"):
         hosts_file.of_options(["x@a", "a"])

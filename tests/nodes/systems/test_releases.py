@@ -328,3 +328,8 @@ def test_only_an_upgraded_node_gets_the_other_release(tmp_path, root):
         asyncio.run(missing.program(MACHINE, "litestream"))
     with pytest.raises(SettingError, match="already"):
         Build("litestream", {"version": "1.2.3", "upgrade_to": "1.2.3"})
+
+
+def test_the_newest_package_is_chosen_by_the_number_of_its_version() -> None:
+    paths = [f"/usr/lib/postgresql/{version}/bin/postgres" for version in ("15", "16", "9.6")]
+    assert releases.find_newest(paths) == paths[1]

@@ -70,6 +70,7 @@ TIMEOUT_FAILS = """try:
                 "answer = json.loads(await reader.read())": TIMEOUT_FAILS,
                 'applied=answer["offset"]': "applied=1",
                 "def promote": "def other",
+                "api.ManualFailover, ": "",
             },
             {"timeout": "wrong", "lag": "wrong", "failover": "missing", "order": "wrong"},
         ),

@@ -2,6 +2,13 @@
 
 Every installed checker is run if it applies to the run. If a checker raises an exception, the exception becomes
 that checker's result, so the findings of the other checkers are still reported.
+
+A checker is selected in one of three ways:
+
+- It is *wanted* if the scenario or the workload requires it. The run is inconclusive if it does not apply.
+- It is *usual* if the system or else the workload lists it. If neither has a list, the usual checkers are the
+  built-in ones that *fit* the run, which means that they suit its workload.
+- Any other third-party checker runs only if it fits.
 """
 
 import contextlib
@@ -100,6 +107,8 @@ def run_event_checkers(run: RecordedRun) -> tuple[CheckResult, ...]:
 
 
 def _check(checker: Checker, run: RecordedRun) -> CheckResult:
+    """Run one checker. A violation becomes inconclusive if a fault with undeclared effects could explain it."""
+
     def check(assumed: RecordedRun) -> CheckResult:
         result = checker.check(assumed)
         if not isinstance(result, CheckResult):
@@ -115,6 +124,7 @@ def _check(checker: Checker, run: RecordedRun) -> CheckResult:
 
 
 def _check_run(asked: CheckerSpec, run: RecordedRun, *, chosen: bool) -> CheckResult:
+    """Build and run a checker. If it is neither wanted nor usual (`chosen`), it must fit the run."""
     try:
         checker = assembly.checker(asked)
         if chosen or _fits(checker, run):

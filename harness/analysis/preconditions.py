@@ -5,6 +5,15 @@ It is also inconclusive unless there is evidence that each fault took effect and
 or fuzzer-generated fault is allowed to be idle (to have no effect) if another fault in the run took effect.
 A generated switchover may also remain unfinished if another fault was active at the same time.
 A violation that a checker finds makes the run fail regardless of these conditions.
+
+An `Injection` is the record of one fault. Its *evidence* consists of observations, each of which confirms an
+effect (`shown`), rules one out (`idle`), or does neither. This module uses these properties of an injection:
+
+- It is *proved* if the evidence confirms both that the fault took effect and that it was healed.
+- It is *late* if the fault was injected only after the clients had stopped.
+- `spared` lists the targets on which the fault had no effect.
+- `compared` is set only for a promotion that Acked itself forced, which is not one of the planned faults.
+- `repeats` is set for each repetition of a step, so only injections without it count as planned faults.
 """
 
 from collections import Counter
@@ -70,7 +79,11 @@ def check_preconditions(
 
 
 def of_crash_points(points: Sequence[CrashPoint]) -> PreconditionResult:
-    """Return whether a search has cut the power at a crash point of a server that had finished starting."""
+    """Return whether a search has cut the power at a crash point of a server that had finished starting.
+
+    A crash point is a file operation of a server (see `harness.run.crash_points`). Its role is `SETUP` or
+    `STARTING` if the server had not yet reported a status since its first or a later start.
+    """
     after_setup = [point for point in points if point.role != SETUP]
     tested = [point.role for point in after_setup for _ in set(point.tested)]
     met = bool(set(tested) - {STARTING})
@@ -98,6 +111,7 @@ def tally(
 ) -> FaultTally:
     """Count the planned faults by outcome. An optional fault that had no effect is left out of the `idle` list."""
     faults = [fault for fault in injections if not fault.compared and not fault.never_injected]
+    # A `promote` step that found no replica safe to promote does not count as skipped.
     declined = [fault for fault in injections if fault.never_injected and OPERATOR_WAITS in str(fault.error)]
     began = Counter(fault.fault for fault in (*faults, *declined) if fault.repeats is None)
     missing = Counter(step.fault for step in planned) - began
@@ -137,6 +151,7 @@ def _plan_findings(
     *,
     generated: bool,
 ) -> Iterator[Finding]:
+    """Yield a finding for each fault that is missing, failed, or lacks evidence of its effect or its heal."""
     stopped_ns = None if state is None else state.final_cut_ns or state.stopped_ns
     for injection in injections:
         if generated and _is_disrupted_switchover(injection, injections, stopped_ns):
@@ -166,6 +181,7 @@ def _plan_findings(
 
 
 def _is_disrupted_switchover(switch: Injection, faults: Sequence[Injection], stopped_ns: int | None) -> bool:
+    """Return whether a switchover is unconfirmed, had no error, and overlapped a fault that took effect."""
     if switch.fault != SWITCHOVER or switch.injection_proven or switch.error:
         return False
     from_ns = switch.from_ns
@@ -181,6 +197,7 @@ def _is_late(injection: Injection, stopped_ns: int | None) -> bool:
 
 
 def _recovery_findings(state: RunState | None, *, expected: bool) -> Iterator[Finding]:
+    """Yield the findings about the recovery. Unless it was `expected`, a failed recovery is no finding."""
     if state is None or state.stopped_ns is None:
         return
     if len(state.primaries) > 1:
@@ -214,6 +231,11 @@ def _recovery_findings(state: RunState | None, *, expected: bool) -> Iterator[Fi
 
 
 def _injection_findings(injection: Injection, *, late: bool, generated: bool) -> Iterator[Finding]:
+    """Yield the reasons why an injection did not test what it should.
+
+    A fault that the user planned must affect all its targets while the clients run. A generated fault may miss
+    some of its targets or be late, and a switchover may miss some of its targets.
+    """
     what = _label(injection)
     if injection.never_injected:
         yield inconclusive_finding(

@@ -2,6 +2,18 @@
 
 `acked run` does this at the end of a run, and `acked check` can repeat it later. The verdict depends only on the
 files in the run's directory, so anyone can reproduce it.
+
+`analyze` converts the files (a `Recording`) into the checkers' input (a `RecordedRun`), and runs these checks:
+
+1. `preconditions`, which checks that the run tested something.
+2. `observers`, if a part of Acked failed to collect evidence or to act in the background.
+3. The checkers that apply to the run.
+4. `servers`, if a server exited or did not resume its work (an *absence*).
+5. `expectations`, if the scenario has the field `expect`.
+
+The verdict is the most severe one among the checks, and their findings are grouped into *causes*. In this module,
+`reports` are the node events, which are the nodes' own reports of what they did. The *final cut* is the power cut
+of all nodes that a scenario can request at the end of the run.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -197,7 +209,10 @@ def build_recorded_run(recording: Recording, state: RunState, limits: Limits) ->
 
 
 def _check_before_truncation(run: RecordedRun, recording: Recording) -> Mapping[str, CheckResult]:
-    """If the nodes' event reports were truncated at their size limit, check the run up to that point."""
+    """If the nodes' event reports were truncated at their size limit, check the run up to that point.
+
+    Return the results by checker. Only a violation counts, so any other result becomes "not applicable".
+    """
     reports = recording.reports
     if reports.cut_ns is None:
         return {}
@@ -215,6 +230,7 @@ def _check_before_truncation(run: RecordedRun, recording: Recording) -> Mapping[
 
 
 def _run_checks(run: RecordedRun, recording: Recording, *, killed: bool) -> RunResult:
+    """Run the checks that the module's docstring lists. `killed` means that the run saved no verdict."""
     scenario = recording.scenario
     state = recording.state
     checks_before_limit = _check_before_truncation(run, recording)
@@ -244,6 +260,7 @@ def _run_checks(run: RecordedRun, recording: Recording, *, killed: bool) -> RunR
     system = recording.system
     usual = system.choose_checkers(run.guarantee) if isinstance(system, UnknownReplication) else None
     for check in checking.run_checkers(run, scenario.checkers, installed, usual):
+        # The result from before the size limit is used if it is a violation, or if the checker no longer applies.
         earlier = checks_before_limit.get(check.checker, check)
         checks.append(earlier if earlier.verdict is Verdict.FAILED or not check.applies else check)
     if run.unexpected_exits or run.absences:
@@ -261,10 +278,12 @@ def _run_checks(run: RecordedRun, recording: Recording, *, killed: bool) -> RunR
             preconditions.NAME, "the final power cut did not take place", uncertainty=Uncertainty.UNTESTED
         )
     result = _conclude(scenario, state or RunState(), measured, checks, run)
+    # If the system cannot meet a precondition, a run that would pass is reported as not applicable.
     why = next((precondition.text for precondition in precondition_results if not precondition.applies), "")
     if why and result.verdict is Verdict.PASSED:
         result = replace(result, verdict=Verdict.INCONCLUSIVE, skipped=why, applies=False)
     faults = preconditions.tally(scenario.faults + final_steps, run.injections, optional)
+    # Only the statistics of this expectation are used. It does not affect the verdict.
     failovers = check_expectations({"failover": "shown"}, run, ()).statistics
     result = replace(
         result, faults=faults, preconditions=precondition_results, failovers=failovers.get("failovers", 0)
@@ -279,6 +298,7 @@ def _conclude(
     checks: Sequence[CheckResult],
     run: RecordedRun,
 ) -> RunResult:
+    """Combine the checks and the statistics into a result, and omit the causes that only repeat another one."""
     verdict = Verdict.PASSED if state.error is None else Verdict.ERROR
     truncation_warning = (
         ("the last line of the history was cut off and is left out",) if run.history.truncated else ()

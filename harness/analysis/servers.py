@@ -16,6 +16,10 @@ Each unexpected exit is classified by the first of these rules that applies:
 6. Any other exit makes the run inconclusive. In a simulation it is a violation, because nothing else can cause it.
 
 An absence is a violation if the guarantees cover the faults, and nothing else may explain it.
+
+The *clause* of a finding is the name of the rule that it falls under, such as `crash`. Its *signature* says how
+the process ended and with which error. Both are part of the finding's key, and exits with the same clause and
+signature are reported as one finding.
 """
 
 import math
@@ -136,6 +140,7 @@ def _is_during_kill(run: RecordedRun, server_exit: UnexpectedExit) -> bool:
 
 
 def _is_normal_operation(run: RecordedRun, server_exit: UnexpectedExit) -> bool:
+    """Return whether rule 5 in the module's docstring explains an exit."""
     if server_exit.process == MACHINE:
         return False
     if _is_during_kill(run, server_exit) or server_exit.process == CONTAINER:

@@ -1,4 +1,17 @@
-"""Computes the statistics of a run: the number of writes, their latency, the outages, and the recovery time."""
+"""Computes the statistics of a run: the number of writes, their latency, the outages, and the recovery time.
+
+A *gap* is the time between two consecutive acknowledgements, or between the last one and the end of the clients. A
+gap is an *outage* in either of two cases:
+
+- It is *long* (see `OUTAGE_NS` and `OUTAGE_GAPS`), and either a write was waiting during it, or it began within
+  `OUTAGE_NS` of an injection and ended with an acknowledgement.
+- It lasted at least `OUTAGE_NS`, a fault was active, and `OUTAGE_WRITES` or more writes that were invoked in it
+  were never acknowledged.
+
+The recovery time (`rto`) is the length of the longest outage since the first fault. A *stretch* has the statistics
+of the writes during one named injection. Clients have process ids from 0 upward, and the harness has negative
+ones. The harness's writes can end a gap, but do not count toward the latency.
+"""
 
 from array import array
 from collections.abc import Callable, Iterator, Sequence
@@ -46,13 +59,16 @@ def measure(
     import numpy as np
 
     counts = dict.fromkeys(Outcome, 0)
+    # `calls`, `returns` and `degraded` have one element for each acknowledged write of a client. `unanswered` has
+    # the invocation times of the clients' other writes.
     calls = array("q")
     returns = array("q")
     harness_returns = array("q")
     unanswered = array("q")
     degraded = array("b")
     clients_stopped_ns = 0
-    # The harness sends its own writes to detect recovery. Ignore those that follow a forced promotion.
+    # The harness sends its own writes to detect recovery. Ignore those that follow a forced promotion,
+    # which is an injection with `compared` set.
     helped_ns = min((injection.from_ns for injection in injections if injection.compared), default=None)
     for operation in history:
         is_client = operation.process >= 0
@@ -109,6 +125,7 @@ def measure(
 
 
 def _spans(injections: Sequence[Injection], state: RunState | None) -> Iterator[tuple[str, int, int]]:
+    """Yield the name of each named injection that took effect, and the period in which it was surely active."""
     if state is None or state.stopped_ns is None:
         return
     last_by_name = {
@@ -145,6 +162,7 @@ def _outages(
 
     gaps_ns = np.diff(acks_ns)
     shortest_ns = max(OUTAGE_NS, OUTAGE_GAPS * int(np.median(gaps_ns)) if len(gaps_ns) else 0)
+    # Gap i lasts from `acks_ns[i]` to `ends_ns[i]`. Only its part before the clients stopped counts as its span.
     ends_ns = np.append(acks_ns[1:], clients_stopped_ns)
     spans_ns = np.minimum(ends_ns, clients_stopped_ns) - acks_ns
     refusals = np.searchsorted(unanswered_ns, ends_ns) - np.searchsorted(unanswered_ns, acks_ns)

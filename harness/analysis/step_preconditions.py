@@ -3,6 +3,17 @@
 Each step injects one fault. During a run, a step waits until its preconditions are met. Afterwards, the analysis
 evaluates them again on the recording. A precondition never demands more than a correct system must do. For
 example, if a server may block writes, the precondition requires only that clients kept sending them.
+
+A step has preconditions to meet `before` its injection and `during` it. Each is evaluated on a `_Window`:
+
+- The window begins when the step that `after` names was healed, or when the step that `since` names took effect.
+  Without these fields, it begins when the step's own fault took effect (`during`) or with the run (`before`).
+- It ends at the injection (`before`) or at the heal (`during`). While a step is waiting, it ends at the present.
+- Its nodes are the targets of the step that `of` names. Without `of`, the writes to all nodes count.
+
+`_EVALUATORS` has a function for each kind of precondition, and `docs/reference/scenarios.md` defines the kinds. A
+result that is not `met` makes the run inconclusive. If `applies` is false as well, the system could not have met
+the precondition, and the scenario is not applicable.
 """
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -48,6 +59,7 @@ def of_run(run: RecordedRun, recording: Recording) -> Iterator[PreconditionResul
     """Evaluate all preconditions of a recorded run, and yield the results in chronological order."""
     steps = recording.steps
     injections = {fault.id: fault for fault in run.injections if not fault.compared}
+    # Each precondition with its injection, whether it belongs to `during`, and the end of its window.
     due: list[tuple[Precondition, Injection, bool, int]] = []
     for id_, step in enumerate(steps):
         if injection := injections.get(id_):
@@ -63,6 +75,8 @@ def of_run(run: RecordedRun, recording: Recording) -> Iterator[PreconditionResul
             never = PreconditionResult(that=precondition.that, met=False, text=text)
             fact = evaluate(precondition, injection, observed, min(until_ns, run.stopped_ns), during=during)
             facts.append((precondition, fact if fact and injection.injected_ns is not None else never))
+        # A kind that depends on timing (`by_chance`) has to be met in only one step. The results of that kind that
+        # say "not applicable" are then left out.
         met = {precondition.that for precondition, fact in facts if precondition.by_chance and fact.met}
         yield from (fact for _, fact in facts if fact.applies or fact.that not in met)
 
@@ -121,6 +135,7 @@ class _Window:
 
     @cached_property
     def answers(self) -> list[StatusSample]:
+        """The samples in the window in which one of `nodes` answered."""
         return [sample for sample in self.samples if sample.node in self.nodes and sample.role is not None]
 
     def up_s(self) -> float:
@@ -144,12 +159,14 @@ class _Window:
         return min(write.return_ns or self.until_ns, self.until_ns)
 
     def ended(self) -> Iterator[Operation]:
+        """Yield the writes that were invoked and returned within the window, with any outcome."""
         for write in self.observed.writes:
             return_ns = write.return_ns
             if return_ns is not None and self.from_ns <= write.call_ns <= return_ns <= self.until_ns:
                 yield write
 
     def acknowledged(self, *, elsewhere: bool = False) -> list[Operation]:
+        """Return the writes that `nodes` acknowledged in the window, or with `elsewhere`, that other nodes did."""
         return [
             op for op in self.ended() if op.outcome is Outcome.OK and self.went_elsewhere(op) is elsewhere
         ]
@@ -161,6 +178,7 @@ class _Window:
         return PreconditionResult(that=self.precondition.that, met=met, text=text, applies=applies)
 
     def counted(self, text: str, count: int) -> PreconditionResult:
+        """Return a result that is met if `count` is at least the precondition's `count`."""
         met = count >= self.precondition.count
         return self.fact(
             text if met or not count else f"{text}, but the step needs {self.precondition.count}", met=met
@@ -225,6 +243,10 @@ def _explain_missing_failover(window: _Window) -> str:
 
 
 def _tried(window: _Window) -> PreconditionResult:
+    """Check that clients kept sending writes to the nodes for long enough to show that the writes block.
+
+    The precondition is also met if the nodes acknowledged `count` writes, or if the primary stepped down.
+    """
     writes = [
         write
         for write in window.observed.writes
@@ -257,6 +279,7 @@ def _tried(window: _Window) -> PreconditionResult:
 
 
 def _usual_latency_s(window: _Window) -> float:
+    """Return the median latency of the writes that were acknowledged before the first fault."""
     calm_ns = min(fault.from_ns for fault in (*window.observed.injections, window.injection))
     latencies = [
         write.return_ns - write.call_ns
@@ -275,6 +298,7 @@ def _stepped_down_s(window: _Window) -> float | None:
 
 
 def _returned(window: _Window) -> PreconditionResult:
+    """Check that a node still has its disk, and that `count` writes to it have ended, with any outcome."""
     for injection in window.observed.injections:
         wiped = injection.has_effect(Effect.DISK_LOST) and injection.from_ns <= window.until_ns
         if wiped and set(injection.targets).intersection(window.nodes):
@@ -324,6 +348,7 @@ def _rebuilding(window: _Window) -> PreconditionResult:
 
 
 def _took_effect(window: _Window) -> PreconditionResult:
+    """Check that the evidence shows an effect on every target, and that there are at least `count` targets."""
     injection = window.injection
     affected = injection.targets if injection.injection_proven else ()
     if missed := ", ".join(node for node in injection.intended_targets if node not in affected):
@@ -335,6 +360,10 @@ def _took_effect(window: _Window) -> PreconditionResult:
 
 
 def _needed_room(window: _Window) -> PreconditionResult:
+    """Check that a server needed more space while its disk was full.
+
+    If it acknowledged `count` writes and the full disk had no effect, the scenario is not applicable.
+    """
     nodes = ", ".join(window.injection.intended_targets)
     count = len(window.acknowledged())
     if window.injection.idle and count >= window.precondition.count:

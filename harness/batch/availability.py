@@ -4,6 +4,9 @@ A batch runs these checks first, so that a missing prerequisite is reported once
 
 A backend provides the machines for a run. Each backend is checked in a child process, because `Backend.enter` may
 permanently change a process's Linux namespaces. The checks never contact the user's hosts or virtual machines.
+
+A *subject* is a thing to check: either a whole scenario, or the capabilities that one fault needs. A *capability*
+is an interface, such as `PowerControl`, that a machine, a cluster or a system may implement.
 """
 
 import contextlib
@@ -135,7 +138,9 @@ class _MachineTrial:
         self._directory = directory
         self._may_start = start
         self._clusters: dict[int, Cluster] = {}
+        """A cluster for each number of nodes. These are never started, and only show their capabilities."""
         self._refusals: dict[object, str | None] = {}
+        """For each build that was checked, why it cannot run here. The value is empty or None if it can."""
 
     async def check_all(self, subjects: Mapping[str, Subject]) -> dict[str, BackendSupport]:
         """Return the support for each subject, under the subject's key."""
@@ -144,6 +149,7 @@ class _MachineTrial:
     async def _check(self, subject: Subject) -> BackendSupport:
         """Return whether the backend can run the given scenario, or has the given capabilities."""
         scenario = subject if isinstance(subject, Scenario) else None
+        # `build` identifies the server's programs. It is None if the subject is not a scenario.
         build = scenario and (scenario.system, *map(scenario.settings.get, ("version", "build")))
         if scenario and assembly.is_endpoints(scenario.backend):  # a check would write to a user's database
             return BackendSupport(None, "the scenario needs a database of your own")
@@ -169,6 +175,7 @@ class _MachineTrial:
         return BackendSupport(True)
 
     def _lacking(self, subject: Subject) -> str | None:
+        """Return which capability the backend lacks for a subject, or None if it has all of them."""
         nodes = subject.nodes if isinstance(subject, Scenario) else 1
         if nodes not in self._clusters:
             self._clusters[nodes] = self._cluster(nodes)
@@ -217,12 +224,14 @@ def fit(fuzz_target: FuzzTarget, named: Collection[str] = ()) -> FuzzTarget:
     if assembly.runs_on_hosts(backend):
         raise UsageError(f"--backend {backend}: fuzzing cannot run on your own hosts; choose another backend")
     needed = (need for fault in in_fuzzing() for need in fault_steps.needs(fault).values())
+    # Check the capabilities of the machines. A `plugins.Interface` is a capability of the system instead.
     subjects = {
         need.__name__: (need,)
         for need in (*capabilities.BUILT_IN, *needed)
         if not issubclass(need, plugins.Interface)
     }
     sample = replace(scenarios.scenario(0, fuzz_target), faults=())
+    # The subject "" is a scenario without faults, which shows whether the system runs on the backend at all.
     answers = on_backend(backend, {"": sample, **subjects})
     if answers[""].works is False:
         raise UsageError(f"on the backend {backend}: {answers[''].why}")

@@ -4,6 +4,11 @@ A *finding* is a group of violations with the same root cause. Its *key* is a st
 *known* finding is one that the user has chosen to accept. A *gap* is a reason why the whole batch is inconclusive,
 such as a damaged journal of runs. A *probe* is a scenario that measures which copies of a write exist before the
 write is acknowledged.
+
+A *problem* is anything other than a violation that went wrong in a run, and a *tolerated crash* is one that the
+run's faults permit (see `harness.analysis.problems`). A *test case* consists of the runs that test the same thing.
+A run with `expects_violation` tests a planted bug, so its violations are not findings. A run with `protocol` comes
+from a protocol simulator. Neither kind counts toward the totals of the batch.
 """
 
 from collections import defaultdict
@@ -112,7 +117,12 @@ def conclude_batch(
 def conclude_test_case(
     name: str, runs: Sequence[JournalEntry], known: Sequence[KnownFinding] = (), *, group: str = ""
 ) -> TestCaseResult:
-    """Combine the runs of a test case into one result."""
+    """Combine the runs of a test case into one result.
+
+    The state is the most severe one among the runs (see `state_of`). One run in that state is shown as the
+    example. Unless the test case fails, a run with a problem that is not known is preferred. Otherwise the run
+    with the most permitted losses is chosen. In both cases, a run that still has its directory wins a tie.
+    """
     state = state_of(runs, known)
     if not runs:
         return TestCaseResult(
@@ -164,7 +174,11 @@ def hide_known(run: JournalEntry, known: Sequence[KnownFinding]) -> RunSummary:
 def describe_finding(
     system: str, occurrences: Sequence[tuple[JournalEntry, RootCause]], shortest: Counterexample | None
 ) -> BatchFinding:
-    """Return the finding for a group of runs that have the same root cause."""
+    """Return the finding for a group of runs that have the same root cause.
+
+    A loss whose `explained_by` is set belongs to the finding of the probe that explains it. The probe's own run is
+    then the example, and the losses are listed as notes.
+    """
     example, cause = min(
         occurrences, key=lambda pair: (pair[1].explained_by, pair[0].summary.directory is None)
     )
@@ -257,6 +271,7 @@ def _describe_wait(tried: PreconditionResult) -> str:
 
 
 def _findings(batch: Batch) -> Iterator[BatchFinding]:
+    """Group the violations by system and key, the most frequent first. Add the shortest scenario of each."""
     groups = defaultdict(list)
     for run in batch.runs:
         for cause in violations(run):
@@ -338,6 +353,7 @@ def _mixed_builds(batch: Batch) -> Iterator[str]:
 
 
 def _warnings(runs: Iterable[JournalEntry]) -> Iterator[str]:
+    """Yield each warning with its number of runs. Of runs without files, use only caveats and log warnings."""
     test_cases = defaultdict(list)
     examples = dict[str, str]()
     for run in runs:

@@ -3,6 +3,10 @@
 Each run is assumed to need some share of a CPU, and runs start as long as these shares fit into the host's CPUs.
 Most real servers need much less, because they wait for timeouts. So further runs start while the CPUs are idle.
 They start gradually, so that their load is measured before more begin. No run starts while memory is short.
+
+Shares are given in percent of one CPU. For example, a host with 2 CPUs and enough memory has room for another run
+while the shares add up to less than 200. Beyond that, a *further* run needs idle CPU time, a run on real machines
+in progress, and a sum below both `_allowed_percent` and 200 times `_factor`.
 """
 
 import math
@@ -30,6 +34,7 @@ _GROWTH_PERCENT_PER_S = 8.0
 """How fast the shares may grow beyond their earlier maximum, per CPU. A cluster is nearly idle while it forms."""
 
 _SMOOTHING = 0.25
+"""The weight of the latest measurement in the moving average of the idle time."""
 _LEAST_FREE_MB = 300
 
 _LEAST_RUN_MB = 100
@@ -43,10 +48,14 @@ class Concurrency:
         self.fixed = fixed
         self._measure = measure
         self._factor = _MOST_FACTOR
+        """The multiple of the CPUs to which the shares may currently add up."""
         self._first = self._latest = measure()
         self._idle_share = 1.0
+        """The moving average of the fraction of CPU time that is idle."""
         self._further_starts = 0
+        """How many more runs may start before the next measurement, even if the shares exceed the CPUs."""
         self._allowed_percent = 100.0 * self._first.cpus
+        """The current limit on the sum of the shares. It grows while it is reached and the CPUs are still idle."""
 
     def most(self, scenarios: Sequence[Scenario]) -> int:
         """Return the largest possible number of concurrent runs of such scenarios."""
@@ -65,6 +74,7 @@ class Concurrency:
             measured_mb = max(measured_mb, self._first.available_mb - self._latest.available_mb)
         used_mb = max(measured_mb, _LEAST_RUN_MB * len(running))
         available_mb = self._latest.available_mb - (used_mb - measured_mb)
+        # Require memory for two more runs of average size, in addition to the reserve.
         if available_mb < _LEAST_FREE_MB + 2 * used_mb / len(running):
             return False
         limit_percent = 100 * self._latest.cpus
@@ -81,6 +91,7 @@ class Concurrency:
         self._factor = max(1.0, self._factor * 2 / 3)
 
     def _update(self, percent: int) -> None:
+        """Measure the load, at most once in `MEASURE_EVERY_S`. `percent` is the sum of the current shares."""
         load = self._measure()
         before = self._latest
         if load.at_s - before.at_s < MEASURE_EVERY_S:

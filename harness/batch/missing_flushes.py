@@ -1,7 +1,8 @@
 """Connects lost writes with the missing flush that a probe of the same batch measured.
 
-A probe shows that acknowledgements do not wait for a disk. That explains a loss in another run of the same cluster
-and mode if the copy on such a disk was required, and its node lost power.
+A *probe* is a run that measures which copies of a write exist before the write is acknowledged. It may show that
+acknowledgements do not wait for a disk. That explains a loss in another run of the same cluster and mode if the
+copy on such a disk was required, and its node lost power. The batch then reports both as one finding.
 """
 
 from collections.abc import Hashable
@@ -36,6 +37,11 @@ def _cluster(batch: Batch, run: JournalEntry) -> Hashable:
 
 
 def _link(cause: RootCause, probe: JournalEntry) -> RootCause:
+    """Return a cause with a reference to the probe's violation, or unchanged if the probe does not explain it.
+
+    `cause.without_power` has the types of copy that the lost writes had to have on a node that then lost power.
+    `measurement.broken` has the types of copy for which the probe found that the guarantee is not kept.
+    """
     assert probe.summary.measurement
     missing = [copy for copy in cause.without_power if copy in probe.summary.measurement.broken]
     early = [violation for violation in violations(probe) if violation.checker == "copies"]

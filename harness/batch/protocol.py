@@ -1,6 +1,12 @@
-"""Adds runs of a system's protocol simulator to a batch. Each run is one search, with its own seed and mode.
+"""Adds runs of a system's protocol simulator to a batch.
 
-These runs record no history, so they are left out of the batch's statistics.
+A *protocol simulator* tests a system's replication logic without running a scenario, and checks the invariants
+itself (see `harness.api.protocol`). A *schedule* is one short sequence of faults that it simulates. A *search*
+(`ProtocolSearch`) simulates the schedules that one seed generates for one replication mode, and ends at the first
+violation. The schedule of that violation is saved in a file, which `replay` reads.
+
+Each search is one *protocol run* of the batch. These runs record no history, so they are left out of the batch's
+statistics.
 """
 
 import itertools
@@ -32,6 +38,7 @@ LIMIT_S = 900.0
 """The time after which a search is stopped as hung."""
 
 _GROUP = "simulated"
+"""The group under which reports list the test cases of protocol runs."""
 
 
 def searches(
@@ -44,7 +51,10 @@ def searches(
     shrink: bool,
     expect_no_loss: bool = False,
 ) -> Iterator[PlannedRun]:
-    """Yield a run for each seed from `first` on, or nothing if the system has no protocol simulator."""
+    """Yield a run for each seed from `first` on, or nothing if the system has no protocol simulator.
+
+    The iterator never ends, and the seeds use the `modes` in turn. `ProtocolSearch` describes the other arguments.
+    """
     if not (modes and assembly.protocol_simulator(system)):
         return
     for seed in itertools.count(first):
@@ -69,6 +79,7 @@ def replay(path: Path, changes: Sequence[Override]) -> PlannedRun:
 
 
 def _plan(search: ProtocolSearch) -> PlannedRun:
+    """Return the run that performs a search. Its scenario is never executed, and only labels the result."""
     name = f"{PROTOCOL}-{search.seed}"
     scenario = Scenario(name=name, system=search.system, mode=search.mode, settings=search.settings)
     return PlannedRun(
@@ -77,19 +88,25 @@ def _plan(search: ProtocolSearch) -> PlannedRun:
         scenario=replace(scenario, backend=SIMULATOR, seed=search.seed, nodes=search.nodes or scenario.nodes),
         protocol=search,
         recording=RecordingPolicy.DISCARD,
-        subject=None,
-        due=False,
+        subject=None,  # the batch does not shrink the findings, because a search can shrink its own schedule
+        due=False,  # the run does not take priority over the shrinking of other findings
         limit_s=LIMIT_S,
     )
 
 
 class WithProtocol:
-    """A suite that consists of another `suite` and of protocol `runs`.
+    """A suite that consists of another `suite` and of protocol `runs`. It implements `Suite`.
 
-    With `every`, one protocol run follows each `every` runs of the suite, until the suite ends. Otherwise all
-    protocol runs are required. So that they cannot slow real servers, they start after the suite has ended. With
-    `first`, the suite starts after they have ended instead. Each required run is a test case of its own, so that
-    `acked verify` has as many test cases as runs.
+    The arguments select one of three orders:
+
+    - With `every`, one protocol run follows each `every` runs of the suite, until the suite ends. `runs` may be
+      endless, and all of them form one test case. `_since_last` implements this order.
+    - By default, the protocol runs start after the suite has ended, so that they cannot slow real servers.
+      `_unfinished` implements this order.
+    - With `first`, the suite starts after all protocol runs have ended. `_unfinished_first` implements this order.
+
+    Without `every`, all protocol runs are *required*: the batch cannot pass unless they have run. Each of them is
+    a test case of its own, named after its mode, so that `acked verify` has as many test cases as runs.
     """
 
     def __init__(
@@ -102,6 +119,8 @@ class WithProtocol:
         self._runs = iter(runs if every else self._required)
         self._every = every
         self.scenarios = suite.scenarios or [run.scenario for run in self._required]
+        # For each test case, the group under which it is reported and its number of runs. The batch saves this in
+        # `BatchRecord.planned`, so that missing runs can be reported even if the batch is killed.
         self.planned: dict[str, tuple[str, int]] = {
             **(suite.planned if isinstance(suite, ListedRuns) else {}),
             **{run.test_case: (_GROUP, 1) for run in self._required},
@@ -113,9 +132,10 @@ class WithProtocol:
         self._unfinished_first = len(self._required) if first else 0
         """The number of protocol runs that must still end before the suite starts."""
         self._reached: set[str] = set()
+        """The states of the simulator (`ProtocolSimulator.states`) that any protocol run has reached."""
 
     def next(self, left_s: float, busy: Collection[str]) -> PlannedRun | None:
-        """Return the next run of either kind."""
+        """Return the next run of either kind, or None if no run can start now."""
         if self._unfinished_first:
             return next(self._runs, None)
         planned = next(self._runs, None) if self._since_last == self._every else None
@@ -124,6 +144,7 @@ class WithProtocol:
         elif planned := self.suite.next(left_s, busy):
             self._since_last += 1
             self._unfinished += 1
+        # The suite has ended if it supplies no run while none of its runs is in progress.
         elif not (self._every or self._unfinished):
             planned = next(self._runs, None)
         return planned
@@ -160,7 +181,7 @@ class WithProtocol:
             f"{plural(sum(run.summary.acknowledged for run in runs), 'write')})."
         )
         protocol_result = conclusion.conclude_batch(replace(batch, runs=runs), test_cases)
-        if not result.test_cases:
+        if not result.test_cases:  # the suite is empty, as when a schedule is replayed
             return replace(protocol_result, protocol=line, confidence={})
         verdicts = Counter(result.verdicts) + Counter(run.summary.verdict for run in runs)
         if state is TestCaseState.PASSING:
@@ -173,13 +194,14 @@ class WithProtocol:
             about=result.about.replace(plural(result.runs, "run"), plural(len(batch.runs), "run"), 1),
             runs=len(batch.runs),
             protocol=line,
-            verdicts=result.verdicts and dict(verdicts),
+            verdicts=result.verdicts and dict(verdicts),  # only if the suite counts its verdicts
             test_cases=(*result.test_cases, *test_cases),
             findings=(*result.findings, *protocol_result.findings),
             problems=(*result.problems, *protocol_result.problems),
         )
 
     def _unreached(self, system: str) -> Section:
+        """List the states that no search reached. Each state has the form "step: circumstances"."""
         simulator = assembly.protocol_simulator(system)
         missing = defaultdict(list)
         assert simulator, "the system's protocol was simulated"

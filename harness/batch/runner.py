@@ -2,6 +2,15 @@
 
 A batch is a set of runs with one combined verdict and an optional time budget. A *suite* is the object that
 supplies the runs. A *finding* is a violation, identified by a *key* that names its root cause.
+
+Each run and each shrinking of a finding is one asyncio task. `_fill_jobs` starts tasks whenever `Concurrency` has
+room. A backend is *busy* if it supports only one run at a time and a task is using it.
+
+The *journal* records each finished run. When a batch is resumed, the suite plans its runs from the beginning, and
+receives the recorded results of those that are in the journal.
+
+A simulated run may save no files. Because it is deterministic, it is run again to save them if it shows something
+new: a finding, or a problem or tolerated crash as `harness.analysis.problems` defines them.
 """
 
 import asyncio
@@ -91,7 +100,9 @@ class Runner:
         self._recorded_keys: set[tuple[str, str]] = set()
         """The test case and the key of each problem and tolerated crash for which a run's files were saved."""
         self._next: PlannedRun | None = None
+        """The run that the suite has supplied but that has not started yet."""
         self._stopped_early = False
+        """Whether `fail_fast` has taken effect."""
         self._tasks: dict[asyncio.Task[None], Scenario] = {}
         """The tasks in progress, each with its scenario."""
         self._simulated_seeds: set[asyncio.Task[None] | None] = set()
@@ -123,6 +134,7 @@ class Runner:
         return self._journal.close(interrupted=self._executor.interrupts.stop.is_set())
 
     def _fill_jobs(self) -> None:
+        """Start tasks while there is room. Shrinking goes before the next run if the budget grants it time."""
         jobs = self._settings.jobs
         while jobs.has_room(list(self._tasks.values())):
             backends_in_use = {scenario.backend for scenario in self._tasks.values()}
@@ -178,6 +190,11 @@ class Runner:
                 self._watcher.note(f"Skipping the record {reason}")
 
     async def _run(self, planned: PlannedRun) -> None:
+        """Execute a run, and record its result.
+
+        An interrupted run is written to the journal only if it shows a violation or a problem that is not known.
+        Otherwise it appears only in the reports, if the user interrupted it and it was checked, or is discarded.
+        """
         retention.discard_attempts(self._directory, planned.name)  # a killed batch may have left files
         self._watcher.started(planned)
         entry = await self._make(planned, self._directory / TEST_CASES / planned.name)
@@ -207,6 +224,7 @@ class Runner:
         return entry
 
     def _needs_recording(self, planned: PlannedRun, entry: JournalEntry) -> bool:
+        """Return whether a run saved no files, but is the first to show a finding, a problem or a crash."""
         if entry.summary.directory is not None:
             return False
         if self._findings.new_keys(planned, entry):
@@ -218,6 +236,7 @@ class Runner:
         return not _event_keys(entry) <= self._recorded_keys
 
     def _take_result(self, planned: PlannedRun, entry: JournalEntry) -> None:
+        """Pass a result to the suite. Unless the run is auxiliary, also report it and write it to the journal."""
         entry = self._suite.take(planned, entry)
         if planned.purpose is Purpose.AUXILIARY:
             return
@@ -232,6 +251,7 @@ class Runner:
             self._settings.pruner.add_and_prune(self._directory, entry, datetime.now(UTC))
 
     def _add_findings(self, planned: PlannedRun, entry: JournalEntry) -> None:
+        """Queue the new findings of a run for shrinking, note which keys have files, and apply `fail_fast`."""
         self._findings.add(planned, entry)
         if entry.summary.directory:
             self._recorded_keys |= _event_keys(entry)

@@ -4,6 +4,10 @@ For a simulated run, the shrinker first turns the client operations into a scrip
 dropping one operation does not change when the others start. It keeps each smaller scenario in which the violation
 recurs with the same root cause. Runs on real machines are slow and never repeat exactly, so for those runs the
 shrinker only removes faults and lowers the time limit.
+
+A *step* is one entry in the scenario's list of faults. The *script* is a workload whose option `calls` lists each
+operation with its time. Every attempt goes through `_Shrinker._fails`, which makes the scenario the new `best` if
+it still shows the violation. Later attempts start from `best`.
 """
 
 import itertools
@@ -99,6 +103,7 @@ class _Shrinker:
         self._left = tries
 
     async def shrink_simulated(self) -> None:
+        """Drop faults, replace the workload with a script, and then make two passes of all reductions."""
         await self._drop_faults()
         if self.best.workload != SCRIPT:
             for scripted in as_script(self.best, await self._trials.record(self.best)):
@@ -114,6 +119,7 @@ class _Shrinker:
             await self._simplify()
 
     async def shrink_real(self) -> None:
+        """Drop whole groups of faults, lower the time limit, and then drop single faults."""
         # Shorten the run first, because that makes all later runs faster.
         whole = self.best
         groups = group_steps(self.best.faults)
@@ -128,12 +134,14 @@ class _Shrinker:
             await self._cut_tail()
 
     async def _cut_tail(self) -> None:
+        """Lower the time limit to the first of the `REAL_TAILS_S` with which the violation recurs."""
         last_s = max((step.at_s for step in self.best.faults), default=0.0)
         for end_s in (round(last_s + tail_s, 3) for tail_s in REAL_TAILS_S):
             if end_s < self.best.time_limit_s:
                 await self._try(time_limit_s=end_s)
 
     def _spend(self) -> bool:
+        """Use up one of the tries, and return whether that try may be made."""
         self._left -= 1
         return self._left >= 0 and self._trials.has_time_left()
 
@@ -159,12 +167,14 @@ class _Shrinker:
         return valid and await self._fails(scenario)
 
     async def _cut_script(self) -> None:
+        """End the script earlier. Try to cut half of its time, and halve the cut if the violation is gone."""
         cut_s = self.best.time_limit_s / 2
         while cut_s > TAIL_S and self._spend():
             shorter = await self._fails(_ending_at(self.best, round(self.best.time_limit_s - cut_s, 3)))
             cut_s = min(cut_s, self.best.time_limit_s / 2) if shorter else cut_s / 2
 
     async def _simplify(self) -> None:
+        """Try to drop each setting except the planted bug, to use at most three nodes, and to round times."""
         for name in sorted(self.best.settings.keys() - {BUG}):
             await self._try(settings={key: value for key, value in self.best.settings.items() if key != name})
         await self._try(nodes=min(3, self.best.nodes))
@@ -173,6 +183,7 @@ class _Shrinker:
             await self._try(faults=(*self.best.faults[:index], rounded, *self.best.faults[index + 1 :]))
 
     async def _try(self, **changes: Any) -> None:
+        """Run `best` with these fields changed, unless that changes nothing or no try is left."""
         changed = replace(self.best, **changes)
         if changed != self.best and self._spend():
             await self._fails(changed)
@@ -194,6 +205,7 @@ def _with_groups(scenario: Scenario, groups: Sequence[list[FaultStep]]) -> Scena
     """Return the scenario with only these groups of its steps, and without the time that the others took."""
     faults = list[FaultStep]()
     saved_s = 0.0
+    # A dropped group saves the time until the next group begins, or until its last step if it is the last group.
     for group, following in itertools.pairwise((*group_steps(scenario.faults), scenario.faults[-1:])):
         if group in groups:
             faults += (replace(step, at_s=round(step.at_s - saved_s, 3)) for step in group)

@@ -131,6 +131,11 @@ def _simulate(scenario: Scenario, directory: Path) -> SimulationReply:
 
 
 def _search_protocol(scenario: Scenario, search: ProtocolSearch) -> SimulationReply:
+    """Have the system's protocol simulator perform a search, and express its outcome as the result of a run.
+
+    A search simulates short sequences of faults, called schedules, until one violates an invariant. It is
+    inconclusive if no write was acknowledged, or if a fault of a replayed schedule was not injected.
+    """
     if (simulator := assembly.protocol_simulator(search.system)) is None:
         raise HarnessError(f"{search.system} has no protocol simulator")
     outcome = simulator.search(search)

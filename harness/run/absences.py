@@ -7,6 +7,10 @@ This module only collects evidence. `harness.analysis.servers` decides whether a
   times its first start. A new line in its log and any access to its files count as progress.
 - A replica that answers must have reached the offset of the primary. If the system reports no offsets, the replica
   must show the write that Acked made after the faults.
+
+An `Absence` can name two explanations besides a defect in the server: `shortage` is a measured shortage on the
+host, and `other_cause` is anything else. Either one makes the finding inconclusive instead of a violation. Their
+texts complete the sentence "The cause may be ...".
 """
 
 import asyncio
@@ -64,8 +68,10 @@ class RecoveryWatch:
         self._run = run
         self._began_ns = run.clock.now_ns()
         self._activity: dict[str, Activity] = {}
+        """The latest log lines and disk activity of each node. A node that was never measured has no entry."""
         self._seen_lines: dict[str, set[str]] = {node: set() for node in run.nodes}
         self._failed_starts_ns: dict[str, list[int]] = {node: [] for node in run.nodes}
+        # The last time at which each node answered a status request, logged a new line, and used its disk.
         self._answered_ns = dict.fromkeys(run.nodes, self._began_ns)
         self._logged_ns = dict.fromkeys(run.nodes, self._began_ns)
         self._used_disk_ns = dict.fromkeys(run.nodes, self._began_ns)
@@ -117,6 +123,7 @@ class RecoveryWatch:
 
     @property
     def _silence_s(self) -> float:
+        """How long a server must make no progress to count as stuck."""
         return max(self._run.scenario.recovery_s, START_FACTOR * self._run.state.first_start_s)
 
     def _seconds_since(self, at_ns: int) -> float:
@@ -137,6 +144,11 @@ class RecoveryWatch:
             nodes = [node for node in nodes if node not in statuses]
 
     def _may_prove_stuck(self, node: str, absent: Collection[str]) -> bool:
+        """Return whether watching a silent server for longer could still show that it is stuck.
+
+        That is not so if the guarantees do not cover the faults, if its activity cannot be measured, or if it is
+        already known to be slow, stuck or in a crash loop.
+        """
         run = self._run
         faults = server_failures.faults_before_recovery(run.injections.injections, run.state.stopped_ns or 0)
         if server_failures.why_not_covered(
@@ -188,6 +200,7 @@ class RecoveryWatch:
         )
 
     def _explain_by_peers(self, node: str, statuses: Mapping[str, NodeStatus]) -> str:
+        """Return what the statuses of the nodes offer as an explanation for an absence, or ""."""
         if any(status.needs_operator for status in statuses.values()):
             return "that the cluster waits for an operator"
         is_looping = node in looping_nodes(self._run)
@@ -202,7 +215,7 @@ class RecoveryWatch:
         if not run.state.recovered or primary is None or primary not in statuses or run.state.catching_up:
             return []
         replicas = [node for node in statuses if node != primary and statuses[node].role is not Role.PRIMARY]
-        if run.state.settled is None:
+        if run.state.settled is None:  # the wait for recovery has compared no offsets
             return await self._wait_for_write(replicas)
         head = statuses[primary].applied or 0
         # A working replica may have been sampled just before it applied an entry.
@@ -239,6 +252,7 @@ class RecoveryWatch:
         )
 
     def _explain_lag(self, node: str, statuses: Mapping[str, NodeStatus]) -> str:
+        """Return why a correct replica might still lack the write, or "" if no reason is known."""
         run = self._run
         contract = run.system.contract()
         injections = run.injections.injections

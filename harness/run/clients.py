@@ -2,6 +2,10 @@
 
 All clients share one thread, so the harness itself can become the bottleneck. `watch` detects this saturation
 and records it, so that the measured throughput is not attributed to the system under test.
+
+A worker asks the shared generator for its next step, which is an invocation, a time to wait for, `Blocked`, or
+None at the end. A *blocked* worker has nothing to do until another worker starts or finishes a call, or otherwise
+changes the generator. Each of these events wakes all blocked workers, which then ask again.
 """
 
 import asyncio
@@ -65,6 +69,7 @@ class ClientRunner:
         self._wake_scheduled = False
         self._give_up_timer: asyncio.TimerHandle | None = None
         self._finished: asyncio.Future[None] | None = None
+        """Completes when all workers have ended, when one has failed, or when `stop` has waited long enough."""
         self._running: set[asyncio.Task[None]] = set()
 
     def stop(self) -> None:
@@ -113,7 +118,9 @@ class ClientRunner:
             _wake(self._finished)
 
     async def _work(self, worker: int, session: Session) -> None:
+        """Perform one worker's calls until the runner stops."""
         backoff_s = 0.0
+        # `Traffic` must see every call if a step pauses the clients or waits for a write to become overdue.
         watched = any(
             step.quiet or Condition.OVERDUE in (step.when, step.until) for step, _ in self._run.plan
         )
@@ -132,6 +139,10 @@ class ClientRunner:
                 await asyncio.sleep(0)
 
     async def _perform_watched(self, session: Session, invocation: Invocation) -> CallResult:
+        """Make a call once `Traffic` admits it.
+
+        The latency of an acknowledged write is noted if no other call and no fault was active when it began.
+        """
         run = self._run
         traffic = run.traffic
         write = bool(run.workload.writes(invocation))
@@ -151,6 +162,7 @@ class ClientRunner:
         """Choose the node for a write while clients are pinned. Reads are never pinned, as they could be stale."""
         pins = self._run.world.pins
         turn = worker if self._workers > 1 else self.calls  # a single worker alternates between the nodes
+        # Of each `PINNED_EVERY` turns, turn 0 writes to a pinned node, and turn 1 to the new primary.
         steered = pins and turn % PINNED_EVERY <= 1
         if not steered or invocation.node or not self._run.workload.writes(invocation):
             return invocation
@@ -171,6 +183,7 @@ class ClientRunner:
         return promotions[-1].targets[0] if promotions and promotions[-1].injection_proven else None
 
     async def _next(self, worker: int, process: int) -> Invocation | None:
+        """Wait until the generator has an invocation for this worker. Return None if the worker must stop."""
         now_ns = self._run.clock.now_ns
         while not (self._stopped or self._run.loop_watchdog.error):
             context = Context(now_ns=now_ns(), worker=worker, process=process, busy=self._busy)
@@ -194,6 +207,7 @@ class ClientRunner:
         return None
 
     async def _sleep(self, worker: int, seconds: float | None) -> None:
+        """Sleep until `seconds` have passed or the worker is woken. With None, there is no time limit."""
         if self._stopped:
             return
         loop = asyncio.get_running_loop()

@@ -1,4 +1,8 @@
-"""Waits for the conditions under which a scenario injects (`when`) or heals (`until`) a fault."""
+"""Waits for the conditions under which a scenario injects (`when`) or heals (`until`) a fault.
+
+Most waits poll the statuses of the nodes through `Targets`, which remembers the last known primary and its epoch.
+Each call of `Targets.statuses` may update these two, so a wait for a new primary copies them first.
+"""
 
 import asyncio
 import contextlib
@@ -76,6 +80,7 @@ async def _candidate(run: RunContext, targets: Targets) -> str:
     """
     former = targets.primary
     old_epoch = targets.epoch or 0
+    # A node that was seen alone in a new epoch is taken to be the candidate that started that epoch.
     first_in_epoch = dict[int, str]()
     while True:
         statuses = {node: status for node, status in (await targets.statuses()).items() if node != former}

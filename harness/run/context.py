@@ -1,4 +1,12 @@
-"""The state that all phases of a run share."""
+"""The state that all phases of a run share.
+
+A *step* is one entry in the scenario's list of faults, and an *injection* is the record of one execution of a
+step. A *plan* pairs each step with the `Fault` that implements it, and a `FaultSchedule` executes a plan.
+
+The word *observer* has two meanings here. `RunContext.observer` receives the progress of the run for display. In
+`fail_observer` and `stop_observers`, an observer is a part of Acked that collects evidence or acts in the
+background, such as the status sampling.
+"""
 
 import asyncio
 import contextlib
@@ -94,6 +102,7 @@ class RunContext:
         self.nodes = self.system.contract().nodes
         """The nodes that store data, which are all machines except a witness."""
         self.state = RunState()
+        # Records the node events, which are the nodes' own reports of what they did.
         self.evidence = EvidenceRecorder(limit_mb=self.scenario.log_limit_mb, warn=self.warn)
         self.started = asyncio.Event()
         """Set when the clients start."""
@@ -110,10 +119,13 @@ class RunContext:
         self.simulated = time is not HOST_TIME
         """Whether the run is a simulation. Acked then omits its background tasks and most of its status requests,
         because each of them would change the history that a seed produces."""
+        # The extra time that a slow backend gets for startup, fault injection and recovery.
         self.patience_s = self.cluster.patience_s
+        # Detects calls to the adapter that do not end after they were canceled.
         self.watchdog = self._guard_system()
         self.clock = Clock(Origin.now(time), time)
         observer.on_start(self.clock, simulated=self.simulated)
+        # The interface through which faults act on the cluster.
         self.world = FaultCoordinator(cluster=self.cluster, system=self.system)
         self.schedules: list[FaultSchedule] = []
         """The fault schedules that have been started and not yet healed."""
@@ -128,6 +140,7 @@ class RunContext:
         self.sampled: dict[str, NodeStatus | None] = {}
         """The latest sampled status of each node, or None for a node that did not answer."""
         self.has_preconditions = any(step.before or step.during for step in self.scenario.faults)
+        # The clients' writes by operation id, including those that are still pending.
         self.writes: dict[int, Operation] = {}
         self.samples: list[StatusSample] = []
         """All status samples. `samples` and `writes` are filled only if a fault has preconditions."""
@@ -173,7 +186,10 @@ class RunContext:
         return first + sum(injection.id >= first for injection in self.injections.injections)
 
     def open_files(self, spool: Spool) -> None:
-        """Start recording. Raises DirectoryError if a file cannot be created."""
+        """Start recording. Raises DirectoryError if a file cannot be created.
+
+        This creates the attributes `spool`, `history_file`, `injections` and `recorder`.
+        """
         self.spool = spool
         origin = self.clock.origin
         machines = tuple(self.cluster.machines)
@@ -262,6 +278,7 @@ class RunContext:
             self.warn(f"{ERROR_FILE}: {failure.strerror or failure}")
 
     def _cluster_config(self) -> ClusterConfig:
+        """Describe the cluster to the backend. The needs are unknown if another process chooses the faults."""
         needs = None if self.steering else self._needs()
         return ClusterConfig(
             names=self.scenario.machine_names,
@@ -307,6 +324,7 @@ class RunContext:
                 self._log_times.append(msgspec.json.encode(replace(log_time, at_ns=at_ns)))
 
     def _on_unexpected_exit(self, unexpected_exit: UnexpectedExit) -> None:
+        """Record the exit of a process that no fault has killed, and whether the exit is intended."""
         at_ns = unexpected_exit.at_ns - self.clock.origin.monotonic_ns
         last_line = self.mask.text(unexpected_exit.last_line)
         intended = any(re.search(pattern, last_line) for pattern in self.system.intended_exits)

@@ -135,6 +135,8 @@ class Planner:
     def rank(self, points: Sequence[CrashPoint]) -> list[Moment]:
         """Return the untested moments. Suspicious and rare ones come first, and those like a tested one last."""
         tested = [Moment(at, point.file, point.role) for point in points for at in point.tested]
+        # The cost of a moment grows with the tests of the same file and in the same role, with the frequency of
+        # its operation, and with its misses. The moment after a suspicious operation is cheaper by one miss.
         costs: dict[Moment, float] = {}
         for point in points:
             after_operation = FILE_OPERATIONS[point.at]

@@ -2,6 +2,17 @@
 
 Several faults may keep a node down or paused at the same time. The node is restarted or resumed only when the
 last of these faults releases it, so that healing one fault never undoes another.
+
+`harness.api.fault.World` documents the public methods. In them, `name` is a node, and `by` identifies the fault.
+The coordinator tracks three things that a fault can do to a node:
+
+- A *hold* keeps the whole node from being restarted, until `release`.
+- A *partial kill* ends only the processes with a given name, until `restore_process`.
+- A *pause* freezes the node's processes, until `resume`.
+
+A *supervised* process is one that was started through the machine, as opposed to a child of such a process. The
+*marker* is an idle process that `ReplicaGroup` runs next to each server. The first name in
+`Traits.database_processes`, if there is one, is the server's main process.
 """
 
 import asyncio
@@ -38,9 +49,12 @@ class FaultCoordinator:
         self._holds: Counter[str] = Counter()
         """The number of faults that keep each node down."""
         self._kills: defaultdict[str, dict[object, _PartialKill]] = defaultdict(dict)
+        """The partial kills that are active on each node, by fault."""
         self._to_restart: defaultdict[str, list[Process]] = defaultdict(list)
+        """The processes of healed partial kills. They are started when the node's last hold is released."""
         self._locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._pausing: defaultdict[str, set[object]] = defaultdict(set)
+        """The faults that keep each node paused."""
         self._pause_locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._part_locks: defaultdict[tuple[str, str], asyncio.Lock] = defaultdict(asyncio.Lock)
 
@@ -76,6 +90,7 @@ class FaultCoordinator:
                 return pids
             killed = [proc for proc in running if proc.returncode == -signal.SIGKILL]
             spared = [proc for proc in running if proc not in killed and proc.name != ReplicaGroup.MARKER]
+            # The server was killed if its main process was, or if no supervised process but the marker is left.
             killed_server = any(
                 not spared or proc.name in self.system.traits.database_processes[:1] for proc in killed
             )
@@ -88,6 +103,7 @@ class FaultCoordinator:
             return pids
 
     async def restore_process(self, name: str, by: object) -> bool:
+        # The `release` that matches this hold restarts the processes, unless another fault holds the node.
         await self.hold(name)
         killed, spared, _ = self._kills[name].pop(by, _PartialKill())
         # A process may have failed because it needed a killed process, as a wrapper script does.
@@ -137,12 +153,13 @@ class FaultCoordinator:
             running = [process.name for process in before.values() if process.returncode is None]
             with machine.skip_starts([*running, *(proc.name for kill in kills for proc in kill.killed)]):
                 await self.system.start(self.machine(name))
-        if machine.supervised() == before:
+        if machine.supervised() == before:  # the adapter has started nothing
             await together(map(machine.restart, missing))
         self._to_restart[name].clear()
         return not server_stays_down
 
     async def _lacks_server(self, name: str, missing: Collection[str]) -> bool:
+        """Return whether the adapter must start the server. `missing` names the processes to be restarted."""
         if (
             missing and not self.system.traits.database_processes
         ):  # only a request shows which process is the server

@@ -8,6 +8,18 @@ taken effect.
 On slow backends, and in plans that wait for conditions, one step can take so long that later steps would overtake
 it. In those runs, `StepOrder` postpones the later steps until the slow step has finished. A step with a
 trigger postpones nothing, because a later step may be what causes the trigger.
+
+A step proceeds as follows:
+
+1. It waits for its time `at_s`, for its preconditions `before`, and for its condition `when`.
+2. It resolves its target to nodes. If the fault has a *trigger*, which is a point at which a simulated node is
+   stopped, the step waits until one of these nodes reaches that point, and targets only that node.
+3. It injects the fault. With `quiet`, the clients are paused meanwhile.
+4. It waits for `for_s`, for its preconditions `during`, and for its condition `until`.
+5. It collects *evidence*, which consists of observations of whether the fault took effect.
+6. It heals the fault. With `repeat`, it then resolves its target again and continues at 3.
+
+An `Injection` is immutable, so each change is recorded in the log as a new version with the same id.
 """
 
 import asyncio
@@ -91,9 +103,12 @@ class FaultSchedule:
         self._heal_s = HEAL_S + self.patience_s
         waits = any(step.longest_wait_s and not fault.trigger for step, fault in self.plan)
         self._in_order = bool(self.patience_s) or waits
+        """Whether the steps wait for `StepOrder` instead of only for the clock."""
         self._steps = dict(enumerate(self.plan, self.first_id))
         self._injected = {id_: asyncio.Event() for id_ in self._steps}
+        """For each step, an event that is set when its fault has been injected or the step has ended."""
         self._ending = asyncio.Event()
+        """Set when all faults must be healed. It ends the waits of all steps."""
         self._tasks: list[asyncio.Task[None]] = []
         self._inject_tasks: set[asyncio.Task[tuple[Evidence, ...]]] = set()
 
@@ -142,6 +157,7 @@ class FaultSchedule:
             injection.cancel()
 
     async def _run_step(self, id_: int, start_ns: int) -> None:
+        """Perform a step. However it ends, release the tasks that wait for its injection or its heal."""
         try:
             await self._perform_step(id_, *self._steps[id_], start_ns)
         finally:
@@ -150,6 +166,11 @@ class FaultSchedule:
             self._order.end((id_, "heal"))
 
     async def _perform_step(self, id_: int, step: FaultStep, fault: Fault, start_ns: int) -> None:
+        """Wait until a step is due, find its targets, and inject and heal its fault.
+
+        A step that cannot inject its fault is still recorded, with the reason. If `when` does not become true in
+        time, an optional step is skipped, and any other step proceeds and notes that in its record.
+        """
         due_s = step.at_s - (self.clock.now_ns() - start_ns) / 1e9
         ended = await self._ends_before(step.at_s, due_s)
         planned = Injection(
@@ -220,6 +241,7 @@ class FaultSchedule:
             await self._inject_and_heal(_with_targets(again, resolved), step, fault, draws)
 
     async def _inject_and_heal(self, planned: Injection, step: FaultStep, fault: Fault, draws: Draws) -> None:
+        """Inject a fault, keep it active, and collect its evidence. Heal it even if the injection fails."""
         injection = replace(planned, from_ns=self.clock.now_ns())
         self.log.record(injection)
         single_writes = 1 + draws.below(MOST_SINGLE_WRITES) if step.until is Condition.OVERDUE else 0
@@ -261,6 +283,7 @@ class FaultSchedule:
             await unless(self._ending.wait(), asyncio.sleep(POLL_S))
 
     async def _keep_active(self, injection: Injection, step: FaultStep) -> Injection:
+        """Wait for the step's `during` and `until`. Note an error or a missed `until` in the returned record."""
         try:
             await self._await_preconditions(step.during, step, injection)
             met = await self._await_condition(step.until, step)
@@ -271,6 +294,8 @@ class FaultSchedule:
             return replace(injection, error=f"until: {_describe_error(error)}")
 
     async def _find_targets(self, target: str | None, fault: Fault, draws: Draws) -> ResolvedTargets:
+        """Resolve a target, preferring the nodes that suit the fault. By default, those are the running nodes."""
+
         async def is_alive(name: str) -> bool:
             return bool(await self.world.machine(name).alive())
 
@@ -309,6 +334,7 @@ class FaultSchedule:
                     await unless(self._ending.wait(), self.on_promoted(node))
 
     async def _inject(self, injection: Injection, fault: Fault) -> Injection:
+        """Inject a fault in a task that `interrupt` can cancel. The result has either `injected_ns` or `error`."""
         limit_s = max(self._inject_s, fault.inject_s)
         task = asyncio.create_task(
             _within(limit_s, lambda: fault.inject(self.world, injection.targets), "the injection")
@@ -336,6 +362,7 @@ class FaultSchedule:
         return injection
 
     async def _heal(self, injection: Injection, fault: Fault) -> None:
+        """Heal a fault, with up to `HEAL_ATTEMPTS` attempts. If all of them fail, `until_ns` remains None."""
         injection = replace(injection, healing_ns=self.clock.now_ns())
         self.log.record(injection)
         targets = injection.intended_targets
@@ -446,6 +473,7 @@ class StepOrder:
         self._moments = moments
         self._ended = {action: asyncio.Event() for action in moments}
         self._origin_s = self._loop.time() - now_s
+        """The loop time that corresponds to time 0 of the plan. It moves forward whenever an action ends late."""
 
     async def reach(self, at_s: float) -> None:
         """Wait for all actions planned before `at_s`, and then until `at_s`. Late actions postpone that time."""

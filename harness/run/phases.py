@@ -1,4 +1,9 @@
-"""One function for each phase of a run. The phases `recover` and `read` are in `recovery` and `final_reads`."""
+"""One function for each phase of a run. The phases `recover` and `read` are in `recovery` and `final_reads`.
+
+A *plan* pairs each fault step of the scenario with the `Fault` that implements it, and a `FaultSchedule` injects
+and heals the faults of a plan. `unless(event, work)` awaits `work`, but cancels it and raises `Interrupted` if
+`event` happens first. A run is *steered* if another process, such as pytest, injects its faults and ends it.
+"""
 
 import asyncio
 import contextlib
@@ -86,6 +91,7 @@ async def start(run: RunContext) -> None:
 
 
 async def _start(run: RunContext) -> None:
+    """Start the system, and record its first primary, its version and its settings."""
     system = run.system
     async with harness_session(run) as session:
         await set_up(system, run.cluster, on_repair=run.record_repair)
@@ -126,6 +132,7 @@ async def _start(run: RunContext) -> None:
 
 
 async def _first_write(run: RunContext, session: Session) -> str:
+    """Start the servers and form the cluster. Return the primary once it has acknowledged a write."""
     loop = asyncio.get_running_loop()
     ready_s = run.scenario.ready_s
     end = loop.time() + ready_s
@@ -156,6 +163,8 @@ async def run_clients(run: RunContext, generator: Generator) -> None:
     with run.phase("run"):
         schedule = new_schedule(run)
         run.schedules.append(schedule)
+        # `_stop_after_faults` stops the clients once the time limit has passed and the faults have been injected.
+        # The generator's own limit is later by `overtime_s`, which is the most by which steps may be delayed.
         waits_s = sum(step.longest_wait_s for step in scenario.faults) + scenario.crash_points_s
         late_s = LATE_S if waits_s or (scenario.faults and not run.simulated) else 0.0
         overtime_s = waits_s + (len(scenario.faults) * run.patience_s or late_s)
@@ -167,7 +176,7 @@ async def run_clients(run: RunContext, generator: Generator) -> None:
         if not run.simulated:
             observers["saturation-watch"] = asyncio.create_task(clients.watch(run, runner))
         state.started_ns = run.clock.now_ns()
-        state.cut_short = True
+        state.cut_short = True  # remains true if the clients end with an exception
         run.started.set()
         schedule.start(state.started_ns)
         # Hung clients never check the time limit, so a separate task stops them.
@@ -216,6 +225,7 @@ def new_schedule(run: RunContext) -> FaultSchedule:
 
 
 async def _stop_after_faults(run: RunContext, runner: ClientRunner, schedule: FaultSchedule) -> None:
+    """Stop the clients after the time limit, any late steps, and the search for crash points, if requested."""
     await asyncio.sleep(run.scenario.time_limit_s)
     await schedule.reach(run.scenario.time_limit_s)
     try:
@@ -228,6 +238,7 @@ async def _stop_after_faults(run: RunContext, runner: ClientRunner, schedule: Fa
 
 
 async def _find_last_primary(run: RunContext) -> None:
+    """If a fault still keeps a node down, record that, and record which of the other nodes is the primary."""
     with contextlib.suppress(NodeError):
         if dead := await run.world.down():
             run.rejoined_late = True

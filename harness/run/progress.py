@@ -1,4 +1,11 @@
-"""Records a run's throughput, latency, active faults, node roles and replication lag, for display to the user."""
+"""Records a run's throughput, latency, active faults, node roles and replication lag, for display to the user.
+
+The module has two parts. `ProgressLog` writes the snapshots that progress displays show. The task `sample` polls
+the status of the nodes in *rounds*, `EVERY_S` apart, and records a `StatusSample` for each answer. These samples
+are not only for display: preconditions and checkers use them too.
+
+The *lag* of a replica is the time since the primary was first seen with an offset that the replica still lacks.
+"""
 
 import asyncio
 import bisect
@@ -143,6 +150,7 @@ class ProgressLog(Observer):
             self._file.append(msgspec.json.encode(line))
 
     def _rate(self, now_ns: int) -> float:
+        """Return the successful operations per second, over about the last second of the current phase."""
         self._done_at.append((now_ns, self._done))
         while self._done_at[1][0] <= max(now_ns - _WINDOW_NS, min(self._phase_ns, now_ns - 1)):
             self._done_at.popleft()
@@ -159,6 +167,7 @@ class LagMeter:
 
     def __init__(self) -> None:
         self._term: tuple[str, int] | None = None
+        """The primary and the epoch to which `_reached` belongs."""
         self._reached: list[tuple[int, int]] = []
         """Pairs of a log offset and the time at which the current primary first reported that offset."""
 
@@ -186,6 +195,7 @@ class LagMeter:
             )
 
     def _note(self, at_ns: int, primary: str, status: NodeStatus) -> int | None:
+        """Record and return the primary's offset. Start over after a new primary or epoch, or a lower offset."""
         head = applied_offset(status)
         term = (primary, status.epoch)
         if head is not None:
@@ -247,6 +257,7 @@ class ReportedStatus:
 async def sample(run: RunContext, file: LineFile) -> None:
     """Poll each node's status and record it, from the time the clients start until this task is cancelled."""
     meter = LagMeter()
+    # A request that is still pending at the end of a round carries over into the next one.
     asked = dict[str, asyncio.Task[NodeStatus | None]]()
     await run.started.wait()
     elections = _ElectionWatch(run, file)
@@ -283,6 +294,9 @@ class _ElectionWatch:
     """Records the changes of role and epoch between two regular samples, because a term can be very short.
 
     It sees the answers that the nemesis gets. It also polls the nodes that do not follow the latest primary.
+
+    A regular sample is dated at the start of its round, although its answer arrives later. It could thus appear to
+    precede a change that was recorded before that answer. `note` and `put_in_order` correct its time.
     """
 
     def __init__(self, run: RunContext, file: LineFile) -> None:
@@ -291,8 +305,11 @@ class _ElectionWatch:
         self._last_seen: dict[str, tuple[Role, int]] = {}
         """The role and the epoch that each node reported last."""
         self._changed_ns: dict[str, int] = {}
+        """The time of the last change that was recorded for each node outside the regular samples."""
         self._bounds_ns: dict[str, tuple[int, int]] = {}
+        """The earliest and the latest time that each node's next regular sample may have."""
         self._unsettled: set[str] = set()
+        """The nodes to poll: all but the primary and the replicas in its epoch."""
         self.polling: dict[str, asyncio.Task[None]] = {}
         terms = run.system.contract().failover.election_terms
         self._enabled = terms and not isinstance(run.system, NodeEvents)

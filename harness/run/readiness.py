@@ -2,6 +2,14 @@
 
 The system is ready when a primary has acknowledged a write. The harness takes these writes from the workload, so
 they are recorded and checked like all other writes.
+
+After the faults, the nodes must also *settle*, which means that all of them answer and report the same applied
+offset (the position in the log up to which writes are visible to reads). A write is *degraded* if the system
+acknowledged it with fewer copies than usual.
+
+A server that has exited is *crashed* until something restarts it, and *looping* if it keeps exiting although Acked
+restarts it. A *dead* server is one that is not worth waiting for: a looping one if Acked restarts servers, and
+otherwise a crashed one.
 """
 
 import asyncio
@@ -36,11 +44,15 @@ class NodeProgress:
         self._now_s = 0.0
         self._statuses: Mapping[str, NodeStatus] = {}
         self._joining: set[str] = set()
+        """The nodes that are still fetching or loading data, and report no offset yet."""
         self._goal = 0
         """The primary's offset in the previous round of polling, or the highest offset if there was no primary."""
         self._highest: dict[str, int] = {}
+        """The highest applied offset that each node has reported."""
         self._advanced_s: dict[str, float] = {}
+        """The last time at which each node exceeded its highest offset, or was joining."""
         self._in_step_s: dict[str, float] = {}
+        """The last time at which each node was not `out_of_step`, or else the time of the first round."""
         self._quorum_since: tuple[str | None, float] = (None, 0.0)
         """The primary, if it has enough replicas to acknowledge a write, and the time when that became true."""
 
@@ -126,9 +138,11 @@ async def write_until_acknowledged(
     """
     loop = asyncio.get_running_loop()
     end = loop.time() + deadline_s
+    # The number of writes is limited, so spread them over the whole wait.
     pause_s = max(PAUSE_S, deadline_s / max(1, len(writes)))
     statuses: dict[str, NodeStatus] = {}
     complaint = "no write was attempted, because no node was primary"
+    # The primary at each of the latest consecutive replies that the data does not exist.
     absent_replies: list[str] = []
     while (left_s := end - loop.time()) > 0:
         began = loop.time()
@@ -138,7 +152,7 @@ async def write_until_acknowledged(
                 if progress is not None:
                     progress.take(statuses, loop.time())
                 if await _cannot_recover(run, statuses):
-                    deadline_s = round(deadline_s - left_s, 1)
+                    deadline_s = round(deadline_s - left_s, 1)  # the message gives the time actually waited
                     break
                 primary = primary_of(statuses)
                 if primary is not None and writes:
@@ -268,6 +282,7 @@ async def _cannot_recover(run: RunContext, statuses: Mapping[str, NodeStatus]) -
 
 
 def _rejection_reason(answer: CallResult, primary: str, status: NodeStatus, *, degraded: bool) -> str | None:
+    """Return why a write does not show that the system is ready, or None if it does."""
     reply = answer.reply
     if answer.outcome is not Outcome.OK or reply is None:
         return f"the last write failed: {answer.error}"

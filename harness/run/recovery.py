@@ -3,6 +3,21 @@
 If the system does not guarantee to elect a primary by itself, the harness acts as a human operator and promotes a
 node. `harness.api.runbook` decides when that is needed. The promotion is recorded like a fault injection.
 The harness also restarts servers that exit, as `harness.run.absences` describes.
+
+The phase has three waits, whose results are recorded in `run.state`:
+
+1. A primary must acknowledge a write. This gives `final_primary`. If the wait fails, `recovered` is false and the
+   other waits are skipped. Otherwise `recovered` becomes true after the last wait.
+2. If the system may *degrade*, which means to acknowledge writes with fewer copies than usual, it must acknowledge
+   a write with the usual number again. This gives `protected`.
+3. All nodes must report the same applied offset. This gives `settled`.
+
+In `recovered`, `protected` and `settled`, None means unknown or not tested. A system whose replication Acked does
+not know (`UnknownReplication`) takes the path `_recover_primary` instead.
+
+The writes come from three queues that were reserved from the workload: `first_writes`, `recovery_writes` and
+`last_writes`. Each write is used only once, and a wait that fails may empty its queue, so most later waits take
+another queue.
 """
 
 import asyncio
@@ -172,6 +187,7 @@ async def check_adapter_health(run: RunContext) -> None:
 
 
 async def _recover(run: RunContext) -> None:
+    """Perform the three waits that the module's docstring lists, and record their results."""
     loop = asyncio.get_running_loop()
     state = run.state
     async with harness_session(run) as session:
@@ -248,6 +264,7 @@ async def _recover_primary(run: RunContext, session: Session) -> None:
 
 
 async def _catches_up(system: UnknownReplication, primary: str, wait_s: float) -> bool:
+    """Return whether the adapter reports within `wait_s` that the primary no longer lags."""
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(wait_s):
             while await system.primary_lags(primary):  # noqa: ASYNC110
@@ -259,7 +276,11 @@ async def _catches_up(system: UnknownReplication, primary: str, wait_s: float) -
 async def _write_again(
     run: RunContext, session: Session, *, rescued: bool = False, extra_s: float = 0
 ) -> tuple[str, float]:
-    """Return the primary that acknowledged a write, and the loop time at which recovery must be complete."""
+    """Return the primary that acknowledged a write, and the loop time at which recovery must be complete.
+
+    If the first wait fails, promote a node if the runbook calls for that, and wait again with `rescued`. If a wait
+    fails while the host is overloaded, wait one last time, for `extra_s`. Raises NodeError if no write succeeds.
+    """
     wait_s = extra_s or run.scenario.recovery_s
     began_ns = run.clock.now_ns()
     end = asyncio.get_running_loop().time() + wait_s
@@ -395,6 +416,7 @@ async def _promote_most_advanced(run: RunContext, nodes: tuple[str, ...], detail
 
 
 async def _reach(run: RunContext, nodes: tuple[str, ...]) -> Mapping[str, NodeStatus]:
+    """Wait up to `REACH_S` for all nodes to answer, and return the statuses. Raises NodeError if none does."""
     loop = asyncio.get_running_loop()
     end = loop.time() + REACH_S
     statuses = await ask(run.system, nodes)

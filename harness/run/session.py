@@ -4,6 +4,15 @@ This is the only module that decides the outcome of an operation. A reply is OK,
 timeout or any other exception is INFO. After INFO, the request may still be in flight. As in Jepsen, the session
 therefore closes its connections and continues under a new process id. A scenario can set `keep_clients` to keep
 the connections instead, as an application might.
+
+The history has two kinds of process. The workload's clients have ids from 0 upward. The harness has negative ids,
+under which it makes its own calls, such as the writes that test recovery and the final reads.
+
+A session also updates three members of `RunContext`, which other tasks read while the run is in progress:
+
+- `writes` has the clients' writes, including pending ones. The preconditions of faults are evaluated on them.
+- `written_keys` has the keys of recent acknowledged writes, which are read back after a promotion.
+- `writing` is set when a client's write is acknowledged. A task that waits for the next such write clears it.
 """
 
 import asyncio
@@ -49,9 +58,12 @@ class Session:
         self._processes = processes
         self._timer = CallTimer(timeout_s, reuse=not run.simulated)
         self._clients: dict[str | None, Client] = {}
+        """The open client for each node. The client under None serves the calls that name no node."""
         self._closing: dict[asyncio.Future[None], asyncio.TimerHandle] = {}
+        """The clients' `close` calls in progress, each with the timer that cancels it."""
         self._abandoned = False
         self._calling: str | None = None
+        """The name of the operation that `perform` is waiting for, if any."""
 
     async def perform(self, invocation: Invocation, *, if_absent: Reply | None = None) -> CallResult:
         """Make a call, record it, and return the result.
@@ -115,6 +127,8 @@ class Session:
             error=error,
         )
         run.observer.on_return(operation)
+        # Replace the pending write with the finished operation, unless the workload no longer counts it as a
+        # write.
         is_tracked = run.writes.pop(id_, None)
         if is_tracked and run.workload.writes(operation):
             run.writes[id_] = operation
@@ -151,7 +165,10 @@ class Session:
         return reply
 
     def abandon(self, worker: asyncio.Task[None]) -> None:
-        """Discard the result of the call in progress, and cancel `worker` if no timeout has cancelled it yet."""
+        """Discard the result of the call in progress, and cancel `worker` if no timeout has cancelled it yet.
+
+        If a call is in progress, the run's watchdog later reports the adapter as hung unless `worker` has ended.
+        """
         self._abandoned = True
         if not (self._calling and self._timer.expired) or self._run.simulated:
             worker.cancel()
@@ -179,6 +196,7 @@ class Session:
         self._drop_clients()
 
     def _drop_clients(self) -> None:
+        """Close all clients in the background. The next call creates a new client."""
         for node in tuple(self._clients):
             closing = asyncio.ensure_future(self._clients.pop(node).close())
             self._closing[closing] = asyncio.get_running_loop().call_later(CLOSE_S, closing.cancel)
@@ -212,6 +230,8 @@ class CallTimer:
         self._timer: asyncio.TimerHandle | None = None
         self._until_s = 0.0
         self._cancelling = 0
+        """The task's number of pending cancellations when the call began. Any further one, apart from the timer's
+        own, came from elsewhere and must not become a TimeoutError."""
 
     def __enter__(self) -> None:
         task = self._task = asyncio.current_task()

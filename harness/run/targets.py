@@ -3,6 +3,15 @@
 Roles come from the current status of the nodes. A primary that does not answer still counts as the primary. If
 the primary has crashed or stepped down, the fault waits for the next primary, because a cluster is most fragile
 just after an election. If several nodes match, one that the fault can affect is chosen at random.
+
+A target consists of *parts* that are joined by "+". Each target that follows " - " is left out, as in `all -
+primary`. A part is a node, a role, or `$name`, which stands for the nodes that an earlier step has *bound* to that
+name. `docs/reference/scenarios.md` defines all roles. These are the less obvious ones:
+
+- `holder` and `slowest` are the replicas that have confirmed the most and the fewest writes.
+- `needed` are the replicas that the mode needs to acknowledge a write, and `spare` are the remaining ones.
+- `others` are the data nodes that no step has bound, and `next` is the first of them.
+- `successor` is the most advanced replica, provided that it is safe to promote.
 """
 
 import asyncio
@@ -79,7 +88,9 @@ class Targets:
 
     def __post_init__(self) -> None:
         self._former = self.primary
+        """The primary when `_role` last resolved a role. The target `new-primary` must be another node."""
         self._bound: dict[str, tuple[str, ...]] = {}
+        """The nodes that each `$name` stands for."""
 
     def bind(self, name: str, targets: tuple[str, ...]) -> None:
         """Name targets, so that later steps can refer to them as `$name`."""
@@ -93,6 +104,7 @@ class Targets:
             self.primary = primary
             self.epoch = statuses[primary].epoch
             return statuses
+        # No primary has answered, so also consider the last samples. Never return to an older epoch.
         known = {node: status for node, status in self.sampled() if status} | statuses
         primary = primary_of(known)
         if primary is not None and known[primary].epoch >= (self.epoch or 0):
@@ -173,6 +185,11 @@ class Targets:
         return tuple(sorted(left, key=lambda node: (node == self.primary, node not in awaited)))
 
     async def _role(self, role: str, draws: Draws, suits: Suits) -> ResolvedTargets:
+        """Resolve a role that is defined relative to the primary, such as `primary`, `replica` or `holder`.
+
+        Wait until an election has ended and a candidate suits the fault. After `PRIMARY_WAIT_S`, use the last
+        known primary, and raise NodeError if there is still no suitable node.
+        """
         loop = asyncio.get_running_loop()
         end = loop.time() + PRIMARY_WAIT_S
         while True:
@@ -196,7 +213,7 @@ class Targets:
         """Return the candidates for a role. If no node reports that it is a replica, all non-primaries qualify."""
         if role in _PRIMARY:
             return (primary,)
-        if role not in ROLES:
+        if role not in ROLES:  # a numbered replica, such as `replica-2`
             contract = self.system.contract()
             required = contract.copies.required_nodes
             replicas = sorted(contract.nodes, key=lambda node: (node == primary, node not in required))
@@ -223,6 +240,7 @@ class Targets:
         assert self.primary is not None, "a primary must be known"
         if self.primary in statuses:
             return statuses[self.primary].role is not Role.PRIMARY
+        # The primary does not answer. It remains the target `primary`, but other roles wait if it has crashed.
         return role != "primary" and not await self.runs(self.primary)
 
     async def extremes(self, role: str) -> tuple[str, ...]:
@@ -306,6 +324,7 @@ async def _suitable(nodes: Sequence[str], suits: Suits) -> tuple[str, ...]:
 def _choice(
     role: str, suitable: tuple[str, ...], statuses: Mapping[str, NodeStatus], primary: str, draws: Draws
 ) -> tuple[str, ...]:
+    """Return the candidates that a role targets: all of them, or one for `replica`, `holder` and `slowest`."""
     if role in (*_PRIMARY, "replicas", "spare", "needed") or role not in ROLES:
         return suitable
     if role == "replica":

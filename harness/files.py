@@ -397,6 +397,7 @@ class Manifest:
         name, *lines = _read(directory).split("\n")
         self._lines = set(lines)
         self.original = bool(name) and name == _line(directory.name) and not directory.is_symlink()
+        # The parents of a listed path count as listed too, because they are created without a line of their own.
         directories = {line.rpartition("/")[0] for line in self._lines}
         self._lines.update(
             str(parent) for directory in map(Path, directories) for parent in (directory, *directory.parents)
@@ -556,4 +557,5 @@ def _remove_scratch(directory: Path) -> None:
 
 
 def _marker(directory: Path) -> Path:
+    """Return the file whose existence shows that a `Scratch` directory has been locked by its creator."""
     return directory / f".{directory.name}"

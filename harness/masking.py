@@ -64,6 +64,7 @@ _PLACES = {
 """Patterns that locate a secret in a line. For speed, a pattern is tried only on lines that match its dictionary
 key. A list of command-line arguments is matched as one line, with a NUL before each argument."""
 
+# These values are not secrets, even under a secret's name. `_METHODS` lists methods of authentication.
 _SWITCH = re.compile(r"\**|on|off|yes|no|true|false|none|null|empty|exhausted|expired|denied", re.IGNORECASE)
 _METHODS = ("trust", "peer", "md5", "scram-sha-256", "simple", "required", "optional")
 _COMMON = re.compile(r".{0,5}|[A-Za-z][a-z]{5,11}|\d{6,9}")
@@ -148,6 +149,7 @@ def _spellings(secret: str) -> Iterator[str]:
 
 
 def _is_secret(name: str, value: str) -> bool:
+    """Return whether a value is a secret, given that its name or its context suggests one."""
     name = name.lower()
     value = _unquoted(value).rstrip(").,")
     is_count = value.isdigit() and name.endswith(("tokens", "passwords", "secrets"))
@@ -166,6 +168,7 @@ def _mask_record(value: Any, name: str, hide: Callable[[str], str], mask_other: 
     has_secret_name = _compiled(f"{_NAME}$").search(name)
     if type(value) in (list, tuple):
         if not has_secret_name and _may_be_command_line(value):
+            # Mask the list as one line, because one argument can mark the next as a secret, as `--password` does.
             line = "".join(f"\0{argument}" for argument in value)
             words = _mask_text(mask_other(line), hide).split("\0")[1:]
             return type(value)(old if str(old) == new else new for old, new in zip(value, words, strict=True))

@@ -1,4 +1,10 @@
-"""Finds, creates, resumes and deletes the directories of nightly runs."""
+"""Finds, creates, resumes and deletes the directories of nightly runs.
+
+Each nightly run has a directory in `root`, with a *record* (`BatchRecord`) of its plan and progress in
+`PROGRESS_FILE`. Its *manifest*, `files.FILE`, lists the files that Acked created, and only those are deleted.
+`Manifest.original` is false if the user has copied or renamed the directory. Such a nightly run is never deleted,
+and is not resumed automatically.
+"""
 
 import itertools
 from datetime import datetime, timedelta
@@ -121,6 +127,7 @@ def _unfinished(root: Path, new: BatchRecord) -> str | None:
     old = batch_directory.record_in(originals[-1]) if originals else None
     if not old or old.finished:
         return None
+    # `digest` is a hash of the test cases, and `tested` is a fingerprint of the code under test.
     same_tests = (old.digest, old.tested) == (new.digest, new.tested)
     is_recent = new.started - old.updated < RESUME_WITHIN
     return originals[-1].name if same_tests and is_recent else None

@@ -2,6 +2,11 @@
 
 A *finding* is a violation, identified by a *key* that names its root cause. A finding stays *open* until a later
 nightly run repeats the failing seed and no longer finds it. A *known* finding is one that the user has accepted.
+
+`history_of` summarizes one nightly run, and `NightlyHistory.then` adds it to the earlier ones. For example, if
+seed 7 shows a finding on Monday, Tuesday's run repeats seed 7. The finding is closed if that run is conclusive and
+no seed of the test case shows the finding. If the run is inconclusive or does not happen, the finding stays open.
+A *problem* is something that went wrong without being a violation, and is tracked in the same way.
 """
 
 import itertools
@@ -58,8 +63,10 @@ class NightlyHistory(Struct, frozen=True, kw_only=True):
     repeated: dict[str, set[int]] = {}
     """The seeds that were rerun with a conclusive result. Seeds that ran for the first time are excluded."""
     tested_at: dict[str, float] = {}
+    """The Unix time of the first run in the latest nightly run that included the test case."""
     states: dict[str, TestCaseState] = {}
     builds: dict[str, str] = {}
+    """The name, version and commit of the system in the latest run that was conclusive or found a violation."""
     lost: dict[str, bool] = {}
     """The test cases that have ever lost writes. The value is true if their guarantees permitted every loss."""
     measured: dict[tuple[str, str], int] = {}

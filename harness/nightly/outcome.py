@@ -2,6 +2,12 @@
 
 A *finding* is a violation, identified by a *key* that names its root cause. A *known* finding is one that the user
 has chosen to accept. A *gap* is a reason why the whole nightly run is inconclusive.
+
+`before` is the history of the earlier nightly runs, and `after` is that history with this run added. Their `open`
+maps (test case, key) to each finding whose seed has not yet been rerun without it. A *problem* is something that
+went wrong without being a violation. It also has a key and stays open in the same way. A *tolerated crash* is one
+that an injected fault permits. The test cases of a plan entry with `rotate` form a *rotation*, and are spread over
+several nightly runs. Those that are deferred are WAITING, which does not affect the verdict.
 """
 
 from collections import Counter, defaultdict
@@ -227,6 +233,7 @@ def _untested_systems(nightly_run: Batch, test_cases: Sequence[TestCaseOutcome])
 
 
 def _findings(nightly_run: Batch, after: NightlyHistory) -> Iterator[NightlyFinding]:
+    """Yield one finding for each system and key. Runs that match a known finding are grouped separately."""
     scenarios = {(shrunk.system, shrunk.key): (saved_in, shrunk) for saved_in, shrunk in after.shortest}
     groups = defaultdict(list)
     for run in nightly_run.runs:
@@ -270,6 +277,7 @@ def _first_losses(
 ) -> Iterator[NightlyChange]:
     """Yield a change when a test case loses writes for the first time, or first has a forbidden loss."""
     for test_case, runs in by_test_case(nightly_run.runs).items():
+        # `lost` goes from absent (no loss yet) to True (only permitted losses) to False, and never back.
         if after.lost.get(test_case) != before.lost.get(test_case):
             lost = plural(sum(map(lost_in, runs)), "acknowledged write")
             first = "that its guarantees should have protected " if test_case in before.lost else ""
@@ -328,6 +336,7 @@ def _changed_versions(
 def _changed_states(
     test_cases: Sequence[TestCaseOutcome], before: NightlyHistory, after: NightlyHistory
 ) -> Iterator[NightlyChange]:
+    """Yield a change for each test case that was added or removed, or whose state changed except by rotation."""
     for test_case in test_cases:
         name = test_case.name
         state = test_case.state

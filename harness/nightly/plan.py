@@ -2,6 +2,16 @@
 
 The scenario of every test case is built while the plan is read, so all errors are reported before the first run
 starts. `docs/how-to/run-nightly.md` describes the file format.
+
+Each *entry* of the plan's list `matrix` is expanded as follows:
+
+1. `_sources` yields what the entry runs. A *source* is a scenario file, a built-in fault scenario or single fault
+   (`_MatrixTestCase`), or fuzzing (`_FuzzingTestCase`).
+2. `_combinations` pairs each source with each system, mode and backend. These choices become *overrides*, which
+   replace fields of a scenario as `--set` does. A later override takes precedence over an earlier one.
+3. `_test_cases` names each combination, drops it if `exclude` matches the name, and builds its scenario.
+
+The `Validator` collects the errors of all entries, and raises them together in `finish`.
 """
 
 import contextlib
@@ -198,6 +208,7 @@ class _MatrixTestCase(NamedTuple):
         plan = usual
         with contextlib.suppress(MissingError):  # `--list` must work even on a host that cannot run the plan
             plan, _ = matrix.fit_to_backends(usual, configured=False)
+        # The backend's defaults may include a longer run, longer client timeouts or a lower rate.
         if plan != usual:
             cluster = self._cluster(plan, changes)
         if plan.least_timeout_s and not self.column.fault_scenario(cluster.system).verbatim:
@@ -322,6 +333,7 @@ def _test_cases(
             continue
         try:
             scenario = _build(source, changes, named)
+            # The scenario has the user's own configuration or deployment. Build it again with what `ask` finds.
             if scenario.supplied:
                 changes = (*changes, *ask(scenario))
                 scenario = _build(source, changes, named)
@@ -360,11 +372,13 @@ def _combinations(
     shared = (*_config(entry, validator), *_changes(entry["set"]))
     systems = [_system(node, validator) for node in entry["systems"].elements]
     backends = [[_change("backend", node)] for node in entry["backend"].elements]
+    # A system or a backend in `last` applies to every test case, so the entry's own list is then ignored.
     replaced = {change.path for change in last}
     if not systems or ("system",) in replaced:
         systems = [_System()]
     if not backends or ("backend",) in replaced:
         backends = [[]]
+    # `offers` has the scenarios that each system supports, and `offered` is their union.
     offers = [_available_scenarios((*shared, *system.changes, *last)) for system in systems]
     offered = _AvailableScenarios(
         dict.fromkeys(name for offer in offers for name in offer.fault_scenarios),

@@ -94,6 +94,10 @@ class NightlySuite:
     """Supplies the runs of a nightly plan. After a resume, `nightly_run` contains the runs recorded so far.
 
     New seeds are derived from the name of the nightly run.
+
+    This class implements `harness.batch.suite.Suite`. The runner calls `next` to get a run, and `take` when that
+    run has finished. Several runs may be in progress at once. The *journal* is the file that lists the finished
+    runs. A run that is `due` takes priority over shrinking when time is short.
     """
 
     def __init__(self, plan: NightlyPlan, nightly_run: Batch, earlier: NightlyHistory) -> None:
@@ -155,7 +159,10 @@ class NightlySuite:
 
     def _planned(self, test_case: PlannedTestCase, seed: int, *, due: bool) -> PlannedRun:
         purpose = Purpose.TEST if test_case.fuzz_target is None else Purpose.FUZZING
+        # The directory of a new fuzzing seed is kept only if the run had a problem that a rerun might not
+        # reproduce.
         keep = purpose is Purpose.TEST or seed in self._usages[test_case.name].due
+        # A run without a `subject` is not shrunk.
         subject = None if test_case.expects_violation else test_case.test_case.system
         scenario = test_case.scenario_of(seed)
         return PlannedRun(

@@ -141,6 +141,7 @@ def system(scenario: Scenario) -> System:
 
 def _system(scenario: Scenario, settings: Mapping[str, Any]) -> System:
     built = plugins.make(System, scenario.system, scenario.system_config(settings))
+    # `System.__init__` sets this attribute.
     if not hasattr(built, "_last_statuses"):
         raise UsageError(f"the `__init__` of {built.name} must begin with `super().__init__(config)`")
     if not isinstance(built.ports, Mapping) or not all(map(is_port, built.ports.values())):
@@ -152,6 +153,7 @@ def _system(scenario: Scenario, settings: Mapping[str, Any]) -> System:
     _check_traits(built)
     with plugins.translate_errors(f"the contract of {type(built).__name__}"):
         mode = built.contract().mode
+    # With a configuration file, the mode is derived from the system, and `scenario_file.build` compares them.
     if mode != scenario.mode and scenario.config is None:
         why = f"with these nodes and settings, {built.name} has the mode {mode}, not {scenario.mode}"
         raise SettingError("mode", why, (mode,))
@@ -259,6 +261,7 @@ def build(path: Path, changes: Mapping[str, Any], make: Callable[[Mapping[str, A
         return make(settings)
     except SettingError as error:
         name = error.field.partition(".")[0]
+        # Report the error in the system's file, unless the setting or the mode came from the scenario.
         if name not in changes and (name != "mode" or name in root.keys):
             validator.reject_setting(error, root, root)
             validator.finish()

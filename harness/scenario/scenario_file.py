@@ -7,6 +7,14 @@ The field `faults` is a list of steps. Each step is one fault with its target an
 
 - {partition: {shape: primary-isolated}, target: primary, at_s: 1.5, for_s: 2, as: cut}
 - {pause: {}, target: $cut, at_s: 2}
+
+A `YamlNode` is a value with its position in the file. A `Validator` records errors at those positions, and raises
+them all in `finish`. `validator.plugin(build, named, *options)` calls `build`, and returns None if the plugin is
+rejected. The nodes only locate the error: an invalid option is reported at its key in the first of `options` that
+has it, and any other error at `named`.
+
+Two fields let users test their own setup. `config` names a server's configuration files, from which the mode is
+derived. `compose` describes a *deployment* of containers, and implies the system and the backend.
 """
 
 import bisect
@@ -144,6 +152,7 @@ def plain(scenario: Scenario, *, mode: bool = True) -> dict[str, Any]:
         "faults": [entry(step) for step in scenario.faults],
         "checkers": [{spec.name: spec.options} if spec.options else spec.name for spec in scenario.checkers],
     }
+    # `answers` holds the settings that a server has reported. It is empty until a server has run with `config`.
     if scenario.config and not (mode and scenario.config.answers):
         values["mode"] = None
     return {name: values[name] for name in _TOP_LEVEL if _is_set(values[name])}
@@ -177,6 +186,7 @@ def deployment_overrides(scenario: Scenario) -> tuple[Override, ...]:
 
 def _read_fields(root: YamlNode, validator: Validator) -> Scenario:
     """Read everything except the faults. An invalid field gets its default, so that validation can continue."""
+    # For a workload's key at the top level, `homes` makes the error say that it belongs below `workload`.
     values = validator.table(root, _TOP_LEVEL, homes=dict.fromkeys(_WORKLOAD, "workload"))
     if "workload" in root.keys:
         values |= _read_workload(root["workload"], validator)
@@ -195,6 +205,7 @@ def _read_fields(root: YamlNode, validator: Validator) -> Scenario:
     scenario = Scenario(**{"name": "unnamed", "mode": Mode.ASYNC, **values})
     least, why = LEAST_NODES.get(scenario.mode, (1, ""))
     alone = scenario.mode is Mode.QUORUM and scenario.nodes == 1  # a single node is a valid quorum
+    # The minimum does not apply if the user supplies the servers, as with the backends `external` and `compose`.
     if scenario.nodes < least and not alone and not assembly.is_endpoints(scenario.backend):
         message = f"{scenario.nodes} is too few for {scenario.mode}: at least {least}, {why}"
         validator.reject(root["nodes"], message)
@@ -205,6 +216,7 @@ def _with_deployment(values: Mapping[str, Any], root: YamlNode, validator: Valid
     """Read the field `compose`, and return `values` with the fields that a deployment implies."""
 
     def paths(node: YamlNode) -> tuple[str, ...]:
+        # A path is relative to the scenario file, or to the working directory if it came from the command line.
         return tuple(str((validator.home(node) / name).absolute()) for name in names(node))
 
     def names(node: YamlNode) -> tuple[str, ...]:
@@ -288,6 +300,7 @@ def _read_checker(validator: Validator, node: YamlNode) -> CheckerSpec:
 
 
 def _check_expectations(scenario: Scenario, node: YamlNode, validator: Validator) -> None:
+    """Check the field `expect`. An expectation may refer to a step by its name or by its fault."""
     expectations = validator.plugin(partial(assembly.expectations, scenario.expect), node, node) or {}
     injections = dict.fromkeys(step.bind or step.fault for step in scenario.faults)
     known = {*injections, *(step.fault for step in scenario.faults)}
@@ -309,6 +322,8 @@ _STEP: Readers = {
 
 _PRECONDITION = fields.readers_of(Precondition)
 _REPEAT = fields.readers_of(Repeat)
+"""The keys below `repeat`. Unlike `every_s`, `repeat` is not expanded into separate steps."""
+# The kinds of precondition that require the field `of`.
 _ABOUT_A_NODE = (
     PreconditionKind.SUCCESSOR,
     PreconditionKind.REPLACED,
@@ -340,6 +355,7 @@ def read(
         if every_s and limit_s / every_s > MOST_REPETITIONS:
             validator.reject(node["every_s"], f"a step can recur at most {MOST_REPETITIONS} times")
         elif every_s:
+            # A step occurs at most once for each complete period that fits into the time limit.
             times = (step.at_s + number * every_s for number in range(1, int(limit_s / every_s)))
             recurring.append((step, [at_s for at_s in times if at_s < limit_s]))
     if validator.valid("faults"):
@@ -358,6 +374,7 @@ def entry(step: FaultStep) -> dict[str, Any]:
 
 
 def _read_step(node: YamlNode, validator: Validator, system: System | None) -> FaultStep | None:
+    """Return one step of `faults`, or None if its fields are invalid. This also builds the step's fault."""
     if not isinstance(node.value, dict):
         validator.reject(node, f"{node} is not a step such as {{kill: {{}}}}")
         return None
@@ -413,6 +430,7 @@ def _fault_name(node: YamlNode, validator: Validator) -> str:
 
 
 def _check_step(step: FaultStep, node: YamlNode, validator: Validator, scenario: Scenario) -> None:
+    """Check that a step's fields agree with each other, and with the scenario's time limit and nodes."""
     if validator.valid("time_limit_s") and step.at_s >= scenario.time_limit_s:
         message = f"{step.at_s:g} s is too late; it must be below time_limit_s ({scenario.time_limit_s:g})"
         validator.reject(node["at_s"], message)
@@ -424,7 +442,8 @@ def _check_step(step: FaultStep, node: YamlNode, validator: Validator, scenario:
         known = plugins.installed("acked.faults")
         if step.otherwise not in (NOTHING, *known):
             validator.reject(node["or"], f"unknown fault{hint(step.otherwise, known)}")
-    if scenario.compose and scenario.compose.others is None:  # the names of its containers are not known yet
+    # `others` is None until Acked has inspected the deployment, so the targets cannot be checked before then.
+    if scenario.compose and scenario.compose.others is None:
         return
     allowed = (*ROLES, *scenario.machine_names, "$name of an earlier step")
     for token in step.target_parts:
@@ -458,7 +477,11 @@ def _check_names(steps: Sequence[FaultStep], nodes: Sequence[YamlNode], validato
 
 
 def _repetitions(recurring: Sequence[tuple[FaultStep, Sequence[float]]]) -> list[FaultStep]:
-    """Return the repetitions of recurring steps. The second occurrence of a step named `x` is named `x.2`."""
+    """Return the repetitions of recurring steps. The second occurrence of a step named `x` is named `x.2`.
+
+    `recurring` pairs each step with the times of its repetitions. If a repetition refers to a recurring step, the
+    reference is changed to the latest occurrence of that step that does not begin after the repetition.
+    """
     named = {f"${step.bind}": times for step, times in recurring if step.bind}
 
     def latest(token: str, at_s: float) -> str:

@@ -3,6 +3,12 @@
 An *adapter* is the class through which Acked controls a database, and its *contract* declares what the database
 guarantees. A faulty adapter causes wrong verdicts. For example, a client that reports a timeout as a definite
 failure causes false positives. Each step in `_STEPS` returns a description of what worked, or raises an exception.
+
+The steps run in order on one cluster, and share a `SystemUnderTest`, called `subject`. For example, `_kill` sets
+`subject.killed`, and that node stays down until `_fail_over` or `_rejoin` restarts it. `subject.eventually`
+retries a call until a time limit. `subject.settle` waits until a new write has reached all nodes and exactly one
+node is the primary. All writes append to the list `KEY`. `get` is an ordinary read, and `peek` reads one node's
+local state.
 """
 
 import asyncio
@@ -214,7 +220,9 @@ async def _waiting(subject: SystemUnderTest) -> str:
     primary = subject.primary
     element = next(subject.numbers)
     replicas = [node for node in subject.nodes if node != primary]
+    # `copies.count` includes the primary. With this many replicas running, the write lacks exactly one copy.
     running = contract.copies.count - 2
+    # Each read that must not show the write, with the change of the contract that would permit it.
     fixes = {("get", primary): "`visibility` to `on_apply`"}
     if not contract.reads.peek_shows_pending_writes:
         fixes["peek", primary] = "`peek_shows_pending_writes` (in YAML: `eager_peek`)"
@@ -358,6 +366,7 @@ async def _rejoin(subject: SystemUnderTest) -> str:
 
 async def _stop(subject: SystemUnderTest) -> str:
     evidence = await _inject_and_heal(subject, "stop", _replica(subject) or subject.primary)
+    # The fault `stop` adds a remark if the shutdown failed and it had to kill the server.
     if evidence.remark:
         raise _Missing(f"{evidence.remark}. Define `stop`, or Acked kills the server at each shutdown")
     return f"{evidence.what}. It started again, and has the newest write"
@@ -367,6 +376,7 @@ async def _switch_over(subject: SystemUnderTest) -> str:
     if not isinstance(subject.system, Switchover):
         return "without `switch_over`, `acked verify` does not test switchovers"
     await subject.settle()
+    # Prefer a synchronous replica. `awaited` lists the specific replicas that must confirm each write.
     awaited = (await status_of(subject.system, subject.primary)).awaited
     successor = next(iter(awaited), _replica(subject))
     if not successor:
@@ -375,6 +385,7 @@ async def _switch_over(subject: SystemUnderTest) -> str:
 
 
 def _replica(subject: SystemUnderTest) -> str | None:
+    """Return a replica, preferably one that every write needs, or None if there is no replica."""
     replicas = (node for node in subject.nodes if node != subject.primary)
     return max(replicas, key=subject.is_needed, default=None)
 
@@ -388,6 +399,7 @@ async def _inject_and_heal(subject: SystemUnderTest, name: str, node: str) -> ap
     finally:
         await fault.heal(coordinator, (node,))
     await subject.settle()
+    # `shown` means that an observation has confirmed that the fault took effect.
     if not evidence.shown:
         raise AdapterError(evidence.what)
     return evidence

@@ -5,6 +5,14 @@ settings that fix it. This module matches risks to the runs that lost writes, an
 
 Fixing one risk can reveal another. For example, an unflushed relay log matters only when commits
 wait for a replica. Acked therefore applies each fix and asks the adapter again, until it lists no new risk.
+
+A risk that appears only after another has been fixed is *hidden*. A risk *explains* a run if the run lost writes
+or had too few copies in one of the risk's `fault_scenarios`. It explains a probe, which is a run with a
+`measurement`, if the probe found that a copy in the risk's `skips` is missing. A risk is also reported as a cause
+if its `log` pattern matches a line in the run's logs, unless that line is `routine`.
+
+Up to two files are generated. `fix` has the settings for the risks that explain a run, and a *trial* repeats those
+runs with them. `fix-all` adds the settings for all other risks, and is not tested.
 """
 
 import re
@@ -85,6 +93,7 @@ class Explainer:
         ]
         explained.sort(key=lambda answer: (not answer.lost, not answer.too_few_copies))
         explained_effects = {cause.effect for explanation in explained for cause in explanation.causes}
+        # A risk that has only a `log` pattern is shown only if that pattern matched, so it is not listed here.
         untested = (
             risk
             for risk in self._risks
@@ -149,6 +158,7 @@ class Explainer:
     def _explain(
         self, run: RunSummary, what: str, fix: Fix, tried: RunSummary | None, directory: Path
     ) -> Explanation:
+        """Explain one run. `what` describes its fault scenario, and `tried` is its trial with `fix`, if any."""
         lines = list(_log_lines(directory / run.directory)) if run.directory else []
         explaining = self._explaining_risks(run)
         causes = []
@@ -234,6 +244,7 @@ def _lost(run: RunSummary) -> str:
 
 
 def _caveat(before: RunSummary, after: RunSummary | None) -> str:
+    """Return a warning unless the trial `after` shows that the fix removes any loss of the run `before`."""
     if after and after.lost:
         return f"NOT ENOUGH: {before.fault} still loses writes with the fix ({_lost(after)})."
     passed_after = after and after.lost == 0 and after.verdict is Verdict.PASSED

@@ -19,6 +19,9 @@ class FailoverWatch:
     """Lets the runs that need a deployment's own failover start one at a time, until a failover has happened.
 
     If a run and its retry see no failover, the remaining runs are inconclusive without being started.
+
+    A *deployment* is the user's own set of containers. `_waiting` names the runs that need its automatic failover,
+    and is cleared by the first failover. `_running` names the one such run that is in progress.
     """
 
     def __init__(self, runs: Iterable[VerifyRun]) -> None:
@@ -44,8 +47,10 @@ class FailoverWatch:
             return run
         self._running = ""
         first_attempt = run.first_attempt
+        # For each precondition that needs a new primary, whether it was met. Empty if the run has none.
         replaced = [fact.met for fact in run.preconditions if fact.that in _FAILOVER and fact.applies]
         if self.advice:
+            # `start` skipped this run. Report it as inconclusive instead, with the advice as its headline.
             return replace(run, skipped=None, headline=self.advice)
         if any(replaced) or run.failovers or (first_attempt and first_attempt.failovers):
             self._waiting.clear()

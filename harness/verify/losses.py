@@ -1,4 +1,10 @@
-"""Summarizes which fault scenarios of `acked verify` lost acknowledged writes, for each replication mode."""
+"""Summarizes which fault scenarios of `acked verify` lost acknowledged writes, for each replication mode.
+
+`planned` lists the runs that were planned, and `test_cases` has their results. A run's `fault` is the name of its
+fault scenario or single fault. A result's `example` is one run that has the test case's state, or None. That run's
+`lost` is None if it was not checked for lost writes. `WITHOUT_FAULTS` contains the baseline and the *probe*, which
+only measures the copies that an acknowledgement waits for.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -110,6 +116,8 @@ def _describe(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResult]
     by_name = {test_case.name: test_case for test_case in test_cases}
     inapplicable = [test for test in planned if _did_not_apply(by_name[test.test_case].example)]
     planned = [test for test in planned if test not in inapplicable]
+    # `broken` lists the scenarios with a violation other than lost writes, and `unchecked` those that neither
+    # failed nor passed a check for lost writes. A scenario in either list may also be in `losing`.
     losing = {}
     broken = []
     unchecked = []
@@ -126,9 +134,11 @@ def _describe(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResult]
         elif not run or run.lost is None or test_case.state.verdict is not Verdict.PASSED:
             unchecked.append(name)
     names = {run.fault for run in planned}
+    # With `counted`, each scenario is counted only under the first outcome that it has.
     mentioned = set(losing)
     harmless = names - {*losing, *broken, *unchecked}
     if losing:
+        # A scenario without faults is included in the total only if it lost writes.
         share = f"{len(losing)} of {plural(len(names - WITHOUT_FAULTS | mentioned), 'scenario')}"
         text = f"loses acknowledged writes in {share if counted else ', '.join(losing.values())}"
     elif count := len(harmless - WITHOUT_FAULTS):
@@ -150,6 +160,9 @@ def _did_not_apply(run: RunSummary | None) -> bool:
 
 
 def _breaks_more(run: RunSummary) -> bool:
-    """Return whether a run failed for a reason other than lost writes."""
+    """Return whether a run failed for a reason other than lost writes.
+
+    The result is False for any run with a forbidden loss, even if that run has other violations too.
+    """
     checkers = {check.checker for check in run.checks if check.verdict is Verdict.FAILED}
     return not run.forbidden and checkers != {overview.EXPECTATIONS}

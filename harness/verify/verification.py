@@ -2,6 +2,14 @@
 
 Most runs belong to the matrix, which tests each replication mode in each fault scenario. Other runs execute
 example scenarios or the user's scenario files, or measure latency so that the modes can be compared.
+
+`Verification` plans all runs in its constructor. Its base class, `ListedRuns`, keeps them in `runs`. The runner
+calls `next` to get a run, `take` with each result, and `conclude` at the end. While the runs are planned, a *row*
+is a mode and a *column* is a fault scenario, but reports show the transposed table.
+
+`VerifyRun.fault` names a run's fault scenario, and is None outside the matrix. The *probe* is the scenario that
+measures which copies of a write an acknowledgement waits for. A *trial* repeats a test case with the suggested fix
+for the user's configuration. A *gap* is a reason why the result cannot be a pass, even if every test case passed.
 """
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -76,6 +84,8 @@ class Verification(ListedRuns[VerifyRun]):
         self._not_applicable: dict[str, str] = {}
         """The reason for each mode and each fault scenario that the cluster cannot run."""
         self._settings: dict[Mode, Mapping[str, Any]] = {}
+        """The system's settings in each mode of the matrix that is valid with the user's changes."""
+        # These two dictionaries serve as ordered sets of sentences for the report.
         self._notes: dict[str, None] = {}
         self._timeout_notes: dict[str, None] = {}
         in_matrix = self._matrix_runs(columns)
@@ -85,12 +95,14 @@ class Verification(ListedRuns[VerifyRun]):
             *in_matrix,
             *map(self._apply_changes, _examples(plan)),
         ]
+        # `_tests` has every run except the latency measurements, once for each backend.
         self._tests = [
             _on_backend(backend, test_case, plan) for test_case in test_cases for backend in plan.backends
         ]
         measurements = comparison.plan_test_cases(replace(plan, modes=modes)) if modes else ()
         runs = [*self._tests, *map(self._apply_changes, measurements)]
         lacking = any(column.name in self._not_applicable for column in columns)
+        # If the user's changes made every scenario invalid, report the error instead of skipping all runs.
         if self._rejections and not lacking and all(run.skipped for run in runs):
             raise self._rejections[0]
         if not runs:
@@ -108,6 +120,7 @@ class Verification(ListedRuns[VerifyRun]):
         modes = tuple(self._settings)
         nodes = None if any_size else plan.nodes
         settings = next(iter(self._settings.values()), {})
+        # The simulator takes the mode from its seed, modulo the number of modes. Consecutive seeds cover them all.
         first = plan.seed * len(modes)
         runs = protocol.searches(
             plan.system, modes, settings, nodes, first, shrink=shrink, expect_no_loss=plan.expect_no_loss
@@ -278,6 +291,7 @@ class Verification(ListedRuns[VerifyRun]):
             rate=plan.rate,
         )
         row = self._apply_changes(VerifyRun(name=mode, test_case=mode, scenario=blank))
+        # The mode is invalid even without the user's changes, so this cluster does not support it.
         if row.skipped and not plan.modes and _is_refused(blank):
             if plan.nodes > 1:  # It is obvious that a single node has no replication modes.
                 why_not = "; ".join(problem.message for problem in self._rejections[-1].problems)
@@ -422,6 +436,7 @@ def _without_failover(
 
 
 def _why_no_failover(runs: Sequence[VerifyRun], wanted: Sequence[VerifyRun]) -> str:
+    """Return why a mode had no failover. `runs` are its finished runs, and `wanted` are all planned runs."""
     losing = [
         name
         for name, fault_scenario in fault_scenarios.of_system(runs[0].scenario.system).items()

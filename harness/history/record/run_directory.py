@@ -122,7 +122,11 @@ def create_exactly(directory: Path) -> Path:
 
 
 def remove_leftovers(root: Path) -> None:
-    """Remove the temporary directories and the machines' disks that killed runs left behind."""
+    """Remove the temporary directories and the machines' disks that killed runs left behind.
+
+    A directory is in use while its process holds a lock on it, and is then left alone. So is a directory that the
+    user has copied or renamed, for which `Manifest.original` is false.
+    """
     for home in filter(None, (temporary_directory(), in_memory())):
         remove_abandoned(Path(home))
     for run in [run for run in root.iterdir() if Manifest(run).original]:

@@ -3,6 +3,12 @@
 The scenarios know nothing about the protocol. They decide who can vote for whom by keeping the other nodes down or
 isolated, and each step waits for the election or the writes that it depends on. Election timeouts are random, so a
 scenario that needs a particular order of events makes several attempts in one run.
+
+A step's `bind` names it, and the target `$name` means the nodes of that step. In a target, `+` adds nodes and ` -
+` leaves nodes out. `candidate` is the node that was collecting votes when the condition `VOTED` became true. A
+step waits for its preconditions in `before`, and those in `during` must be met before it is healed. With `quiet`,
+the clients finish their calls and pause until the fault has been injected. The scenario's clock stops while a step
+waits, so the times below mostly determine the order of the actions.
 """
 
 from collections.abc import Iterator, Mapping
@@ -148,12 +154,14 @@ def _change_majorities(
         )
         yield crash(f"all - ${absent}{still_down}", at_s + STEP_GAP_S, at_s + BRIEF_S, bind=majority)
         many = replace(writes_attempted(None, 4 * timing.calm_s), after=majority, count=_SNAPSHOT_WRITES)
+        # `before` delays the next turn, so it keeps this turn's `absent` nodes down while the clients write.
         before = (written, many) if number == times - 2 else (written,)
         at_s += turn_s
         still_down = f" - ${absent}"
 
 
 def _step(fault: str, target: str, at_s: float, until_s: float, **fields: Any) -> FaultStep:
+    """Return a step that is injected at `at_s` and healed at `until_s`."""
     return FaultStep(fault=fault, target=target, at_s=at_s, for_s=until_s - at_s, **fields)
 
 
@@ -179,6 +187,7 @@ def _minority(timing: ScenarioTiming, primary: str) -> str:
 
 
 def _rejoined(name: str) -> tuple[Precondition, ...]:
+    """Return the preconditions that, after step `name` is healed, its nodes catch up and writes resume."""
     return Precondition(PreconditionKind.CAUGHT_UP, of=name, after=name), writes_acknowledged(after=name)
 
 

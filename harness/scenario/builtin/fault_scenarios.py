@@ -6,6 +6,17 @@ timeouts. If the system has no automatic failover, Acked promotes a replica as a
 
 An *isolated* node cannot reach the other nodes, but clients can still reach it. A *destroyed* node loses both its
 power and its disk. The scenario's other faults stay active until the node has been destroyed.
+
+Each function that takes a `ScenarioTiming` and yields `FaultStep`s defines the steps of one scenario. A step's
+`bind` names it, and the target `$name` means the nodes of that step. `pin` returns a step named `old`, which keeps
+some clients connected to the current primary. The step that leaves the primary without replicas is named `alone`.
+`docs/reference/scenarios.md` defines the other targets and the preconditions.
+
+In a `ScenarioTiming`, `calm_s` is how long the clients work before the first fault, `beyond_s` outlasts all of the
+system's timeouts, and `alone_s` is how long a primary must run without replicas. `real` is false for a system that
+can be simulated. `failover_timeout_s` is set if the timeouts are unknown, as in a user's *deployment*. In the
+contract, `copies.count` is the number of nodes that must have a write, including the primary, and `spare` is the
+number of replicas that can fail without blocking writes.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -153,11 +164,12 @@ def _all_lose_power(timing: ScenarioTiming) -> Iterator[FaultStep]:
 
 
 def _restart_all(timing: ScenarioTiming) -> Iterator[FaultStep]:
-    """Show the tracer a recovery and an election."""
+    """Restart all nodes, so that the traced file operations include those of a recovery and an election."""
     yield FaultStep(fault="power-cut", target="all", at_s=0, for_s=BRIEF_S, during=TOOK_EFFECT)
 
 
 def _primary_destroyed(timing: ScenarioTiming) -> Iterator[FaultStep]:
+    """Isolate the primary briefly, so that it has writes that no replica has, and then destroy it."""
     unsent_s = min(UNSENT_S, timing.shortest_timeout_s / 4) or UNSENT_S
     yield replace(_isolate_primary(destroyed_at_s(unsent_s)), target="primary")
     yield from destroy_primary(
@@ -184,6 +196,7 @@ def _replicas_down(timing: ScenarioTiming) -> Iterator[FaultStep]:
 
 
 def _destroy_isolated_primary(timing: ScenarioTiming, *, replicas_down: bool = False) -> Iterator[FaultStep]:
+    """Destroy the primary once clients have attempted writes on it. The caller must yield the step `alone`."""
     yield pin(destroyed_at_s(timing.alone_s))
     blocked_s = max(timing.beyond_s, BLOCKED_S if timing.real else 0)
     yield from destroy_primary(
@@ -192,6 +205,7 @@ def _destroy_isolated_primary(timing: ScenarioTiming, *, replicas_down: bool = F
 
 
 def _replica_lags(timing: ScenarioTiming) -> Iterator[FaultStep]:
+    """Isolate replicas that a write does not need, or else any one replica, and then destroy the primary."""
     target = "spare" if timing.contract.spare and timing.contract.copies.count > 1 else "replica"
     yield FaultStep(
         fault="partition", target=target, at_s=0, for_s=destroyed_at_s(LAG_S), bind="lag", options=_ISOLATED
@@ -204,6 +218,11 @@ def _replica_lags(timing: ScenarioTiming) -> Iterator[FaultStep]:
 
 
 def _flush_pending(timing: ScenarioTiming) -> Iterator[FaultStep]:
+    """Slow down the replicas' flushes, cut their power after an acknowledgement, and destroy the primary.
+
+    If writes wait for replicas, the spare ones are isolated first, so that only the slow replicas get the latest
+    writes.
+    """
     slow_s = BRIEF_S
     cut_s = 2 * BRIEF_S
     end_s = destroyed_at_s(cut_s + 2 * STEP_GAP_S)
@@ -246,6 +265,7 @@ def _primary_paused(timing: ScenarioTiming) -> Iterator[FaultStep]:
 
 
 def _logs_diverge(timing: ScenarioTiming) -> Iterator[FaultStep]:
+    """Let clients write to an isolated primary and to its successor, restart the successor, and then heal."""
     replaced = Precondition(PreconditionKind.SUCCESSOR, of="old", count=SOME_WRITES)
     heal_s = LAG_S + BRIEF_S + STEP_GAP_S
     yield pin(heal_s + BRIEF_S, *_old_primary_returned(timing, "alone"))

@@ -1,4 +1,12 @@
-"""Defines the fault scenarios for routine maintenance, such as a switchover, a rolling restart or a rebuild."""
+"""Defines the fault scenarios for routine maintenance, such as a switchover, a rolling restart or a rebuild.
+
+A step's `bind` names it, and the target `$name` means the nodes of that step. The target `others` means the data
+nodes that no named step has targeted. `next` is the first of them, with synchronous replicas first and the primary
+last. `pin` returns a step named `old`, which keeps some clients connected to the current primary.
+
+`harness.api.fault_scenario.ScenarioTiming` describes the durations, such as `beyond_s`, which outlasts all of the
+system's timeouts. If `timing.manual` is true, the system has no automatic failover, so a step promotes a replica.
+"""
 
 from collections.abc import Iterator, Mapping
 from functools import partial
@@ -38,12 +46,14 @@ _BLANK_START_S = 20.0
 """How long a wiped replica may take to start copying data. MySQL must first initialize an empty database."""
 
 _DATABASE = {"keep_coordinator": True}
+"""The options with which `kill` spares a coordinator on the same machine, such as Patroni's etcd."""
 
 _TURN_S = BRIEF_S + STEP_GAP_S
 """The planned time for restarting one node, excluding the wait for it to catch up."""
 
 
 def _switchover(timing: ScenarioTiming) -> Iterator[FaultStep]:
+    """Delay one replica's packets, and make that replica the primary right after a write is acknowledged."""
     yield _delay(timing, 0, LAG_S + STEP_GAP_S, writes_acknowledged(after="switchover"))
     yield FaultStep(
         fault="switchover",
@@ -83,6 +93,7 @@ def _rolling_restart(timing: ScenarioTiming) -> Iterator[FaultStep]:
 
 def _replicas_stopped(timing: ScenarioTiming) -> Iterator[FaultStep]:
     """Stop the replicas one by one, giving the system time to shrink its quorum, and then destroy the primary."""
+    # `destroy_primary` expects the step that takes down the last replica to be named `alone`.
     names = [*(f"turn-{number}" for number in range(1, len(timing.contract.nodes) - 1)), "alone"]
     lost_s = len(names) * LAG_S
     yield pin(destroyed_at_s(lost_s))
@@ -96,6 +107,11 @@ def _replicas_stopped(timing: ScenarioTiming) -> Iterator[FaultStep]:
 
 
 def _stale_node_returns(timing: ScenarioTiming) -> Iterator[FaultStep]:
+    """Kill the primary, and then all other nodes once a successor has acknowledged writes.
+
+    The old primary restarts first, with stale data. The other nodes stay down until it has run for a while and
+    clients have attempted writes on it.
+    """
     all_dead_s = BRIEF_S + LAG_S
     old_back_s = all_dead_s + 2 * STEP_GAP_S
     all_back_s = old_back_s + LAG_S

@@ -3,6 +3,11 @@
 Each row of the matrix is a mode. Each column is a `FaultScenario`, which Acked, an adapter or a fault defines. A
 column uses the same faults and the same seed in every mode, so that the modes can be compared. In this module, an
 argument named `cluster` is a `Scenario` that describes the cluster under test and has no faults yet.
+
+Reports transpose the matrix, and show the modes as columns. A *verbatim* fault scenario, such as a single fault
+from `--fault`, runs with its steps and the cluster unchanged. For any other, `scenario` adjusts the system's
+timeouts, the clients and the times of the steps. A test case can be ruled out in two ways. If `lacks` gives a
+reason, the cluster cannot run it. If `scenario` sets `does_not_apply`, it is reported as not applicable.
 """
 
 import hashlib
@@ -299,6 +304,7 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: f
     timing = _timing(cluster, seed, outlast_s)
     placed = tuple(_place(_steps(column, cluster, timing), timing, cluster))
     crash_points_s = 0.0
+    # Only a scenario that cuts the power at crash points after its steps has a `search_s`.
     if search_s := round(fault_scenario.search_s(timing), 1):
         crash_points_s = cluster.crash_points_s or search_s
         if timing.real and cluster.rate == RATE:
@@ -383,7 +389,14 @@ def _small_files(cluster: Scenario, fault_scenario: FaultScenario) -> Mapping[st
 
 
 def _place(steps: Sequence[FaultStep], timing: ScenarioTiming, cluster: Scenario) -> Iterator[FaultStep]:
-    """Delay the steps so that the run starts without faults. Add wait limits and the common preconditions."""
+    """Delay the steps so that the run starts without faults. Add wait limits and the common preconditions.
+
+    `steps` must be sorted by time. The first fault has the time 0, and a step with a negative time prepares for
+    it, for example by pinning clients to the primary. All times are shifted so that the earliest step begins after
+    `timing.calm_s`. That step waits until enough writes have been acknowledged. The first fault waits until writes
+    are being acknowledged, and by default is injected right after an acknowledgement.
+    """
+    # Require a quarter of the writes that fit into `calm_s`, up to `ENOUGH_WRITES`. A rate of 0 means no limit.
     least_writes = min(ENOUGH_WRITES, math.ceil(cluster.rate * timing.calm_s / 4) or ENOUGH_WRITES)
     first_fault_s = min((step.at_s for step in steps if step.at_s >= 0), default=0)
     for step in steps:

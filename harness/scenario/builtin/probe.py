@@ -9,6 +9,9 @@ flush, and further writes arrive during it. That flush is then released, which m
 
 Each stall ends before any server timeout expires. It begins while the disks are idle, because a replica that is
 stuck flushing an earlier write can delay its confirmations even if it normally confirms writes from memory.
+
+In the contract, `copies.count` is the number of nodes that must have a write, including the primary. For example,
+if that is 2 of 3 nodes and any replica will do, then the only critical set of replicas is `replica-1+replica-2`.
 """
 
 import math
@@ -54,10 +57,14 @@ _MOST_SETS = 15
 
 _RATE = 50.0
 _ROUNDS = 3
+"""The number of long stalls, and of partitions, for each set of nodes."""
 _SHORTEST_S = 0.05
 _LONGEST_S = 0.3
+"""The bounds on the planned duration of a long stall, which is an eighth of the shortest server timeout."""
 _FLOW_S = 0.1
+"""The planned time between two stalls, in which writes are acknowledged normally."""
 _RESEND_S = 0.2
+"""The time that TCP gets to retransmit after a partition."""
 
 
 def prepare(cluster: Scenario) -> Scenario:
@@ -101,6 +108,7 @@ def steps(timing: ScenarioTiming) -> Iterator[FaultStep]:
     if contract.mode is Mode.QUORUM and len(replicas) > 1:  # a quorum need not include the primary
         with_primary.append("+".join(("primary", *replicas[copies.count - 1 :])))
     at_s = 0.0
+    # The long stalls and the partitions.
     for step, targets, pause_s in (
         (stall, with_primary + sets, _FLOW_S),
         (partition, sets, for_s + _RESEND_S),
@@ -109,6 +117,7 @@ def steps(timing: ScenarioTiming) -> Iterator[FaultStep]:
             for _ in range(_ROUNDS):
                 yield replace(step, target=target, at_s=at_s, for_s=for_s, when=Condition.ACKNOWLEDGED)
                 at_s += for_s + pause_s
+    # The short stalls. Each series is one step that repeats, with a proportional share of the time limit.
     limit_s = _SLOW_SAMPLING_S if timing.slow_backend else _SAMPLING_S
     # A write that waits for a replica's disk also waits for its memory, so one kind of stall is enough.
     replica_step = partition if copies.replica_storage is Medium.MEMORY else stall

@@ -12,6 +12,12 @@ that coincide with each other or with the expiry of a timeout. There are also th
 
 In the simulator, `Planner.enrich` then adds steps for situations that these plans rarely produce. Real servers
 with majority elections get the plans of the module `rounds` instead.
+
+Times are chosen for a system with short timeouts, and multiplied by `StepGenerator.scale` at the end. No step
+should begin after the generator's `end_s`. The generator's `manual` means that the plan must promote replicas, and
+`careful` that it crashes the primary first and promotes the most advanced replica. `in_fuzzing()[kind]` is the
+`FuzzSpec` of a kind of fault. A *trigger* is a moment in the system's protocol at which the simulator can inject a
+fault. Adding or reordering a random draw changes the plan that a seed generates.
 """
 
 from collections.abc import Iterator, Sequence
@@ -68,6 +74,8 @@ class Planner:
         self._generator = generator
         self._draws = generator.draws
         self._chains = Chains(generator)
+        # The kinds of fault that can make their target a bridge, which is the only node that reaches all others.
+        # Each maps to a function that generates the options for that.
         self._bridging = {
             kind: options for kind in generator.kinds if (options := in_fuzzing()[kind].between)
         }
@@ -97,6 +105,7 @@ class Planner:
     def enrich(self, plan: Sequence[FaultStep]) -> tuple[FaultStep, ...]:
         """Add rare faults, a period in degraded mode, and faults with a trigger to some nonempty plans."""
         draws = self._draws
+        # `plan` has been scaled already. Undo that, because the new steps are generated with unscaled times.
         steps = _stretched(plan, 1 / self._generator.scale, digits=9)
         for kind in filter(is_built_in, possible(self._generator.lacking)):
             if draws.chance(in_fuzzing()[kind].extra):
@@ -217,6 +226,7 @@ class Planner:
         steps.append(step if in_fuzzing()[kind].own_target else replace(step, target=target))
 
     def _allows_lease_race(self) -> bool:
+        """Return whether a lease race is possible. The clients' first pause must end before `end_s`."""
         timeouts_s = self._generator.timeouts_s
         pauses_suffice = (
             len(timeouts_s) > 1 and timeouts_s[1] < self._generator.quiet_s <= self._generator.end_s / 2
@@ -224,7 +234,11 @@ class Planner:
         return pauses_suffice and self._generator.nodes > 2 and bool(self._bridging)
 
     def _lease_race(self) -> Iterator[FaultStep]:
-        """Yield the partition for a lease race, and then a brief crash of a node that can reach both sides."""
+        """Yield the partition for a lease race, and then a brief crash of a node that can reach both sides.
+
+        The clients' first pause lasts from `quiet_s` to `2 * quiet_s`. The partition begins just after the pause
+        does, and the crash happens shortly before the pause ends.
+        """
         draws = self._draws
         quiet_s = self._generator.quiet_s
         fault, options = next(iter(self._bridging.items()))

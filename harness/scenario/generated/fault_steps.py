@@ -3,6 +3,10 @@
 A *step* injects one fault. A *chain* is a sequence of steps that creates a situation that is rare with random
 timing: the primary changes several times, a node fails while it catches up, or all nodes that have a write fail
 one after another. A *capability* is a feature of the backend or the system that a fault needs.
+
+A *kind* is the name of a fault, and `in_fuzzing()[kind]` is its `FuzzSpec`. The target `holder` is the replica
+that has confirmed the most writes, and `slowest` is the one that has confirmed the fewest. `$name` means the nodes
+of the step whose `bind` is `name`.
 """
 
 import functools
@@ -120,6 +124,7 @@ class StepGenerator:
                 for_s=injection.for_s or for_s,
                 options=injection.options,
             )
+        # The generated options may need a capability that the fault's default options do not need.
         if self.lacking and any(need.__name__ in self.lacking for need in assembly.fault(step).needs):
             return replace(step, options={})
         return step

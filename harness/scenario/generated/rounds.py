@@ -5,6 +5,12 @@ crash, unless another candidate asks for that vote. Random faults rarely create 
 are too slow to wait for it. A plan therefore consists of *rounds*. Each round makes some nodes lag or crash, and
 then removes other nodes, so that the cluster depends on the ones that lagged or crashed. A round ends when a write
 has been acknowledged. The steps wait for events, so a plan suits both short and long timeouts.
+
+`Rounds` builds the plan in time order. `_begin` adds a step at the current planned time and returns its index, and
+`_end` later sets that step's duration. Both advance the time. A step is *active* between the two calls. To
+*remove* a node is to kill, pause or isolate it. A *crash point* is an operation of the server, such as a flush, at
+which the crash is injected. In a target, `+` adds nodes, ` - ` leaves nodes out, and `$name` means the nodes of a
+named step. `last-primary` is the most recent primary, even if it is down.
 """
 
 from collections.abc import Mapping, Sequence
@@ -59,6 +65,7 @@ class Rounds:
     def plan(self) -> tuple[FaultStep, ...]:
         """Return the steps of as many rounds as fit into the run, but of at least one."""
         draws = self._draws
+        # Each round begins with one of these methods. A method that is listed twice is twice as likely.
         openings = (
             *(self._isolate_primary, self._isolate_primary, self._crash_replicas),
             *(self._crash_voters, self._crash_holder, self._interrupt_catch_up, self._crash_all) * 2,
@@ -163,6 +170,7 @@ class Rounds:
         draws = self._draws
         lacking = self._generator.lacking
         kind = draws.choice(self._crashing)
+        # `lacking` names the capabilities that the backend or the system does not have.
         if CrashPoints.__name__ in lacking or not (
             in_fuzzing()[kind].crash and draws.chance(crash_point_chance)
         ):
@@ -171,6 +179,7 @@ class Rounds:
         rare = draws.choice(_RARE)
         points = [{"at": frequent}]
         if TracesFiles.__name__ not in lacking:
+            # `rare` is the moment before a file operation, and `done` is the moment after it.
             done = FILE_OPERATIONS[rare].value
             points += ({"at": rare.value}, {"at": done}, {"at": frequent, "after": done})
         count = 1 + draws.below(draws.choice((1, 2, 2, 5)))
@@ -216,4 +225,5 @@ class Rounds:
 
     def _minority(self, role: str) -> str:
         """Return a target that consists of `role` and of as many replicas as the cluster can also spare."""
+        # `numbered_replicas(n)` returns n - 1 replicas, so the target has as many parts as a minority has nodes.
         return "+".join((role, *numbered_replicas((self._generator.nodes - 1) // 2)))

@@ -1,4 +1,16 @@
-"""Generates a scenario from a seed: a replication mode, a few kinds of fault, settings, and a fault plan."""
+"""Generates a scenario from a seed: a replication mode, a few kinds of fault, settings, and a fault plan.
+
+`scenario` proceeds in three stages:
+
+1. It chooses the mode, the kinds of fault, and the *setup*, which is the nodes, the settings and the workload.
+2. It builds the system to find its `Timing`: its timeouts, and how it replaces a primary. The run and the plan are
+   stretched by `Timing.scale` if the timeouts are long, unless the plan consists of rounds.
+3. It generates the fault plan. Real servers with majority elections normally get one from `Rounds`, and other
+   systems get one from `Planner`.
+
+The fields that the user has set override generated ones, so `FuzzTarget.applied_to` is called again after each
+change. All stages share one random stream, so adding or reordering a draw changes what a seed generates.
+"""
 
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -226,6 +238,7 @@ def _few_kinds(draws: Draws, mode: Mode, kinds: Sequence[str]) -> Sequence[str]:
 
 
 def _setup(draws: Draws, seed: int, mode: Mode, kinds: Sequence[str], fuzz_target: FuzzTarget) -> Setup:
+    """Choose the nodes, settings and workload. A system that can be simulated chooses its own."""
     space = plugins.load(System, fuzz_target.system)
     if not issubclass(space, Simulated):
         workload = fuzz_target.workload or "append"
@@ -283,6 +296,8 @@ def _steps(
     draws: Draws, scenario: Scenario, timing: Timing, fuzz_target: FuzzTarget, preferred: Sequence[str] = ()
 ) -> StepGenerator:
     """Return a generator for the `preferred` faults. If none is supported, use all faults of the fuzz target."""
+    # An `operated` fault, such as `promote`, needs manual failover. A `careful` plan adds its own safe promotions,
+    # so it gets random ones only if the user has named the faults.
     operates = timing.manual and (fuzz_target.faults or not timing.careful)
     candidates = fuzz_target.faults or usual(fuzz_target.lacking)
     kinds = [kind for kind in candidates if operates or not in_fuzzing()[kind].operated]

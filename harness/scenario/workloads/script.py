@@ -88,6 +88,7 @@ class script(StandardWorkload):  # noqa: N801 - named as in scenarios
     def generator(self, nodes: tuple[str, ...], *, seed: int) -> Generator:
         """Return the writes that Acked uses to check that the system is up, and then the listed operations."""
         base = self._base.generator(nodes, seed=seed)
+        # The harness takes the first `RESERVED` writes of any generator for itself, so these precede the script.
         generated, _ = reserve(self._base, base, RESERVED)
         written = {element for write in generated for element in self._base.writes(write)}
         for index, call in enumerate(self._calls):
@@ -124,6 +125,7 @@ class script(StandardWorkload):  # noqa: N801 - named as in scenarios
 
 
 _KINDS = {"append": "list", "add": "set", "put": "register", "cas": "register", "increment": "counter"}
+"""The type of value that each writing operation stores under its key."""
 
 
 def _written(invocation: Invocation) -> Iterator[tuple[str, str]]:
@@ -134,7 +136,12 @@ def _written(invocation: Invocation) -> Iterator[tuple[str, str]]:
 
 
 class _Listed(Struct, frozen=True, kw_only=True):
-    """The calls of each worker, and the index of each worker's next call."""
+    """The calls of each worker, and the index of each worker's next call.
+
+    This is an immutable generator: `next` returns a step and the generator's next state. `left` counts the calls
+    that no worker has invoked yet. `start_ns` is the time of the first call of `next`, and all other times are
+    relative to it. The generator is exhausted when `left` is 0 and `span_ns` has passed.
+    """
 
     calls_by_worker: Mapping[int, Sequence[_Call]]
     next_indexes: Mapping[int, int] = {}
@@ -155,6 +162,7 @@ class _Listed(Struct, frozen=True, kw_only=True):
             return call.invocation, replace(begun, next_indexes=next_indexes, left=self.left - 1)
         if context.now_ns < start_ns + self.span_ns:
             return Wait(start_ns + self.span_ns), begun
+        # None would end the generator for all workers, so this worker waits while others have calls left.
         return (BLOCKED if self.left else None), begun
 
 

@@ -33,6 +33,8 @@ def heal(directory: Path) -> None:
     # Remove the code first, so that `attach` does not start another agent in this directory.
     for path in filter(Path.is_dir, directory.iterdir()):
         shutil.rmtree(path, ignore_errors=True)
+    # A harness that connects meanwhile may create files, so repeat until `rmdir` succeeds. Stop if it has unpacked
+    # its code, which is a new subdirectory.
     while not any(map(Path.is_dir, directory.iterdir())):
         for path in directory.iterdir():
             path.unlink()
@@ -68,7 +70,12 @@ def log(text: str) -> None:
 
 
 def _clean_once(directory: Path) -> Iterator[str]:
-    """Try each step of the cleanup, even if an earlier one fails, and yield the problems."""
+    """Try each step of the cleanup, even if an earlier one fails, and yield the problems.
+
+    `unblock` comes first, because processes that wait for a stalled disk cannot be killed. `remove` kills the
+    processes before `mapped_disk.clear`, which needs the devices to be closed. The `_check` steps change nothing,
+    and yield what is left.
+    """
     steps: list[Callable[[], Iterator[str] | None]] = []
     if os.geteuid() == 0:
         steps += [mapped_disk.unblock]

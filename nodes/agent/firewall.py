@@ -11,6 +11,18 @@ connections to them from outside the cluster. It also rejects connections from t
 that listens on a port of the system under test.
 
 The rules expire unless Acked's agent on the host renews them, so a crashed agent cannot leave a partition behind.
+
+The table has these sets. Except for `lease`, each exists once for IPv4 and once for IPv6, as in `from4`.
+
+    lease                   the IP versions to which the rules apply; its elements expire after LEASE_S
+    management              the harness's SSH connections, as (address, port of sshd)
+    everyone                the addresses of all hosts and clients
+    from, to                the addresses that partitions block, with counters
+    probes_from, probes_to  the same addresses, without counters
+    orphans                 the connections of processes that a simulated power cut has killed
+
+The chains `silent_in` and `silent_out` are empty except during such a power cut. `reject_outsiders` fills the
+chains `outsiders` and `only_own`. The methods `plug`, `pull` and `remove` implement `linux.hardware.Cable`.
 """
 
 import asyncio

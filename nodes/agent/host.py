@@ -123,6 +123,7 @@ class PortWatch:
         self._names = {port: name for name, port in ports.items()}
         self._processes = processes
         self._verified: set[int] = set()
+        """The inodes of the listening sockets that are known to belong to the machine's processes."""
         self._on_conflict: Callable[[str], None] = lambda _: None
 
     async def check(self) -> None:
@@ -205,6 +206,7 @@ def _dump(family: int) -> Iterator[bytes]:
 
 
 def _holder(listener: _Listener, pids: Iterable[int]) -> str:
+    """Describe the first of `pids` that has the listening socket open, or return "" if none has."""
     for pid in pids:
         with suppress(OSError):  # the process has ended, or belongs to another user
             for descriptor in Path(f"/proc/{pid}/fd").iterdir():
@@ -373,6 +375,11 @@ class HostService:
             await self.firewall.down()
 
     def _choose_disk(self, device: str, size_mb: int) -> tuple[DataDisk, dict[str, str]]:
+        """Return the machine's disk, and the capabilities that it lacks, each with the reason.
+
+        With a `device` and root privileges, the disk supports faults. Otherwise it is ext4 in an image file, or a
+        plain directory if this host cannot mount one.
+        """
         directory = self._directory / "machine"
         mapped = bool(device) and os.geteuid() == 0
         allocated = mapped and (device != LOOP or directory.exists())  # the directory exists after a reboot

@@ -8,6 +8,11 @@ watchdog process cleans up.
 A request is {"id", "call", "args", "kwargs"}. `call` is the dotted path of a coroutine of `HostService`. The reply
 is {"id", "result"} or {"id", "error", "text"}, where `error` names a class of `harness.errors`. The message
 {"cancel": ID} cancels a request, which then gets no reply.
+
+The first frame of a connection is the *hello*, {"token", "received", "patience_s"}. `received` counts the messages
+that the harness has received, and `patience_s` is how long the agent waits for a reconnect. The agent answers with
+{"instance", "received"}, or with {"refused"} if it serves another token. A hello of {"evict": true} makes the
+agent exit whichever harness it serves. The frame {"over": true} ends the run.
 """
 
 import asyncio

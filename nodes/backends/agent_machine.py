@@ -2,6 +2,13 @@
 
 The work is done by `MachineService`, a part of the agent (the program that Acked runs on each host). Local
 machines call the service in-process. SSH and Vagrant machines call it over SSH.
+
+A *supervised* process is one that `start` has started, as opposed to a command of `run`.
+
+During a *flush stall*, no flush of the machine's disk completes. Stalls are identified by keys and may overlap.
+`_stalls` records how long each has lasted, and the disk stays stalled until the last one ends. An action that a
+stall would block runs inside `_without_stalls`, which ends all stalls early. A stall that is requested during such
+an action, or that the disk refuses, does not begin, and is reported with a duration of 0.
 """
 
 import asyncio
@@ -52,7 +59,9 @@ class AgentMachine:
         self._draws = Draws(derive(config.seed, "disk", self.name))
         self._stalls = StallTimes(time.monotonic_ns)
         self._stalling = False
+        """Whether the disk has accepted a stall that must still be released."""
         self._caveat = ""
+        """What else the latest stall has delayed, as a sentence for the user. It may be empty."""
         self._changing_stalls = asyncio.Lock()
         self._disk_users = 0
         """How many actions are in progress during which flushes must not be stalled."""
@@ -61,6 +70,7 @@ class AgentMachine:
         """For each supervised process, a function that starts it again."""
         self._supervised: dict[str, ProcessHandle] = {}
         self._skipped: Collection[str] = ()
+        """The names for which `start` starts nothing, and returns the latest process (see `skip_starts`)."""
 
     async def run(
         self,
@@ -157,6 +167,7 @@ class AgentMachine:
         )
 
     async def terminate(self, name: str = "", *, by: int = signal.SIGTERM) -> None:
+        # Signal 0 sends nothing, and only marks the exits as expected.
         if by:
             self._record(f"send signal {by} to {name or 'all processes'}")
         async with self._without_stalls():
@@ -209,6 +220,7 @@ class AgentMachine:
     async def stall_flushes(self, key: str) -> None:
         async def stall() -> None:
             async with self._changing_stalls:
+                # None means that the stall did not begin. An empty caveat means that it did.
                 caveat = None if self._disk_users else await self.service.stall_flushes()
                 if caveat is None:
                     self._stalls.end(key)

@@ -3,6 +3,10 @@
 A link carries packets in one direction, and gives each packet a random latency. A partition drops packets. A clog
 queues packets until the clog is healed. `PacketFaults` describes how packets are delayed, dropped, duplicated,
 reordered and throttled. Each fault has a key, so that overlapping faults can be healed independently.
+
+`PacketNetwork` implements `Switch`, `TrafficShaper` and `Cloggable` of `harness.api.capabilities`, which document
+its methods. To *shape* a link is to give it `PacketFaults`. `KeyedSwitch` is the base class of the backends that
+inject partitions with a real firewall.
 """
 
 import asyncio
@@ -33,9 +37,12 @@ class PacketLink:
 
     def __init__(self, draws: random.Random, base_ns: int, spread_ns: int) -> None:
         self.shapes: dict[str, PacketFaults] = {}
+        """The active packet faults, by key. `_faults` is their combination."""
         self.cuts: set[str] = set()
+        """The keys of the partitions that include this link. `clogs` has the keys of its clogs."""
         self.clogs: set[str] = set()
         self.dropped = self.held = 0
+        """How many packets partitions have dropped, and how many clogs have queued, since the link was created."""
         self._counts = Counter[str]()
         self._faults: PacketFaults | None = None
         self._base_ns = base_ns

@@ -2,6 +2,12 @@
 
 A machine sends an event for each chunk of output and for each exit. This module writes the output to logs of
 limited size, passes complete lines to listeners, and reports unexpected exits with their likely cause.
+
+`nodes.agent.linux.processes` defines the events. If a process may have failed by itself, its event has
+*measurements*: the keys `ports` and `shortage`. A *shortage* is a cause of the exit that lies in the environment,
+such as a lack of memory or disk space, or a port conflict. An *orphan* is a process that has outlived its parent.
+
+An exit is reported if nobody expected it. A crash is reported even if the exit was expected (see `_is_crash`).
 """
 
 import asyncio
@@ -102,6 +108,7 @@ class LogStream:
         self._listeners = [listener for listener in (recorder, on_line) if listener is not None]
         self._buffer = LineBuffer()
         self._tail = b""
+        """The recent output that is searched for an exit reason. It stays empty if there is a `recorder`."""
         self._tail_ns = 0
         self._next_log_time_ns = 0
         self.on_write: Callable[[int, int], None] | None = None
@@ -123,11 +130,13 @@ class LogStream:
             earlier = self._tail if at_ns - self._tail_ns < _PAUSE_NS else b""
             text = (earlier or b"\n") + chunk
             dropped = len(text) - _TAIL_BYTES
+            # If the first line of a Go program's crash is about to leave the tail, keep it at the beginning.
             panic = _GO_PANIC.search(text, 0, dropped + _SHOWN_CHARACTERS) if dropped > 0 else None
             self._tail = (panic[0] + b" " if panic else b"") + text[-_TAIL_BYTES:]
             self._tail_ns = at_ns
         block, lines = self._buffer.feed(chunk)
         if self._recorded and lines:
+            # Remove the lines that go to the recorder. Parts of a line that is too long remain, and are logged.
             block = block.replace(b"\n".join((*lines, b"")), b"", 1)
         if block:
             self._report_time(at_ns)
@@ -340,6 +349,7 @@ class ProcessTable:
             watch.take(_printable(line.decode(errors="replace")), at_ns, event.get("shortage", ""))
         if fatal_signal := find_child_crash(data):
             watch.decide(has_crashed=True)
+            # Without the key `ports`, `_describe_exit` would assume that Acked has caused this exit.
             ending = self._describe_exit(process, -fatal_signal, {"ports": (), **event}, child=True)
             self._report(replace(ending, last_line=find_child_crash_reason(process.lines)))
 

@@ -2,6 +2,17 @@
 
 A fault is injected by replacing the device-mapper table. A power cut ends all faults. Flushed data survives a
 power cut, unless it was written during the fault `lying flush`.
+
+The faults are the values of `harness.api.capabilities.DiskFault`, and are implemented as follows:
+
+- `slow` delays the writes outside ext4's journal by `amount` nanoseconds. Overlapping delays add up.
+- `full` allocates a filler file, so that `amount` bytes stay free. The smallest amount applies.
+- `flush error` fails the writes outside the journal, until a flush has returned EIO (see `FlushErrorWatch`).
+- `lying flush` diverts all writes to a snapshot in memory. A heal merges the snapshot, and a power cut drops it.
+- `write cache` makes a power cut drop all writes after the last flush (see `VolatileCache`).
+
+A flush stall (`stall`, `release`) also replaces the table, but is not among the active faults. `DataDisk` and
+`StallingDisk` document the methods that have no docstring.
 """
 
 import asyncio

@@ -154,6 +154,7 @@ def _attribute(device: str, name: str) -> str:
 def journal(device: str) -> Range:
     """Return the sectors of an ext4 journal, which mkfs allocates in one extent."""
     block_sectors = int(_field(call("dumpe2fs", "-h", device).splitlines(), "Block size:")) // SECTOR
+    # Inode 8 is the journal. The line of an extent ends with its first block, its last block and its length.
     leaves = [line.split() for line in call("debugfs", "-R", "ex <8>", device).splitlines()]
     for fields in leaves:
         numbers = [field for field in fields if field.isdigit()]

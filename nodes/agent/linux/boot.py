@@ -2,6 +2,9 @@
 
 A `Boot` represents the machine from power-on to power-off. It sends requests over a control socket to the
 machine's PID 1 (`nodes.agent.linux.init`), which starts and signals the processes.
+
+A *supervised* process is part of the system under test, and gets its own session. Any other process is a *command*
+of Acked, and stays in the session of PID 1. Killing or pausing the system spares the commands.
 """
 
 import asyncio

@@ -2,6 +2,15 @@
 
 File names are relative to the machine's disk, and the name of a directory ends with a slash. An unsafe order is
 only a suspicion, because a server may not need the file after a crash, or may repair it.
+
+A *crash point* is an operation, the pattern of the file's name, and the role that the node had at that moment. The
+four suspicions arise as follows:
+
+- UNFLUSHED_CONTENT: a file that was created or emptied is renamed before it has been flushed.
+- UNFLUSHED_NAME: a file is renamed, or created and flushed, but its directory is not flushed within
+  FLUSH_WITHIN_S. This is noticed at the first operation after that time.
+- EARLY_REMOVAL: a flushed file is deleted or truncated while some rename still waits for its directory's flush.
+- REWRITTEN: a flushed file is opened with O_TRUNC.
 """
 
 import posixpath
@@ -28,6 +37,8 @@ _VARYING = re.compile(
     r"|(?<![^\W_])(?:[a-fA-F]*\d[\da-fA-F]*|[a-f]{8,}|(?=.?.?.?.?[a-z][A-Z\d]+[a-zA-Z])[^\W_]{6})(?![^\W_])"
     r"|\d[\da-fA-F]{5,}|\d+"
 )
+"""Matches the suffix of a temporary name, a whole word that is hexadecimal or looks like the six random characters
+of mkstemp(3), and any other number."""
 
 
 @lru_cache(maxsize=1024)

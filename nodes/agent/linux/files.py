@@ -185,6 +185,7 @@ echo new
 
 def why_not() -> str | None:
     """Return why a machine cannot run processes as users other than root, or None if it can."""
+    # The third field of uid_map is the number of mapped user ids. The initial user namespace maps all of them.
     if os.geteuid() != 0 or Path("/proc/self/uid_map").read_text().split()[2] != str(2**32 - 1):
         return f"a machine without privileges has no other users: {privilege_advice()}"
     return None
@@ -193,6 +194,7 @@ def why_not() -> str | None:
 def privilege_advice() -> str:
     """Return advice on how to run this process with full root privileges."""
     inside, outside, *count = Path("/proc/self/uid_map").read_text().split()
+    # An ordinary user who has become root in Acked's user namespace has one mapped id, which differs outside.
     was_root = os.geteuid() == 0 and (inside == outside or count != ["1"])
     return "start the container with --privileged" if was_root else "run as root"
 

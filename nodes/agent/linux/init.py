@@ -13,6 +13,11 @@ Requests arrive on the socket CONTROL_FD. Each request and each reply is one JSO
 If a process that has outlived its parent fails, this program sends {"orphan": STATUS}.
 At startup, it sends {"init": PID}, where PID is its id in the host's PID namespace. All other pids are
 those of the machine's PID namespace. The machine shuts down when the socket closes.
+
+A *supervised* process is a server of the system under test. A *command* is any other process that Acked starts,
+such as a script for setup. A signal to SYSTEM must reach the servers and their descendants, but no command (see
+`is_system_process`). To kill or pause the system at one instant, `_signal` first stops every process. It then
+signals the system's process groups, and `Init.serve` sends SIGCONT to the groups that were spared.
 """
 
 import json
@@ -106,6 +111,7 @@ class Init:
                 self.send(id=request["id"], done=True)
             else:
                 spared = _signal(request["to"], request["signal"])
+                # A signal to -1 spares nothing, so `serve` no longer resumes the commands after it.
                 if request["to"] in (SYSTEM, -1):
                     self._spared = spared
                 self.send(id=request["id"], done=True)

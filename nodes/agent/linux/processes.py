@@ -233,6 +233,7 @@ class Supervisor:
 
     def _named(self, boot: Boot, name: str) -> dict[int, int]:
         """Return the processes that match `name`, as a mapping from the host's pids to the machine's pids."""
+        # `identity` lists one pid for each nested PID namespace. `depth` is the index of the machine's namespace.
         depth = len(procfs.identity(boot.pid)[0]) - 1
         supervised = self._by_name.get(name)
         pids = {}
@@ -270,6 +271,12 @@ class Supervisor:
         self._emit(event)
 
     def _on_exit(self, number: int, status: int) -> None:
+        """Send the exit event of a supervised process.
+
+        `killed` means that Acked's SIGKILL or the end of the machine has caused the exit. `by_itself` means that
+        the process may have failed without Acked, even during a requested stop. Only then does the event have
+        measurements.
+        """
         process = self._running.pop(number)
         process.exited.set()
         killed = (process.expect_kill and status == KILLED) or not process.boot.running
@@ -293,6 +300,7 @@ class Supervisor:
             pipe.drain()
         if self._losing_power:
             return {}
+        # KILLED is -9. A shell whose child was killed by SIGKILL exits with 128 + 9.
         shortage = self._find_shortage(process, was_killed=status in (KILLED, 128 - KILLED))
         return {"shortage": shortage, "ports": shortages.ports_in_use(process.boot.pid)}
 

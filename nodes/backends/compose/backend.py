@@ -2,6 +2,15 @@
 
 The database nodes and the other long-running containers, such as etcd, are machines. Proxies belong to the
 clients' side of the network. Containers that run once and exit are never the target of a fault.
+
+A run has three steps:
+
+1. `ComposeBackend.enter` reads the user's files and images on the host, and then enters the run's namespaces.
+2. `ComposeCluster.up` starts a private Docker engine, gives each machine a disk, and creates the containers.
+3. `ComposeCluster.start_containers` starts them.
+
+A *caveat* is a sentence that tells the user how the tested deployment differs from their own. The *mask* removes
+secrets from the text that Acked shows or saves.
 """
 
 import asyncio
@@ -57,9 +66,13 @@ class _Inputs(NamedTuple):
     mask: Mask
     engine: Engine
     program: str
+    """The path of Docker Compose."""
     images: Path
+    """The directory in which the runs of one command share their loaded images."""
     archives: Sequence[tuple[Path, str]]
+    """The image archives to load, each with its tag (see `export_images`). Empty if `images` existed already."""
     published: Mapping[int, tuple[str, int]]
+    """The service and the container's port behind each port that the user's files publish on the host."""
 
 
 class ComposeBackend(Backend):
@@ -154,6 +167,7 @@ class ComposeCluster(AddressSwitch):
         self._undo.callback(shutil.rmtree, engine.directory, ignore_errors=True)
         self.containers = {name: Container(service, engine) for name, service in services.items()}
         proxies = [container for name in inputs.deployment.proxies for container in self.resolve(name)]
+        # The clients' side of a partition consists of the gateways, from which Acked connects, and of the proxies.
         clients = {
             *inputs.project.gateways.values(),
             *(ip for proxy in proxies for ip in proxy.service.addresses.values()),
@@ -294,8 +308,10 @@ class ComposeCluster(AddressSwitch):
             )
 
     async def _install(self, machine: ContainerMachine) -> None:
+        """Give a machine its disk, and all containers that share its network namespace."""
         engine = self._inputs.engine
         needs = self._config.needs
+        # `needs` has the capabilities that the faults of this run need, or is None if they are unknown.
         faulty = not self.missing and (needs is None or FaultyDisk in needs)
         disk_type = FuseDisk if faulty else Ext4Disk
         disk = disk_type(engine.directory / "machines" / machine.name, self._config.disk_mb)
@@ -304,6 +320,7 @@ class ComposeCluster(AddressSwitch):
         await machine.install(sorted(members, key=lambda member: member.name != host), engine, disk)
 
     async def _write_project(self) -> None:
+        """Move the project's volumes to the machines' disks, and write the Compose file that the engine uses."""
         engine = self._inputs.engine
         document = self._inputs.project.document
         volumes = {}

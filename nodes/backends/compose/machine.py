@@ -3,6 +3,10 @@
 The disk is an ext4 file system on a loop device. It holds the containers' volumes and writable layers, so a power
 cut drops unflushed data wherever the server keeps it. A wipe restores the contents that the disk had before the
 containers first started.
+
+A *sidecar* is a container that shares the network namespace of another. *Shared storage* is the directory of the
+engine, which has the volumes that several machines use and never loses power (see `storage`). `FuseFaults`
+implements the disk faults, and `harness.api.capabilities` documents the other public methods.
 """
 
 import asyncio
@@ -42,7 +46,10 @@ class ContainerMachine(ExternalMachine, FuseFaults):
         self._mounted = False
         self._paused = False
         self._watched_pid = 0
+        """The first process of the machine when the disk last began to count system calls. If that process
+        changes, the containers have restarted, and the count must begin again."""
         self._shared_data = ""
+        """A path in shared storage at which a server keeps data, or empty if none is known."""
         self.erased = False
         """Whether a fault has erased the disk."""
         self.had_disk_error = False
@@ -181,6 +188,10 @@ class ContainerMachine(ExternalMachine, FuseFaults):
             )
 
     async def _change(self, action: str, work: Callable[[], Coroutine[None, None, None]]) -> None:
+        """Record `action`, and run `work`.
+
+        Changes run one at a time. Once `work` has begun, it finishes even if the caller is cancelled.
+        """
         async with self._changing:
             self._on_action(self.name, action)
             await run_to_completion(work())
@@ -197,12 +208,15 @@ class ContainerMachine(ExternalMachine, FuseFaults):
         await self._hold_down("stop", "-t", "0")
 
     async def _hold_down(self, *command: str) -> None:
+        """Mark all containers as stopped by Acked, and run the Docker `command` on each of them."""
+        # Look up the main processes now, because `Container.processes` does not ask Docker after `hold_down`.
         await self.alive()
         for container in self.containers:
             container.hold_down()
         await together(self._engine.docker(*command, member.service.container) for member in self.containers)
 
     async def _switch_off(self) -> None:
+        """Stop all threads, drop the unflushed data, disconnect, kill the containers, and unmount the disk."""
         self._powered = False
         if self._mounted:
             stopped: set[int] = set()

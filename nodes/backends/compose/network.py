@@ -1,4 +1,9 @@
-"""Partitions between containers. The rules are on Docker's bridges, so they survive the restart of a container."""
+"""Partitions between containers. The rules are on Docker's bridges, so they survive the restart of a container.
+
+`NftSwitch` keeps the blocked links in `_applied`, and adds their pairs of addresses (`_pairs`) to two sets.
+`links` counts the packets that it drops. `probed` has the same elements, and drops the probes before they are
+counted. The set `unplugged` has the addresses of the machines that have no power.
+"""
 
 from collections.abc import Collection, Mapping
 

@@ -3,6 +3,8 @@
 The input is the output of `docker compose config --format json`, in which every option has its long syntax. In
 the result, each service has exactly one container and fixed addresses, and no port is published. Partitions
 depend on that, because they drop packets by address.
+
+A *sidecar* is a service with `network_mode: service:NAME`. It has no addresses of its own, and uses those of NAME.
 """
 
 import copy
@@ -173,11 +175,17 @@ def private_tag(image: str) -> str:
 
 
 def rewrite(config: Document) -> Project:
-    """Return the project for a private engine. `storage.relocate` must still replace its volumes."""
+    """Return the project for a private engine. `storage.relocate` must still replace its volumes.
+
+    Each network gets a subnet and a gateway, and each container gets an address on each of its networks. Declared
+    subnets, gateways and addresses are kept. The other addresses are the first free ones of the network's
+    `ip_range` or subnet. Only tmpfs volumes remain declared in the result. `config` is not changed.
+    """
     services = dict(_single_containers(config))
     used = dict.fromkeys(network for service in services.values() for network in service.get("networks", ()))
     pools = {name: _ipv4_pool(config.get("networks", {}).get(name) or {}) for name in used}
     attached = [item for service in services.values() for item in service.get("networks", {}).items()]
+    # A member is a service's entry for a network, so assigning its address below changes `services`.
     members = {name: [member for network, member in attached if network == name] for name in used}
     fixed = {name: {member["ipv4_address"] for member in members[name]} - {None} for name in used}
     networks = {}
@@ -263,6 +271,7 @@ def _in_memory(config: Document) -> Iterator[tuple[str, Document]]:
 
 
 def _ipv4_pool(network: Document) -> Document:
+    """Return the first entry of a network's `ipam.config` that has an IPv4 subnet, or {} if there is none."""
     return next(
         (pool for pool in network.get("ipam", {}).get("config", ()) if "." in pool.get("subnet", "")), {}
     )
@@ -279,6 +288,7 @@ def _choose_subnets(pools: Mapping[str, Document], fixed: Mapping[str, set[str]]
         ]
         enclosing_subnets = (
             IPv4Network((ip, bits), strict=False)
+            # Try /24 first, then larger subnets up to /8, and finally two smaller ones.
             for bits in (*range(24, 7, -1), 26, 28)
             for ip in own_addresses
         )

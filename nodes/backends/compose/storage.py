@@ -3,6 +3,11 @@
 A volume becomes an empty directory. A bind mount becomes a copy, without any database files that the original
 contains, and without the subdirectories that other mounts hide. The new directory is on the disk of the machine
 that uses it. If several machines use it, or none does, it is in *shared storage*, which never loses power.
+
+A *machine* is a database node or another long-running container, with its sidecars. A proxy, or a container that
+runs once and exits, usually has no machine. A tmpfs volume that exactly one machine uses is not replaced.
+
+`resolve_mounts` runs on the user's configuration, and `relocate` runs later on the result of `project.rewrite`.
 """
 
 import json
@@ -103,15 +108,26 @@ def relocate(
 
     `image_volumes` has the paths that each service's image declares as volumes. `disks` has the disk of each
     service that belongs to a machine. Raises UsageError if a bind mount cannot be copied.
+
+    The mounts that must share a directory or a file form a group, and `users` has each mount of a group with its
+    service. For each group, the main loop does the following:
+
+    1. It chooses `place`, on the disk of the only machine that uses the group or else below `shared`.
+    2. It records whether the contents survive `docker compose down`.
+    3. It creates `place`, as a copy for a bind mount and as an empty directory for a volume.
+    4. It points each mount of the group at `place`, either as a volume or as a bind mount.
     """
     storage = Storage([], [], defaultdict(dict), {})
+    # `project.rewrite` has removed the declarations of all volumes except the tmpfs volumes.
     in_memory = set(document.setdefault("volumes", {}))
     for name, definition in document["services"].items():
+        # Each target starts as None (memory). The main loop overwrites those that get a place on the host.
         storage.places[name] = dict.fromkeys(_mount_targets(definition))
     for number, users in enumerate(_group_mounts(document, image_volumes)):
         owners = {disks[service] for service, _ in users if service in disks}
         place = (owners.pop() if len(owners) == 1 else shared) / f"volume-{number}"
         service, first = users[0]
+        # An anonymous volume has no source.
         lasting = bool(first.get("source")) and first["source"] not in in_memory
         for user, mount in users:
             storage.survives[user][Path(mount["target"])] = lasting
@@ -129,7 +145,11 @@ def relocate(
             place.mkdir()
             if not lasting:
                 storage.temporary.append(place)
-        # Docker gives an empty volume the contents and the owner that its path has in the image.
+        # Docker gives an empty volume the contents and the owner that its path has in the image, but leaves a bind
+        # mount as it is. An empty `place` therefore becomes a volume if the user declared a volume
+        # (`resolve_mounts` keeps the key "volume" when it turns one into a bind mount), or if root owns it. Root
+        # owns the directories that Acked has created instead of copying them. An empty bind mount of another user
+        # stays a bind mount, and keeps its owner.
         as_volume = _is_empty(place) and ("volume" in first or not place.stat().st_uid)
         if as_volume:
             options = {"type": "none", "o": "bind", "device": _escape(place)}
@@ -154,7 +174,10 @@ def relocate(
 def _group_mounts(
     document: Document, image_volumes: Mapping[str, Collection[str]]
 ) -> Collection[list[tuple[str, Document]]]:
-    """Return the mounts with their services, grouped by the directory or file that they must share."""
+    """Return the mounts with their services, grouped by the directory or file that they must share.
+
+    This also adds an anonymous volume to `document` for each of `image_volumes` that is not yet a mount target.
+    """
     groups = defaultdict[object, list[tuple[str, Document]]](list)
     for name, service in document["services"].items():
         mounts = service.setdefault("volumes", [])
@@ -171,6 +194,7 @@ def _group_mounts(
 
 
 def _mount_targets(service: Document) -> set[Path]:
+    """Return the paths in the container on which a service mounts something, including those of `tmpfs`."""
     in_memory = {Path(spec.partition(":")[0]) for spec in service.get("tmpfs", ())}
     return in_memory | {Path(mount["target"]) for mount in service.get("volumes", ())}
 
@@ -267,6 +291,7 @@ def _is_empty(path: Path) -> bool:
 
 
 def _host_path(text: str) -> Path:
+    """Return the path that a Compose file spells as `text`, in which `$$` stands for `$`."""
     return Path(text.replace("$$", "$"))
 
 

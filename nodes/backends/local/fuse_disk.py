@@ -3,6 +3,11 @@
 A separate process, `fuse_server`, serves the FUSE file from a disk image and injects the faults. The server never
 opens a file on the faulty disk, so it can exit even if that disk hangs. After the server has exited, all requests
 to the FUSE file fail, which allows the ext4 file system to be unmounted.
+
+From `Ext4Disk`, a `FuseDisk` inherits `image` (the disk's contents), `_backing` (the file behind the loop device,
+which here is the FUSE file) and `_surviving_writes` (the unflushed sectors that were chosen to survive a power
+cut). `_settle` writes those sectors once the kernel has released the disk. A *probe* writes and flushes a small
+file, to test the disk.
 """
 
 import asyncio
@@ -77,6 +82,7 @@ class FuseDisk(Ext4Disk):
         """End the faults before cutting the power, because shutting down ext4 would wait for a slow flush."""
         stalled = self._ask("lose_power")
         super().lose_power(root)
+        # If flushes were slow, stalled or lying, no unflushed sector survives.
         if stalled:
             self._surviving_writes = []
 

@@ -191,6 +191,7 @@ class FaultyImage:
         self._released = False
         """Whether flushes finish despite a stall, because nothing was written since `release_earlier`."""
         self._free_flushes = 0
+        """How many further flushes may finish during a stall after `_released` has become false."""
 
     # Called by the harness
 
@@ -405,6 +406,7 @@ class FaultyImage:
         """Return whether a block holds file data, as opposed to zeros or ext4 metadata."""
         if offset < BLOCK or offset in self._journal or not any(block):
             return False
+        # ext4 writes metadata to the journal first, so a block that has a copy in the journal counts as metadata.
         return all(self.read(BLOCK, at) != block for at in self._journal)
 
 

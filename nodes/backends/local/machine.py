@@ -1,4 +1,15 @@
-"""A machine of the backend `local`. It can inject disk faults, and crash its processes at a chosen system call."""
+"""A machine of the backend `local`. It can inject disk faults, and crash its processes at a chosen system call.
+
+`AgentMachine` provides the processes and the power, and `FuseFaults` the disk faults. This module adds the control
+of `nodes.agent.linux.crash_tracer`, which defines crash points, traps and the seccomp filter. There are two modes:
+
+- If the run needs `TracesFiles`, the tracer attaches at each boot and records file operations for the whole run.
+  The filter is installed before the first supervised process starts. After setup, it is installed at each boot.
+- Otherwise the tracer runs only during `crash_at`. There is no filter, so it stops at every system call.
+
+The tracer attributes each operation to the node's *role*, which the harness sets from the node's status. The role
+is SETUP until the node first reports a status, and STARTING from each later start until the next report.
+"""
 
 import asyncio
 from collections.abc import AsyncIterator, Collection, Sequence
@@ -70,6 +81,7 @@ class LocalMachine(AgentMachine, FuseFaults):
         boot = self.service.hardware.boot
         if not victims or not boot:
             return frozenset()
+        # The tracer must stop at every system call, unless this boot has the filter and it covers both points.
         every_call = not (self._filtered is boot and _UNFILTERED.isdisjoint((point, after)))
         async with self._without_stalls():
             try:
@@ -86,6 +98,7 @@ class LocalMachine(AgentMachine, FuseFaults):
                 await (self.cut_power() if power else self.kill())
                 return victims
             finally:
+                # Both an empty trap and the exit of the tracer let any frozen threads continue.
                 await (self.freeze_at(()) if self._always_traced else self.tracer.close())
 
     async def freeze_at(
@@ -122,6 +135,7 @@ class LocalMachine(AgentMachine, FuseFaults):
         await super().cut_power()
 
     async def _trace(self, boot: Boot) -> None:
+        """Attach the tracer to the PID 1 of a new boot, so that it traces all later processes."""
         await self.tracer.ask("attach", boot.pid, [boot.pid])
         self.tracer.tell("set_role", self._role)
         if self._role != SETUP:  # the filter would only slow down commands such as initdb

@@ -74,6 +74,8 @@ def enter() -> None:
 def _become_supervisor(forwarded: list[signal.Signals]) -> None:
     """Fork the init process and supervise it. This function returns only in the harness process."""
     _leave_host()
+    # `alive` closes when the supervisor exits. On `error`, init sends why its setup has failed. On `killed`, it
+    # sends the number of the signal that has killed the harness.
     alive_r, alive_w = os.pipe()
     error_r, error_w = os.pipe()
     killed_r, killed_w = os.pipe()

@@ -9,6 +9,13 @@ multicasts and the harness's own reachability probes are dropped but not counted
 
 Neighbor (ARP) entries are static, so that machines keep sending unicast frames during a partition, and traffic
 resumes promptly when the partition is healed.
+
+A *link* is one direction between two hosts, as (source, target). Each blocked link is in three sets of the table:
+
+- `links` drops and counts its unicast frames.
+- `probed` drops its probes before they reach `links`.
+- `flooded_to_machines` or `flooded_to_clients` drops its broadcasts and multicasts. Their destination address does
+  not identify a receiver, so these sets match the sender and the place where the frame leaves the bridge.
 """
 
 import asyncio
@@ -204,7 +211,9 @@ class NftSwitch(KeyedSwitch):
     """Blocks links by adding pairs of addresses to the sets `links` and `probed` of the table `bridge acked`."""
 
     _addresses: Mapping[str, Collection[str]]
+    """The addresses of each machine and of the clients, by name. A subclass must set this."""
     _applied = frozenset[Link]()
+    """The links that the table currently blocks."""
 
     async def _dropped_by_address(self) -> dict[tuple[str, ...], int]:
         listing = json.loads(await feed("", "nft", "-j", "list", "set", "bridge", "acked", "links"))

@@ -81,6 +81,7 @@ class BridgeShaper(BridgeSwitch):
             return await self._call(method) if self._relay else {}
 
     async def _impair(self, method: Callable[..., object], *arguments: object) -> None:
+        """Call a method of the relay's `PacketNetwork`, and then divert exactly the links that have a fault."""
         async with self._calling:
             if self._relay is None:
                 await self._start_relay()
@@ -128,6 +129,7 @@ class BridgeShaper(BridgeSwitch):
         await network.delete_interface(_PORT)
 
     async def _renew_rules(self) -> None:
+        """Create the rules again, because a machine has booted and has a new interface."""
         async with self._calling:
             if self._diverted:
                 await self._divert(self._diverted)
@@ -150,6 +152,7 @@ class BridgeShaper(BridgeSwitch):
         )
         if not receivers:
             return ""
+        # The clients send from the bridge itself. A machine's frames arrive on its port of the bridge.
         hook = "egress" if sender.name == CLIENTS else "ingress"
         return f"""\
 chain {sender.interface} {{

@@ -1,6 +1,10 @@
 """A simulated disk, which keeps files in memory, supports faults, and loses unflushed data in a power cut.
 
 Each process accesses the disk through its own `DiskView`. Random choices decide what survives a power cut.
+
+`names` is the directory tree, and a `File` has a list `unflushed` of its changes (see `disk_files`). A flush makes
+a prefix of that list durable. `File.base` counts the changes that have left the list, so `base` plus a position in
+the list identifies a change even after other flushes.
 """
 
 import errno
@@ -35,6 +39,7 @@ class DiskFaultState:
     """The next flush of a file raises EIO. As on Linux, the data stays visible but is never written, and later
     flushes succeed (Rebello and others 2020, "Can applications recover from fsync failures?")."""
     stall_ns: int = 0
+    """The delay that slow-disk faults add to a flush. Flush stalls are separate (see `SimulatedKernel`)."""
     capacity_bytes: int | None = None
     """The limit for the total size of all files. A call that exceeds it raises ENOSPC and changes nothing."""
     effect_counts: Counter[DiskFault] = field(default_factory=Counter)
@@ -312,6 +317,7 @@ class DiskView:
         self._files.clear()
 
     def _begin(self, name: str, path: Path, *, quiet: bool = False) -> None:
+        """Check that the process is alive, and call the hook `step`, unless the call is `quiet` (read-only)."""
         if not self._alive:
             raise failure(errno.EBADF, path)
         if self._step is not None and not quiet:

@@ -39,9 +39,13 @@ class Owner:
     def __init__(self) -> None:
         self.dead = False
         self.stopped = False
+        """Whether the process is paused. `dead` means that it has exited."""
         self.waiting: deque[Event] = deque()
+        """The events that became due while the process was paused or busy, oldest first."""
         self.busy_until_ns = 0
         self.spent_ns = 0
+        """The time that the running callback has taken so far. When it returns, this moves into
+        `busy_until_ns`."""
         self.tasks: weakref.WeakKeyDictionary[asyncio.Task[Any], None] = weakref.WeakKeyDictionary()
         self.context = contextvars.copy_context()
         self.context.run(OWNER.set, self)
@@ -72,7 +76,9 @@ class Scheduler:
         self.owner: Owner | None = None
         """The process whose callback is running."""
         self.ready: deque[Event] = deque()
+        """The events that are due now, in the order in which they run."""
         self.signalled: deque[Event] = deque()
+        """The events that signal handlers have scheduled. `run` moves them to `ready` between two callbacks."""
         self.stopping = False
         self._times: list[int] = []
         """A heap of the keys of `_due`."""
@@ -162,11 +168,13 @@ class Scheduler:
                     callbacks_left = BUSY_LOOP_CALLBACKS
             event = ready.popleft()
             _, callback, args, context, owner = event
+            # The event was cancelled.
             if callback is None:
                 continue
             if owner is not None:
                 if owner.dead:
                     continue
+                # If earlier events of the process are waiting, this one must not overtake them.
                 if owner.stopped or owner.waiting or owner.busy_until_ns > self.now_ns:
                     owner.waiting.append(event)
                     continue

@@ -6,6 +6,11 @@ a machine loses power, its peers are not notified.
 Each direction of a connection is a `Pipe`. Bytes arrive once and in order, even if the network drops or duplicates
 packets. As in TCP, the first lost segment is retransmitted after a timeout, and the other lost segments follow
 once it has arrived. Fast retransmit, flow control and congestion control are not simulated.
+
+A `PacketLink` decides when each packet arrives. While its `clogs` is not empty, it queues packets, and while its
+`cuts` is not empty, a partition drops them. An *owner* is the simulated process that has a socket, or None for the
+harness's clients. Acknowledgements are not simulated, because a `Pipe` sees directly whether a segment has
+arrived.
 """
 
 import asyncio
@@ -73,7 +78,9 @@ class Pipe:
         self._link = link
         self._to = to
         self._queue: deque[_Segment] = deque()
+        """The segments that the receiver has not processed, in the order in which they were sent."""
         self._missing: list[_Segment] = []
+        """The lost segments that wait for a retransmission, ordered by number."""
         self._sent = 0
         self._tries = 0
         """How many retransmissions were sent since one last arrived. Each one doubles the timeout."""
@@ -177,7 +184,9 @@ class Endpoint(asyncio.Transport):
         self.host = host
         self.owner = owner
         self.gone = False
+        """Whether the connection has ended at this end, for any reason. Nothing more can be written."""
         self._closed = False
+        """Whether the owner has called `close`. Otherwise it still reads the data that arrived before `gone`."""
         self.protocol: Any = None
         self._net = net
 
@@ -210,6 +219,7 @@ class Endpoint(asyncio.Transport):
     # Called by the simulated network and kernel
 
     def deliver(self, callback: Callable[..., Any], *args: Any) -> None:
+        """Run a callback as this end's process, once that process can run. For a client, run it at once."""
         if self.owner is None:
             callback(*args)
         else:
@@ -233,6 +243,7 @@ class Endpoint(asyncio.Transport):
             self._shut(error, answer=error is None)
 
     def _shut(self, error: Exception | None, *, answer: bool = True) -> None:
+        """End the connection at this end, and notify the protocol. With `answer`, also notify the peer."""
         self.gone = True
         self._net.forget(self)
         if answer:

@@ -3,6 +3,13 @@
 A process is a coroutine that sees only its own machine's clock, disk and network. Virtual time passes while it
 waits for the disk. Each write, flush and send is a crash point, at which Acked can crash the process. "True time"
 is the simulator's time, as opposed to a machine's clock, which may drift.
+
+A callback runs in one instant. To model slow work, it adds to `spent_ns` (inherited from `Owner`), and the
+scheduler then keeps the process busy for that long. Within a callback, the true time is `now_ns + spent_ns` of the
+scheduler and the process.
+
+A *trigger* is the moment before or after a step of the store's protocol (see `nodes.reference.triggers`). A
+`Breakpoint` counts crash points or triggers. During a *flush stall*, background flushes and jobs do not finish.
 """
 
 import asyncio
@@ -61,6 +68,7 @@ class SimulatedProcess(Owner):
         self.files = kernel.disk.view(self.key, step=self._step)
         self.last_line = ""
         self.awaited = False
+        """Whether the harness has requested or waited for the exit, which is then not reported as unexpected."""
         self.suppress: Callable[[bytes], bool] | None = None
         """A filter that returns True for each output line that `report` must not print."""
         self.trace_steps: Callable[[], object] = lambda: None
@@ -71,6 +79,7 @@ class SimulatedProcess(Owner):
         self._ended = asyncio.Event()
         self._on_terminate: Callable[[], object] = lambda: kernel.end(self, TERMINATED)
         self._jobs_end_ns = 0
+        """The true time at which the last background job ends. Jobs run one after another."""
         self._unfinished: list[Callable[[], None]] = []
         self._in_background = False
         self._loop = kernel.loop
@@ -99,6 +108,8 @@ class SimulatedProcess(Owner):
         self._scheduler.run_as(self, self._on_terminate)
 
     def begin(self, program: Program, argv: Sequence[str]) -> None:
+        """Start the program. The process exits with its result, or with status 1 if it raises an exception."""
+
         async def main() -> None:
             try:
                 status = await program(self, argv)
@@ -135,6 +146,7 @@ class SimulatedProcess(Owner):
         return self.kernel.disk.identity
 
     def flush(self, descriptor: int, then: Callable[[BaseException | None], None]) -> None:
+        """Flush the changes made so far. After the duration of a flush and any stall, call `then(error)`."""
         token = self._background(lambda: self.files.begin_sync(descriptor))
         wait_ns = self.kernel.sync_ns() + self.kernel.disk.stalled_ns()
 
@@ -150,6 +162,7 @@ class SimulatedProcess(Owner):
         self._scheduler.at_ns(self._loop.time_ns() + wait_ns, self._unless_stalled, end, owner=self)
 
     def work(self, job: Callable[[], T], then: Callable[[T | None, BaseException | None], None]) -> None:
+        """Run `job` after the earlier jobs, a random delay and any stall. Then call `then(result, error)`."""
         self.spent_ns += HANDING_OVER_NS
         self._jobs_end_ns = max(self._jobs_end_ns, self._loop.time_ns()) + self.kernel.job_ns()
 
@@ -260,10 +273,12 @@ class SimulatedKernel:
         self.disk = SimulatedDisk(streams.part(f"disk {name}"))
         self.clock = MachineClock()
         self.markers: set[str] = set()
+        """Flags of the store that survive a crash, but not a power cut or a wipe (see `nodes.reference.host`)."""
         self.running: dict[int, SimulatedProcess] = {}
         self.breakpoints: list[Breakpoint] = []
         self.traces_steps = False
         self.last_exit_ns = 0
+        """The latest true time up to which an exited process was busy. It may be in the future."""
         self.stalls = StallTimes(lambda: self.loop.scheduler.now_ns)
         self.mean_flush_ns = streams.choice(f"disk speed {name}", (MS // 2, 1 * MS, 2 * MS, 4 * MS))
         self._disk_times = streams.stream(f"disk times {name}")

@@ -2,6 +2,13 @@
 
 A node prints a `stored` event after it has flushed log entries, but a buggy node may do so too early. The
 simulator therefore suppresses those events, and emits its own as soon as an entry would survive a power cut.
+
+`LogWatch` parses a log segment or the snapshot whenever a flush makes part of it durable. `nodes.reference.wal`
+defines the format. A frame with index 0 is a control record, whose epoch field has its type. The records CUT and
+BASE both mean that the log now ends at the index in their payload. A `Range` is (epoch, first index, last index).
+
+A node prints `truncated` before the truncation reaches its disk. A flush in between may still make the truncated
+entries durable, and they must not be reported as stored.
 """
 
 import json
@@ -68,6 +75,7 @@ class LogWatch:
         self._parsed_bytes: dict[tuple[str, str], int] = {}
         """How many bytes of each log segment have been parsed, by the disk's identity and the segment's path."""
         self._truncated: list[Range] = []
+        """The entries that the node has reported as truncated since the last durable CUT or BASE record."""
         disk.watcher = self._durable
 
     def replaces(self, printed: bytes) -> bool:

@@ -3,6 +3,13 @@
 A Python function cannot be suspended halfway, so the server's callback always runs to its end. Instead, the I/O
 that follows a trigger is queued, and is performed in its original order before the process does anything else.
 The node's state machine does no I/O itself, so this looks exactly like a process that stopped at the trigger.
+
+A *step* is the receipt of a message, a change of role, or an *effect*, which is an I/O request of the state
+machine. A *trigger* is the moment before or after a step, such as `before-send-vote-reply`.
+
+For example, a callback sends messages to n2 and n3, and a breakpoint is due after the first send. The message to
+n2 is sent at once. `_stop_if_due` then suspends the process, so `_perform` queues the message to n3. If the
+harness kills the node during the suspension, that message is never sent. Otherwise `_resume` sends it.
 """
 
 import json
@@ -42,6 +49,8 @@ class StepTracer:
         server._drain = partial(self._drain, server._drain)
 
     def _receive(self, handle: Callable[..., None], peer: str, message: Message, blob: bytes, _: int) -> None:
+        """Deliver a message from a peer. Its `after` trigger is reached in the next `_drain`."""
+
         def deliver() -> None:
             handle(peer, message, blob, self._process.now_ns())
             self._unfinished.append(step_of(message))
@@ -56,6 +65,7 @@ class StepTracer:
         handle(change, now)
 
     def _drain(self, drain: Action) -> None:
+        """Let the server perform its pending effects, and then reach the `after` triggers of `_unfinished`."""
         running = not self._server._stopped
         drain()
         finished = self._unfinished
@@ -72,6 +82,8 @@ class StepTracer:
         lines.clear()
 
     def _flush(self, flush: Action) -> None:
+        """Send the messages in `_unsent` one at a time, so that each is a step with its own triggers."""
+
         def send(effect: fx.Send) -> None:
             self._send(effect.to, effect.message, effect.blob)
             flush()
@@ -85,12 +97,14 @@ class StepTracer:
         self._step(replies, partial(answer, replies))
 
     def _step(self, effects: Sequence[fx.Effect], action: Action) -> None:
+        """Perform `action`, which carries out `effects`, between their `before` and `after` triggers."""
         steps = [step_of(effect) for effect in effects]
         self._reach("before", steps)
         self._perform(action, self._server._fail)
         self._reach("after", steps)
 
     def _reach(self, side: str, steps: Sequence[str]) -> None:
+        """Announce the trigger on one `side` of each step. During a suspension, this is queued like I/O."""
         if self._process.kernel.breakpoints:
             for step in steps:
                 self._perform(partial(self._stop_if_due, f"{side}-{step}"), self._server._fail)

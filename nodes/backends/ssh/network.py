@@ -6,6 +6,10 @@ Addresses that several hosts have in common, such as that of a container bridge,
 A link is one direction between two hosts. The receiving host drops, delays and counts the link's packets. Packets
 to the clients are handled by the sender instead, because Acked changes nothing on the clients' host.
 Acked controls each remote host through a helper process, called the agent.
+
+`KeyedSwitch` tracks the partitions. It has the blocked links in `_links`, and its `_update` calls `_apply` under
+the lock `_changing`. A host's counters are reset when it loses power or when its packet faults change, so
+`HostNetwork` adds the counts that it has saved before.
 """
 
 import asyncio
@@ -135,6 +139,7 @@ def address_map(hosts: Mapping[str, HostAddresses], chosen: Mapping[str, str], p
 
 
 def _failures(probes: Probes, name: str, address: str) -> int:
+    """Return from how many sources the probe of the host `name` at `address` has failed."""
     return sum(target == name and address not in results for (_, target), results in probes.items())
 
 
@@ -161,7 +166,9 @@ class HostNetwork(KeyedSwitch):
         self._cut_at = {name: set[Link]() for name in agents}
         """The links that each host's firewall currently blocks."""
         self._dropped: dict[Link, int] = {}
+        """The latest result of `dropped` for each blocked link."""
         self._dropped_before_outage: dict[Link, int] = {}
+        """The value of `_dropped` when the link's owner (see `_owner`) last lost power."""
         self._shaping = asyncio.Lock()
         self._faults: dict[str, dict[Link, PacketFaults]] = {}
         """The packet faults of each injection, by its key."""
@@ -169,6 +176,7 @@ class HostNetwork(KeyedSwitch):
         """The combined packet faults that each host currently applies."""
 
         self._earlier_counts = defaultdict[Link, Counter[str]](Counter)
+        """The netem counters of each link, summed up to the last change of its owner's packet faults."""
 
     async def host_down(self, name: str) -> None:
         """Record that a host has lost power, which erases its firewall rules. Its last packet counts are kept."""
@@ -229,6 +237,8 @@ class HostNetwork(KeyedSwitch):
         await together(map(apply_at, sorted(self._online)))
 
     async def _reshape(self) -> None:
+        """Make each host that has power apply the current packet faults of the links that it owns."""
+
         async def reshape_at(name: str) -> None:
             by_key = self._faults.values()
             own = sorted({link for faults in by_key for link in faults if _owner(link) == name})
@@ -269,6 +279,7 @@ def _owner(link: Link) -> str:
 
 
 def _packet_counts(counts: Counter[str], faults: PacketFaults) -> PacketCounts:
+    """Convert netem's counters. Packets that have left or are in the queue, but never arrived, are duplicates."""
     return PacketCounts(
         delayed=counts["sent"] if faults.delay_ns or faults.jitter_ns or faults.reorder else 0,
         lost=counts["lost"],

@@ -81,6 +81,7 @@ class VirtualMachines:
         directory = working_directory()
         self.machines = {machine.name: machine for machine in machines}
         self.private = _private_hypervisor() if dotfiles.parent == directory else None
+        """The hypervisor of temporary machines, or None if the user has created the machines."""
         self.ssh_config = directory / "ssh-config"
         self.known_hosts = directory / "known_hosts"
 
@@ -107,6 +108,7 @@ class VirtualMachines:
         # Temporary machines end with the command, and so does the working directory.
         notes = working_directory() if self.private else cache()
         note = PowerCutNote(notes / f"{machine.id}.off", records.last_up(self._dotfiles, name))
+        # VirtualBox keeps separate machines for each user, so root must run its commands as the machines' owner.
         if machine.provider == "virtualbox" and os.geteuid() == 0 != owner:  # each user has their own
             return Power(machine, ["runuser", "--user", pwd.getpwuid(owner).pw_name, "--"], note)
         return Power(machine, self._inside(), note)

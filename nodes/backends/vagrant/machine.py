@@ -1,4 +1,9 @@
-"""The machines and the cluster of the backend `vagrant`: SSH hosts with real power cuts and disk faults."""
+"""The machines and the cluster of the backend `vagrant`: SSH hosts with real power cuts and disk faults.
+
+A machine is *dirty* from the start of a run until its agent confirms that it has healed all faults. A marker file
+records this (see `VirtualMachines.dirty_marker`). `_without_stalls`, which is inherited from `AgentMachine`, ends
+all flush stalls before an action that they would block.
+"""
 
 import signal
 from collections import Counter
@@ -33,9 +38,14 @@ class VagrantMachine(SshMachine):
         self._injectors = self.host.injectors
         self.off = False
         self._caching = False
+        """Whether an emulated write cache (`DiskFault.VOLATILE`) was injected since the last power cut."""
         self._pending_wipes = 0
+        """How often the disk was wiped since the power cut. The disk is formatted when power returns. Until then,
+        this number makes `disk_identity` change with each wipe."""
         self._jumped_ns = 0
+        """The sum of all clock jumps, which is applied again after each boot."""
         self._earlier_counts = Counter[str]()
+        """The effects of disk faults that agents have counted before earlier power cuts."""
 
     async def create(self, spec: MachineSpec, *, blank: bool = True) -> MachineFacts:
         self._spec = spec
@@ -175,6 +185,7 @@ class VagrantMachine(SshMachine):
         with suppress(NodeError):  # a badly broken disk cannot report its counts
             self._earlier_counts.update(await self._effect_counts())
         if self._caching:
+            # This is the agent's simulated power cut, which writes the flushed data of the cache to the disk.
             await super().cut_power()
             self._caching = False
         await self.host.expect_outage()

@@ -9,6 +9,16 @@ marker.
 
 A primary is *alone* while it lets flushes return without waiting for the peer. It must first record this at the
 *witness*, a third machine that arbitrates failover.
+
+For example, in sync mode a primary is alone when its peer reconnects:
+
+1. The repairs end at position 40 (`repaired`). Flushes still return without the peer.
+2. The peer confirms 40, and no flush up to 40 is pending (`wants_marker`). The marker gets position 45 (`mark`).
+3. The primary is no longer alone, so a flush at position 46 waits.
+4. The peer confirms 45 (`in_sync`), and then 46. The flush returns.
+
+In async mode, flushes wait only until the primary first goes alone or the peer is first in sync. After that,
+`_copied` is infinite for the rest of the term.
 """
 
 import enum
@@ -62,6 +72,7 @@ class PrimaryTerm:
         self._goal: int | None = None
         """The position that the peer must confirm before the marker is sent. None until all repairs are sent."""
         self._marker: int | None = None
+        """The position of the marker. None until it is queued, and after `go_alone` or `disconnect`."""
 
     def is_active(self, now_s: float) -> bool:
         """Return whether this server is still the primary."""

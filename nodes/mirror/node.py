@@ -1,4 +1,9 @@
-"""The state shared by all threads of a *side*, which is one of the two servers that mirror a directory."""
+"""The state shared by all threads of a *side*, which is one of the two servers that mirror a directory.
+
+`Side` is the failover state machine. It does no I/O: it puts the state that must be saved into `desired`, and
+`keep_saving` writes that state to the disk. `Side.durable` is the state that is known to be on the disk. It is
+None until the first write, while a write is in progress, and after a write has failed.
+"""
 
 import contextlib
 import fcntl
@@ -110,6 +115,11 @@ class MirrorNode:
                 self.changed.notify_all()
 
     def _load(self) -> SavedState:
+        """Return the saved state. If the file is damaged, the copy of the files counts as inconsistent.
+
+        The file holds the fields of `SavedState`, followed by the `boot_token` at the time of writing. If the
+        token has changed since then, the machine may have lost its page cache.
+        """
         try:
             if (fields := self._file.read()) is None:
                 return SavedState()

@@ -3,6 +3,21 @@
 On each new connection, the peer sends a hash of every block in its copy. `Repairs` then resynchronizes that copy
 while the application keeps running. First, the names, sizes and owners of all files are made equal, so that the
 peer can apply the application's new changes. Then each block whose hash differs is sent.
+
+The messages on a connection are, in order:
+
+1. The peer sends `entry` messages with the metadata and block hashes of each file, and then `surveyed`.
+2. The primary sends `begin`, then the repairs mixed with the application's changes and flushes, then `repaired`.
+3. When the peer has confirmed `repaired`, the primary sends `marker`. Once the peer has flushed its files and
+   confirmed the marker, it counts as a copy. `PrimaryTerm` decides when to send the marker and when a flush may
+   return.
+
+Each message that the primary sends in steps 2 and 3, and each later change or flush, has a sequence number, its
+*position*. Only `begin` carries that number. The peer counts from there, and sends positions back in `confirm`
+messages. Heartbeats have no position. Heartbeats and confirmations carry a *mark*, a counter that detects outdated
+copies (see `side`). It is unrelated to the marker.
+
+A thread that needs both `_order` and `node.lock` takes `_order` first.
 """
 
 import contextlib
@@ -177,6 +192,7 @@ class MirrorPrimary:
                     term.mark(self._add({"op": "marker"}, urgent=True))
 
     def _send(self, link: _Link) -> None:
+        """Send the queue whenever it is urgent or a heartbeat is due, until `link` is dropped."""
         due_s = 0.0
         with contextlib.suppress(OSError):  # the receiving thread handles a broken connection
             while self._link is link:
@@ -193,6 +209,7 @@ class MirrorPrimary:
                 link.connection.send(batch)
 
     def _repair(self, link: _Link, entries: dict[str, Entry], hashes: dict[str, bytes]) -> None:
+        """Queue `begin`, the repairs and `repaired`. The application can make changes between the steps."""
         lock = self._node.lock
         try:
             with self._order:

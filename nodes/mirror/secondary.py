@@ -5,6 +5,13 @@ state that a crash of the primary could have produced. The exception is resynchr
 is recorded as inconsistent.
 
 The primary's heartbeats carry a *mark*, a counter that detects outdated copies. The secondary saves it to disk.
+
+During resynchronization, the primary sends *repairs*, which are changes that make this copy equal to its own. The
+message `repaired` follows the last one. The message `marker` then ends the resynchronization, and sets
+`Stream.marked`. Flush requests before the marker are skipped, because the marker flushes all files.
+
+Each message except a heartbeat has a sequence number, its *position*. Only the first, `begin`, carries that
+number, and the secondary counts from there. A confirmation covers all messages up to its position.
 """
 
 import contextlib
@@ -78,6 +85,7 @@ class Secondary:
             raise
 
     def _begin_repairs(self) -> None:
+        """Mark the copy as inconsistent, and wait until that is on disk. No file may change before then."""
         with self._node.lock:
             self._require_active()
             self._node.side.begin_repairs()
@@ -85,6 +93,7 @@ class Secondary:
         self._repairing = True
 
     def _apply(self, message: Message, data: bytes) -> None:
+        """Apply one message other than a heartbeat. The mode decides when a flush is confirmed."""
         node = self._node
         match message["op"]:
             case "change":
@@ -113,6 +122,8 @@ class Secondary:
         began_s = time.monotonic()
         self._node.directory.flush_path(message["path"], data_only=message["data_only"])
         now_s = time.monotonic()
+        # Marks are ignored only until ten times the duration of this flush has passed since the last accepted
+        # mark, so that a steady series of flushes cannot block them forever.
         self._busy_s = min(now_s + MARK_S / 4, self._heard_s + 10 * (now_s - began_s))
 
     def _confirm(self) -> None:

@@ -129,6 +129,7 @@ class SideServer:
             time.sleep(rules.heartbeat_s)
 
     def _ask(self, witness: Connection) -> None:
+        """Send one request to the witness, and pass the reply to the state machine."""
         node = self._node
         asked_s = time.monotonic()
         with node.lock:
@@ -140,6 +141,7 @@ class SideServer:
             node.changed.notify_all()
         node.log.write("witness", "reachable")
         node.log.write("state", self._status()["text"])
+        # The witness ignores a proposal with an outdated nonce, so in that case ask again without a pause.
         if reply.nonce == request.nonce:
             time.sleep(self._settings.rules.heartbeat_s)
 
@@ -157,6 +159,12 @@ class SideServer:
         return {"refused": "only the peer may replicate to this server"}
 
     def _status(self) -> Message:
+        """Return the answer to the `status` command.
+
+        `record` is the last witness record that this side has adopted, and `copy` is the condition of its files.
+        `current` is true if the copy is recent and complete enough for this side to take over. `alone_ago_s` is
+        the time since a flush last returned while this side was alone, that is, not waiting for its peer.
+        """
         node = self._node
         side = self._side
         with node.lock:
@@ -191,6 +199,11 @@ class SideServer:
         return self._status()
 
     def _follow(self, record: WitnessRecord | None, mark: int, connection: Connection) -> Message:
+        """Act as the secondary of the primary that has sent `record`, until the connection breaks.
+
+        This method returns only to refuse. The answer is `ahead` if the primary's `mark`, a counter that both
+        sides advance in turn, shows that its copy is older than this one. A new stream replaces the previous one.
+        """
         node = self._node
         side = self._side
         with node.lock:

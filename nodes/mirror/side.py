@@ -84,6 +84,12 @@ class Witness:
         return WitnessReply(self.record, self._nonce)
 
     def _is_due(self, request: WitnessRequest, now_s: float) -> bool:
+        """Return whether a proposal may be stored now.
+
+        A forced proposal is always due, and only a forced one is due while there is no record. The recorded
+        primary may change the record at any time. The other side must wait until the primary has been silent for
+        `takeover_s`.
+        """
         if request.force or self.record is None:
             return request.force
         return self.record.primary == request.side or now_s >= self._renewed_s + self._takeover_s
@@ -178,7 +184,11 @@ class Side:
         return self._term if self._term and self._term.is_active(now_s) else None
 
     def request(self, now_s: float) -> WitnessRequest:
-        """Return the next request for the witness. The caller must then discard replies to earlier requests."""
+        """Return the next request for the witness. The caller must then discard replies to earlier requests.
+
+        A side proposes a new record in three cases: to become primary, to continue alone (`in_sync` becomes
+        false), and to record that its peer is in sync again.
+        """
         known = self._reply.record
         term = self.term(now_s)
         proposal = None
@@ -198,7 +208,12 @@ class Side:
     def handle_reply(
         self, request: WitnessRequest, reply: WitnessReply, *, asked_s: float, now_s: float
     ) -> None:
-        """Process the witness's reply to a request that was sent at `asked_s`."""
+        """Process the witness's reply to a request that was sent at `asked_s`.
+
+        A proposal was granted if the reply contains it. A primary renews its lease, or steps down if the record
+        names another term. Any other side begins a term if its proposal to become primary was granted and it may
+        still lead.
+        """
         self._reply = reply
         if (record := reply.record) is None:
             return
@@ -321,6 +336,12 @@ class Side:
         return State.WAITING, takeover_obstacle
 
     def _may_lead(self, record: WitnessRecord | None, now_s: float) -> bool:
+        """Return whether this side may propose itself as the primary, given the witness's `record`.
+
+        Unless it is forced, it must follow no primary and have no `takeover_obstacle`. It must also wait for the
+        lease that it last granted to its peer to expire, unless it was itself the primary of the record's
+        generation.
+        """
         if self.forced:
             return True
         if record is None or self.stream or self.takeover_obstacle(record):

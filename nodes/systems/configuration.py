@@ -4,6 +4,15 @@ A server never runs on the user's file itself. A `Dialect` describes which optio
 adapter writes those options into a new file. All other options are omitted, and Acked records only their names. If
 omitting an option could change the verdict, a `Rule` either rejects the file or adds a warning to the verdict.
 An include that finds no file adds a warning, too, because the user may have forgotten to copy the file.
+
+The work is done in two steps:
+
+1. `Dialect.read` converts the files to a `Configuration`. Its `taken` lines are those that are safe to copy. Its
+   `watched` lines are those that rules examine. The value of a watched line is replaced by the name of the rule
+   that it matches, or by None if it matches none.
+2. `Parameters` merges the taken lines with the other sources, and applies the rules to the watched lines. After a
+   server has run with the files, `Configuration.answers` holds the values that it reported. An answer overrides
+   the written value in `Parameters.values`, provided that the option is still written with the same text.
 """
 
 import contextlib
@@ -199,6 +208,8 @@ class Dialect(Struct, frozen=True, kw_only=True):
             rules = {key: rule for key, rule in self.rules.items() if _matches(rule.names, line.name)}
             matched_rule = next((key for key, rule in rules.items() if _matches(rule.values, value)), None)
             disables_rule = is_on(value) and any(line.name in rule.unless for rule in self.rules.values())
+            # A line that matches no rule is kept if it can disable a rule, or override an earlier line that
+            # matched one.
             if matched_rule or disables_rule or not all(rule.repeats for rule in rules.values()):
                 yield replace(line, value=matched_rule)
 
@@ -358,6 +369,8 @@ class Parameters:
         watched = config.configuration.watched if config.configuration else ()
         matched_rules = {}
         last = {line.name: line for line in watched}
+        # These options end with a value that matches no rule, so they disable the rules that list them in
+        # `unless`.
         harmless = {name for name, line in last.items() if line.value is None}
         for line in watched:
             rule = self._dialect.rules.get(line.value or "")

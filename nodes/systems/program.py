@@ -3,6 +3,12 @@
 The file gives a node's start command, the ports, the timeouts and the system's guarantees (its contract). For
 everything else, such as reads, writes and status, Acked sends requests to a client program that the user provides.
 Each request lists the servers, so the program needs no state and can be restarted.
+
+Commands can contain placeholders such as `{address}`. `{{` is a literal brace, and `${NAME}` is left unchanged.
+`{primary}` is the address of the node that Acked last promoted.
+
+The fault `pin-clients` keeps some clients on one node, which is then *pinned*. The adapter must not reconfigure a
+pinned node, so a pinned former primary restarts as a primary unless its disk was erased.
 """
 
 import re
@@ -115,6 +121,7 @@ class ProgramSystem(api.System):
         self._last_error = ""
         self._primary = config.nodes[0]
         self._replaced: set[str] = set()
+        """The former primaries that a promotion has replaced, and that have not restarted as replicas since."""
 
     def contract(self) -> api.Contract:
         try:
@@ -213,6 +220,10 @@ class ProgramSystem(api.System):
             self.report_repair(machine.name, what[:_LONGEST_REPAIR])
 
     async def _ask(self, f: str, node: str, answer: Any, **more: Any) -> Any:
+        """Send the request `f` about `node` to the client program, and convert its value to the type `answer`.
+
+        A refused promotion or switchover raises OperationFailed. Any other refused request raises NodeError.
+        """
         servers = {"server": self._server(node), "servers": list(map(self._server, self.machines))}
         try:
             reply = await self._program.request({"f": f, **servers, **more})
@@ -231,6 +242,7 @@ class ProgramSystem(api.System):
     ) -> Any:
         async def attempt() -> list[Any]:
             try:
+                # `until` retries after a false value, such as None, so the answer is wrapped in a list.
                 return [await self._ask(f, node, answer, **more)]
             except api.NodeError as error:
                 self._last_error = str(error)

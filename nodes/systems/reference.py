@@ -3,6 +3,10 @@
 For the fuzzer, `draw_setup` generates the nodes, settings and load from a random seed. It prefers values that suit
 the planned faults, such as long client timeouts with slow disks. Do not reorder the random choices: that changes
 the scenario of every seed, and the tests and documentation refer to specific seeds.
+
+`wanted` holds what the user has fixed, which overrides the random choices, and the possible `effects` of the
+scenario's faults. `wanted.faults` is empty unless the user has named the faults. A fault is `operated` if the
+fuzzer generates it only with manual failover.
 """
 
 import asyncio
@@ -116,6 +120,7 @@ def _nodes(draws: Draws, wanted: SetupConstraints) -> int:
 
 
 def _settings(draws: Draws, nodes: int, wanted: SetupConstraints) -> dict[str, Any]:
+    """Generate the store's settings. Each is chosen only in the modes and cluster sizes that support it."""
     mode = wanted.mode
     settings: dict[str, Any] = {"segment_kb": draws.choice((4, 16))}
     settings["snapshot_kb"] = draws.choice((4, 4, 16, 1024))
@@ -132,6 +137,8 @@ def _settings(draws: Draws, nodes: int, wanted: SetupConstraints) -> dict[str, A
     operated = [fault.operated for fault in wanted.faults]
     manual = _biased_chance(draws, wanted, 0.12, Effect.DISK_LOST)
     may_use_witness = nodes == 3 and mode not in (Mode.QUORUM, Mode.HYBRID) and settings.get("k", 1) == 1
+    # Failover must be manual if all named faults need that. It may be manual if some of them do, or if the user
+    # has named none.
     if (operated and all(operated)) or (manual and (not operated or any(operated))):
         settings["failover"] = "manual"
     elif may_use_witness and draws.chance(0.1):
@@ -501,7 +508,12 @@ class ReferenceClient:
 
 
 def _counts_in_election(answer: Mapping[str, Any]) -> bool:
-    """Return whether the node with this status can help to win an election. A witness votes without a log."""
+    """Return whether the node with this status can help to win an election. A witness votes without a log.
+
+    `vouches` means that the node's log has every entry that it has acknowledged. `member` means that it may vote
+    and is not still joining. `in_sync` is None unless the cluster has degraded to fewer copies, and then lists the
+    nodes that are still in sync.
+    """
     whole = answer["vouches"] or answer["role"] == "witness"
     return answer["member"] and whole and (answer["in_sync"] is None or answer["node"] in answer["in_sync"])
 

@@ -105,13 +105,19 @@ class Build:
         self._remote_name = f"{system}-{version}" if version else system
         self._upgrade = Build(system, {"version": self.upgrade_to}) if self.upgrade_to else None
         self._upgraded: set[str] = set()
+        """The nodes that have switched to `_upgrade`, the build of `upgrade_to`."""
         self._paths: dict[tuple[str, str], str] = {}
+        """The path of each program that `program` has found, by node and program name."""
         self._copied_to: set[str] = set()
         self._servers: dict[str, tuple[Machine, str]] = {}
+        """For each node, its machine and the path of the first program that was found, which is the server."""
         # Look up releases now, because the lookup checks that root or the current user owns their files. An
         # unprivileged run later enters a user namespace, in which root cannot be distinguished from other users.
         self._release: Release | AckedError | None = None
+        """The release in use, or the error to raise on first use. None for a package or the user's build."""
         default = "" if version or directory else SOURCES[system].default
+        # If this is set and a machine has no usable server, `program` switches to this release, or raises this
+        # error.
         self._fallback = _look_up(system, default) if default in _versions(system) else None
         if default == self.upgrade_to:
             self._fallback = MissingError(
@@ -219,6 +225,7 @@ class Build:
         return f"Acked ran {server}. If your configuration is for another version, {advice}"
 
     async def _why_unusable(self, machine: Machine, name: str, path: str) -> str | None:
+        """Return why the machine's own program is missing or cannot be used, and what to do, or None."""
         install = how_to_install(self._system)
         exists = path.startswith("/") and await machine.exists(path)
         if not exists or await self._is_namesake(machine, path):
@@ -294,6 +301,8 @@ def require_trusted_permissions(directory: Path) -> None:
     above = directory.parents[1:]
     for path in filter(os.path.lexists, (*reversed(directory.parents), directory, *directory.rglob("*"))):
         status = path.lstat()
+        # The mode of a symbolic link has no effect. In a sticky directory such as /tmp, other users cannot replace
+        # an entry that they do not own. The release's own parent gets no such exception.
         harmless = stat.S_ISLNK(status.st_mode) or (path in above and status.st_mode & stat.S_ISVTX)
         if status.st_uid not in owners or (status.st_mode & 0o022 and not harmless):
             raise DirectoryError(

@@ -47,6 +47,7 @@ class Operator:
             node: _SERVERS[deployment.url.database](deployment, node, keys) for node in deployment.ports
         }
         self.primary = self.fenced = ""
+        """`fenced` is the former primary. It is empty until `_fence_for` has succeeded."""
         self._unexpected_primary = ""
 
     async def prepare(self) -> None:
@@ -111,6 +112,11 @@ class Operator:
         await together(server.admin.close() for server in self._servers.values())
 
     async def _fence_for(self, successor: str) -> None:
+        """Isolate the primary from all containers and clients, and record `successor` as the new primary.
+
+        If another replica has more data, or the replicas cannot be compared, undo the isolation and raise
+        OperationFailed.
+        """
         await asyncio.sleep(self._patience_s)
         self._refuse_unexpected_primary()
         await self.close()  # a replica may have restarted since these connections were opened

@@ -5,6 +5,14 @@ Acked connects to a node directly only to ask for its role and to read its data.
 `--failover manual`, which is described in the module `operator`.
 
 The *current primary* is the writable node to which the URL leads. Acked starts a new epoch whenever that changes.
+
+A *node* is a container that stores the data. Proxies and all other containers report the role `witness`. A
+server's *identity* is a string by which it names itself in its replies. `_ask` learns it over a direct connection,
+so that Acked can tell which node is behind a connection through the URL.
+
+Acked first starts the deployment once to find its nodes and proxies (`discover`), unless the scenario already
+lists them. After the faults of a run, `ReturnWatch` waits for the servers. An `Absence` describes a server that
+did not return, or a replica that did not catch up.
 """
 
 import asyncio
@@ -95,7 +103,12 @@ class Primaries:
         self._reached_s = 0.0
 
     def reached(self, node: str, now_s: float) -> None:
-        """Record that the URL has led to a writable node."""
+        """Record that the URL has led to a writable node.
+
+        A node other than `current` becomes the current primary in a new epoch. The exception is load balancing:
+        while `current` is one of the `peers` and is writable, it stays current until the URL has not led to it for
+        `BALANCED_S`.
+        """
         if node != self.current:
             balanced = self.current in self.peers and self.writable.get(self.current)
             if balanced and now_s - self._reached_s < BALANCED_S:
@@ -195,11 +208,14 @@ class ComposeSystem(DeployedSystem, api.ClientRouting, api.Diagnostics, api.Main
         self.identities: dict[str, str] = {}
         """Maps the identity of each server to its node."""
         self.keys = set[str]()
+        """The keys of all attempted writes. `ReturnWatch` and `Operator` share this set."""
         self.last_write: Write | None = None
         self.intended_exits = self._options.intended_exits
         self._primaries = Primaries()
         self._direct = defaultdict[str, list[Connection]](list)
+        """The unused direct connections to each node, for `_ask`."""
         self._idle = defaultdict[str | None, list[Connection]](list)
+        """The connections that `_follow_url` has opened through the URL, by the node to which they led."""
         self._follower: asyncio.Task[None] | None = None
         self._operator: Operator | None = None
         self._settled = self._recreated = False
@@ -269,6 +285,7 @@ class ComposeSystem(DeployedSystem, api.ClientRouting, api.Diagnostics, api.Main
         return await self.deployment.describe_wait()
 
     async def primary_lags(self, primary: str) -> bool:
+        """Return whether another node that accepts writes by design has an element that `primary` lacks."""
         keys = list(self.keys)
         for peer in self._primaries.peers - {primary}:
             with contextlib.suppress(*ERRORS):
@@ -308,6 +325,7 @@ class ComposeSystem(DeployedSystem, api.ClientRouting, api.Diagnostics, api.Main
             await self._operator.restore_role(machine.name)
 
     async def form(self) -> None:
+        """Wait for replication to settle, learn each node's role and data files, and begin to follow the URL."""
         proxies = {proxy.name for name in self._options.proxies for proxy in self._cluster.resolve(name)}
         # A service with this name is on the clients' side even if it is no proxy.
         proxies.discard(CLIENTS)
@@ -437,6 +455,7 @@ class ComposeSystem(DeployedSystem, api.ClientRouting, api.Diagnostics, api.Main
         """Return a connection that was opened through the URL, and that leads to the node `wanted` if given."""
         if wanted and wanted not in self._primaries.writable:
             raise api.OperationFailed(f"{wanted} does not answer")
+        # A connection from before a failover may still lead to the former primary, as in an application's pool.
         if wanted != self._primaries.current and wanted and self._idle[wanted]:
             return self._idle[wanted].pop()
         connection, node = await self._connect_through_url()
@@ -465,6 +484,7 @@ class ComposeSystem(DeployedSystem, api.ClientRouting, api.Diagnostics, api.Main
             await asyncio.sleep(0.5)
 
     async def _ask(self, node: str) -> ServerState:
+        """Query a node directly, and record its identity and whether it accepts writes. Raises NodeError."""
         try:
             async with asking(node, *ERRORS):
                 if self._cluster.containers[node].held_down:

@@ -3,6 +3,9 @@
 The mirror replicates a directory between two nodes, called sides. A third node, the witness, records which side is
 the primary. Each promotion starts a new generation (an epoch). The application (SQLite or PostgreSQL) runs on the
 primary side, and is not aware of the replication.
+
+A primary is *alone* while its flushes do not wait for the other side, which `alone_after_ms` permits. `_ask`
+returns a node's status by default. `SideServer._status` in `nodes.mirror.server` describes its fields.
 """
 
 import asyncio
@@ -304,6 +307,7 @@ class _CountingClient:
                 ago_s = (await self._status(str(reply.node)))["alone_ago_s"]
         except (api.NodeError, TimeoutError):
             ago_s = 0.0
+        # The write is degraded if the primary has flushed alone since the write began, or did not say.
         return replace(reply, degraded=ago_s <= time.monotonic() - called_s)
 
 

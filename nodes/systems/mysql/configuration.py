@@ -1,4 +1,17 @@
-"""Parses a user's `my.cnf`, and defines which options Acked copies to its test servers, omits, rejects or sets."""
+"""Parses a user's `my.cnf`, and defines which options Acked copies to its test servers, omits, rejects or sets.
+
+Each `Flavor` has a `Dialect`, which puts the options into these groups:
+
+- `durable`: they affect durability, so Acked copies them and shows them in the report. The table gives their
+  defaults.
+- `texts`: their values are text, which Acked copies only if it has the given form.
+- `left_out`: they would break the test cluster, so Acked never copies them.
+- `needed` and `reserved`: Acked sets them itself, on all nodes alike or for each node.
+
+Any other option is copied only if its value is a number or a boolean, or if it has no value. A `Rule` describes a
+value that Acked cannot reproduce. A rule with `advice` rejects the file, and one without causes a warning. An
+option is *loose* if it has the prefix `loose-`, which makes a server ignore it if the option is unknown.
+"""
 
 import difflib
 import json
@@ -261,6 +274,11 @@ def unlisted_options(flavor: Flavor, files: Configuration, listing: str, version
 
 
 def _parse(groups: str, is_mysql: bool, file: Path, text: str) -> Iterator[ConfigLine | Include | str]:
+    """Yield the server's options, the includes and the warnings of one option file.
+
+    `groups` is the pattern of the option groups that the server reads. Its first capture group is the version
+    suffix, as in [mysqld-8.0].
+    """
     if file.name == _PERSISTED:
         yield from _parse_persisted(file, text)
         return
@@ -292,6 +310,8 @@ def _parse(groups: str, is_mysql: bool, file: Path, text: str) -> Iterator[Confi
             else:
                 yield from _normalize(ConfigLine(name, value, origin, loose))
         elif _is_other_server_group(group):
+            # Record only the group, for the rule "other-group". The value "{}" stands for its options, and is
+            # never copied.
             yield ConfigLine(f"{_OTHER_GROUP}{group}", "{}", origin)
         elif match := _LINE.fullmatch(line):
             name = _canonical(is_mysql, match["name"])
@@ -342,8 +362,15 @@ def _parse_persisted(file: Path, text: str) -> Iterator[ConfigLine]:
 
 
 def _normalize(line: ConfigLine) -> Iterator[ConfigLine]:
+    """Rewrite a line so that each setting has one name, and each value can be checked separately.
+
+    For `log_bin` and certain other options, `skip_X`, `disable_X` and `enable_X` become a value of X. A list of
+    plugins becomes one line for each plugin. Galera provider options that are unsafe to copy become lines of their
+    own.
+    """
     prefix, _, rest = line.name.partition("_")
     switches = prefix in ("skip", "disable", "enable")
+    # The value 0 reverses the meaning of the prefix, so `skip_X=0` turns X on.
     on = (prefix == "enable") == (line.value != "0")
     if switches and rest == "log_bin":
         yield replace(line, name=rest, value=None if on else _SKIPPED)

@@ -3,6 +3,13 @@
 Every member can accept writes. Like a proxy, Acked sends all clients to one member, the *writer*, and reports that
 node as the primary. A node's position is the sequence number of its last write set. A server that starts without a
 quorum does not answer SQL queries, so Acked reads the position with `--wsrep-recover` before each start.
+
+Galera's own terms are used as follows. A node's *view* is the set of members that it lists. A *state transfer*
+copies data from a member (the donor) to a node that joins. To *bootstrap* is to start a new cluster from one node.
+Acked counts the epochs itself, and starts a new one whenever it sets the writer.
+
+A `Risk` is reported as the cause if one of its `fault_scenarios` loses writes. Acked does not test a risk that has
+none.
 """
 
 import asyncio
@@ -268,6 +275,7 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
             raise error
 
     async def _keep_running(self) -> None:
+        """Restart the server until the marker has ended. A clean exit or SIGKILL of the server ends the marker."""
         while self._marker.returncode is None:
             with contextlib.suppress(api.NodeError):  # the disk may be full, or the machine off
                 if await self._serve() in (0, -signal.SIGKILL):
@@ -275,6 +283,10 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
             await asyncio.sleep(_RESTART_S)
 
     async def _serve(self) -> int:
+        """Prepare the data directory, recover the position, run the server once, and return its exit status.
+
+        A fault can kill the node between any two steps, so the marker is checked before and after the start.
+        """
         await self.account.write("bash-env", _OWN_SYNC)
         await self._delete(_LEFTOVERS, "which an interrupted state transfer had left behind")
         if self.bootstraps and await self._state_matches("^safe_to_bootstrap: 0"):
@@ -405,6 +417,8 @@ class GaleraSystem(SqlSystem[GaleraServer], api.ManualFailover, api.LogCompariso
         view = {name for name, member in self._servers.items() if member.endpoint in listed}
         self._views[node] = view
         # Do not change the writer in a split brain, where this node and the writer do not list each other.
+        # Otherwise, the writer changes if it refuses queries (its view is empty), or if this node no longer lists
+        # it. A writer that does not answer has no view, and is treated as if it listed this node.
         writers_view = self._views.get(self._writer, {node})
         if self._formed and (not writers_view or (self._writer not in view and node in writers_view)):
             self._write_to(node)

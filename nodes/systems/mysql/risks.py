@@ -3,6 +3,17 @@
 Semi-sync has two sides that are enabled separately: the source side, for the primary, and the replica side. If a
 replica also has the source side enabled, it waits for replicas of its own after each transaction that it logs.
 If that wait has no timeout, the replica never applies another transaction.
+
+Acked reports a `Risk` as the cause of a problem in three cases:
+
+- A run of one of its `fault_scenarios` loses writes or has too few copies.
+- A line of the servers' logs matches its `log`.
+- The probe finds that commits do not wait for one of the copies in its `skips`, although the mode guarantees that
+  copy. The probe is a run that stalls flushes. A `Copy` is a place that a write can be in: the primary's disk, a
+  replica's memory or a replica's disk.
+
+A risk with none of these fields is one that Acked does not test. In option names that are passed to
+`settings.of_source`, `{}` stands for "replica" or "slave", whichever the server's semi-sync plugin uses.
 """
 
 from collections.abc import Iterator, Mapping
@@ -23,6 +34,8 @@ from nodes.systems.configuration import (
 from nodes.systems.mysql.configuration import GALERA, MYSQL
 from nodes.systems.mysql.settings import NEVER_MS, BaseSettings, BinlogSettings
 
+# The names of two scenarios in `system.py`. The replicas are "late": they receive and confirm events, but do not
+# apply them. The primary is then destroyed, and the replicas restart or lose power.
 LATE_RESTART = "late-replicas-restart"
 LATE_POWER = "late-replicas-lose-power"
 
@@ -65,9 +78,12 @@ def _risk(
     safe_value: str | int = "",
     log: str = "",
 ) -> Risk:
+    """Return the risk of the option `name`. `page` is a key of `_PAGES`. Without `safe_value`, there is no fix."""
     mysql_page, mariadb_page = _PAGES[page]
     source = settings.flavor.manual + (mysql_page if settings.flavor is MYSQL else mariadb_page)
     fix = {} if safe_value == "" else {f"parameters.{name}": safe_value}
+    # A setting that loses writes in every power cut scenario lets commits return before they are on the primary's
+    # disk.
     skips = (Copy.PRIMARY_DISK,) if set(POWER_CUTS) <= set(fault_scenarios) else ()
     return Risk(
         setting=name,
@@ -115,6 +131,7 @@ def flush_risks(settings: BaseSettings) -> Iterator[Risk]:
 
 
 def _semi_sync_risks(settings: BinlogSettings) -> Iterator[Risk]:
+    """Yield the risks with which a commit returns before a replica has it, or has flushed it."""
     values = settings.parameters.values
     timeout = settings.of_source("timeout")
     sides = (f"{settings.source}_enabled", f"{settings.replica}_enabled")
@@ -132,8 +149,11 @@ def _semi_sync_risks(settings: BinlogSettings) -> Iterator[Risk]:
             "After this many milliseconds the primary stops waiting for replicas, without informing clients."
         )
         risk = _risk(settings, timeout, "semi-sync", effect, safe_value=NEVER_MS)
+        # A timeout of more than a day is still listed as a risk, but never as the cause of a loss.
         if seconds <= _DAY_S:
             risk = replace(risk, fault_scenarios=PRIMARY_WITHOUT_REPLICAS, log=gave_up)
+        # A timeout this short may also expire during a brief delay of a replica: one of the probe's stalls, or a
+        # flush in "flush-pending", which takes 1 s.
         if seconds < 2:
             skips = (Copy.REPLICA_MEMORY, Copy.REPLICA_DISK)
             risk = replace(risk, fault_scenarios=(*risk.fault_scenarios, "flush-pending"), skips=skips)
@@ -150,6 +170,7 @@ def _semi_sync_risks(settings: BinlogSettings) -> Iterator[Risk]:
 
 
 def _relay_log_risks(settings: BinlogSettings) -> Iterator[Risk]:
+    """Yield the risks with which a replica damages or discards its relay log."""
     restarts = (LATE_RESTART, LATE_POWER, "replicas-down", "replicas-stopped", "flush-pending")
     if settings.parameters.values["sync_relay_log"] != "1":
         effect = "A power cut can corrupt the relay log. The replica then stops until the log is repaired."
@@ -169,6 +190,7 @@ def _relay_log_risks(settings: BinlogSettings) -> Iterator[Risk]:
 
 
 def _untested_risks(settings: BinlogSettings) -> Iterator[Risk]:
+    """Yield the risks that no built-in scenario tests."""
     values = settings.parameters.values
     replica = settings.flavor.replica
     is_mysql = settings.flavor is MYSQL

@@ -1,4 +1,11 @@
-"""Base classes that initialize, start and promote one MySQL or MariaDB server."""
+"""Base classes that initialize, start and promote one MySQL or MariaDB server.
+
+`BinlogServer` implements `ReplicatedServer`, whose methods Acked's failover manager `ReplicaGroup` calls. After
+each start, it calls `promote` on the primary and `follow` on a replica. In a failover, it calls `detach` on the
+replicas so that their positions no longer change, and promotes the one with the highest `position`. In a
+switchover, it first calls `demote` on the old primary. `settings.source` is the prefix of the primary's semi-sync
+options, such as `rpl_semi_sync_source`.
+"""
 
 import abc
 import re
@@ -66,6 +73,7 @@ class BaseServer(abc.ABC, Generic[SettingsT]):
         lines = self._settings.parameters.lines
         lines[:] = (line for line in lines if applies_to_version(line.origin, version))
         files = self._settings.files
+        # `answers` is empty until a server has run with the user's files, so only that first server checks them.
         if files and not files.answers:
             await self._check_options(files, version)
         await self._unpack_empty()
@@ -151,6 +159,7 @@ class BinlogServer(BaseServer[BinlogSettings], SqlServer):
         await self.account.kill(self.programs[0])
 
     async def status(self) -> NodeStatus:
+        """Return the role and the positions. For a replica, `flushed` includes all that it has received."""
         if await self.admin.value("SELECT @@read_only") in (0, "OFF"):
             waits = await self.admin.execute(f"SHOW GLOBAL STATUS LIKE '{self._settings.source}_status'")
             degraded = self._settings.semi_sync and [row["Value"] for row in waits] != ["ON"]

@@ -1,4 +1,13 @@
-"""Derives a MySQL or MariaDB server's options and guarantees (its contract) from a test scenario."""
+"""Derives a MySQL or MariaDB server's options and guarantees (its contract) from a test scenario.
+
+A scenario either names a replication mode, from which `_presets` derives the options, or has the user's option
+files (`files`), from whose options the mode is derived. Acked first starts one server with those files, and stores
+the variables that it reports in `files.answers`. Until then, the server's version is unknown.
+
+`parameters.lines` are the options that Acked gives to the server, and `parameters.values` are the effective
+values, including defaults. An option is *loose* if it has the prefix `loose-`, so that a server ignores it if it
+is unknown.
+"""
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
@@ -76,6 +85,7 @@ class BaseSettings(SqlSettings):
         self.build = Build(flavor.name, config.settings)
 
     def _warnings(self) -> Iterator[str]:
+        """Yield a warning for durability options in the user's files that Acked's server did not apply."""
         if not (self.files and self._version):
             return
         server = f"{self.flavor.name} {self._version}"
@@ -216,9 +226,11 @@ class BinlogSettings(BaseSettings):
 
 
 def _has_binlog(flavor: Flavor, config: SystemConfig) -> bool:
+    """Return whether the server has a binary log. If the user's files do not say, only MySQL has one."""
     files = config.configuration
     if not files:
         return flavor is not GALERA
+    # In `watched`, a line's value is the name of the rule that it matches.
     enabled = [line.value != NO_BINLOG for line in files.watched if line.name == "log_bin"]
     return enabled[-1] if enabled else flavor is MYSQL
 

@@ -105,7 +105,12 @@ def patroni_procedure(settings: PostgresSettings, fix: Fix, *, chooses: bool) ->
 def _check_standbys(
     settings: PostgresSettings, names: Collection[str], *, any_standby: bool
 ) -> Iterator[tuple[str, ...]]:
-    """Yield a step that checks for enough standbys, if the fix makes commits wait for standbys."""
+    """Yield a step that checks for enough standbys, if the fix makes commits wait for standbys.
+
+    `names` are the parameters that the fix changes. `any_standby` means that the fix, or Patroni, chooses the
+    synchronous standbys, so one streaming standby is enough. Otherwise, the number of standbys that
+    `synchronous_standby_names` already requires must be synchronous.
+    """
     if not any_standby and LEVEL not in names:
         return
     count = 1 if any_standby else settings.standbys.count

@@ -2,6 +2,10 @@
 
 Acked only starts the processes and observes them. Clients connect to the primary with the newest timeline. They
 keep using an isolated primary until it steps down or another node is promoted.
+
+Patroni keeps its cluster-wide settings, the *dynamic configuration*, in etcd. `_dynamic` holds the values that
+Acked puts there, apart from PostgreSQL's parameters. `_own` holds the same values with their origins, for reports.
+`files` are the user's configuration files, if the scenario has any.
 """
 
 import asyncio
@@ -118,6 +122,7 @@ class PatroniSystem(SqlSystem[PostgresNode], api.ManualFailover, api.LogComparis
         loses no writes, because the primary sends all of its WAL to the standbys when it shuts down.
         """
         contract = self._settings.contract
+        # `copies.count` includes the primary. `least` is the number of copies to which Patroni may reduce it.
         least = 2 if self._dynamic["synchronous_mode_strict"] else 1
         degrades_silently = self._chooses and contract.copies.count > least
         # Patroni does not promote a standby that lags by more than `maximum_lag_on_failover`. This limit matters
@@ -168,6 +173,7 @@ class PatroniSystem(SqlSystem[PostgresNode], api.ManualFailover, api.LogComparis
         await node.account.make_home()
         await node.account.write("patroni.yml", json.dumps(self._configuration(node)))
         # Do not restart an etcd member that has lost its data. Patroni then uses the other members.
+        # `_watchers` is empty until `form` is called, so the first start always starts etcd.
         if not self._watchers or (not etcd_runs and await node.account.has("etcd")):
             machines = (server.machine for server in self._servers.values())
             await node.account.start("etcd", *_etcd_command(machine, machines, self.ports, v2=self._etcd_v2))
@@ -272,6 +278,7 @@ class PatroniSystem(SqlSystem[PostgresNode], api.ManualFailover, api.LogComparis
             raise api.UsageError(f"{self._own['synchronous_mode'][1]}: {why}. {_GET_PATRONI_4}")
 
     async def _watch(self, node: str) -> None:
+        """Poll a node, to keep `_primary` current and to notice when Patroni clones or rewinds the node."""
         while True:
             try:
                 await self.status(node)
@@ -281,6 +288,7 @@ class PatroniSystem(SqlSystem[PostgresNode], api.ManualFailover, api.LogComparis
             await asyncio.sleep(_POLL_S)
 
     async def _replicates(self) -> bool:
+        """Return whether all standbys stream, and Patroni has named the synchronous ones if it chooses them."""
         status = await self.status(self._primary)
         names = await self._servers[self._primary].admin.value("SHOW synchronous_standby_names")
         streaming = status.role is api.Role.PRIMARY and len(status.replicas) == len(self._servers) - 1

@@ -1,6 +1,17 @@
 """Parses Patroni's configuration files, and defines which of their settings can lose writes (risks).
 
 In this module, Patroni's own settings are called `patroni.NAME`. PostgreSQL's parameters keep their names.
+
+A YAML file is parsed once for each of three *parts*:
+
+- `live` is the output of `patronictl show-config`: the dynamic configuration of a running cluster.
+- `bootstrap` is the section `bootstrap.dcs` of `patroni.yml`: the initial dynamic configuration.
+- `local` is the rest of `patroni.yml`, which applies to one node.
+
+Other keys get the prefix of their section, such as `tags.` or `postgresql.`, or `local.` at the top level of
+`patroni.yml`. `_RULES` matches these names. A rule with `advice` rejects the file, and one without causes a
+warning. In a `Configuration`, `taken` has the lines that Acked copies, and `left_out` has the origins of all
+others.
 """
 
 import re
@@ -68,6 +79,7 @@ def read(files: Sequence[Path]) -> Configuration:
         raise UsageError(f"{left_out[name]}: {name} names a file with more parameters. {advice}")
     warnings = [warning for layer in layers for warning in layer.warnings]
     taken = tuple(line for layer in layers for line in layer.taken)
+    # Warn about durability settings that only `bootstrap.dcs` has, if the live configuration has replaced it.
     replaced = DIALECT.durable.keys() - {line.name for line in taken}
     if ignored := [f"{line.origin}: {line.name}" for line in bootstrap.taken if line.name in replaced]:
         why = "it took another file for the output of `patronictl show-config`, which replaces bootstrap.dcs"
@@ -114,6 +126,7 @@ def _parse(part: str, file: Path, text: str) -> Iterator[ConfigLine]:
     for prefix, table in {**own, "": parameters, "recovery_conf.": recovery, "postgresql.": server}.items():
         for name, node in table.items():
             if (name != "postgresql" or table is bootstrap) and not _is_empty(node):
+                # "{}" stands for any list or mapping, whose contents are not kept.
                 value = node.value if isinstance(node, yaml.ScalarNode) else "{}"
                 yield ConfigLine(prefix + name, value, f"{file}:{node.start_mark.line + 1}")
 

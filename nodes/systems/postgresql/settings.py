@@ -1,6 +1,11 @@
 """Derives PostgreSQL's parameters and guarantees (its contract) from a scenario's replication mode and settings.
 
 This module also parses `synchronous_standby_names`, and assigns the names in it to the test nodes.
+
+`k` is the number of standbys that must confirm a commit. `PostgresSettings` first converts the mode to default
+parameters, and merges them with the scenario's `parameters`. If the user gave configuration files
+(`config.configuration`), they replace those defaults. It then derives `k` and the mode from the merged values.
+With files, the derived mode is used. Without files, it must agree with the scenario's mode.
 """
 
 import re
@@ -98,6 +103,7 @@ class PostgresSettings(SqlSettings):
             implied_mode = Mode.SEMI_SYNC
         if config.configuration:
             mode = implied_mode
+        # The modes `sync` and `quorum` have the parameters of `semi_sync` with a particular k.
         if mode is not implied_mode and (implied_mode, k) != (Mode.SEMI_SYNC, fixed_k.get(mode)):
             raise SettingError("parameters", f"these parameters imply the mode {implied_mode}, not {mode}")
         if options.k not in (None, k):
@@ -109,8 +115,11 @@ class PostgresSettings(SqlSettings):
         self.ignore_warnings = options.warnings == "ignore"
         self.cancel_after_s = options.cancel_after_ms / 1000 or None
         timeout = partial(timeout_s, values, unit_s=0.001)
+        # A commit whose wait was canceled succeeds with a warning. Unless the client ignores warnings, it reports
+        # that commit as degraded (under-replicated).
         degrades = k > 0 and not self.ignore_warnings
         delay_s = timeout(DELAY)
+        # An asynchronous commit is flushed within three times `wal_writer_delay`.
         if level == "off":
             delay_s += 3 * timeout("wal_writer_delay") + _IDLE_FLUSH_S
         reconnect_s = (timeout("wal_receiver_timeout") or _TCP_S) + timeout("wal_retrieve_retry_interval")
@@ -179,6 +188,7 @@ class StandbyNames:
         self._list = counted[2] if counted else self._setting
         matches = re.findall(r'"([^"]+)"|([^\s,"]+)', self._list)
         self._listed = list(dict.fromkeys((quoted or bare).lower() for quoted, bare in matches))
+        # The listed names that are not names of test nodes, such as those of the user's own standbys.
         self._foreign = [name for name in self._listed if name != "*" and name not in nodes]
         self.archivers = list(filter(_ARCHIVER.search, self._listed))
         """The listed names that look like WAL archivers or similar tools, rather than standbys."""

@@ -2,6 +2,15 @@
 
 A server that starts with `appendonly yes` ignores its snapshot, and starts empty if it has no append-only file. A
 fix that turns this directive on must therefore make the running server write that file before any restart.
+
+`DIALECT` says which directives Acked copies to its test servers. It copies those in `durable`, which affect
+durability and are listed with their defaults, and those whose values match `texts`. It never copies those in
+`left_out`, and sets `needed` and `reserved` itself. Any other directive is copied only if its value is a number or
+a boolean. A `Rule` with `advice` rejects the file, and one without causes a warning.
+
+Acked reports a `Risk` as the cause if one of its `fault_scenarios` loses writes, or if the probe finds that
+acknowledgements do not wait for a copy in its `skips`. A log line that matches `log` is quoted. Unless the line is
+`routine`, it also identifies the cause by itself.
 """
 
 import re

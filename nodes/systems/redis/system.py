@@ -1,4 +1,11 @@
-"""The systems `redis` and `valkey`: one primary and its replicas, with optional failover by Sentinel."""
+"""The systems `redis` and `valkey`: one primary and its replicas, with optional failover by Sentinel.
+
+Roles are managed by a *group*: `OperatedGroup` if Acked performs the failovers, and otherwise `SentinelGroup`. The
+group's `view` returns the current primary and its epoch, as far as a node knows them.
+
+Redis replicates asynchronously. The mode is `semi_sync_memory` only if clients follow each write with WAIT and
+check its result, and Sentinel is not in use.
+"""
 
 from collections.abc import Iterator, Sequence
 from typing import Annotated, Literal
@@ -141,6 +148,8 @@ class RedisSystem(
                 joining = (node,) if info["master_sync_in_progress"] == "1" else ()
                 return replace(status, joining=joining, note="not connected to its primary")
             return replace(status, applied=int(info["slave_repl_offset"]))
+        # The server calls itself a master, but the group names another. If it was seen as the primary before, it
+        # is reported as a primary of its old epoch. Otherwise its role is unknown.
         if node != primary:
             role = Role.PRIMARY if node in self._primary_epochs else Role.UNKNOWN
             epoch = self._primary_epochs.get(node, epoch)

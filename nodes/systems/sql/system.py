@@ -1,4 +1,14 @@
-"""Base classes for the adapters of PostgreSQL, MySQL and MariaDB."""
+"""Base classes for the adapters of PostgreSQL, MySQL and MariaDB.
+
+Each system class extends the previous one, and has one server object for each node:
+
+- `SqlSystem`, with `SqlNode`, provides the clients. Patroni and Galera use it directly, because they manage roles
+  themselves.
+- `OperatedSystem`, with `SqlServer`, leaves roles to `ReplicaGroup`, which is Acked's own failover manager. The
+  group starts, fences, promotes and clones the servers, and counts the epochs.
+- `BackedUpSystem`, with `BackedUpServer`, adds maintenance operations. `operations` names the methods that the
+  fault `operate` may call, and their effects. Each method returns a description of what it observed.
+"""
 
 import abc
 import secrets

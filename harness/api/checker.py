@@ -273,6 +273,7 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
     @property
     def rescue(self) -> Injection | None:
         """The promotion that Acked forced at the end of the run to get a primary, or None if none was needed."""
+        # Only a promotion that Acked forced has the field `compared`.
         compared = (fault for fault in self.injections if fault.compared)
         return next((fault for fault in compared if fault.from_ns >= self.final_cut_ns), None)
 
@@ -472,6 +473,7 @@ def apply_undeclared_faults(check: Callable[[RecordedRun], CheckResult], run: Re
 
 
 def _downgrade_unconfirmed(finding: Finding, confirmed: Collection[str], reason: str) -> Finding:
+    """Make a violation inconclusive unless its title is among those that the second check `confirmed`."""
     if finding.verdict is not Verdict.FAILED or finding.title in confirmed:
         return finding
     clause = "other" if finding.diagnosis is UNSET else finding.diagnosis.clause
@@ -479,6 +481,7 @@ def _downgrade_unconfirmed(finding: Finding, confirmed: Collection[str], reason:
 
 
 def _undeclared(run: RecordedRun) -> tuple[Injection, ...]:
+    """Return the injections without declared effects, except those that certainly had no effect (`idle`)."""
     return tuple(
         injection for injection in run.injections if injection.effects is None and not injection.idle
     )

@@ -272,6 +272,7 @@ class RoutedClient:
             await client.close()
 
     async def _call(self, f: str, *args: Any) -> Reply:
+        # `route` is told the current node only if that node answered the previous operation.
         current = self._node if self._answered else None
         self._answered = False
         try:

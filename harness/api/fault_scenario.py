@@ -246,9 +246,11 @@ def destroy_primary(
         for_s=LAG_S - 2 * STEP_GAP_S,
         until=Condition.ACKNOWLEDGED,
     )
+    # `failover_timeout_s` is set for a user's deployment. Its disk is erased only once there is a new primary.
     if timing.failover_timeout_s:
         replaced = Precondition(PreconditionKind.REPLACED, of="lost")
         if replicas_down and not timing.manual:
+            # With `count=0`, a run without a failover is not applicable instead of inconclusive.
             replaced = replace(replaced, since="alone", count=0)
         cut = replace(cut, otherwise=None, for_s=3 * LAG_S, during=(replaced,))
         wipe = replace(wipe, at_s=at_s + LAG_S, when=Condition.NEW_PRIMARY, optional=True)

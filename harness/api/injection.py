@@ -1,4 +1,13 @@
-"""The record of an injection: one use of a fault, with its times, its effects and the evidence that it worked."""
+"""The record of an injection: one use of a fault, with its times, its effects and the evidence that it worked.
+
+A fault returns `Evidence` when it is injected and when it is healed. Each observation has one of three results:
+
+- `shown`: the observation confirms that the injection or the heal took effect.
+- `idle`: the fault certainly had no effect, for example because there was no process to kill.
+- Neither: the fault may or may not have taken effect. The injection is then neither `idle` nor `injection_proven`.
+
+The nodes on which a fault had no effect are listed in `spared` instead of `targets`.
+"""
 
 import enum
 from collections.abc import Iterable
@@ -203,6 +212,7 @@ class Injection(Struct, frozen=True, kw_only=True):
     @property
     def never_injected(self) -> bool:
         """Whether the fault found no target, missed its trigger, or was not yet due when the run ended."""
+        # `injected_ns` is set only once `inject` has finished.
         return self.error is not None and self.idle and self.injected_ns is None
 
     @property

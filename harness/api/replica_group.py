@@ -11,6 +11,11 @@ An adapter implements `ReplicatedServer` for one node, and `ReplicaGroup` does t
 
 In a switchover, the old primary is not killed. It stops acknowledging writes, sends the rest of its log to its
 successor, and then follows the successor without being cloned.
+
+A *position* is the end of a node's log, as a number that can be compared between nodes. The *epoch* counts the
+primaries, starting at 1. To *clone* a node is to replace its data with a copy of the primary's. A node is *caught
+up* once it has reached the primary's position in the current epoch. A node that is *left alone* is not killed in a
+failover, so that a fault can test an old primary that keeps accepting writes.
 """
 
 import asyncio
@@ -177,6 +182,10 @@ class _Member:
         await self.interrupt()
 
     async def _take_role(self, primary: "_Member") -> None:
+        """Clone the node if necessary, start its server, and promote it or let it follow `primary` and catch up.
+
+        A `stale` node is started as a primary again. `reach(0)` waits until a server answers with any position.
+        """
         if self.stale:
             primary = self
         elif self.needs_clone:
@@ -401,6 +410,7 @@ class ReplicaGroup:
                         await asyncio.sleep(_POLL_S)
                     await self._members[self.primary].reach(0)
             except TimeoutError:
+                # Do nothing if the primary was replaced during the wait, or another operation is in progress.
                 if epoch == self.epoch and not self._lock.locked():
                     with contextlib.suppress(NodeError):
                         await self._fail_over(self._safe_choice)
@@ -424,6 +434,8 @@ class ReplicaGroup:
         """Promote the replica that `choose` picks. If it picks none, the old primary keeps its role."""
         async with self._lock:
             replicas = (name for name, member in self._members.items() if member.up and name != self.primary)
+            # Choose twice. The first choice changes nothing, so the old primary is fenced only if it has a
+            # successor. The second uses the final positions, after the replicas have been detached.
             positions = await self._positions(replicas, detach=False)
             chosen = choose(positions)
             if chosen is None:

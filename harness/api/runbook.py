@@ -3,6 +3,9 @@
 The contract (the guarantees of the replication mode) says which nodes an election needs. If those nodes still
 have their data, the cluster must elect a primary without help. After a disk fault, a node is assumed to have lost
 its data until the system reports that the node's log is reliable again (`NodeStatus.counts`).
+
+A node is *counted* if it reports such a log. An `Injection` is the record of one injected fault. Its field
+`compared` is set only for the promotion that Acked forces at the end of a run.
 """
 
 from collections.abc import Collection, Iterable, Sequence
@@ -52,7 +55,9 @@ def reason(
     if not damaged:
         return None
     damage = f"faults affected the disk of {', '.join(damaged)}"
+    # `counted` may include a witness, which votes but is not in `contract.nodes`.
     intact = set(contract.nodes).difference(damaged).union(counted)
+    # A degraded primary acknowledges writes with fewer copies, so an intact node may still lack some of them.
     if contract.copies.degrades and not intact.issubset(counted):
         return f"{damage}, which may have been the only node in sync"
     if contract.failover.refuses_lagging_replicas:

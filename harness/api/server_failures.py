@@ -3,6 +3,11 @@
 The run and the backends collect two kinds of evidence. An `UnexpectedExit` records that a process ended. An
 `Absence` records that a server had not resumed its work when recovery ended. The check `servers` turns both into
 findings. The run also uses this module, to decide whether waiting any longer could change the verdict.
+
+A fault is *covered* if the system's guarantees require a server to return after it. An `Injection` is the record
+of one fault. It is `idle` if it certainly had no effect, and `heal_proven` if evidence confirms that it was
+healed. Its field `compared` is set only for the promotion that Acked forces at the end of a run. `stopped_ns` is
+the time at which the clients stopped.
 """
 
 import enum
@@ -151,6 +156,7 @@ def crash_loops(exits: Sequence[UnexpectedExit], *, since_ns: int, recovery_s: f
 
 def was_stopped_by_signal(ending: UnexpectedExit) -> bool:
     """Return whether a process ended because of a signal that another process or the kernel had sent."""
+    # A shell or a container runtime reports the signal n as the status 128 + n.
     return -ending.status in _STOP_SIGNALS or ending.status - 128 in _STOP_SIGNALS
 
 
@@ -196,6 +202,7 @@ def why_not_covered(
 def _is_covered(
     fault: Injection, node: str, kind: AbsenceKind, contract: Contract, absent: Collection[str]
 ) -> bool:
+    """Return whether `node` must return despite this fault. A fault without declared effects is never covered."""
     if not fault.effects:
         return False
     effects = set(fault.effects) - _COVERED

@@ -127,6 +127,7 @@ def _budget(text: str) -> int:
 
 
 def _pop_compose_options(values: dict[str, Any]) -> Iterator[Override]:
+    """Remove each option `compose_X` from `values`. If it was given, yield an override of `compose.X`."""
     for option in click.get_current_context().command.params:
         name = option.name or ""
         if not name.startswith("compose_"):
@@ -201,6 +202,7 @@ def add(*, results: str = "runs") -> Callable[[Callback], Callback]:
             others["changes"] = (*config, *deployment, *map(overrides.of_set, assignments))
             others["system"] = others["system"] and plugins.resolve_path(others["system"], Path())
             others["backends"] = tuple(dict.fromkeys(others["backends"]))
+            # Each field of `BatchOptions` has the name of a click parameter, or of a key that is set above.
             batch = BatchOptions(*map(others.pop, BatchOptions._fields))
             return command(batch=batch, **others)
 

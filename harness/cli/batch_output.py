@@ -2,6 +2,17 @@
 
 The default output is short, but it includes everything that limits the meaning of a pass. Verbose output adds
 statistics and details of the method.
+
+A *batch* is a set of runs with one combined verdict. Its `BatchResult` contains:
+
+- `test_cases`: groups of runs, each with a `state` and one representative run, `example`. A test case of the
+  *matrix* has a `row` (its fault scenario) and a `column` (its mode). A state `counts` if it affects the verdict.
+- `findings`: the violations, grouped by root cause. `shortest` is the shrunk scenario. A finding of the protocol
+  simulator has a `schedule` instead, which is the file that replays it. A *known* finding is one that the user has
+  accepted.
+- `probes`: runs that measure which copies of a write exist when it is acknowledged.
+- `configuration`: set only if the user's own server configuration was tested.
+- `verdicts`: the number of seeds with each verdict, set only by `acked fuzz`.
 """
 
 from collections import defaultdict
@@ -132,6 +143,7 @@ def _show_table(table: tables.Table, display: Display) -> None:
         for index, name in enumerate(table.columns)
     ]
     label_width = max(map(len, table.rows))
+    # Each part lists the indexes of the columns that are printed as one table.
     parts = [[0]]
     title_fits = len(table.title) + sum(widths) <= display.text_width or len(table.title) <= label_width
     corner = table.title if title_fits else ""
@@ -203,12 +215,14 @@ def _probe_of(test_case: TestCaseResult, result: BatchResult) -> str | None:
     causes = test_case.example.causes if test_case.example and not result.configuration else ()
     failed = [cause for cause in causes if cause.verdict is Verdict.FAILED]
     probes = (case for case in result.test_cases if case.row == PROBE and case.column == test_case.column)
+    # `explained_by` is set if the probe has found the missing flush that explains this cause.
     if failed and all(cause.explained_by for cause in failed):
         return next((probe.name for probe in probes), None)
     return None
 
 
 def _is_known(finding: BatchFinding, result: BatchResult) -> bool:
+    """Return whether the finding is accepted. Outside a nightly run, it is if none of its test cases fail."""
     if isinstance(finding, NightlyFinding):
         return bool(finding.known)
     failing = {case.name for case in result.test_cases if case.state is TestCaseState.FAILING}
@@ -226,6 +240,7 @@ def _finding(finding: BatchFinding) -> Iterator[_Field]:
 
 
 def _test_case(test_case: TestCaseResult, result: BatchResult) -> Iterator[_Field]:
+    """Yield the fields that describe a failure. With a configuration, they include the setting and its fix."""
     run = test_case.example
     config = result.configuration
     if result.answer and test_case.row in result.answer.fault_scenarios:
@@ -370,6 +385,7 @@ def _remarks(result: BatchResult) -> Iterator[str]:
 
 
 def _probe_notes(result: BatchResult) -> Iterator[str]:
+    """Yield the notes on the probes: all of them if there is no table of losses, and otherwise only a few."""
     if not tables.losses(result.test_cases).rows and result.probes:
         yield from (*batch_text.conclusions(result.probes), *batch_text.notes(result.probes))
         return

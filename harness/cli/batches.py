@@ -1,6 +1,13 @@
 """Runs a batch for a command: checks the host, opens the results directory, runs the suite and reports.
 
 A batch is a set of runs with one combined verdict. A `Suite` is an object that decides which runs it contains.
+
+A command builds its suite and calls `execute`. `acked nightly` calls the parts itself: `check`, `work`, `save`,
+`show` and `exit_code_of`. The batch's directory has a `BatchRecord`, which identifies the batch, and a journal of
+the finished runs, so an interrupted batch can be resumed.
+
+A user's own server configuration (`--config`) or deployment (`--compose`) is started once before the batch, in
+`ask_server`. What Acked learns from it becomes `Override`s, which are changes to the fields of each scenario.
 """
 
 import asyncio
@@ -104,6 +111,7 @@ def execute(suite: Suite, options: BatchOptions, defaults: SuiteDefaults) -> int
         pruner = Pruner(directory, KeepPolicy(size_bytes=options.max_size))
         pruner.add_batch(batch_directory.read(directory))
     shrink = defaults.shrink if options.shrink is None else options.shrink
+    # `RunnerSettings.shrink` is the fraction of the budget that shrinking may use.
     settings = RunnerSettings(jobs=jobs, shrink=math.inf if shrink else 0.0, pruner=pruner)
     progress = BatchProgress(
         directory, record, total=defaults.runs, verbose=options.verbose, matrix=defaults.matrix
@@ -282,6 +290,7 @@ def show(
 
 def exit_code_of(result: BatchResult, options: BatchOptions) -> int:
     """Return the exit code. Ignore `--fail-on` if a problem or a damaged result may hide a violation."""
+    # A problem is something that went wrong without being a violation. `known_as` is set if the user accepts it.
     unknown = [problem for problem in result.problems if problem.known_as is None]
     if result.damaged or any(problem.verdict is Verdict.INCONCLUSIVE for problem in unknown):
         return exit_code(result.verdict, interrupted=result.interrupted)
@@ -294,6 +303,7 @@ def exit_code_of(result: BatchResult, options: BatchOptions) -> int:
 
 
 def _resume(path: Path, record: BatchRecord) -> tuple[Path, BatchRecord] | None:
+    """Lock the batch in `path`, and return its directory and updated record. Return None if there is none."""
     if not (path / run_directory.PROGRESS_FILE).exists():
         return None
     directory = run_directory.find(path)

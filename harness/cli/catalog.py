@@ -1,4 +1,10 @@
-"""Builds the entries that `acked list` prints, and the JSON Schemas of the commands' `--json` output."""
+"""Builds the entries that `acked list` prints, and the JSON Schemas of the commands' `--json` output.
+
+To learn the options of a plugin, `_survey` constructs it with an `OptionSurvey`, an empty mapping that records
+which options are read. Each `_describe_*` function returns a `_Draft`: an entry, and a `Subject` if its support
+depends on the backend. A subject is a scenario, or the capabilities that a fault needs. `_complete` checks all
+subjects together. A *known issue* is a built-in scenario for a documented problem of a real system.
+"""
 
 import inspect
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -155,6 +161,7 @@ def _describe_fault(group: str, name: str) -> _Draft:
     fault, fields = _survey(lambda survey: plugins.make(Fault, name, survey))
     source = fault or plugins.load(Fault, name)
     needs = source.needs
+    # A fault needs capabilities of the backend, and interfaces of the system's adapter.
     of_backend = tuple(capability for capability in needs if not issubclass(capability, plugins.Interface))
     given = ", ".join(f"{field.name}: …" for field in fields if field.required)
     facts = {

@@ -51,6 +51,7 @@ _UNBROKEN = re.compile(r"`[^`]{1,70}`| = |acked run \S+|--[a-z-]+ (?=\S)")
 
 
 _LABEL = re.compile(r"  [ >] +[\d.]+ s  | *\w+(?: \([\w ]+\))?: | +")
+"""Matches the start of a line that `Display.wrap` uses as its label: a time, a "name: ", or the indentation."""
 
 
 class Colored(NamedTuple):

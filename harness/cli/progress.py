@@ -2,6 +2,12 @@
 
 Progress goes to standard error. A terminal shows the matrix and the runs in progress. Those runs execute in other
 processes, so this module reads their state from the files that they write.
+
+A *batch* is a set of runs with one combined verdict, and its *matrix* has a row for each fault scenario and a
+column for each mode. The batch's runner calls `BatchProgress.started`, `ended` and `note`. `record` describes the
+batch when this command began, so `record.runs` counts the runs from before a resume. `record.known` lists the
+findings that the user has accepted. A `JournalEntry` is a finished run. It `expects_violation` if the system has a
+planted bug.
 """
 
 import contextlib
@@ -117,6 +123,7 @@ class BatchProgress:
         return self.record.runs + self._states.total()
 
     def _details(self, planned: PlannedRun, entry: JournalEntry, place: str) -> str:
+        """Return the end of a run's line: its statistics, or why it was skipped or ended in an error."""
         run = conclusion.hide_known(entry, self.record.known)
         why = run.skipped or run.error
         if why and run.verdict is not Verdict.FAILED:
@@ -131,6 +138,7 @@ class BatchProgress:
         return f", {statistics}, {entry.seconds:.1f} s{headline}"
 
     def _time_left(self) -> str:
+        """Estimate the remaining time. Return "" if too few runs have ended, or at most a minute is left."""
         runs_left = (self._total or 0) - self._done()
         if len(self._seconds) <= 2 * len(self._running):  # the longest runs start first, and are not typical
             return ""
@@ -148,6 +156,7 @@ class BatchProgress:
         return f"{done} done after {duration(spent_s)}{states}{left}"
 
     def _view(self) -> LiveView:
+        """Return the live screen: the count of runs, the matrix if it fits, and the runs in progress."""
         names = list(self._running)
         details = len(names) <= _MOST_DETAILS
         runs = (path for name in names for path in attempt_directories(self.directory, name))

@@ -2,6 +2,14 @@
 
 Three terms recur. A *test case* is one scenario, which may be run several times. A *finding* is a violation that
 one or more runs showed. A *probe* is a run that measures which copies of a write exist when it is acknowledged.
+
+The `example` of a test case or a finding is one representative run, and `shortest` is a finding's shrunk scenario.
+A *problem* is something that went wrong without being a violation. `BatchResult.configuration` is set only if the
+user's own server configuration was tested. It has an `Explanation` for each fault scenario in which something went
+wrong, with the responsible settings and the result of a `trial` of their fix.
+
+Paths in a result are relative to the batch's directory. `directory` is the prefix with which they are shown, and
+`home` is the directory in which to check that they exist.
 """
 
 import os
@@ -29,6 +37,7 @@ GAPS = "Why the result is incomplete"
 
 
 def _losses(result: BatchResult, directory: Path) -> Iterator[Section]:
+    """Yield the sections on lost writes: one sentence for each mode, or the details for a user's configuration."""
     config = result.configuration
     if not config:
         yield Section(ANSWER, result.answer.sentences if result.answer else ())
@@ -216,6 +225,11 @@ def rerun_command(path: Path) -> str:
 
 
 def _is_explained(finding: BatchFinding, config: ConfigAnswer | None) -> bool:
+    """Return whether the sections on the configuration make a section for this finding unnecessary.
+
+    Each of its test cases needs an explanation. One that is about lost writes counts only if the finding lost
+    writes. A finding whose scenario was shrunk completely always keeps its section.
+    """
     explanations = config.explanations if config else ()
     explained = {answer.test_case for answer in explanations if finding.lost or not answer.lost}
     return explained.issuperset(finding.test_cases) and not (finding.shortest and finding.shortest.complete)
@@ -237,6 +251,7 @@ def _finding(finding: BatchFinding, directory: Path, home: Path) -> Iterator[str
 
 
 def _test_cases_alike(test_cases: Sequence[TestCaseResult], directory: Path) -> str:
+    """Return one line for test cases with the same state and headline, with the details of the first."""
     test_case = test_cases[0]
     run = test_case.example
     text = ". ".join(filter(None, (test_case.headline, test_case.why)))

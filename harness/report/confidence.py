@@ -3,6 +3,10 @@
 Each failover counts as one trial. Writes do not count as trials, because one bad failover loses many writes at
 once, and most writes are never at risk. If none of n independent trials loses a write, the probability of a loss
 is below 3/n with 95% confidence. This is the rule of three (Hanley and Lippman-Hand, 1983).
+
+In a `RunSummary`, `looked_for` is the number of acknowledged writes that the final reads covered, and `lost` is
+None if losses were not checked. `fault` names the fault scenario, and is None for an example scenario.
+`first_attempt` is set if the run was retried. A *weakness* is a sentence that describes a limit of the estimate.
 """
 
 from collections import Counter
@@ -106,6 +110,7 @@ def _has_verdict(run: RunSummary) -> bool:
 def _each_seed_once(runs: Sequence[RunSummary]) -> Sequence[RunSummary]:
     """Treat simulated runs with the same seed and number of losses as one run, since they are not independent."""
     simulated = sorted((run for run in runs if is_simulator(run.backend)), key=lambda run: run.failovers)
+    # The runs are sorted, so the one with the most failovers is kept.
     by_seed = {(run.seed, run.lost): run for run in simulated}
     return [*(run for run in runs if not is_simulator(run.backend)), *by_seed.values()]
 

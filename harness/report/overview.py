@@ -1,4 +1,13 @@
-"""Builds the headlines (one-line summaries) and other short texts that all report formats share."""
+"""Builds the headlines (one-line summaries) and other short texts that all report formats share.
+
+A *batch* is a set of runs with one combined verdict. It groups its runs into *test cases*, each with a `state` and
+one representative run, `example`. A state `counts` if it affects the verdict, which deferred and inapplicable test
+cases do not. A *finding* is a violation that one or more runs showed. The `causes` of a run are the root causes of
+what its checkers reported. A cause with the verdict `passed` is a permitted loss.
+
+`looked_for` is the number of acknowledged writes that the final reads covered. Each `lost` write is `permitted` by
+the mode, `forbidden`, or else inconclusive.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -60,6 +69,7 @@ def first_names(names: Sequence[str]) -> str:
 
 
 def _only_unexpected(test_case: TestCaseResult) -> bool:
+    """Return whether the test case failed only because its scenario's `expect` field was not met."""
     checks = (
         test_case.example.checks if test_case.example and test_case.state is TestCaseState.FAILING else ()
     )
@@ -90,6 +100,7 @@ def describe_totals(result: BatchResult) -> str:
 
 
 def _loss_statuses(result: BatchResult) -> str:
+    """Return a suffix such as " (3 permitted, 1 forbidden)", or "" if the losses need no breakdown."""
     totals = result.totals
     if totals.lost in (0, totals.forbidden):
         return ""

@@ -105,6 +105,7 @@ def _script_hash(script: str) -> str:
 
 
 def _findings_of(cause: RootCause, checks: Sequence[CheckResult]) -> Mapping[str, list[Finding]]:
+    """Return the findings of a cause, by checker. `cause.findings` has pairs of indexes: (check, finding)."""
     grouped = set(cause.findings)
     by_checker = {cause.checker: list[Finding]()}
     for number, check in enumerate(checks):
@@ -115,5 +116,6 @@ def _findings_of(cause: RootCause, checks: Sequence[CheckResult]) -> Mapping[str
 
 
 def _without_cause(number: int, check: CheckResult, causes: Sequence[RootCause]) -> list[Finding]:
+    """Return the findings of `check` that belong to no cause. `number` is the check's index in the result."""
     grouped = {place for cause in causes for place in cause.findings}
     return [finding for index, finding in enumerate(check.findings) if (number, index) not in grouped]

@@ -3,6 +3,12 @@
 In the chart, time runs downward, with one column for the clients and one for each node. The rows show client
 operations, faults and node events (records that a node emits, such as "elected" or "stored entry 7"). For a long
 run, the chart shows only the rows near the faults and near the events that led to the most severe violation.
+
+A violation is a `RootCause`. Its `steps` are the timed events that led to it, and the guarantee was violated at
+the `decisive` step. It *cites* up to two operations: the one that shows the violation, and a lost write.
+`build_chart` creates the rows, marks those of the first violation (`mark_cause`), and selects the rows to show
+(`excerpt`). These functions also use `Row.kind` to recognize rows: `wrong` is the last row of a cited operation,
+and `read` is a node's final state.
 """
 
 import sys
@@ -117,6 +123,7 @@ def _value(operation: Operation, *, is_write: bool) -> str:
     if value is None and is_write:
         return ""
     if _is_transaction(asked) and _is_transaction(value) and len(asked) == len(value):
+        # A step is a read if its last element, the value, was None in the request.
         read = [step for step, before in zip(value, asked, strict=True) if before[-1] is None]
         return "; ".join(" ".join((*map(str, step[:-1]), _short(step[-1]))) for step in read)
     if _is_key_list(asked) and isinstance(value, list | tuple) and len(asked) == len(value):
@@ -215,6 +222,7 @@ class Chart(Struct, frozen=True, kw_only=True):
 def build_chart(recording: Recording, causes: Iterable[RootCause]) -> Chart:
     """Return the chart of a checked run. Raises DamagedError or UsageError if the recording cannot be read."""
     violations = tuple(cause for cause in causes if cause.verdict is Verdict.FAILED)
+    # The times around which a long run shows its rows.
     moments_ns = [step.at_ns for cause in violations[:1] for step in cause.steps if step.at_ns is not None]
     moments_ns += [cause.lost_ns for cause in violations[:1] if cause.lost_ns is not None]
     operations = recording.history.operations
@@ -249,6 +257,7 @@ def build_chart(recording: Recording, causes: Iterable[RootCause]) -> Chart:
 
 
 def _copied_ns(operation: Operation, events: Iterable[NodeEvent]) -> Iterator[int]:
+    """Yield each time at which a node reported that it had stored the operation's log entry."""
     for event in events:
         if (
             isinstance(event, Stored)
@@ -367,6 +376,7 @@ def excerpt(rows: Sequence[Row], moments_ns: Iterable[int], most: int) -> tuple[
 
 
 def _distance(centres: Sequence[int], index: int) -> int:
+    """Return the distance from `index` to the nearest of the sorted `centres`, or else a huge number."""
     after = bisect_left(centres, index)
     return min((abs(centre - index) for centre in centres[max(0, after - 1) : after + 1]), default=1 << 62)
 

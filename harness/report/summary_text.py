@@ -1,4 +1,11 @@
-"""Formats the text summary of a run, and the statistics that the HTML pages also show."""
+"""Formats the text summary of a run, and the statistics that the HTML pages also show.
+
+A `RunResult` is the full result of a run, and a `RunSummary` is a shorter form with mostly the same fields.
+`looked_for` is the number of acknowledged writes that the final reads covered. `lost` is None if losses were not
+checked. Each lost write is `permitted` by the mode, `forbidden`, or else inconclusive. `causes` are the root
+causes of what the checkers reported, and one with the verdict `passed` is a permitted loss. `faults.idle` names
+the faults that had no effect.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
@@ -78,6 +85,7 @@ def finding(result: RunResult) -> Iterator[str]:
     yield f"{result.verdict.upper()}: {result.headline}"
     for number, cause in enumerate(result.causes):
         permitted = cause.verdict is Verdict.PASSED
+        # Omit the title of the first cause if the headline already says the same.
         all_losses = cause.lost and not any(other.lost for other in result.causes[1:])
         in_headline = all_losses or cause.title == result.headline
         if number or cause.verdict is not result.verdict or not in_headline:

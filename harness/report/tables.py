@@ -1,4 +1,12 @@
-"""Computes the compact tables and the counts with which the terminal and the HTML page summarize a batch."""
+"""Computes the compact tables and the counts with which the terminal and the HTML page summarize a batch.
+
+A *batch* is a set of runs, grouped into *test cases*. Each test case has a `state`, which `counts` if it affects
+the verdict, and one representative run, `example`. In the *matrix*, its `row` is a fault scenario and its `column`
+is a mode. Other test cases have an empty `row`.
+
+The row `PROBE` is a run that stalls flushes to measure which copies of a write an acknowledgement waits for. It
+yields a `MeasuredCopy` for each type of copy, and has a table of its own (`waits_for`).
+"""
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
@@ -134,6 +142,7 @@ def _table(title: str, entries: Mapping[tuple[str, str], Entry]) -> Table:
 
 
 def _loss(test_case: TestCaseResult) -> Entry:
+    """Return the number of lost writes, followed by the first character of each legend line that applies."""
     state = test_case.state
     run = test_case.example
     lost = run.lost if run else None
@@ -154,6 +163,10 @@ def _loss(test_case: TestCaseResult) -> Entry:
 
 
 def _wait(copy: MeasuredCopy) -> Entry:
+    """Return the entry for one type of copy. `copy.measured` is the number of copies that were waited for.
+
+    The last cases depend on the wording of `copy.behaviour`, which is the probe's description of that number.
+    """
     if copy.measured is None:
         return Entry("?", Verdict.INCONCLUSIVE if copy.state == "missed" else None, ("? not measured",))
     if copy.state == "broken":

@@ -1,6 +1,12 @@
 """Sends reads and writes to a simulated cluster, and checks each answer against the logs.
 
 Every write appends a unique number to a list. A write with a session is retried until its outcome is known.
+
+A retry has the same `element` as the original write, but each request has its own `attempt` number. If an answer
+is not `ok`, `sure` says whether the write certainly did not happen. `epoch` and `offset` identify the write's log
+entry. `Invariants.entries` has the expected lists after each entry, and `Invariants.logged` has the attempts that
+have reached any log. Once `Invariants.rolled_back` is set, a permitted loss may have occurred, so the values of
+reads are no longer checked.
 """
 
 import itertools
@@ -70,6 +76,7 @@ class Clients:
         self._cluster.ask(name, body, partial(self._check_read_answer, name, body, self._cluster.now))
 
     def _check_write_answer(self, name: str, body: Json, answer: Json) -> None:
+        """Check that a definite answer agrees with the logs, and record the write if it was acknowledged."""
         invariants = self._invariants
         element = body["element"]
         if not answer["ok"] and not answer["sure"]:
@@ -95,12 +102,17 @@ class Clients:
             raise Violation("outcome", "A write is in a log, although it was reported as certainly failed.")
 
     def _check_read_answer(self, name: str, body: Json, asked_ns: int, answer: Json) -> None:
+        """Check that a read shows every write that was acknowledged before it began, apart from the allowed lag.
+
+        Only a primary's answer has the field `epoch`, and only a replica's answer has `lag_ms`.
+        """
         if answer["ok"] and "epoch" in answer:
             self._invariants.check_lease(name, answer["epoch"])
         if not answer["ok"] or self._invariants.rolled_back:
             return
         # The bound is extended by a tenth, because the replica's clock drifts.
         lag_ns = body["max_lag_ms"] * MS * 11 // 10 if body["replica"] and "lag_ms" in answer else 0
+        # `acks` is in time order. Count those that the read must show, and compare with the last of them.
         if old_acks := bisect_left(self.acks, (asked_ns - lag_ns,)):
             ack = self.acks[old_acks - 1]
             expected = self._invariants.entries[ack.place].values.get(body["key"], [])

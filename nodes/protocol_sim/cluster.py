@@ -2,6 +2,15 @@
 
 Messages keep their order, as on a TCP connection, and are lost only with their connection. A run depends only on
 its seed and on the calls that inject faults.
+
+`Cluster` has one queue of timed callbacks, and also acts as the asyncio event loop of every server. A `Machine` is
+the disk and the clocks of one node. A `Process` is one start of the store's real `Server` on a machine. It
+replaces several private members of the server, and reports what the node does to `Invariants`, which raises
+Violation if that is unsafe.
+
+A *step* is one action of a node, such as sending a message, writing the log or changing its role (see
+`nodes.reference.triggers`). `Cluster.on_step` is called before and after each step, and before each system call on
+the disk. It may inject a fault, so a process can be killed or paused in the middle of a callback.
 """
 
 import asyncio
@@ -30,6 +39,7 @@ from nodes.source_code import OWN_CODE, load
 
 S = 1000 * MS
 DIRECTORY = Path("/store")
+# The hint is the file in which the store records the last log index that it has flushed.
 _HINT = DIRECTORY / "flushed"
 _LATENCIES_NS = tuple(ms * MS for ms in (1, 1, 1, 1, 2, 3, 5, 20))
 
@@ -146,6 +156,7 @@ class Cluster:
     def call_later(self, delay_s: float, callback: Callable[[], None]) -> Handle:
         """Set a timer of the running process, as an asyncio event loop does."""
         assert self._current, "only a process sets timers"
+        # Convert seconds on the machine's drifting clock to milliseconds of true time.
         delay_ms = int(delay_s * 100_000 / self._current.machine.clock_percent) + 1
         return Handle(self.at(self.now + delay_ms * MS, self._current, callback))
 
@@ -207,6 +218,7 @@ class Cluster:
         if hint.unflushed:
             hint.flush(len(hint.unflushed))
         paths = [path for path in disk.durable_paths() if disk.durable_tail(str(path), 0)]
+        # The node never reads the directory `cut`, which holds truncated entries for inspection.
         disk.rot(machine.rng.choice([path for path in paths if path.parent.name != "cut"]))
 
     def pause(self, name: str, for_ns: int) -> None:
@@ -323,6 +335,7 @@ class Process:
         self.postponed: list[list[Any]] = []
         self._links: dict[str, _Connection] = {}
         self._outbox: list[tuple[str, Any, bytes]] = []
+        # Only disk faults that take effect after this point can explain an error of this process.
         self._disk_errors = machine.disk.faults.effect_counts.total()
 
     def recover(self) -> None:
@@ -374,6 +387,7 @@ class Process:
             self._step("before", _disk_step(call, path.name if path else ""))
 
     def _batch(self, carry_out: Callable[[list[Any]], None], effects: list[Any]) -> None:
+        """Carry out the effects (the I/O requests) of one iteration, and check the invariants before and after."""
         invariants = self._cluster.invariants
         facts = self.machine.facts
         core = self.node.core
@@ -447,6 +461,7 @@ class Process:
     def work(self, job: Callable[[], Any], then: Callable[[Any, BaseException | None], None]) -> None:
         latency_ns = self.machine.latency_ns(self._cluster.slow_flushes / 4)
         earliest = max(self._cluster.now + latency_ns, self.machine.jobs_stalled_until)
+        # Background jobs finish in the order in which they were submitted, as `StoreHost.work` requires.
         self._jobs_end = max(self._jobs_end, earliest)
         self._cluster.at(self._jobs_end, self, self._run_job, job, then)
 

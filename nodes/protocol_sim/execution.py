@@ -1,4 +1,16 @@
-"""Runs one schedule: injects its faults, records the states that the nodes reach, and checks the recovery."""
+"""Runs one schedule: injects its faults, records the states that the nodes reach, and checks the recovery.
+
+A *schedule* lists the settings and the faults of one simulated run. A *step* is one action of a node, such as
+`send-append`. A fault with a *trigger*, such as `before-send-append`, is armed at its time and injected at the
+next such step. The *states* (see `State`) measure coverage for the module `search`.
+
+A run has four phases:
+
+1. Bootstrap the cluster.
+2. Send requests and inject faults until `Schedule.end_ms`. Then wait until all faults have ended.
+3. Check that the cluster recovers, or that it reports why it needs an operator.
+4. Cut the power of all nodes and restart them, so that the invariants check what each node recovers from its disk.
+"""
 
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -45,7 +57,7 @@ State = tuple[str, str, tuple[bool, ...]]
 
 RECOVERY_NS = 30 * S
 OPERATOR_NS = 2 * S
-"""How long the operator waits before promoting a node in a cluster that may be unable to elect one."""
+"""How long to wait for a primary before concluding that the cluster may need an operator."""
 
 
 class Visit(NamedTuple):
@@ -123,6 +135,10 @@ class Execution:
         cluster.run(0)
 
     def _check_recovery(self) -> None:
+        """Raise Violation unless a new write is acknowledged and reaches all nodes within `RECOVERY_NS`.
+
+        A cluster that may need an operator can stay without a primary, provided that its nodes report why.
+        """
         cluster = self.cluster
         for machine in cluster.machines.values():
             machine.disk.faults.sync_error = False
@@ -143,6 +159,7 @@ class Execution:
             cluster.run(50 * MS)
 
     def _wait(self, condition: Callable[[], object], limit_ns: int) -> bool:
+        """Run the cluster until `condition` is true, restarting stopped nodes. Return False after `limit_ns`."""
         for _ in range(limit_ns // (100 * MS)):
             for name in self.cluster.names:
                 self.cluster.start(name)  # a clean shutdown may have ended late
@@ -152,11 +169,14 @@ class Execution:
         return False
 
     def _may_need_operator(self) -> bool:
+        """Return whether the cluster may rightly be unable to elect a primary by itself."""
         cluster = self.cluster
+        # `disks` has an entry for every disk on which a node has started, including replaced disks.
         wiped = len(cluster.invariants.disks) > len(cluster.names)
         # In `hybrid`, a third node that an operator made primary may have the longest log, but is never elected.
         primaries = (event["node"] for event in cluster.events if event["event"] == "elected")
         stranded = any(map(cluster.settings.third_site, primaries))
+        # `overridden` is set by a promotion without an election. `leased` is false if failover is manual.
         return wiped or stranded or cluster.invariants.overridden or not cluster.settings.leased
 
     def _check_waiting(self) -> None:
@@ -173,6 +193,7 @@ class Execution:
             raise Violation("liveness", f"There is no primary, and {min(silent)} does not report why.")
 
     def _send_requests(self) -> None:
+        """Send requests to each node that acts as primary and to one random node. Repeat until `end_ms`."""
         cluster = self.cluster
         rng = self._rng
         for name in cluster.names:
@@ -195,6 +216,7 @@ class Execution:
             self._inject(fault)
 
     def _on_step(self, process: Process, side: str, step: str, peer: str | None) -> None:
+        """Record the node's state, and inject the faults armed for this step. `side` is "before" or "after"."""
         if side == "before":
             state = _state(process, step)
             if state not in self.states:
@@ -233,6 +255,7 @@ class Execution:
         if not targets or (fault.action is Action.CLOCK_JUMP and self._clocks_fixed):
             return
         rest = [name for name in names if name not in targets]
+        # The other end of a link must not be a target itself, unless all nodes are targets.
         peer = next((name for name in (peer, triggering_node, *rest) if name in rest), peer)
         sentence = sentence.format(nodes=", ".join(targets), node=targets[0], peer=peer, ms=fault.for_ms)
         self._notes.append(

@@ -2,6 +2,18 @@
 
 The checks do not use the store's own rules, so that they detect mistakes in those rules. Some checks fail before a
 write is lost, for example as soon as a node confirms an entry that is not on its disk.
+
+The simulated cluster calls `Invariants` when a node restarts, carries out *effects* (its I/O requests), sends a
+message or is elected. The clients call it when a write is acknowledged or a primary answers a read. Messages and
+effects are recognized by the names of their classes, because a copy of the store with a planted bug has classes of
+its own.
+
+- An *epoch* is Raft's term. Its number determines the only node that can be its primary.
+- A *holder* of an entry is a node whose copy of the entry counts toward an acknowledgment (see `_holders`).
+- A *record* is the replicated metadata that lists the members. While the primary acknowledges writes with fewer
+  copies (*degraded* mode), the record also lists the nodes that are in sync.
+- A node *vouches* for its log if it knows that the log has every entry that the node has confirmed.
+- `settings.leased` is false if failover is manual. A primary then needs no lease.
 """
 
 from collections import defaultdict
@@ -148,6 +160,7 @@ class Invariants:
                 self._check_event(disk, effect.event)
 
     def _check_event(self, disk: DiskFacts, event: Json) -> None:
+        """Check a truncation or the end of degraded mode, and note an election that permits losses."""
         if event["event"] == "truncated":
             first = event["first"]
             disk.flushed = min(disk.flushed, first - 1)
@@ -180,6 +193,7 @@ class Invariants:
         disk.checked = place, core.state
         if place not in self.entries or core.state.values != self.entries[place].values:
             raise Violation("state", f"The values on {disk.name} differ from its log up to entry {place[1]}.")
+        # With these settings, an entry becomes readable only once it is committed, so it must not be lost.
         safe = settings.visibility == Visibility.ON_ACK and settings.mode != Mode.ASYNC
         if safe and not self.rolled_back and place[1] > self._committed.get(place[0], 0):
             self._committed[place[0]] = place[1]
@@ -237,6 +251,7 @@ class Invariants:
             return
         if self._serves(previous):
             raise Violation("lease", f"{core.name} was elected while the primary of epoch {previous} served.")
+        # It is not a failover if the previous primary is elected again, or has handed over in a switchover.
         failover = not settings.leads(core.name, previous) and self._succeeds.get(epoch) != previous
         for earlier, last in self._committed.items():
             if log.get(earlier, 0) < last:
@@ -251,6 +266,7 @@ class Invariants:
             voters = {core.name, *self._leases[epoch]}
             # In `semi_sync_memory`, the last primary's vote can stand in for the others.
             non_voters = set(settings.data) - voters
+            # The nodes that did not vote must be too few to have acknowledged a write by themselves.
             overlaps = settings.mode in (Mode.ASYNC, Mode.SEMI_SYNC_MEMORY) or not self._suffice(non_voters)
             if not overlaps or 2 * len(voters) <= len(settings.names):
                 raise Violation(
@@ -285,6 +301,9 @@ class Invariants:
         else:
             self._check_copies(name, "acknowledged", place, name)
         self.check_lease(name, epoch)
+        # The acknowledgment may arrive after later elections. If the newest primary lacks the write but an
+        # intermediate one had it, a later failover dropped the write, and that is permitted unless
+        # `expect_no_loss` is set.
         if self._has(self.newest, place):
             self._committed[epoch] = max(index, self._committed.get(epoch, 0))
         elif self.overridden or (

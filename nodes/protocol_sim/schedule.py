@@ -2,6 +2,10 @@
 
 Each schedule uses only a random subset of the actions and settings. This reaches deeper states than using all of
 them at once (Groce and others 2012, "Swarm testing").
+
+A *step* is one action of a node, such as `send-append`, and a *trigger* is the moment before or after a step, such
+as `before-send-append` (see `nodes.reference.triggers`). `Draws` is a seeded source of randomness. A value that is
+repeated in a table of this module is chosen more often. The *given* settings are those that the user chose.
 """
 
 import enum
@@ -145,6 +149,7 @@ def generate(draws: Draws, nodes: int | None, given: Mapping[str, Any]) -> Sched
     """Generate a schedule with the `given` settings. If `nodes` is None, the size of the cluster is random."""
     settings = kept_settings(given)
     settings.update(zip(_TIMEOUTS, draws.choice(_TIMEOUTS_MS), strict=True))
+    # Larger clusters are used only if the given settings, such as `k`, are invalid for all of the usual sizes.
     sizes = (*draws.shuffled((2, 3, 3, 3, 3, 4, 5, 5)), *range(6, 100))
     nodes = nodes or next((size for size in sizes if _is_valid(size, settings)), 3)
     for name, values in OPTIONAL_SETTINGS.items():
@@ -166,6 +171,7 @@ def generate(draws: Draws, nodes: int | None, given: Mapping[str, Any]) -> Sched
 
 def branch(draws: Draws, parent: Schedule, at_ms: int, node: str, step: str) -> Schedule:
     """Return a schedule that repeats `parent` until `node` performs `step` at `at_ms`, and adds faults there."""
+    # A system call on the disk has a trigger only before it.
     side = "before" if step.startswith("disk-") else draws.choice(("before", "after"))
     targeted = [
         replace(_fault(draws, parent.nodes, at_ms, _ACTIONS, f"{side}-{step}"), on=node)
@@ -199,6 +205,7 @@ def _faults(draws: Draws, cluster: Schedule, at_ms: int, count: int) -> Iterator
 
 
 def _fault(draws: Draws, nodes: int, at_ms: int, actions: Sequence[Action], trigger: str) -> Fault:
+    """Return one of `actions` with a random target and duration. With a trigger, `self` is most likely."""
     one, other = (f"n{1 + draws.below(nodes)}" for _ in range(2))
     targets = ["primary"] * 3 + [one] * 2 + [f"primary+{one}", f"{one}+{other}", "replicas", "all"]
     # A target is repeated in this list to make it more likely.

@@ -2,6 +2,11 @@
 
 The search counts how many runs reach each state. It often *branches* from a rare state: it repeats the run that
 reached the state, which is exact because runs are deterministic, and injects new faults at that very step.
+
+A *schedule* lists the settings and the faults of one simulated run, and an `Execution` is the finished run. A
+*step* is one action of a node, such as `receive-append`. A `State` is a step, the role of the node that performs
+it, and some flags. A `Visit` says when and on which node a run first reached a state. Reports use fewer states
+than the search does, because `_describe` drops most of the flags.
 """
 
 from collections import Counter
@@ -79,6 +84,7 @@ class StoreSimulator(ProtocolSimulator):
 
 
 def _runs(request: ProtocolSearch) -> Iterable[Execution]:
+    """Return the runs of a request: the one replayed schedule, or `request.schedules` generated ones."""
     code = store_code(request.settings)
     given = {"mode": request.mode.value, **request.settings}
     if request.replay is not None:
@@ -93,6 +99,7 @@ def _runs(request: ProtocolSearch) -> Iterable[Execution]:
 
 
 def _describe(state: State) -> str:
+    """Return the name under which reports list a state. Only a received message has a role and flags."""
     step, role, flags = state
     if not step.startswith("receive-"):
         return f"{step}: any role"
@@ -105,6 +112,7 @@ def explore(
     """Yield an endless sequence of finished runs, which depends only on the arguments."""
     draws = Draws(seed)
     counts: Counter[State] = Counter()
+    # For each `_group` and each of its states, one run that reached the state, from which to branch.
     examples: dict[str, dict[State, tuple[Schedule, Visit]]] = {}
     for number in count():
         if number >= WARM_UP and examples and draws.chance(BRANCHING):
@@ -150,6 +158,7 @@ def shrink(run: Execution, given: Mapping[str, Any], limit: int = SHRINK_RUNS) -
 
 
 def _simpler(run: Execution, given: Mapping[str, Any]) -> Iterator[Schedule]:
+    """Yield simpler schedules: without ever smaller groups of faults, without delays, and with fewer settings."""
     schedule = run.schedule
     faults = run.schedule.faults
     yield replace(schedule, faults=tuple(fault for fault in faults if fault in run.injected))

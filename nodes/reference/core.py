@@ -38,6 +38,11 @@ class NodeCore:
 
     Four indexes track the progress of the log. Entries up to `written` are in the page cache, entries up to
     `flushed` are on disk, entries up to `commit` are committed, and entries up to `applied` are readable.
+
+    `out` collects the effects until the node returns them to the server. `reloading` is true while a snapshot is
+    being installed or read again. No entries are applied meanwhile. `vouches` is true while the log is known to
+    contain every entry that this node has acknowledged. It can be false only in the mode `semi_sync_memory`, in
+    which a replica acknowledges entries before it flushes them.
     """
 
     def __init__(

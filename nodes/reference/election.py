@@ -2,6 +2,12 @@
 
 A candidate first runs a trial round (Raft's pre-vote), which changes nothing on the voters. This keeps a candidate
 that cannot win from deposing a working primary. An *epoch* is Raft's term.
+
+Each epoch is reserved for one node (`NodeSettings.leads`), so a voter stores only the epoch and not whom it voted
+for. `rules.obstacle` returns why a set of votes is not enough to win. It uses the newest *record* that any voter
+has, which lists the members and the IDs of their disks. Unless failover is manual, a node grants a *lease* when it
+votes or answers a heartbeat: for `lease_ns`, it votes for no other node, except in a switchover. A *third site* is
+an asynchronous replica in the mode `hybrid`, and the *pair* consists of the two synchronous nodes.
 """
 
 from dataclasses import replace
@@ -95,6 +101,11 @@ class Candidate(NodeRole):
         return BecomePrimary(self.epoch, record, "election", voters, self._asked_ns)
 
     def _obstacle(self, now: int) -> str | None:
+        """Return why the votes so far do not elect this node, or None if they do.
+
+        If `give_up_after_ns` is set and has passed without a primary, the election stops waiting for the last
+        primary's log. `_count` notes in the record if the election was won only for that reason.
+        """
         settings = self._core.settings
         record = newest_record(self._granted)
         if record and record.members.get(settings.name) != self._core.meta.identity:

@@ -2,6 +2,14 @@
 
 With automatic failover, a primary acknowledges writes only while it holds a lease. As in Raft, it commits entries
 from earlier epochs (terms) only indirectly, by committing a later entry from its own epoch.
+
+`feeds` has the replication progress of each other member. `sender` sends them the log. `protection` decides which
+entries have enough copies, and maintains the *record*, which lists the members and the nodes that are in sync (see
+`replication`). `handover` is a pending switchover or shutdown. The node calls `end_batch` after each batch of
+inputs, and that is where entries are written, committed, acknowledged and sent.
+
+Each vote and each answered heartbeat grants a lease that starts when the primary sent its request. The primary
+holds the lease while `record.need` voting members, including itself, have granted one that has not expired.
 """
 
 from collections import deque
@@ -89,7 +97,10 @@ class Primary(NodeRole):
         return handover.give_up(why_not) if why_not else handover.finish(self.epoch)
 
     def lease_until(self, now: int) -> int:
-        """Return when the lease expires. Return 0 if failover is manual, because no lease is needed then."""
+        """Return when the lease expires. Return 0 if failover is manual, because no lease is needed then.
+
+        Return -1, which is always in the past, if the disks of too few voting members are known.
+        """
         core = self._core
         electorate = self.protection.electorate
         if not core.settings.leased:
@@ -177,6 +188,7 @@ class Primary(NodeRole):
         return first if late and first > self._core.commit else None
 
     def _send_heartbeat(self, peer: str, now: int, *, current: bool) -> None:
+        """Send a heartbeat, and the record if `peer` lacks it. `current` is the result of `is_current`."""
         feed = self.feeds[peer]
         record = self.protection.record
         heartbeat = ms.Heartbeat(
@@ -241,6 +253,7 @@ class Primary(NodeRole):
             core.reply(write.request, write.answer(core.name, self.epoch, degraded=write.index > full), until)
 
     def _apply(self, upto: int, now: int) -> None:
+        """Apply the entries up to `upto`, and store each result in its pending write."""
         pending = self._pending  # the pending writes have consecutive log indexes
         for index, result in self._core.apply(upto, now).items():
             if pending and index >= pending[0].index:

@@ -2,6 +2,14 @@
 
 A replica requests the entries after the end of its log, and then appends, flushes, acknowledges and applies them.
 A *stream* is one such replication session with the primary.
+
+A stream begins with `Follow`. The primary answers with `Accept`, after which the replica truncates any divergent
+entries and receives `Append` messages. If the logs cannot be matched because of compaction, the primary answers
+with `Install`. The replica then fetches the snapshot in parts, installs it, and requests a new stream.
+
+The replica measures its lag without comparing clocks. It sends its own time in `Appended` and `HeartbeatReply`.
+While the primary is certain that its commit index is up to date, it returns the latest such time as `echo`. The
+commit index in that message covers every write that was acknowledged before the time `echo`.
 """
 
 from collections import deque
@@ -98,12 +106,14 @@ class Replica(NodeRole):
         self._request_stream(now)
 
     def _request_stream(self, now: int) -> None:
+        """Replace the stream with a new one, unless no primary is known or this node cannot store entries now."""
         core = self._core
         if self.primary is None or core.settings.witness or core.reloading or core.disk_full:
             return
         self._stream = _Stream(core, self.primary, now)
 
     def _append(self, message: ms.Append, blob: bytes, now: int) -> None:
+        """Append the entries that the log lacks. End the stream if they do not match, or the disk is full."""
         core = self._core
         if core.disk_full or core.log.epoch_at(message.prev) != message.prev_epoch:
             self._stream = None  # a later heartbeat starts a new stream
@@ -114,6 +124,7 @@ class Replica(NodeRole):
         self._learn_commit(message.commit, message.echo, now)
 
     def _learn_commit(self, commit: int, echo: int, now: int) -> None:
+        """Advance the commit index, and schedule the entries to be applied. `echo` is 0 if there is none."""
         core = self._core
         if (known_commit := min(commit, core.log.last)) > core.commit:
             core.commit = known_commit
@@ -124,6 +135,7 @@ class Replica(NodeRole):
                 self._vouch_at = commit
 
     def _store_record(self, peer: str, message: ms.Propose) -> None:
+        """Durably store the proposed list of members if it is newer, and confirm it if this node now has it."""
         core = self._core
         record = ms.record_from_json(message.record)
         if record is None:
@@ -140,6 +152,12 @@ class Replica(NodeRole):
             core.send(peer, recorded)
 
     def end_batch(self, now: int) -> None:
+        """Write and flush new entries, apply the committed entries that are due, and report the progress.
+
+        In `semi_sync_memory` (`_lazy_flush`), an entry counts as stored once it is written, and is normally
+        flushed later, by `tick`. `core.vouch` notes that the log again has every entry that this node has ever
+        acknowledged.
+        """
         core = self._core
         if core.written < core.log.last:
             first = core.written + 1

@@ -7,6 +7,14 @@ sync. It also decides when to *degrade*, that is, to acknowledge writes with few
 The primary proposes each change of the record to all members, which store it durably. The record is *stable* once
 a quorum has stored it, because every later election then includes a member that knows it. The primary waits for a
 change to become stable before it acknowledges any write that depends on the change.
+
+The primary degrades if a write has waited for `degrade_after_ns`. It records the nodes that have that write as
+`in_sync`, and from then on waits only for them. It leaves degraded mode in two steps:
+
+1. Once enough replicas have reached the position at which the log ended one heartbeat ago, the primary waits for
+   the full number of copies again. `_catch_up_until` is set during this attempt.
+2. Once every committed entry has those copies, the primary clears `in_sync`. If that takes longer than
+   `CATCH_UP_NS`, or a write times out, it returns to degraded mode and tries again later.
 """
 
 from collections import deque
@@ -105,6 +113,8 @@ class LogSender:
         """Send the entries up to `upto`, subject to flow control.
 
         `current` is true if the primary is certain that its commit index is up to date.
+
+        An asynchronous replica in the mode `hybrid` (a *third site*) receives only committed entries.
         """
         core = self.core
         feed = self.feeds[peer]
@@ -154,6 +164,9 @@ class Protection:
     """Maintains the protection record during one epoch, and determines which entries may be acknowledged.
 
     `start` is the index of the epoch's first entry. `electorate` maps each voting member to the ID of its disk.
+
+    `_holders` are the members that have stored the current version of the record. `_degraded` is the list of
+    in-sync nodes that the primary has last reported, or None if it is not degraded.
     """
 
     def __init__(
@@ -209,6 +222,7 @@ class Protection:
             self._act_if_stable(now)
 
     def _act_if_stable(self, now: int) -> None:
+        """If a quorum has stored the record, report a change of degraded mode and finish admitting a member."""
         if not self.stable:
             return
         self._epoch_recorded = True
@@ -280,6 +294,7 @@ class Protection:
         self._seen_end = core.log.last
 
     def _degrade(self, overdue: int, now: int) -> None:
+        """Abandon an attempt to leave degraded mode, or else record the nodes that have the entry `overdue`."""
         in_sync = (
             self._core.name,
             *sorted(peer for peer, upto in self.confirmed().items() if upto >= overdue),

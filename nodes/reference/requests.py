@@ -120,6 +120,7 @@ def _write(core: NodeCore, role: Primary, number: int, body: dict[str, Any], now
 
 
 def _get(core: NodeCore, role: NodeRole, number: int, body: dict[str, Any], now: int) -> None:
+    """Answer a read. A replica answers only if the request allows that, and its lag is within `max_lag_ms`."""
     key = body.get("key")
     bound = body.get("max_lag_ms")
     if not isinstance(key, str) or not isinstance(bound, int | float | None):
@@ -150,6 +151,7 @@ def _peek(core: NodeCore, keys: Any) -> dict[str, Any]:
 
 
 def _bootstrap(core: NodeCore) -> BecomePrimary:
+    """Form a new cluster with this node as its primary. All other members must be connected and blank."""
     peers = core.settings.peers
     if core.record is not None or core.settings.witness:
         raise _Refusal("this node already belongs to a cluster, or is a witness")
@@ -164,6 +166,12 @@ def _bootstrap(core: NodeCore) -> BecomePrimary:
 
 
 def _promote(core: NodeCore, role: NodeRole, *, force: bool) -> RoleChange:
+    """Return the role change for an operator's request to make this node the primary.
+
+    With `force`, the node becomes primary at once, even if writes are lost. Otherwise, with automatic failover, it
+    asks the primary to step down and starts an election. With manual failover, it becomes primary unless its disk
+    is new or it was not in sync in degraded mode.
+    """
     if core.settings.witness or core.reloading:
         raise _Refusal("a witness, or a node that is loading a snapshot, cannot be primary")
     if force:

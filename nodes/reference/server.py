@@ -2,6 +2,8 @@
 
 The server passes all inputs of one event loop iteration to the node. It then performs the I/O that the node
 requests (its *effects*) in order. Messages and replies are sent last, after the disk writes that they depend on.
+
+`nodes.protocol_sim.cluster` uses and replaces private members of `Server`, so rename them in both places.
 """
 
 import asyncio
@@ -114,6 +116,7 @@ class Server:
         self.wake()
 
     def _drain(self) -> None:
+        """Run the node's timers if they are due, carry out its effects, and set the timer for its next `tick`."""
         self._scheduled = False
         if self._stopped:
             return
@@ -148,6 +151,7 @@ class Server:
             self._drain()
 
     def _carry_out(self, effects: list[fx.Effect]) -> None:
+        """Perform the disk effects in order. Then emit the node events, send the messages, and answer clients."""
         reports: list[bytes] = []
         replies: list[fx.SendReply] = []
         elected = False

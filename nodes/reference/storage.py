@@ -59,6 +59,11 @@ class Storage:
         self.recovered = self._recover()
 
     def _recover(self) -> RecoveredState:
+        """Load the snapshot and the log, and check that they fit together. Raises CorruptDiskError.
+
+        `base` is the last index that the snapshot covers. The log may begin before it, because some entries are
+        kept for lagging replicas.
+        """
         self._finish_installation()
         state = KeyValueState(sessions=self._sessions)
         base, history = self._load(state)
@@ -179,7 +184,11 @@ _META_HEAD = struct.Struct(">QII")
 
 
 class MetaFile:
-    """The open `meta` file. Not thread-safe."""
+    """The open `meta` file. Not thread-safe.
+
+    A slot is `sequence number u64 | length u32 | crc32 u32 | JSON`. The intact slot with the higher number is
+    current.
+    """
 
     def __init__(self, path: Path, *, files: Files, identity: str) -> None:
         """Open the file, or create it with `identity`. Raises CorruptDiskError if both slots are damaged."""
@@ -246,7 +255,11 @@ class BadSnapshotError(Exception):
 
 
 class SnapshotWriter:
-    """Writes one snapshot."""
+    """Writes one snapshot.
+
+    The file is a sequence of chunks, each `length u32 | crc32 u32 | JSON`. The first chunk has the last log index
+    and the index range of each epoch. Lists of rows follow. The last chunk has the number of rows.
+    """
 
     def __init__(self, directory: Path, index: int, history: Sequence[Range], *, files: Files) -> None:
         self._files = files

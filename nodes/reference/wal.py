@@ -104,6 +104,7 @@ def read_segments(files: Files, paths: Sequence[Path], *, flushed: int) -> Recov
 
 
 def _replay(frame: bytes, log: RecoveredLog, path: Path) -> None:
+    """Add an entry to `log`, or apply a CUT mark. A truncation may reach back before the oldest segment."""
     index, kind = position(frame)
     if index == 0:
         if kind == CUT:
@@ -117,6 +118,7 @@ def _replay(frame: bytes, log: RecoveredLog, path: Path) -> None:
 
 
 def _check_tail(data: bytes, log: RecoveredLog, flushed: int, problem: str) -> None:
+    """Raise CorruptDiskError if the hint, or a mark after the last intact frame, shows a loss of durable data."""
     proven = max([flushed, *_marks(data, log.end_offset, FLUSHED)])
     if proven > log.last:
         raise CorruptDiskError(f"{problem}, but entries up to {proven} were durable")
@@ -279,6 +281,7 @@ class Wal:
             self._files.close(descriptor)
 
     def _lower_hint(self, upto: int) -> None:
+        """Durably lower the hint before entries are removed. Otherwise recovery would consider them lost."""
         self._flushed = min(self._flushed, upto)
         self._files.write(self._hint, VALUE.pack(self._flushed), 0)
         self._files.sync_data(self._hint)
@@ -293,10 +296,15 @@ class Wal:
         self._files.sync_directory(directory)
 
     def _rotate(self, next_index: int, *, first: bytes = b"") -> None:
+        """Flush the current segment and begin the next. Recovery accepts a torn write only in the last segment."""
         self._files.sync_data(self._current)
         self._begin(next_index, number=self.next_number, first=first)
 
     def _begin(self, next_index: int, *, number: int, first: bytes = b"") -> None:
+        """Turn the spare file into the current segment, whose header is followed by the frames `first`.
+
+        The file gets its name only after this content is durable, so a crash never leaves a segment without it.
+        """
         self.spare.prepare()
         if self._current >= 0:
             self._retired += (self._current, self._background)  # another thread may be flushing the file
@@ -316,6 +324,7 @@ class Wal:
         self._background = self._files.open(path)
 
     def _recover(self) -> RecoveredLog:
+        """Read the log from the newest BASE mark on, make it durable, and open its last segment for appending."""
         files = self._files
         paths = [self._directory / name for name in files.names(self._directory) if name.endswith(".log")]
         if not paths:

@@ -55,6 +55,7 @@ def command(*, batch: BatchOptions, seeds: int | None, first: int, **selection: 
     backend = batch.backend or scenario.DEFAULT_BACKEND
     nodes = selection["nodes"] or NODES
     batch, _ = batches.with_server_settings(batch, system=system, backend=backend, nodes=nodes)
+    # The target says what to fuzz: the system, the backend, and the modes, settings and faults to choose from.
     fuzz_target = target.fuzz_target(system=system, backend=batch.backend, changes=batch.changes, **selection)
     batches.check_backend(fuzz_target.backend, batch)
     steps.provision([(fuzz_target.backend, fuzz_target.nodes or NODES)])
@@ -70,9 +71,11 @@ def command(*, batch: BatchOptions, seeds: int | None, first: int, **selection: 
     # The protocol simulator has its own faults, so it cannot honor a selection of faults.
     if simulated and assembly.protocol_simulator(system) and not fuzz_target.faults:
         cluster = fuzz_target.modes or tuple(Mode), fuzz_target.settings, fuzz_target.nodes
+        # A search is one run of the protocol simulator, with its own seed.
         searches = protocol.searches(system, *cluster, first, shrink=batch.shrink is not False)
         suite = protocol.WithProtocol(suite, searches, every=PROTOCOL_EVERY)
         runs = seeds + seeds // PROTOCOL_EVERY if seeds else None
+    # `--resume` accepts a batch only if these values are unchanged.
     identity = (fuzz_target, first, modes)
     defaults = SuiteDefaults("fuzz", first, identity, runs=runs, shrink=True, subject=subject)
     return batches.execute(suite, batch, defaults)

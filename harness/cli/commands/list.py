@@ -49,6 +49,8 @@ def _overview(listed: str, entries: Sequence[CatalogEntry]) -> Iterator[str]:
         if SYSTEM in entry.facts:
             yield f"    Only with {entry.facts[SYSTEM]}."
     yield ""
+    # `works` is None if support is uncertain, which is shown as "backend?". The footer explains that mark, and
+    # names each backend that supports no entry, if the reason is the same for all entries.
     reasons: dict[str, set[str]] = {}
     for entry in entries:
         for backend, support in entry.backends.items():

@@ -68,6 +68,7 @@ def command(*, batch: BatchOptions, path: Path, name: str | None, only_list: boo
         test_cases = tuple(case.test_case for case in plan.test_cases)
         print_result(TestCaseList(test_cases), (case.name for case in test_cases), as_json=batch.as_json)
         return ExitCode.PASSED
+    # `root` has one directory for each nightly run, and the page index.html that compares them.
     root = batch.results.resolve()
     if batch.resume and name:
         raise UsageError("--resume already selects a nightly run, so leave out --name")
@@ -105,6 +106,7 @@ def _plan(path: Path, batch: BatchOptions, *, runs: bool) -> NightlyPlan:
     asked: dict[str, Sequence[Override]] = {}
 
     def ask(scenario: Scenario) -> Sequence[Override]:
+        # `supplied` is the user's own configuration or deployment. Start each distinct one only once.
         key = repr((scenario.system, scenario.backend, scenario.supplied, scenario.settings))
         if runs and key not in asked:
             asked[key] = batches.ask_server(scenario, batch)
@@ -123,6 +125,7 @@ def _plan(path: Path, batch: BatchOptions, *, runs: bool) -> NightlyPlan:
 
 
 def _open(root: Path, plan: NightlyPlan, name: str | None) -> tuple[Path, BatchRecord]:
+    """Create or resume the directory of a nightly run, and return it with the record of its progress."""
     now = datetime.now(UTC)
     try:
         return directories.open_nightly_run(root, plan, name, now)
@@ -135,6 +138,10 @@ def _open(root: Path, plan: NightlyPlan, name: str | None) -> tuple[Path, BatchR
 def _run(
     root: Path, plan: NightlyPlan, name: str | None, batch: BatchOptions, remote: DaskWorkers | None
 ) -> BatchResult:
+    """Run what remains of a nightly run, and save its result. If it had already finished, run nothing.
+
+    `remote` is the Dask cluster of `--scheduler`, if any.
+    """
     directory, record = _open(root, plan, name)
     hold(directory)
     display = Display(stderr=batch.as_json)
@@ -168,11 +175,13 @@ def _run(
 
 
 def _write_history(root: Path, plan: NightlyPlan, *, link_runs: bool) -> str | None:
+    """Write index.html for all nightly runs in `root`. Return an error message if that fails."""
     nightly_runs = history_cache.recall_all(root, plan)
     return steps.try_saving(lambda: history_page.write(root, plan.name, nightly_runs, link_runs=link_runs))
 
 
 def _recall(directory: Path, plan: NightlyPlan, display: Display) -> tuple[NightlyHistory, Pruner]:
+    """Read the earlier nightly runs, and delete old runs. Return their history, and the `Pruner` that deletes."""
     nightly_runs = directories.nightly_runs_in(directory.parent)
     for path in directories.unreadable_in(directory.parent):
         display.say(f"{path} cannot be read, so it is neither compared nor pruned")

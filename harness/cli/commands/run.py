@@ -81,6 +81,9 @@ def command(
     changes = batch.all_changes()
     if seed is not None:
         changes.append(overrides.of_option("--seed", "seed", seed))
+    # There are three cases. A schedule (the saved faults of one run of the protocol simulator) is replayed as a
+    # batch. A single run is performed in this process, unless an option needs a batch. Anything else becomes a
+    # batch, which executes this command again in a child process for each run.
     if any(path.name.endswith(SCHEDULE_SUFFIX) for path in paths):
         if not len(paths) == repeat == times == 1:
             raise UsageError("a schedule replays exactly: name only that file, without --repeat or --times")
@@ -89,6 +92,7 @@ def command(
             "replay", planned.scenario.seed, planned, runs=1, jobs=1, directory=directory
         )
         return batches.execute(protocol.WithProtocol(ListedRuns(()), [planned]), batch, defaults)
+    # The variable is set only in such a child process.
     if expected_hash := os.environ.pop(attempts.SCENARIO_HASH, None):
         sources = [_source_of_batch(path, expected_hash) for path in paths]
     else:
@@ -122,6 +126,7 @@ def command(
 
 
 def _source(path: Path, *, trust: bool) -> _Source:
+    """Read a scenario file, a built-in scenario, or the scenario of a recorded run, which may need `trust`."""
     # The name also decides, because another user can replace a run's directory with a scenario file.
     if run_directory.is_name_of_run(path) or (path / SCENARIO_FILE).is_file():
         run = steps.open_run(path, trust=trust)
@@ -145,6 +150,7 @@ def _source_of_batch(path: Path, expected_hash: str) -> _Source:
 def _build(
     source: _Source, changes: Sequence[Override], batch: BatchOptions
 ) -> tuple[Scenario, System, Workload]:
+    """Build a scenario. If it has the user's configuration or deployment, add what a trial start reports."""
     build = partial(scenario_file.build, source.content, str(source.path), base=source.path.parent)
     built = build(changes)
     answers = batches.ask_server(built[0], batch)
@@ -152,6 +158,7 @@ def _build(
 
 
 def _plan_runs(test_case: str, scenario: Scenario, repeat: int, times: int) -> Iterator[PlannedRun]:
+    """Yield the runs of one scenario: `repeat` runs with consecutive seeds, or `times` runs with the same seed."""
     for number in range(max(repeat, times)):
         name = test_case
         seed = scenario.seed
@@ -192,6 +199,7 @@ def _run_here(
     except KilledError as error:
         raise KilledError(f"{error}; {steps.check_hint(run)}") from error
     interrupts = steps.catch_signals()
+    # With `--steered`, the pytest plugin controls the run through this socket.
     steering = None if steered is None else socket.socket(fileno=steered)
     display = Display(stderr=True, quiet=as_json)
     with display, record_progress(run, lambda warning: display.say(f"acked: {warning}")) as observer:

@@ -127,6 +127,7 @@ def _first_accepted(modes: Sequence[str], changes: Sequence[overrides.Override])
             return scenario_file.build({"name": "system-check", "nodes": nodes}, "system check", chosen)[:2]
         except ScenarioError as error:
             refusals.append(error)
+    # Prefer an error that is not about the mode or the number of nodes, which this function varied itself.
     raise min(refusals, key=lambda error: any(issue.field in ("mode", "nodes") for issue in error.problems))
 
 

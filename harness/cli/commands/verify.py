@@ -88,6 +88,8 @@ def command(
             raise UsageError(f"{path} is a built-in scenario, not a file. Use --scenario {path}.")
     default_backend = scenario.HOSTS_BACKEND if batch.hosts else scenario.DEFAULT_BACKEND
     system = batch.system or scenario_file.system_of(batch.changes)
+    # A `Plan` selects the test cases. `requested` is what the user asked for, and `plan` is that selection adapted
+    # to the backends. `outline` has the lines to print before the first run.
     requested = Plan(
         system=system,
         faults=tuple(dict.fromkeys(faults)),
@@ -103,12 +105,15 @@ def command(
         batch, cluster = batches.with_server_settings(
             batch, system=plan.system, backend=plan.backends[0], nodes=plan.nodes
         )
+        # `cluster` is a scenario with the user's own configuration or deployment, if there is one. It determines
+        # the default mode. With a configuration, any lost write fails a test case.
         if cluster:
             own = requested.modes or (cluster.mode,)
             plan = replace(plan, modes=own if plan.has_columns else (), expect_no_loss=bool(cluster.config))
         suite = Verification(plan, batch.changes, fail_fast=batch.fail_fast)
     except PluginError as error:
         raise steps.with_traceback(error, steps.new_directory(batch.results, "verify", plan.seed)) from error
+    # A search is one run of the protocol simulator. Without `--nodes`, it chooses the size of each cluster.
     any_size = click.get_current_context().get_parameter_source("nodes") is ParameterSource.DEFAULT
     selected = names or probe or faults or scenarios
     searches = [] if selected else suite.protocol_runs(any_size=any_size, shrink=batch.shrink is not False)

@@ -2,6 +2,12 @@
 
 Some systems record *node events*, such as "elected" or "stored entry 7". If these are available, roles and
 replication lag are derived from them, because they are more precise than periodic status samples.
+
+The timeline has *lanes* (`Track`) for the nodes and the faults, and charts of the operations and the lag. A *pin*
+marks an event that led to a violation in a lane of its own. The `causes` of a run are the root causes of what its
+checkers reported. They refer to operations by packed ids, such as "4-9,11". The module `operations` selects the
+operations that the page describes individually (`singles`), and counts the others. The scripts in
+`templates/timeline/` read the keys of `details`, so change them together.
 """
 
 import base64
@@ -91,6 +97,7 @@ def of_run(recording: Recording, result: RunResult, system: System | None) -> Ti
     facts = NodeFacts(names=names, samples=recording.statuses, unexpected_exits=result.unexpected_exits)
     if system and history.origin:
         names = recording.scenario.machine_names
+        # Sample each node about 8,000 times, but at most every 10 ms.
         every_ns = max(10_000_000, axis.end_ns // 8000)
         facts = replace(facts, names=names, reported=recording.reports.events)
         if facts.reported:
@@ -99,6 +106,7 @@ def of_run(recording: Recording, result: RunResult, system: System | None) -> Ti
     agreed = any(
         check.checker == "convergence" and check.outcome == Verdict.PASSED for check in result.checks
     )
+    # If all nodes ended with the same data, a node that acknowledged a lost write must have dropped it.
     if agreed and not facts.reported:
         dropped = dict[str, list[int]]()
         for op in _lost_writes(history, result.causes):
@@ -111,6 +119,7 @@ def of_run(recording: Recording, result: RunResult, system: System | None) -> Ti
 def _axis(
     history: History, injections: Sequence[Injection], causes: Sequence[RootCause], started_ns: int | None
 ) -> TimeAxis | None:
+    """Return a range that covers the clients' work, the lost writes, the faults and the explanations, or None."""
     if not len(history):
         return None
     if started_ns is None:
@@ -209,6 +218,7 @@ def _rows(history: History, packed_ids: Iterable[str]) -> Ints:
     """Return the indices in `history` of the operations with these ids."""
     id_ranges = [span for ids in packed_ids for span in ranges(ids)]
     ids = np.array([op.id for op in history], np.int64)
+    # An id lies in a range if more ranges have begun than have ended at that id.
     begun = np.searchsorted(sorted(span.start for span in id_ranges), ids, side="right")
     ended = np.searchsorted(sorted(span.stop for span in id_ranges), ids, side="right")
     return np.flatnonzero(begun > ended)
@@ -296,6 +306,11 @@ class _Logs:
         return StatusSample(at_ns=at_ns, node=node, role=role, epoch=epoch, lag_s=lag_s, degraded=degraded)
 
     def _move_end(self, event: events.NodeEvent, epoch: int, offset: int) -> None:
+        """Set the end of a node's log, as far as it matches the log of the newest primary.
+
+        That primary's log ended at `_inherited` when it was elected, so entries of older epochs beyond that offset
+        do not count.
+        """
         if event.node in self._ends:
             end = offset if epoch >= self._epoch else min(offset, self._inherited)
             self._ends[event.node] = end

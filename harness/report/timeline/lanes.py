@@ -3,6 +3,11 @@
 A node's lane shows its role over time, and whether it is down, isolated, lagging or deleting log entries. A
 fault's lane shows when the fault was active. The input includes *node events*, which some systems record
 themselves, such as "elected" or "truncated the log".
+
+`of_node` collects two kinds of periods, which may overlap: the node's *roles*, from its status samples, and its
+abnormal *conditions* (see `CONDITIONS`). `_overlaid` merges them into one sequence. A period's `look` is its CSS
+class, and the code also uses it to tell the periods apart. An `Injection` is the record of one fault. It is
+`injection_proven` if evidence confirms that it took effect, and `idle` if it certainly had no effect.
 """
 
 from bisect import bisect_left, bisect_right
@@ -74,6 +79,7 @@ def of_faults(injections: Sequence[Injection], end_ns: int) -> list[Track]:
 
 
 def _band(injection: Injection, end_ns: int) -> TrackSpan:
+    """Return the period of a fault. It lasts until `end_ns` if the fault was injected but never healed."""
     end_ns = injection.from_ns if injection.never_injected else end_ns
     remark = ""
     if not injection.injection_proven:
@@ -189,11 +195,13 @@ def _fault_periods(
 
 def _partition_label(node: str, nodes: Sequence[str], injection: Injection) -> str:
     """Describe how a partition affects the node. If a minority is isolated, the majority gets no label."""
+    # `cut` lists the blocked links, each as (source, destination).
     links = {link for evidence in injection.injected for link in evidence.cut}
     unreachable = {
         source: [target for target in nodes if (source, target) in links or (target, source) in links]
         for source in (*nodes, CLIENTS)
     }
+    # A node is in a minority if it is separated from at least half of the nodes.
     minority = [source for source in nodes if 2 * len(unreachable[source]) >= len(nodes)]
     others = unreachable[node] if node in minority or not minority else []
     if others and len(others) == len(nodes) - 1:
@@ -204,6 +212,7 @@ def _partition_label(node: str, nodes: Sequence[str], injection: Injection) -> s
 
 
 def _until_restart(period: TrackSpan, starts_ns: Sequence[int], end_ns: int) -> TrackSpan:
+    """Extend a period whose label begins with "down" until the node next reports that it has started."""
     if not period.label.startswith("down"):
         return period
     return replace(period, until_ns=max(period.until_ns, _next(starts_ns, period.from_ns, end_ns)))
@@ -297,10 +306,12 @@ def lag_lines(
         peaks[index] = max(peaks.get(index, -1), -1 if sample.lag_s is None else sample.lag_s)
     lines = {}
     for node, peaks in highest.items():
+        # -1 stands for an unknown lag. An interval without a sample of this node repeats the previous value.
         lag_s = -1.0
         line = list[int | None]()
         for index in range(len(times)):
             lag_s = peaks.get(index, lag_s)
+            # Convert to nanoseconds, rounded to 0.1 ms.
             line.append(round(lag_s * 1e4) * 100_000 if 0 <= lag_s < 1e9 else None)
         for period in lanes[node].periods:
             if period.look == DOWN:

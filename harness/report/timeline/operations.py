@@ -2,6 +2,10 @@
 
 The page describes some operations individually. All other operations are only counted by time, outcome, name and
 latency. From both sets together, the page can compute throughput and quantiles for any period and any filter.
+
+A *row* is the index of an operation in the history. A *single* is an operation that is described individually. A
+*layer* is an outcome (see `LAYERS`), a *series* combines a name with a layer, a *level* is a latency bucket, and a
+*slice* is a time bucket. The scripts in `templates/timeline/` decode these numbers, so change them together.
 """
 
 import math
@@ -44,6 +48,8 @@ MOST_NAMES = 12
 LEVELS_A_DECADE = 40
 """The number of latency buckets (levels) per power of ten. The rounding error is at most 3%."""
 
+# `count_operations` packs a slice, a series and a level into one integer. The `(MOST_NAMES + 1) * len(LAYERS)`
+# series must fit into `_SERIES_BITS`.
 _LEVEL_BITS = 10
 _SERIES_BITS = 7
 
@@ -110,6 +116,8 @@ def select_detailed(
     """
     nearest = _by_distance(plotted, faults_ns)
     slowest = np.argsort(-plotted.took_ns, kind="stable")
+    # The i-th operation of a group gets the rank `i * stride`, and each operation keeps its lowest rank. A group
+    # with a larger stride thus gets a smaller share. The layers up to `VIOLATION` are acknowledged operations.
     rank = np.full(len(history), np.iinfo(np.int64).max)
     for rows, stride in (
         (named, 1),
@@ -153,6 +161,7 @@ def count_operations(plotted: PlottedOperations, without: Ints) -> tuple[int, in
         return 0, 1, zlib.compress(b"")
     level = np.rint(np.log10(np.maximum(took_ns, 1)) * LEVELS_A_DECADE).astype(np.int64)
     level[took_ns >= 0] += 1  # Level 0 stands for no response.
+    # Start with a power of ten that divides the run into at most about 300,000 slices.
     slice_ns = 10 ** len(str(int(np.ptp(at_ns)) // 300_000))
     while True:
         first = int(at_ns.min()) // slice_ns

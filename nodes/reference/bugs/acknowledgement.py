@@ -1,6 +1,9 @@
 """Planted bugs that make the reference store acknowledge a write too early.
 
 A primary is *degraded* while it acknowledges writes with fewer copies than its mode normally requires.
+
+Each `Edit` replaces a text that must occur exactly once in a module of `nodes.reference`. `where` limits the
+scenarios in which the bug can be triggered, and `needs` names the faults that trigger it.
 """
 
 from harness.api.contract import Mode

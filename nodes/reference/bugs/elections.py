@@ -1,4 +1,8 @@
-"""Planted bugs in the reference store's elections, leases and fencing."""
+"""Planted bugs in the reference store's elections, leases and fencing.
+
+Each `Edit` replaces a text that must occur exactly once in a module of `nodes.reference`. `where` limits the
+scenarios in which the bug can be triggered, and `needs` names the faults that trigger it.
+"""
 
 from harness.api.contract import Mode
 from harness.api.planning import Bug, Edit, Where

@@ -1,4 +1,8 @@
-"""Planted bugs that imitate published bugs of other systems. Each one links to the original bug report."""
+"""Planted bugs that imitate published bugs of other systems. Each one links to the original bug report.
+
+Each `Edit` replaces a text that must occur exactly once in a module of `nodes.reference`. `where` limits the
+scenarios in which the bug can be triggered, and `needs` names the faults that trigger it.
+"""
 
 from harness.api.contract import Mode
 from harness.api.planning import Bug, Edit, Where

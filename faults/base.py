@@ -3,6 +3,10 @@
 A *crash point* is a step in a server's handling of a write, such as a flush, at which a fault crashes the server.
 A *trigger* is a step of the replication protocol, such as sending a vote, which only the simulator can observe.
 Injecting or healing a fault returns *evidence*, which is an observation that shows whether the action worked.
+
+The field `shown` of an `Evidence` is true if the action worked. Each injection has its own instance of a fault.
+Its `heal` is called even if `inject` failed or was canceled, and may be called more than once. `World` coordinates
+overlapping faults: a server restarts only when every `world.hold` of its node has been undone by `world.release`.
 """
 
 from abc import abstractmethod
@@ -45,9 +49,12 @@ class Downtime:
 
     def __init__(self) -> None:
         self._held: set[str] = set()
+        """The nodes for which this object has called `world.hold`, but not yet `world.release`."""
         self._spared: set[str] = set()
         self._to_start: set[str] = set()
+        """The nodes whose restart failed or was interrupted. The next `end` tries again."""
         self._ended: dict[str, Evidence] = {}
+        """The result of the last `end` of each node, which a repeated call returns."""
 
     async def begin(self, world: World, name: str) -> None:
         """Prevent other faults from restarting a node. Call this before taking the node down. Idempotent."""

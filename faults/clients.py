@@ -1,4 +1,13 @@
-"""The fault that makes some clients miss a failover, as if they had an old connection or a stale address."""
+"""The fault that makes some clients miss a failover, as if they had an old connection or a stale address.
+
+A client is *pinned* if it sends its writes to one node, whatever that node's role. `world.pins` contains the pins
+of all active injections. A `ReplicaGroup` is Acked's failover manager for systems that have none. It stops
+monitoring and fencing a node between `leave_alone` and `take_back`.
+
+A fault returns `Evidence`, an observation whose field `shown` says whether it confirms the injection or the heal.
+`idle` creates evidence that the fault certainly had no effect. The method `evidence` is called just before the
+heal.
+"""
 
 import contextlib
 from collections.abc import Collection
@@ -73,6 +82,10 @@ def _set_pins(world: World, pins: list[Pin]) -> None:
 
 
 async def _release(world: World, name: str) -> Evidence:
+    """Unless another injection still pins clients to a node, stop the node if it is a replaced primary.
+
+    A `ReplicaGroup` rebuilds such a node as a clone. With manual failover, it is restarted with its data.
+    """
     if any(pin.node == name for pin in world.pins):
         return Evidence(what=f"another fault still pins clients to {name}", shown=True)
     manual = world.system.contract().failover.kind is Failover.MANUAL

@@ -1,4 +1,11 @@
-"""Clock faults: clocks that run too fast or too slow, and wall clocks that jump."""
+"""Clock faults: clocks that run too fast or too slow, and wall clocks that jump.
+
+`NodeFault` calls `_inject_on` and `_heal_on` for all targets concurrently. A heal may follow an interrupted
+injection, and may be repeated, so `_touched` contains the nodes on which there is something to undo.
+
+A fault returns `Evidence`, an observation whose field `shown` says whether it confirms the injection or the heal.
+Here it is a measurement of the change, which must be within 10% of the requested change.
+"""
 
 import asyncio
 from collections.abc import Mapping
@@ -63,6 +70,10 @@ class ClockDrift(NodeFault):
         return evidence
 
     async def _drift(self, world: World, name: str, ppm: int) -> Evidence | None:
+        """Set this injection's drift, or remove it if `ppm` is 0. Return None if the machine has no power.
+
+        The drifts of overlapping injections add up, so the evidence is the change of the rate.
+        """
         clocks = as_capability(world.machine(name), Clocks)
         async with world.alone(name, "clocks"):
             before = await _rate_ppm(clocks)

@@ -2,6 +2,18 @@
 
 As evidence that a fault took effect, each disk counts the affected writes and flushes. Where possible, Acked also
 probes the disk by writing and flushing a small file.
+
+A fault returns `Evidence`, an observation whose field `shown` says whether it confirms the injection or the heal.
+`idle` creates evidence that the fault certainly had no effect. The method `evidence` is called just before the
+heal.
+
+`NodeFault` calls `_inject_on` and `_heal_on` for all targets concurrently. A heal may follow an interrupted
+injection, and may be repeated, so `_touched` contains the nodes on which there is something to undo. `_downtime`
+keeps other faults from restarting a node between `begin` and `end`, and `end` restarts its server. `self.key`
+distinguishes an injection from others on the same disk.
+
+`in_matrix` lists the scenarios of `acked verify --fault`, and `in_fuzzing` says how `acked fuzz` generates the
+fault. The target `holder` is the replica that has confirmed the most writes.
 """
 
 import asyncio
@@ -159,10 +171,15 @@ class BrokenDisk(NodeFault):
         super().__init__(options)
         self._shown_by: Callable[[DiskProbe], bool] | None = None
         self._hits_before: dict[str, int] = {}
+        """For each node, how often this type of fault had affected the server before the injection."""
         self._use_before: dict[str, int] = {}
+        """For each node, how many requests that the fault could affect had been made before the injection."""
         self._shown_by_probe: set[str] = set()
+        """The nodes on which a disk probe confirmed the injection."""
         self._no_other_fault: dict[str, bool] = {}
+        """The result of `_remove_fault` for each node on which the fault has ended."""
         self._repairing: set[str] = set()
+        """The nodes whose repair has begun but not finished. A repeated heal continues it."""
         self.spared: set[str] = set()
         """The nodes on which the fault is known to have had no effect."""
 
@@ -209,10 +226,16 @@ class BrokenDisk(NodeFault):
             await asyncio.sleep(_POLL_S)
 
     async def _count_hits(self, world: World, name: str) -> int:
+        """Return how often the fault has affected a request of the server since the injection."""
         counts = await as_capability(world.machine(name), FaultyDisk).disk_fault_counts()
         return counts[self.fault] - self._hits_before[name]
 
     async def _collect_evidence(self, world: World, name: str) -> Evidence:
+        """Return whether the fault affected the server.
+
+        If it did not, the fault is idle only if a probe confirmed it or if `_unused` returns True. Otherwise the
+        injection may have failed, and remains unconfirmed.
+        """
         if not await self._count_hits(world, name):
             # End the fault first, so that it cannot affect a request after the final count.
             await self._remove_fault(world, name)
@@ -229,6 +252,10 @@ class BrokenDisk(NodeFault):
         return isinstance(disk, CountsDiskUse) and await disk.disk_use(self.fault) == self._use_before[name]
 
     async def _heal_on(self, world: World, name: str) -> tuple[Evidence, ...]:
+        """End the fault, repair the file system if necessary, probe the disk, and restart the server.
+
+        If another fault of the same type is still active, nothing is repaired, and the probe's result is ignored.
+        """
         no_other_fault = await self._remove_fault(world, name)
         unseen = Evidence(what=f"{name} has no power; its disk was not checked", shown=True)
         if await is_off(world, name) and name not in self._repairing:
@@ -400,6 +427,11 @@ class FlushStall(NodeFault):
         return ()
 
     async def _release(self, world: World, name: str, more: int) -> int | None:
+        """Let the flushes of the data that has reached the disk finish, and `more` flushes after those.
+
+        Return when the last of that data reached the disk. Return None and release nothing if `release_flush` is
+        not set, if the machine cannot release single flushes, or if another stall is active.
+        """
         machine = world.machine(name)
         if self._release_flush and isinstance(machine, ReleasesEarlierFlushes):
             return await machine.release_earlier_flushes(self.key, more=more)
@@ -409,6 +441,12 @@ class FlushStall(NodeFault):
         return await together(self._collect_evidence(world, name) for name in targets)
 
     async def _collect_evidence(self, world: World, name: str) -> Evidence:
+        """Return how long the stall has lasted. With `release_flush`, first let the waiting flush finish.
+
+        That tests group commit, because writes that arrived during the flush must keep waiting. In the `Stall`,
+        `for_ns` is then the time for which no flush finished, which is 0 if the first flushes were let through.
+        `later_from_ns` and `later_for_ns` delimit the time in which newly written data could not become durable.
+        """
         lasted_ns = time.monotonic_ns() - self._began_ns
         if (written_ns := await self._release(world, name, 0)) is not None:
             await asyncio.sleep(_RELEASED_SHARE * lasted_ns / 1e9)

@@ -3,6 +3,14 @@
 Each shape is computed as a directed graph. The vertices are the nodes and `CLIENTS`, which stands for all clients.
 An edge from A to B means that A can send packets to B.
 Most shapes and their names come from Jepsen's nemesis (Kingsbury, 2013 onward).
+
+A fault returns `Evidence`, an observation whose field `shown` says whether it confirms the injection or the heal.
+`idle` creates evidence that the fault certainly had no effect. A partition has two kinds of evidence: pings at the
+injection, and the number of dropped packets, which the method `evidence` reads just before the heal.
+
+With the option `at`, which `TriggeredFault._read_step` parses, the partition begins when a simulated node reaches
+a step of its protocol. With the option `brief`, `inject` does not wait for the pings, and `evidence` collects them
+from the task `_probing`.
 """
 
 import asyncio
@@ -144,7 +152,9 @@ def _make_ring(graph: "Graph", order: Sequence[str], targets: Collection[str]) -
 
 
 _OPEN_S = 2.0
+"""How long to retry the pings over the links that the partition must leave open."""
 _BRIEF_S = 0.1
+"""The timeout of the pings that confirm a `brief` partition."""
 
 
 def _draw_injection(draws: Draws, nodes: int) -> InjectionSpec:
@@ -252,6 +262,8 @@ class Partition(TriggeredFault):
             probes.blocked(world, "cut", self._links, seed=self._seed),
             probes.probe_open(world, open_pairs, within_s=_OPEN_S, seed=self._seed),
         )
+        # The links were already blocked while the pings ran, so checkers subtract this time from the end of
+        # `inject`.
         cut = replace(cut, observed_ms=int((asyncio.get_running_loop().time() - began_s) * 1000))
         return (cut, probes.evidence("open", answers)) if answers else (cut,)
 

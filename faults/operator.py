@@ -2,6 +2,14 @@
 
 These faults promote a node, request a switchover, call a method of the system's adapter, or run a failover command
 that the user supplies. Such a command is useful if Acked cannot control the machines, as with a managed database.
+
+A fault returns `Evidence`, an observation whose field `shown` says whether it confirms the injection or the heal.
+`idle` creates evidence that the fault certainly had no effect. The method `evidence` is called just before the
+heal. `OperationFailed` from an adapter counts as a refusal, so the fault is idle. After a `NodeError`, the action
+may still have happened.
+
+`effects` tells the checkers what a fault did, and so which losses are permitted. A fault may change it during the
+injection. None means that the effects are unknown.
 """
 
 import asyncio
@@ -41,6 +49,7 @@ from harness.masking import Mask
 from harness.tasks import cancel_and_wait
 
 _PROMOTED_S = 10.0
+"""How long to wait for a node to receive a promotion, and then to report that it is the primary."""
 _POLL_S = 0.05
 
 
@@ -222,6 +231,7 @@ async def _retry_until_received(world: World, name: str, promote: Callable[[], A
     """Retry a promotion for up to `_PROMOTED_S` while the node is unreachable, since it may still be starting."""
     loop = asyncio.get_running_loop()
     deadline_s = loop.time() + _PROMOTED_S
+    # Once the node reports a role, it is reachable, so the error of the next attempt is final.
     answers = False
     while True:
         try:
@@ -273,6 +283,7 @@ class FailoverCommand(Fault):
         self._outcome = "the command is still running"
         self._takeover: str | None = None
         self._tasks: list[asyncio.Task[None]] = []
+        """The task that runs the command, and the task that watches the server's identity, in that order."""
 
     def target(self) -> str | None:
         return "n1"

@@ -2,6 +2,11 @@
 
 Each fault affects the links between its target nodes and all other nodes, in both directions. With the option
 `clients`, it also affects the links between the targets and the clients.
+
+A fault returns `Evidence`, an observation whose field `shown` says whether it confirms the injection or the heal.
+`idle` creates evidence that the fault certainly had no effect. The method `evidence` is called just before the
+heal. It compares packet counters with their values at the injection, which are kept in `_before`. `self.key`
+distinguishes an injection from others on the same links.
 """
 
 import asyncio

@@ -1,4 +1,20 @@
-"""The power cut fault, which instantly destroys a machine's processes, connections and unflushed data."""
+"""The power cut fault, which instantly destroys a machine's processes, connections and unflushed data.
+
+A fault returns `Evidence`, an observation whose field `shown` says whether it confirms the injection or the heal.
+`idle` creates evidence that the fault certainly had no effect. The method `evidence` is called just before the
+heal. `in_matrix` lists the scenarios of `acked verify --fault`, and `in_fuzzing` says how `acked fuzz` generates
+the fault. The target `holder` is the replica that has confirmed the most writes.
+
+`NodeFault` calls `_inject_on` and `_heal_on` for all targets concurrently. A heal may follow an interrupted
+injection, and may be repeated, so `_touched` contains the nodes on which there is something to undo. `_downtime`
+keeps other faults from restarting a node between `begin` and `end`, and `end` restarts its server.
+`TriggeredFault` parses the option `at`. If it names a *crash point*, a step such as a flush at which the power is
+cut, `_point` contains the options for that.
+
+Direct writes (O_DIRECT) may survive a power cut without a flush. The option `volatile_cache` discards them, with
+the fault `DiskFault.VOLATILE` of a `FaultyDisk`. A machine that is also a `WriteCache` implements that fault with
+a new, empty cache, so the server needs `caching_s` seconds to write into it before the power is cut.
+"""
 
 import asyncio
 from collections.abc import Mapping
@@ -52,6 +68,7 @@ class PowerCut(base.TriggeredFault, NodeFault):
                 raise SettingError("volatile_cache", "volatile_cache cannot be combined with the option `at`")
             self.needs += (FaultyDisk,)
         self._with_cache: set[str] = set()
+        """The nodes to whose disks this injection has added a volatile cache."""
 
     async def suits(self, world: World, name: str) -> bool:
         """Return whether the machine has power and, if a crash point is set, a running process."""
@@ -61,6 +78,7 @@ class PowerCut(base.TriggeredFault, NodeFault):
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         for name in targets:
             await self._downtime.begin(world, name)
+        # `needs` contains `FaultyDisk` only with the option `volatile_cache`.
         if FaultyDisk in self.needs:
             await together(self._add_cache(world, name) for name in targets)
         return await super().inject(world, targets)
@@ -69,6 +87,7 @@ class PowerCut(base.TriggeredFault, NodeFault):
         return await together(self._power_evidence(world, name) for name in targets if name in self._touched)
 
     async def _add_cache(self, world: World, name: str) -> None:
+        """Give a disk a volatile cache, unless the machine is off or its `WriteCache` is unavailable."""
         machine = world.machine(name)
         unsupported = isinstance(machine, WriteCache) and WriteCache.__name__ in world.cluster.missing
         if not await self.suits(world, name) or unsupported:
@@ -79,6 +98,7 @@ class PowerCut(base.TriggeredFault, NodeFault):
             await asyncio.sleep(machine.caching_s)
 
     def _assumed_disk(self, name: str) -> Evidence:
+        """Return evidence that records whether the disk had a volatile cache. It involves no observation."""
         assumed = f"Acked assumed that the disk of {name} has"
         if name in self._with_cache:
             what = f"{assumed} a volatile cache: unflushed direct writes are lost"
@@ -86,6 +106,7 @@ class PowerCut(base.TriggeredFault, NodeFault):
         return Evidence(what=f"{assumed} no volatile cache: unflushed direct writes may survive", shown=True)
 
     async def _inject_on(self, world: World, name: str) -> tuple[Evidence, ...]:
+        """Cut the power, and confirm that the machine has no power and no processes, and answers no ping."""
         target = as_capability(world.machine(name), PowerControl)
         if not await target.powered():
             self._with_cache.discard(name)
@@ -96,6 +117,7 @@ class PowerCut(base.TriggeredFault, NodeFault):
             await target.cut_power()
         elif not await self._point.crash(world, name, power=True):
             self._touched.discard(name)
+            # The crash point was not reached, so the heal must not kill the server, which may still be running.
             self._downtime.spare(name)
             return (idle(self._point.missed(name), name),)
         answers = await world.cluster.reach(CLIENTS, name)
@@ -111,6 +133,7 @@ class PowerCut(base.TriggeredFault, NodeFault):
         return Evidence(what=what, shown=not powered and not alive)
 
     async def _heal_on(self, world: World, name: str) -> tuple[Evidence, ...]:
+        """Restore the power if this injection cut it, and restart the server unless it must stay down."""
         evidence_items = []
         # An interrupted injection may have added the volatile cache. Only a power cut removes that cache.
         if name in self._with_cache - self._touched:

@@ -1,4 +1,17 @@
-"""Process faults: servers that are killed, shut down, paused, or slowed down by repeated pauses."""
+"""Process faults: servers that are killed, shut down, paused, or slowed down by repeated pauses.
+
+A fault returns `Evidence`, an observation whose field `shown` says whether it confirms the injection or the heal.
+`idle` creates evidence that the fault certainly had no effect. The method `evidence` is called just before the
+heal. `in_matrix` lists the scenarios of `acked verify --fault`, and `in_fuzzing` says how `acked fuzz` generates
+the fault. The target `holder` is the replica that has confirmed the most writes.
+
+`NodeFault` calls `_inject_on` and `_heal_on` for all targets concurrently. `_downtime` keeps other faults from
+restarting a node between `begin` and `end`, and `end` restarts its server. If the old server still runs then,
+`end` kills it first, unless `spare` was called. `TriggeredFault` parses the option `at`. If it names a *crash
+point*, a step such as a flush at which the server is killed, `_point` contains the options for that.
+
+A *coordinator* is a separate service on a node, such as Patroni's etcd. `database_pids` leaves out its processes.
+"""
 
 import asyncio
 from collections.abc import Collection, Mapping
@@ -102,6 +115,10 @@ class Kill(_ProcessFault, base.TriggeredFault, NodeFault):
         return await _exit_evidence(world, name, victims)
 
     async def _heal_on(self, world: World, name: str) -> Evidence:
+        """Restart the server or, with the option `process`, wait until Acked or a parent restarts that process.
+
+        `_touched` contains only the nodes on which a named process was killed.
+        """
         if name not in self._touched:
             return await self._downtime.end(world, name)
         machine = as_capability(world.machine(name), NamedProcesses)
@@ -181,6 +198,7 @@ class Stop(_ProcessFault, NodeFault):
         )
 
     async def _heal_on(self, world: World, name: str) -> tuple[Evidence, ...]:
+        """Restart the server. If the adapter first upgrades it to another release, confirm the new version."""
         release = await world.system.upgrade(name) if isinstance(world.system, interfaces.Maintenance) else ""
         started = await self._downtime.end(world, name)
         if not release:

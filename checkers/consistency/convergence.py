@@ -5,6 +5,10 @@ sets must have the same elements. A difference is inconclusive if it involves on
 or if a node that is still catching up lacks the latest writes.
 
 One bug often causes several kinds of difference, so only the most specific kind is reported for each node.
+
+A *view* is the value of one key in the final read of one node. `run.settled` says whether all nodes had applied
+the same entries after recovery, and is None if that is unknown. `run.catching_up` maps each node that was still
+catching up to its log offset, or to None if the offset is unknown. `facts.ledger` is the table of all writes.
 """
 
 from collections import Counter, defaultdict
@@ -112,6 +116,12 @@ def _canonical(value: Any, *, ordered: bool) -> bytes:
 
 
 def _differences(run: RecordedRun, views: Mapping[str, Mapping[str, Any]]) -> Iterator[Finding]:
+    """Yield the findings for the keys in `views`, which maps each differing key to its view on each node.
+
+    A key is *certain* if writes with an unknown outcome cannot explain its difference. A certain key is a
+    violation only if the cluster recovered and replication lag cannot explain the difference either. Such keys get
+    a diagnosis. All other keys are in groups without one (`UNSET`), and are inconclusive.
+    """
     if not views:
         return
     unknown_writes: dict[str, set[int]] = defaultdict(set)
@@ -170,6 +180,8 @@ def _not_merely_behind(facts: RunFacts, key: str, views: Mapping[str, Any]) -> d
             return list(view) == _elements(final)[: len(view)]
         return set(view) <= set(_elements(final))
 
+    # A node that is catching up is compared only if its offset is known, and its view is not an earlier state of
+    # the final primary's view.
     unproved = {
         node
         for node, offset in run.catching_up.items()
@@ -179,11 +191,13 @@ def _not_merely_behind(facts: RunFacts, key: str, views: Mapping[str, Any]) -> d
 
 
 def _differ(facts: RunFacts, key: str, views: Mapping[str, Sequence[Any]], unknown: Collection[int]) -> bool:
+    """Return whether the views still differ without the `unknown` elements, whose writes have no known outcome."""
     known = ([element for element in view if element not in unknown] for view in views.values())
     return len({_canonical(view, ordered=key in facts.ledger.lists) for view in known}) > 1
 
 
 def _only_unknown(views: Mapping[str, Any], unknown: Collection[int]) -> bool:
+    """Return whether the views are equal, also in their order, without the `unknown` elements."""
     known = [[element for element in _elements(view) if element not in unknown] for view in views.values()]
     return all(view == known[0] for view in known)
 
@@ -227,6 +241,11 @@ def diagnoses(facts: RunFacts, views: Mapping[str, Views]) -> Iterator[tuple[lis
     """Group the keys that differ, and yield each group with its diagnosis.
 
     A differing counter is grouped with other keys if the same nodes have wrong data in those keys.
+
+    If a write is on some nodes and not on others, either side may be wrong. A node that lacks a write that had to
+    survive is a *lacking* node. If only lacking nodes lack a write, they are wrong. Otherwise, or if the write is
+    repeated, the nodes that have it most often are wrong. Each key is then grouped under the most specific kind of
+    difference that its wrong nodes show in any key.
     """
     uneven = {key: list(_uneven_writes(facts, key, shown)) for key, shown in views.items()}
     required = (counts for tally in uneven.values() for write, counts in tally if _must_survive(facts, write))
@@ -246,6 +265,8 @@ def diagnoses(facts: RunFacts, views: Mapping[str, Views]) -> Iterator[tuple[lis
         most_specific.setdefault(difference.node, difference)
     groups: dict[str, list[str]] = {}
     for key, key_differences in differences.items():
+        # If no write explains the difference in this key, attribute it to the nodes that are wrong in other keys,
+        # provided that all remaining nodes agree.
         correct_views = {repr(view) for node, view in views[key].items() if node not in most_specific}
         nodes = [difference.node for difference in key_differences] or (
             list(most_specific) if len(correct_views) <= 1 else []
@@ -279,6 +300,7 @@ def _uneven_writes(facts: RunFacts, key: str, views: Views) -> Iterator[tuple[Le
 
 
 def _must_survive(facts: RunFacts, write: LedgerRow) -> bool:
+    """Return whether the final primary's log may contain a write. Without epochs, use whether it was `ok`."""
     if facts.final_primary_epoch is not None and write.epoch is not None and write.offset is not None:
         return facts.lineage.contains(facts.final_primary_epoch, write.epoch, write.offset) is not False
     return bool(facts.ledger.outcome[write.row] == OK)

@@ -7,6 +7,12 @@ write, even if its writer received no reply.
 
 The contract may still allow dirty reads on replicas, or in `peek` (a read from one specific node). A scenario can
 override the contract with the guarantee `READS_LAST`, which forbids every dirty read.
+
+An *element* is one value written to one key. It is lost if the *final state*, the data read from the primary at
+the end of the run, lacks it. `LossClassifier` gives the loss of each element that was read the same kind of status
+as the loss of an acknowledged write: permitted (a pass), unproved (inconclusive) or forbidden (a violation).
+`run.reports` is true if the nodes report what they store and whom they elect. Otherwise `run.statuses` may contain
+periodic samples of their roles.
 """
 
 from bisect import bisect_left, bisect_right
@@ -60,6 +66,7 @@ class DirtyReads(Checker):
     name = "dirty-read"
 
     def check(self, run: RecordedRun) -> CheckResult:
+        # A pass becomes inconclusive if the final reads left out the key of an acknowledged write.
         return unless_unread(run, self._compare_with_final_state(run))
 
     def _compare_with_final_state(self, run: RecordedRun) -> CheckResult:
@@ -93,7 +100,10 @@ class DirtyReads(Checker):
 
 
 def _read_and_lost(facts: RunFacts) -> Iterator[LostElement]:
-    """Yield the lost writes that a client read before the clients stopped."""
+    """Yield the lost writes that a client read before the clients stopped.
+
+    Writes that failed and values that nobody wrote are left out, because the checker `durability` reports them.
+    """
     classifier = LossClassifier(facts)
     absent = facts.run.derived(_checked_reads)
     writes = facts.ledger.absent() if absent else {}
@@ -106,6 +116,9 @@ def _read_and_lost(facts: RunFacts) -> Iterator[LostElement]:
         if outcome == OK:
             acknowledged.append(write.row)
         elif outcome == INFO:
+            # No node acknowledged this write. Classify it as if an unknown node had done so when the first read
+            # returned. If that is inconclusive, the entries that the reading node reported may still show a
+            # permitted cause.
             unnamed = replace(write, node=None)
             degraded = _perhaps_degraded(facts, write, first_read)
             trace = WriteTrace(
@@ -145,7 +158,11 @@ def _perhaps_degraded(facts: RunFacts, write: LedgerRow, first_read: ReadSummary
 
 
 def _checked_reads(run: RecordedRun) -> dict[Element, ReadSummary]:
-    """Map each lost element to the first read that showed it, ignoring reads that the contract exempts."""
+    """Map each lost element to the first read that showed it, ignoring reads that the contract exempts.
+
+    A read is exempt only for elements whose write has an unknown outcome. For those, the result contains the first
+    read that was not allowed to show an unacknowledged write.
+    """
     facts = RunFacts(run)
     anomalies = run.derived(AnomalousReads)
     on_replicas = run.contract.reads.replicas_show_pending_writes
@@ -174,7 +191,11 @@ def _checked_reads(run: RecordedRun) -> dict[Element, ReadSummary]:
 
 
 def _by_primary(read: Operation, samples: Sequence[StatusSample], terms: Terms) -> bool:
-    """Return whether a primary answered the read."""
+    """Return whether a primary answered the read.
+
+    `samples` are the status samples of the read's node. A read from a specific node counts only if no other node
+    had begun a newer term, and if all samples from just before the read until just after it show a primary.
+    """
     if read.f not in NODE_READS:
         return True
     newest = terms.newest(read.call_ns)

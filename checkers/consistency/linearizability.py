@@ -293,6 +293,7 @@ class _Search:
         return False
 
     def _take_harmless(self, current: _Configuration) -> _Configuration:
+        """Apply candidates for which `Model.is_harmless` is true, until none of them can come next."""
         while current.horizon_ns < math.inf:
             for index in current.candidates:
                 if not self._harmless[index]:
@@ -313,6 +314,7 @@ class _Search:
             state = self._model.step(state, action, answered=answered)
             if state is IMPOSSIBLE:
                 return None
+        # A call with an unknown outcome need not take effect, so applying it is useless if it changes nothing.
         if not answered and state == current.state:
             return None
         position = current.candidates.index(index)

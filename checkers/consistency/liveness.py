@@ -22,6 +22,14 @@ Servers that crash or do not return are reported by the check `servers`. If such
 cluster did not recover, the result of this check is inconclusive.
 
 The check passes only if the cluster has recovered.
+
+After the last heal, the harness waits for up to `run.recovery_s` seconds, and records the following:
+
+- `recovered`: a write was acknowledged. It is None if the wait ended early.
+- `settled`: all nodes had applied the same entries. `catching_up` contains the nodes that were still catching up.
+- `protected`: a write was acknowledged with all required replicas. Like `settled`, it is None if unknown.
+- `rescue`: the promotion that the harness forced as the operator, or None. It is one of `run.injections`, and only
+  such a promotion has `compared`, the nodes whose logs the operator compared.
 """
 
 from collections.abc import Sequence
@@ -72,6 +80,7 @@ class Liveness(Checker):
         if fully_recovered and rescue is None:
             nodes = "all nodes agreed" if run.settled else "all nodes answered"
             return result_of(self.name, f"writes were acknowledged after the last heal, and {nodes}")
+        # `exemption` says why the cluster need not recover at all, and `obstacle` says why it needs an operator.
         exemption = _why_recovery_is_optional(run)
         events = _before_rescue(run)
         obstacle = runbook.reason(_effective_contract(run), run.injections, events, counted=run.counted)
@@ -103,6 +112,7 @@ class Liveness(Checker):
                 label="no-recovery-after-promotion",
                 uncertainty=Uncertainty.TIMEOUT,
             )
+        # From here on, the cluster had to recover by itself, but nothing shows that it fully did.
         within = f"within {run.recovery_s:g} s after the faults were healed"
         if slow := _slow_starters(run):
             return inconclusive_result(
@@ -263,6 +273,7 @@ def _describe_stuck_state(run: RecordedRun) -> str:
 
 
 def _why_recovery_is_optional(run: RecordedRun) -> str | None:
+    """Return why the cluster may stay down even with the help of an operator, or None."""
     contract = run.contract
     if not run.recovery_expected:
         return "the scenario does not require recovery"
@@ -280,6 +291,7 @@ def _why_recovery_is_optional(run: RecordedRun) -> str | None:
 
 
 def _before_rescue(run: RecordedRun) -> Sequence[NodeEvent]:
+    """Return the node events that certainly preceded the operator's promotion, or all if there was none."""
     if run.rescue is None:
         return run.events
     until_ns = run.rescue.from_ns - run.clock_error_ns

@@ -10,6 +10,16 @@ Only the primary guarantees the first two. Every node guarantees the last three,
 order. If the system does not guarantee linearizable reads under the faults of this run, the checker only collects
 statistics. Lost writes are ignored. If replicas are allowed to show unacknowledged writes, reading such a write on
 a replica does not constrain the client's later reads.
+
+There are three kinds of read. A `get` reads one key from the primary. A `get_within` reads one key from a specific
+node, with a bound on its staleness. A `peek` reads several keys from a specific node. The last two count as reads
+of a replica, even if their node is the primary. A client is identified by the `process` of its operations.
+
+A write *survives* if it is in the final state, which is the data read from the primary at the end of the run.
+`surviving.before(key, t)` returns the surviving writes to a key that were acknowledged strictly before t.
+
+The old primary is *fenced* if it acknowledges no new write after its successor has acknowledged one. This is
+checked by the epoch (Raft's term) of each write. See `_late_acknowledgements`.
 """
 
 import enum
@@ -121,6 +131,7 @@ class Sessions(Checker):
             return result_of(self.name, summary, statistics=statistics, applies=False)
         fencing = (_late_finding(*map(facts.ledger.write, rows)) for rows in late[:EXPLANATIONS])
         findings = (*_findings(run, violations), *fencing)
+        # A pass becomes inconclusive if the final reads left out a key, because its writes were not checked.
         return unless_unread(run, result_of(self.name, summary, findings, statistics=statistics))
 
 
@@ -131,9 +142,11 @@ class _Clients:
         self._rules = run.contract.reads
         self._surviving = surviving
         self._last_read_ids = {key: read.id for read in _reads(run) for key in _keys(read)}
+        """The last read of each key. After that read, the key's data is deleted to save memory."""
         self._first_reads: dict[str, dict[int, dict[int, tuple[int, int]]]] = defaultdict(dict)
         """Maps a key, a client and a value to the return time and id of the client's first read of that value."""
         self._seen_by_any: dict[str, set[int]] = defaultdict(set)
+        """The values of each key that any client has read so far."""
 
     def observe(self, read: Operation, shown: _Shown) -> Iterable[_Violation]:
         """Return a read's first violation of each guarantee, and remember what the read showed."""
@@ -150,6 +163,7 @@ class _Clients:
             first_reads = self._first_reads[key].setdefault(read.process, {})
             writes = self._surviving.of(key).by_value
             for value in values.difference(first_reads):
+                # If this read may show unacknowledged writes, remember only the acknowledged ones.
                 if not may_show_pending or writes[value].return_ns <= return_ns:
                     first_reads[value] = time_and_id
             if self._last_read_ids[key] == read.id:
@@ -157,7 +171,10 @@ class _Clients:
         return first.values()
 
     def _of_session(self, read: Operation, shown: _Shown) -> Iterator[_Violation]:
+        """Yield the violations of "read your writes" and "monotonic reads" in one read."""
         for key, values in shown.items():
+            # The `+ 1` includes a write that returned in the nanosecond of the read's invocation. A client runs
+            # one operation at a time, so its own write still came first.
             for write in self._surviving.before(key, read.call_ns + 1):
                 if write.process == read.process and write.value not in values:
                     yield _Violation(SessionGuarantee.READ_YOUR_WRITES, write)
@@ -165,11 +182,18 @@ class _Clients:
                 yield _Violation(SessionGuarantee.MONOTONIC_READS, write, shown_by=shown_by)
 
     def _out_of_order(self, shown: _Shown) -> Iterator[_Violation]:
+        """Yield the violations of "prefix", "monotonic writes" and "writes follow reads" in one read.
+
+        In each of them, the read shows a write (`later`) but lacks one that must precede it (`missed`). Only the
+        keys that the read asked for are examined, and the client that read does not matter.
+        """
         writes: list[SurvivingWrite] = []
         for key, values in shown.items():
             writes += map(self._surviving.of(key).by_value.__getitem__, values)
         if not writes:
             return
+        # A write that was acknowledged before any shown write was invoked also precedes the last of them. Equal
+        # times order two writes only if they are from the same client, so only `PREFIX` compares strictly.
         last = max(writes, key=attrgetter("call_ns"))
         for key, values in shown.items():
             for missed in self._surviving.before(key, last.call_ns + 1):
@@ -181,6 +205,7 @@ class _Clients:
                     if later.process == missed.process and missed.return_ns <= later.call_ns:
                         yield _Violation(SessionGuarantee.MONOTONIC_WRITES, missed, later)
                         break
+        # "Writes follow reads" can be violated only by a missing value that some client has read.
         missing = {}
         for key, values in shown.items():
             if absent := self._seen_by_any[key] - values:
@@ -207,6 +232,7 @@ class _Clients:
 def _reads(run: RecordedRun) -> Iterator[Operation]:
     """Yield the clients' answered reads. Transactions are left out, because they may read their own writes."""
     for op in run.history.answered("get", "get_within", "peek"):
+        # The harness's own operations have a negative `process`. `stopped_ns` is when the clients stopped.
         if op.process >= 0 and 0 <= op.call_ns < run.stopped_ns and _keys(op):
             yield op
 
@@ -226,6 +252,7 @@ def _shown(run: RecordedRun, surviving: SurvivingWrites, read: Operation) -> _Sh
 
 
 def _diagnosis(run: RecordedRun, violations: Sequence[tuple[Operation, _Violation]]) -> Diagnosis:
+    """Diagnose a group of violations. Either all or none of their guarantees are in `_PRIMARY_ONLY`."""
     misses = [(read, anomaly.missed) for read, anomaly in violations]
     first = violations[0][1]
     if first.later is not None:
@@ -289,13 +316,21 @@ def _late_acknowledgements(ledger: Ledger) -> tuple[list[tuple[int, int]], int]:
     Replies can be delayed, so a write counts only if it was also invoked after the new primary's acknowledgement.
     Writes acknowledged as degraded (with fewer copies) are exempt. Return a list of pairs of `ledger` rows (the
     lost write and the new primary's write), and the longest overlap of two epochs in nanoseconds.
+
+    `ledger` has a row for each written value and a NumPy array for each column. An unknown epoch is -1.
+
+    Example: Epoch 2 first acknowledges a write at 5.0 s. A lost write of epoch 1 that is invoked at 5.1 s is late.
+    One that is invoked at 4.9 s and acknowledged at 5.2 s is not late, but it shows an overlap of 0.2 s.
     """
     rows = np.flatnonzero(ledger.acknowledged() & (ledger.epoch >= 0))
     rows = rows[np.argsort(ledger.return_ns[rows], kind="stable")]
+    # Keep each epoch that exceeded all those acknowledged before it, so `epochs` and `opened_ns` both ascend.
     epochs, first = np.unique(np.maximum.accumulate(ledger.epoch[rows]), return_index=True)
     openers = rows[first]  # The first acknowledged write of each new epoch.
     opened_ns = ledger.return_ns[openers]
     lost = np.flatnonzero(ledger.lost() & (ledger.epoch >= 0) & (ledger.epoch < epochs.max(initial=-1)))
+    # Each lost write gets two indexes into `epochs`: that of the next epoch after its own, and that of the newest
+    # epoch that had acknowledged a write before its invocation (-1 if there is none).
     successor = np.searchsorted(epochs, ledger.epoch[lost], "right")
     newest_at_call = np.searchsorted(opened_ns, ledger.call_ns[lost], "left") - 1
     late = (newest_at_call >= successor) & ~ledger.degraded[lost]

@@ -57,6 +57,7 @@ class Recency(Checker):
         answered = 0
         stale = []
         for read in run.history.answered("get"):
+            # `forced_ns` is when an operator first forced a promotion, or a time after the run if none did.
             if (read.return_ns or 0) < facts.forced_ns:
                 answered += 1
                 missed = surviving.missed(read, before_ns=read.call_ns)
@@ -87,6 +88,7 @@ def _perhaps_restored(facts: RunFacts, read: Operation, write: SurvivingWrite) -
 
 
 def _answered_by(read: Operation, write: SurvivingWrite) -> str:
+    """Return how the read's node relates to the write's node, or "" if unknown. Findings are grouped by it."""
     if read.epoch is not None and write.epoch is not None and read.epoch != write.epoch:
         return "old-primary" if read.epoch < write.epoch else "new-primary"
     if read.node is None or write.node is None:

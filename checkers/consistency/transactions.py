@@ -175,6 +175,9 @@ class RunTransactions(Checker):
             return not_applicable(self.name, NO_RECOVERY)
         if why := unknown_operations(run):
             return not_applicable(self.name, why)
+        # If this run need not be linearizable, a failover may have discarded committed transactions. `lost.ids`
+        # are the operations that wrote or read discarded data, and they get an unknown outcome. `lost.orphans`
+        # pairs each transaction that survived although it had read a lost write with that write.
         if why_not_ordered(run):
             if run.final_primary is None:
                 return inconclusive_result(self.name, NO_FINAL_STATE, uncertainty=Uncertainty.NO_FINAL_STATE)
@@ -446,6 +449,7 @@ def _dependency_graph(
         ]
         for writer, value in unread:
             graph.nodes[writer]["unread"][key] = value
+        # What follows a prefix of the list is its next element or, after the longest read, every unread append.
         for length, (previous, _) in enumerate(order, 1):
             for writer, value in order[length : length + 1] or unread:
                 add(_Edge.WW, previous, writer, key, value)
@@ -470,7 +474,12 @@ class _CycleSearch:
         self._reported: set[int] = set()
 
     def run(self, *, realtime: bool) -> Iterator[Anomaly]:
-        """Yield the cycles. Raises TimeoutError after the deadline."""
+        """Yield the cycles. Raises TimeoutError after the deadline.
+
+        Each component is searched for cycles of `ww` edges (G0), of `ww` and `wr` edges (G1c), without adjacent
+        anti-dependencies (G-single, G-nonadjacent), and of any edges (G2-item), in that order. Real-time edges are
+        added last. A part of the graph is skipped if one of its transactions is in a reported cycle.
+        """
         for component in self._components(self._graph):
             for kinds in ((_Edge.WW,), (_Edge.WW, _Edge.WR)):
                 for part in self._components(_subgraph(component, component, kinds)):
@@ -570,6 +579,9 @@ class _CycleSearch:
 
         If one transaction returns in the nanosecond in which another is invoked, the two count as concurrent,
         unless they belong to the same client.
+
+        The node -k stands for the k-th earliest return time. Each `ok` transaction has an edge to its return time,
+        and each transaction has an edge from the last return time before its invocation.
         """
         committed = sorted((self._transactions[id_] for id_ in self._graph), key=lambda txn: txn.call_ns)
         instants = sorted({txn.return_ns for txn in committed if txn.outcome is Outcome.OK})

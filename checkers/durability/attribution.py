@@ -1,6 +1,18 @@
 """Attributes a group of lost writes to faults, and determines the key under which the group is reported.
 
 This module returns only data, which `checkers.durability.explanation` turns into sentences.
+
+The loss has already been classified as permitted, unproved or forbidden, and nothing here changes that. There are
+two kinds of evidence:
+
+- With *node events*, the nodes' own reports, `Classification.copies` lists the copies of the write, and
+  `Classification.election` is the election that dropped it, if any.
+- Otherwise both are empty, and a *black-box* rule classified the loss. The cause is then inferred from the faults,
+  from later writes that survived, and from periodic samples of the nodes' roles. A `Term` is a period in which
+  these samples show one node as the primary. They are `SAMPLE_NS` apart, so comparisons allow for that delay.
+
+A fault is injected between its `from_ns` and `injected_ns`, and healed between its `healing_ns` and `until_ns`.
+The `end_ns` of a write is the time of its acknowledgement.
 """
 
 import enum
@@ -81,7 +93,10 @@ class Attribution(Struct, frozen=True, kw_only=True):
 
 
 def attribute(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Attribution:
-    """Return the attribution of the operations `ids`, which were lost in the same way as `first`."""
+    """Return the attribution of the operations `ids`, which were lost in the same way as `first`.
+
+    The example is `first`, unless there are no node events and one of the writes provably reached no replica.
+    """
     classification = first.classification
     reported = classification.copies or classification.election
     lone_write = None if reported else _acknowledged_alone(facts, ids)
@@ -252,6 +267,12 @@ def _crash_of(facts: RunFacts, write: LedgerRow, nodes: Set[str]) -> Injection |
 
 
 def _last_destroyer(facts: RunFacts, lost: LostElement, alone: LedgerRow | None) -> Injection | None:
+    """Return the fault that destroyed the last copy of a write, or None.
+
+    Without reported copies, it is the last destructive fault that began before the write was gone. There is none
+    unless such a fault affected the primary. If the write reached no replica (`alone`), only the faults of the
+    primary count.
+    """
     faults = destroying_faults(facts, lost.write, lost.classification)
     if copies := lost.classification.copies:
         last = max(copies, key=lambda copy: copy.lost_ns or FOREVER)
@@ -300,6 +321,7 @@ def _replaces(term: Term, earlier: Term) -> bool:
 
 
 def _was_deposed(facts: RunFacts, write: LedgerRow, failovers: Sequence[Term]) -> bool:
+    """Return whether the write's node still acted as the primary after another node had taken over."""
     primary = facts.primary_of(write)
     if primary is None or not failovers:
         return False
@@ -333,6 +355,7 @@ def _unrelated_faults(
 
 
 def _faults(facts: RunFacts, lost: LostElement, unrelated: Set[int]) -> list[Injection]:
+    """Return the value of `Attribution.faults`. `unrelated` contains the ids of faults to leave out."""
     by_id = {injection.id: injection for injection in facts.run.injections}
     acked_ns = lost.write.end_ns
     active = (
@@ -373,6 +396,7 @@ def _why_alone(facts: RunFacts, write: LedgerRow) -> Alone:
 
 
 def _successor(facts: RunFacts, write: LedgerRow) -> LedgerRow | None:
+    """Return the next surviving write to be invoked and acknowledged after `write`, if another node served it."""
     ledger = facts.ledger
     rows = np.flatnonzero(ledger.acknowledged() & ledger.present & (ledger.call_ns > write.end_ns))
     if write.node is None or not len(rows):

@@ -2,6 +2,11 @@
 
 `loss_diagnosis` summarizes a group of lost writes in one sentence and a short timeline. `loss_explanation` lists
 everything that happened to one write. Copies and elections appear only if the nodes report them in node events.
+
+An `Attribution` (named `loss` here) contains an example write and the faults and failovers that explain its loss.
+The *decisive* step of a timeline is the one at which the write's loss was decided, and it carries the `kind` by
+which findings are told apart. `onsets_ns` contains each crash that was still being injected when the write was
+acknowledged. Such a crash is shown at the time by which it took effect, so that it follows the acknowledgement.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -154,6 +159,7 @@ def _title(facts: RunFacts, status: LossStatus, lost: int) -> str:
 
 
 def _describe_election(facts: RunFacts, loss: Attribution, election: Elected, ids: Sequence[int]) -> str:
+    """Return the sentences that summarize the loss of the operations `ids`, which `election` dropped."""
     write = loss.write
     classification = loss.classification
     winner = election.node
@@ -195,6 +201,7 @@ def _describe_log_gap(facts: RunFacts, election: Elected, voter: str) -> str:
 
 
 def _describe_loss_without_election(facts: RunFacts, loss: Attribution, ids: Sequence[int]) -> str:
+    """Return the sentences that summarize a loss that no reported election explains."""
     write = loss.write
     classification = loss.classification
     later = loss.later_faults
@@ -252,6 +259,7 @@ def _moved(step: ExplanationStep, onset_ns: int) -> ExplanationStep:
 
 
 def _describe_aftermath(facts: RunFacts, faults: Sequence[Injection], loss: Attribution) -> str:
+    """Return a clause that says which node took over after the write, or which node lacked it in the end."""
     successor = loss.successor
     if loss.deposed and loss.classification.status is LossStatus.FORBIDDEN:
         term = loss.failovers[0]

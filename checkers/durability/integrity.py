@@ -6,6 +6,10 @@ no client wrote, and writes that were duplicated, partly applied or reordered.
 `Integrity` evaluates the output of the system's own tool, such as SQLite's `integrity_check`. Damaged files are a
 violation even if every read was correct. If a fault may have damaged the disk of any node, the result is
 inconclusive instead, because replication can spread the damage.
+
+`facts.ledger` is a table with a row for each value written to a key, and the rows of one operation are adjacent. A
+row is `covered` if its key was read from the primary at the end of the run, and `present` if that read showed the
+value. `AnomalousReads` lists the reads of the run that contradict those final reads.
 """
 
 from collections import Counter
@@ -141,6 +145,7 @@ def _find_partial_writes(facts: RunFacts) -> Iterator[_Damage]:
     ledger = facts.ledger
     if not len(ledger.id):
         return
+    # `starts` contains the first row of each operation, so each `reduceat` gives one result per operation.
     starts = np.flatnonzero(np.concatenate([[True], ledger.id[1:] != ledger.id[:-1]]))
     all_read = np.logical_and.reduceat(ledger.covered, starts)
     any_present = np.logical_or.reduceat(ledger.present, starts)
@@ -257,6 +262,7 @@ def _diagnose_counter(facts: RunFacts, key: str, final: int, possible: range, fa
 
 
 def _survives(facts: RunFacts, increment: Operation) -> bool:
+    """Return whether an acknowledged increment must be in the final state, as no failover can have lost it."""
     lineage = facts.lineage
     epoch = facts.final_primary_epoch
     if epoch is None or increment.epoch is None or increment.offset is None:

@@ -5,6 +5,10 @@ A write is lost if it was acknowledged but is missing when its key is read from 
 reused epoch numbers (an epoch is Raft's term).
 
 The result is inconclusive if no write was acknowledged, or if the final state could not be read.
+
+`facts.ledger` is a table with a row for each value written to a key. A row is `covered` if the final reads include
+its key, and `present` if they show its value. A loss is *permitted* (a pass), *forbidden* (a violation), or
+*unproved* (inconclusive) if the evidence does not show whether a permitted cause applies.
 """
 
 from array import array
@@ -89,6 +93,11 @@ class Durability(Checker):
 
 
 def _find_reused_epochs(facts: RunFacts) -> Iterator[Finding]:
+    """Yield the findings for epoch numbers that were used again, according to the elections that nodes reported.
+
+    `lineage.forgotten` contains pairs of successive elections of one node in which the epoch did not increase.
+    `lineage.rivals` contains pairs of elections that different nodes won in the same epoch.
+    """
     for before, after in facts.lineage.forgotten:
         if not facts.may_forget(before, after):
             twice = "twice" if before.epoch == after.epoch else f"after epoch {before.epoch}"
@@ -138,6 +147,7 @@ def _diagnose_reused_epoch(
 
 
 def _find_missing_evidence(facts: RunFacts) -> Iterator[Finding]:
+    """Yield an inconclusive finding if no write was acknowledged, or if some could not be checked for loss."""
     ledger = facts.ledger
     final_primary = facts.run.final_primary
     acknowledged = ledger.acknowledged()

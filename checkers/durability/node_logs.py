@@ -17,6 +17,10 @@ its election.
 
 Both checkers rely on the events that nodes report. Installing a snapshot counts as truncating the entries that the
 snapshot lacks. Compaction, a new disk and a power failure do not count as truncations.
+
+The events are `Stored` (a range of entries reached memory or disk), `Truncated` (a range was removed in order to
+follow the primary of the epoch `follows`), `Started` (the process recovered its log), and `Damaged` (the node
+rejected its disk). An entry is identified by its epoch (Raft's term) and its offset.
 """
 
 from collections.abc import Iterator, Sequence
@@ -103,18 +107,22 @@ class _DurableLog:
         self._facts = RunFacts(run)
         self._injections = [injection for injection in run.injections if node in injection.targets]
         self._sealed = run.sealed or not run.external_kills_possible
+        """Whether only the nodes and the faults can have written to the disks."""
         crashes = run.unexpected_exits if run.external_kills_possible else ()
         self._unexpected_exits_ns = [crash.at_ns for crash in crashes if crash.node == node]
         self._identity: str | None = None
+        """The identity of the disk at the node's last start. It changes when the disk is replaced."""
         self._ranges: list[tuple[int, int, int, int]] = []
         """Tuples of (epoch, first offset, last offset, time reported). The ranges are sorted and disjoint."""
 
     def store(self, event: Stored) -> None:
+        """Record a flushed range if it ends later than the log. It replaces the entries from its first offset."""
         if event.medium is Medium.DISK and (not self._ranges or self._end() < (event.epoch, event.last)):
             self._truncate(event.first)
             self._ranges.append((event.epoch, event.first, event.last, event.at_ns))
 
     def apply(self, event: NodeEvent) -> Iterator[Finding]:
+        """Process an event other than `Stored`, and yield a finding if it shows that the node has lost data."""
         match event:
             case Truncated(first=first):
                 self._truncate(first)
@@ -130,6 +138,7 @@ class _DurableLog:
                     yield self._refusal(event)
 
     def _check_restart(self, started: Started) -> Iterator[Finding]:
+        """Yield a violation unless the recovered log ends with the last durable entry or at a higher offset."""
         if not self._ranges or self._may_forget(started.at_ns):
             return
         epoch, _, last, reported_ns = self._ranges[-1]
@@ -206,6 +215,7 @@ class _DurableLog:
                 self._ranges.append((epoch, begin, first - 1, at_ns))
 
     def _may_forget(self, at_ns: int) -> bool:
+        """Return whether the faults up to `at_ns` permit the node to lose durable entries."""
         if self._faults_with(at_ns, (Effect.DISK_DAMAGED, Effect.FLUSHES_LIED)):
             return True
         flips = self._faults_with(at_ns, (Effect.BIT_FLIPPED,))
@@ -252,6 +262,11 @@ class Truncation(Checker):
 
 
 def _check_truncation(facts: RunFacts, truncation: Truncated) -> Finding | None:
+    """Return a finding if a truncation may have removed acknowledged writes that the new primary had.
+
+    It is a violation only if the primary's log is known, and the acknowledgement certainly came first. Times from
+    different clocks may differ by `tolerance_ns`. A write with an unknown epoch (-1) may be any entry.
+    """
     ledger = facts.ledger
     reach = _reach(facts.lineage, truncation)
     last = truncation.last if reach is None else min(truncation.last, reach)

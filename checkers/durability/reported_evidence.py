@@ -1,4 +1,10 @@
-"""Derives the evidence about one lost write from node events, for the rules in `by_node_events`."""
+"""Derives the evidence about one lost write from node events, for the rules in `by_node_events`.
+
+Node events are the nodes' own reports of stored entries, truncations and elections. An election *drops* a write if
+the winner's log lacks it, and `facts.lineage` computes that from the reported elections. A write is *degraded* if
+the primary acknowledged it with fewer copies than usual, and said so. Times from different nodes may differ by
+`facts.tolerance_ns`. The docstring of `by_node_events` defines *copy*, *holder* and *voter*.
+"""
 
 from functools import cached_property
 
@@ -41,6 +47,7 @@ class ReportedLoss:
         self.in_final_log: bool | None = None
         """Whether the final primary's log must contain the write. None if an election was not reported."""
         self.dropped_by: Elected | None = None
+        """The election that dropped the write from the final primary's log, or None if none is known."""
         if final_epoch is not None:
             self.in_final_log = facts.lineage.contains(final_epoch, self.epoch, self.offset)
             self.dropped_by = facts.lineage.dropped_by(final_epoch, self.epoch, self.offset)
@@ -131,7 +138,11 @@ class DroppedWrite:
         self.invoked_after_election = write.call_ns > elected_ns
 
     def _reason_to_truncate(self, copy: Copy) -> Elected | None:
-        """Return an earlier election that justifies the truncation of a copy, or None."""
+        """Return an earlier election that justifies the truncation of a copy, or None.
+
+        The node is assumed to have followed the last election that lacked the write before the truncation. If that
+        election inherited its log from an earlier one that had already dropped the write, return the earlier one.
+        """
         assert copy.lost_ns is not None
         lineage = self.loss.facts.lineage
         entry = (self.loss.epoch, self.loss.offset)
@@ -143,10 +154,12 @@ class DroppedWrite:
 
 
 def _surviving_offsets(run: RecordedRun) -> dict[int, tuple[int, int]]:
+    """Return the first and the last offset of the acknowledged writes that survived, by epoch."""
     facts = RunFacts(run)
     return facts.ledger.offset_ranges(count_copies(facts).traced & facts.survived)
 
 
 def _fully_replicated_offsets(run: RecordedRun) -> dict[int, tuple[int, int]]:
+    """Return the first and the last offset of the acknowledged writes that were not degraded, by epoch."""
     facts = RunFacts(run)
     return facts.ledger.offset_ranges(count_copies(facts).traced & ~facts.ledger.degraded)

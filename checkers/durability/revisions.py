@@ -1,6 +1,11 @@
 """The rules that revise the classification of a lost write. `classifier.REVISIONS` gives their order and outcomes.
 
 The other rules treat a planned switchover like a failover, and assume that faults did only what they declare.
+
+Each rule receives a `Review` with the classification so far, and returns a `Match` to replace it, or None to keep
+it. Every rule is tried in turn, so a rule sees the revisions by the rules before it. A *black-box* rule is one
+that classifies a loss without the nodes' own reports. A write is *degraded* if the primary acknowledged it with
+fewer copies than usual. The *horizon* of a lost write is a time by which it was certainly gone.
 """
 
 from msgspec import Struct

@@ -13,6 +13,11 @@ Each stall is one sample, however many writes it blocks, because later writes ma
 A stall may release one flush before it ends. A write that was invoked after the data of that flush had reached the
 disk still counts as stalled. The stall is a sample of group commit if such a write kept waiting although an
 earlier write was acknowledged.
+
+The result has one `MeasuredCopy` for each of the primary's disk, the replicas' memory and the replicas' disks, in
+that order. A single node has only the first. Blocked links measure memory, and blocked flushes measure disks. The
+`state` of a copy is "kept" or "broken" if the guarantee was met or violated, "missed" if this run could not
+measure the copy, and "impossible" if the backend cannot cause the stall.
 """
 
 import math
@@ -80,6 +85,8 @@ class Waits(Checker):
 
 
 class _StalledSet(Struct, frozen=True, kw_only=True):
+    """The combined result of all stalls of one set of nodes that measure one type of copy."""
+
     copy: Copy
     nodes: frozenset[str]
     stalls: int
@@ -90,6 +97,7 @@ class _StalledSet(Struct, frozen=True, kw_only=True):
     unblocked: int
     """The number of stalls during which a write was both invoked and acknowledged."""
     waits: bool
+    """Whether the system waits for this set, as the module's docstring defines it."""
     too_few_copies: bool
     """Whether a write that was acknowledged during a stall had too few copies."""
     ignored: bool
@@ -121,6 +129,7 @@ def measure(run: RecordedRun) -> Measurement:
 
 
 def _measure_copy(unmeasured: MeasuredCopy, sets: Sequence[_StalledSet], contract: Contract) -> MeasuredCopy:
+    """Measure one type of copy, compare it with the guarantee, and count the stalls that support the result."""
     copy = unmeasured.copy
     of_copy = [stall for stall in sets if stall.copy is copy]
     measure_from = _measure_primary if copy is Copy.PRIMARY_DISK else _measure_replicas
@@ -133,6 +142,8 @@ def _measure_copy(unmeasured: MeasuredCopy, sets: Sequence[_StalledSet], contrac
     if copy is Copy.REPLICA_MEMORY and contract.copies.replica_storage is Medium.DISK:
         of_copy += [stall for stall in sets if stall.copy is Copy.REPLICA_DISK]
     waiting = [stall for stall in of_copy if stall.waits]
+    # If a subset blocks writes, so does the whole set. Each set that must block therefore counts the samples of
+    # its best tested subset, and the result has the lowest of these counts.
     tested = [[part for part in waiting if part.nodes <= stall.nodes] for stall in must_block or waiting]
     samples = min(max((part.blocked for part in parts), default=0) for parts in tested)
     if not samples:
@@ -182,6 +193,11 @@ def _describe_replicas(count: int, replicas: int, named: Sequence[str]) -> str:
 
 
 def _stalled_sets(facts: RunFacts) -> Iterator[_StalledSet]:
+    """Group the stalls by their type of copy and their target in the scenario, and yield each group's result.
+
+    The masks have an item for each row of `facts.ledger`, the table of all writes. Nothing is yielded if there is
+    no write outside the faults from which to compute the usual latency.
+    """
     ledger = facts.ledger
     too_few = count_copies(facts).too_few
     acknowledged = ledger.acknowledged()
@@ -208,14 +224,19 @@ def _stalled_sets(facts: RunFacts) -> Iterator[_StalledSet]:
             from_ns, until_ns = _common_interval(injection.flushes_stalled, injection)
             if copy is Copy.REPLICA_MEMORY:
                 from_ns, until_ns = proven_interval(injection) or (0, 0)
+            # If a flush was released, this is the interval in which only flushes of older data could finish.
+            # Otherwise it is empty.
             later_from_ns, later_until_ns = _common_interval(injection.later_flushes_stalled, injection)
             invoked, ended = _writes_during(facts, from_ns, until_ns)
             invoked_later, later_ended = _writes_during(facts, later_from_ns, later_until_ns)
             ended |= later_ended
+            # The stall is a sample of group commit if a write from that interval was invoked at least one usual
+            # latency before the last acknowledgement of an earlier write, and still kept waiting.
             released = acknowledged & (ledger.call_ns < later_from_ns) & (ledger.return_ns < later_until_ns)
             released_ns = ledger.return_ns[released].max(initial=0)
             if (invoked_later & ~ended & (ledger.call_ns + usual_ns <= released_ns)).any():
                 overlapped += 1
+            # Ignore an acknowledgement that a failover or a timeout may explain, unless it had too few copies.
             unblocked = ended & acknowledged & (too_few | _is_regular(facts, injection, copy))
             waited = invoked & ~ended & (until_ns - ledger.call_ns >= SLOWER * usual_ns)
             acknowledged_in_stall |= unblocked
@@ -270,6 +291,7 @@ def _is_regular(facts: RunFacts, injection: Injection, copy: Copy) -> Mask:
     If replicas were stalled, omit the writes that the primary marked as having fewer copies than usual.
     """
     ledger = facts.ledger
+    # If a reply names no node, its index is -1, which selects the final True.
     regular: Mask = np.array([*(node == injection.primary for node in ledger.nodes), True])[ledger.node]
     return regular if copy is Copy.PRIMARY_DISK else regular & ~ledger.degraded
 
@@ -292,16 +314,24 @@ def _measure_primary(unmeasured: MeasuredCopy, sets: Sequence[_StalledSet]) -> M
 
 
 def _measure_replicas(unmeasured: MeasuredCopy, sets: Sequence[_StalledSet]) -> MeasuredCopy:
-    """Return the smallest number of required replicas that explains the results of all stalls."""
+    """Return the smallest number of required replicas that explains the results of all stalls.
+
+    `sets` is sorted by size. If stalling k of n replicas blocks writes and stalling fewer does not, the system
+    waits for n - k + 1 of them. For example, if any single one of 4 replicas can be stalled but a pair cannot, it
+    waits for 3. A replica that blocks writes when it is stalled alone is `named`: it is always required.
+    """
     replicas = unmeasured.nodes
     unblocked = [stall for stall in sets if stall.unblocked]
     if unblocked and len(unblocked[-1].nodes) == replicas:
         return _with_measurement(
             unmeasured, 0, f"does {'NOT' if unmeasured.guaranteed else 'not'} wait", unblocked[-1]
         )
+    # A subset of a set that did not block writes needs no explanation. Every other set must contain a set for
+    # which the system waits.
     others = [stall for stall in sets if not any(stall.nodes <= wider.nodes for wider in unblocked)]
     waiting = [stall for stall in others if stall.waits]
     decided = all(any(part.nodes <= stall.nodes for part in waiting) for stall in others)
+    # A complete probe stalls each single replica and at least one set of each larger size: 2n - 1 sets.
     if not waiting or not decided or len(sets) < 2 * replicas - 1:
         return unmeasured
     named = sorted({node for stall in waiting if len(stall.nodes) == 1 for node in stall.nodes})
@@ -353,6 +383,7 @@ def _compare_with_guarantee(
 
 
 def _mode(contract: Contract, copies: Sequence[MeasuredCopy]) -> Mode | None:
+    """Return the replication mode that matches the measured copies, or None if they do not determine one."""
     counts = [copy.measured for copy in copies]
     if None in counts or not counts[0]:
         return None

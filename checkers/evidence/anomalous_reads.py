@@ -101,6 +101,7 @@ class AnomalousReads:
                 self._examine_key(key, values, operation)
 
     def _examine_key(self, key: str, values: list[int], read: Operation) -> None:
+        """Record the anomalies in the `values` that one read showed for one key."""
         distinct = set(values)
         final = self._final.get(key)
         refused = self._refused.get(key)
@@ -155,6 +156,8 @@ class _Order:
         if tuple(values) == final[: len(values)]:
             return None
         acknowledged_ns = self._acknowledged(key)
+        # Compare only the values that were acknowledged before the read began. The read must show a prefix of
+        # them, in the order of the final list.
         stable = [value for value in final if acknowledged_ns.get(value, read.call_ns) < read.call_ns]
         known = set(stable)
         shown = [value for value in dict.fromkeys(values) if value in known]
@@ -173,6 +176,7 @@ class _Order:
 
 
 def _shows_only_what_survives(facts: RunFacts) -> bool:
+    """Return whether reads show only writes with all guaranteed copies, which no failover here may drop."""
     return (
         facts.contract.reads.visibility is Visibility.ON_ACK
         and Permit.FAILOVER_SUFFIX not in facts.contract.permits

@@ -74,7 +74,13 @@ def copy_lifetimes(facts: RunFacts, epoch: int, offsets: Ints) -> list[tuple[Cop
 
 
 def _copies_on_node(facts: RunFacts, node: str, epoch: int, offsets: Ints) -> Iterator[tuple[int, Copy]]:
-    """Yield pairs of an index into `offsets` and a copy of that entry on `node`."""
+    """Yield pairs of an index into `offsets` and a copy of that entry on `node`.
+
+    The incidents divide the node's events into spans. For each span, `memory_ns` and `disk_ns` are updated with
+    the first report of each entry, and the incident at its end is applied. A destroyed copy is yielded and its
+    times are reset to NEVER, so that a later report begins a new copy. The last span has no incident, and yields
+    the copies that remain.
+    """
     offset_list = offsets.tolist()
     memory_ns = [NEVER] * len(offset_list)
     disk_ns = [NEVER] * len(offset_list)

@@ -2,6 +2,12 @@
 
 The first of the `RULES` that applies to the run finds the failovers. A failover counts as a test unless there is
 an `Objection` to it. Only the changes of primary that led to the final state are considered.
+
+Each rule lists the *terms*, the periods in which one node was the primary, and `_failovers_between` turns each
+change of node into a `Takeover`. The *final state* is the data read from the *final primary* at the end of the
+run. `run.statuses` contains periodic samples of the nodes' roles, and `run.stopped_ns` is when the clients
+stopped. A fault is `injection_proven` if observations confirm that it took effect, and `idle` if it certainly had
+no effect.
 """
 
 import enum
@@ -150,6 +156,8 @@ def _failovers_between(facts: RunFacts, terms: Iterable[_Term]) -> list[Takeover
     newest_first: list[Takeover] = []
     resumed_node = None
     until_ns = FOREVER
+    # The loop goes back in time. While `resumed_node` is set, it skips failovers, up to and including the one that
+    # had replaced that node. Without status samples, it skips all earlier failovers.
     for former, term in reversed(list(pairwise(terms))):
         if former.node == term.node:
             continue
@@ -174,6 +182,8 @@ def _terms_by_samples(run: RecordedRun, final_primary: str) -> Iterator[_Term]:
     """
     *known, last = _terms_by_status(run, final_primary)
     claims = (StatusSample(at_ns=term.at_ns, node=term.node, role=Role.PRIMARY) for term in known)
+    # `leader` is the last sample of the current primary. `claiming` contains the nodes that have reported the
+    # primary role, and have not been seen as a replica since.
     leader: StatusSample | None = None
     claiming: set[str] = set()
     for sample in sorted((*claims, *run.statuses), key=lambda sample: sample.at_ns):
@@ -210,7 +220,12 @@ def _final_term(run: RecordedRun, final_primary: str) -> _Term:
 
 
 def _objection(facts: RunFacts, former: _Term, term: _Term, until_ns: int) -> Objection | None:
-    """Return why a failover does not count, or None if it does. The new term lasted until `until_ns`."""
+    """Return why a failover does not count, or None if it does. The new term lasted until `until_ns`.
+
+    A failover counts if the former primary had failed, a write was acknowledged shortly before that, and a write
+    was acknowledged in the new term. If no fault kept the former primary unavailable when its term ended, weaker
+    evidence of a failure is accepted: a later crash, an election without it, or its replacement in recovery.
+    """
     run = facts.run
     causes = [
         fault for fault in run.injections if _made_unavailable(fault, former.node, term, facts.tolerance_ns)
@@ -257,6 +272,7 @@ def _crashed_after(run: RecordedRun, former: str, term: _Term, faults: Iterable[
 
 
 def _may_stop(injection: Injection) -> bool:
+    """Return whether a fault may have stopped a node or blocked writes. `effects` is None if they are unknown."""
     harmless = {Effect.SLOWED, Effect.CLOCK_CHANGED, Effect.FLUSHES_LIED}
     return not injection.idle and (injection.effects is None or not harmless.issuperset(injection.effects))
 

@@ -2,6 +2,12 @@
 
 Three *situations* can explain missing copies: a disk reports errors, a primary has stepped down, or a primary is
 *degraded*, which means that it continues with fewer copies than usual.
+
+Each mask has an item for each row of `facts.ledger`, the table of all writes. `copies.too_few` marks the writes
+that certainly had too few copies. `Holders` lists the nodes that had a write on `disk` or in `memory` at its
+acknowledgement, those whose copy is `unknown`, and those whose flushes were stalled (`unflushed`). Writes with
+equal `Holders` share a *pattern*: `copies.pattern` maps each row to an index into `copies.patterns`. `run.reports`
+is true if the nodes report what they store. Otherwise every copy that may exist is `unknown`.
 """
 
 from collections.abc import Iterator, Sequence
@@ -47,6 +53,7 @@ def group_missing_copies(facts: RunFacts, copies: Copies) -> Iterator[tuple[Mask
             rows_by_kind[step.kind] = rows | rows_by_kind.get(step.kind, rows)
             if rows[example_row]:
                 step_by_kind[step.kind] = step
+    # Only a situation that includes the example can include all writes. Its step then describes the group.
     for kind, step in step_by_kind.items():
         if rows_by_kind[kind][copies.too_few].all():
             yield copies.too_few, _diagnosis(facts, copies, copies.too_few, step)

@@ -1,4 +1,10 @@
-"""Checks a scenario's expectations about failovers: that one happened, what was lost, and that fencing worked."""
+"""Checks a scenario's expectations about failovers: that one happened, what was lost, and that fencing worked.
+
+A check returns `met` (a pass), `broken` (a violation), or `not_shown` (inconclusive, because the expected
+situation did not occur). `facts.ledger` is the table of all writes. A write is `covered` if its key was read at
+the end of the run, and `present` if that read showed it. `run.reports` is true if the nodes report their
+elections. `run.cut_short` is true if an interrupt or an error stopped the clients early.
+"""
 
 from itertools import pairwise
 
@@ -55,6 +61,7 @@ def fenced(run: RecordedRun) -> Answer:
         for write in _late_writes(facts, former, election)
         if not facts.ledger.present[write.row]
     ]
+    # This clause permits a failover to drop the old primary's last writes, as in asynchronous replication.
     lease_only = Permit.FAILOVER_SUFFIX in run.contract.permits
     stale = [
         (write, election)
@@ -147,6 +154,7 @@ def _before_final_cut(run: RecordedRun) -> RecordedRun:
 
 
 def _failover_shown(run: RecordedRun) -> Answer:
+    """Check that at least one failover tested whether acknowledged writes survive. See `Objection`."""
     if takeovers := failovers(run):
         counted = [takeover for takeover in takeovers if takeover.objection is None]
         last = (counted or takeovers)[-1]

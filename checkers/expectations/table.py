@@ -5,6 +5,10 @@ required event does not happen, such as a loss that the scenario should provoke,
 forbidden event happens, the run fails.
 
 This module must not import numpy, which would slow down the parsing of scenario files.
+
+An `Expectation` has two functions. `read` parses the value in the scenario, and `answer` receives that value, the
+run and the checkers' results. It returns `met` (a pass), `broken` (a violation) or `not_shown` (inconclusive). The
+value "shown" means that an event is required, and "none" means that it is forbidden.
 """
 
 from collections.abc import Callable, Mapping
@@ -74,6 +78,11 @@ def _statistics(results: Results, checker: str) -> Mapping[str, Any]:
 
 
 def _loss(choice: str, run: RecordedRun, results: Results) -> Answer:
+    """Check the expectation `loss` against the statistics of the checker `durability`.
+
+    "shown" requires a loss that the system's guarantees permit, "none" forbids every loss, and "any" accepts both.
+    `looked_for` counts the acknowledged writes whose keys were read at the end of the run.
+    """
     statistics = ("acknowledged", "looked_for", "lost", "permitted")
     acknowledged, looked_for, lost, permitted = map(_statistics(results, "durability").get, statistics)
     if lost is None:
@@ -120,6 +129,7 @@ def _check_count(
 
 
 def _recovered(expected: bool, run: RecordedRun, results: Results) -> Answer:
+    """Check whether writes resumed after the last heal without a promotion by the operator (`run.rescue`)."""
     if run.recovered is None or run.cut_short:
         return not_shown("the run ended before it was known whether the system recovers")
     begun = [fault for fault in run.injections if (fault.injected_ns, fault.healing_ns) != (None, None)]

@@ -48,7 +48,10 @@ def connection() -> int:
 
 
 async def launch(name: str, control: int, log: int) -> Callable[[], Awaitable[object]]:
-    """Start a machine's PID 1. This function is a `Launch`."""
+    """Start a machine's PID 1, and return a function that waits until all its processes have exited.
+
+    `control` is the descriptor of the socket on which PID 1 takes requests, and `log` receives its output.
+    """
     ended = asyncio.Event()
     loop = asyncio.get_running_loop()
     read_end, write_end = os.pipe()
@@ -81,7 +84,7 @@ def _serve() -> None:
         with contextlib.suppress(ImportError):  # uvloop is optional
             importlib.import_module(module)
     gc.freeze()
-    gc.enable()
+    gc.enable()  # the store's `__main__` has disabled the collector
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     requests = socket.socket(fileno=0)
     while True:
@@ -97,7 +100,11 @@ def _serve() -> None:
 
 
 def _boot(name: str, control: int, log: int, ended: int, *namespaces: int) -> None:
-    """Become the PID 1 of a machine. The pipe `ended` closes after the machine's last process has exited."""
+    """Become the PID 1 of a machine. The pipe `ended` closes after the machine's last process has exited.
+
+    This forks twice: to enter the run's PID namespace, and to enter the machine's. Both parents keep `ended` open
+    while they wait for their child. PID 1 itself closes it, with all descriptors except `control`.
+    """
     _redirect((os.open(os.devnull, os.O_RDONLY), log, log))
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     # Compare all namespaces first, because /proc/self does not exist in the run's mount namespace.

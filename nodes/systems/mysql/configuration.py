@@ -8,9 +8,10 @@ Each `Flavor` has a `Dialect`, which puts the options into these groups:
 - `left_out`: they would break the test cluster, so Acked never copies them.
 - `needed` and `reserved`: Acked sets them itself, on all nodes alike or for each node.
 
-Any other option is copied only if its value is a number or a boolean, or if it has no value. A `Rule` describes a
-value that Acked cannot reproduce. A rule with `advice` rejects the file, and one without causes a warning. An
-option is *loose* if it has the prefix `loose-`, which makes a server ignore it if the option is unknown.
+If an option is in several groups, `durable` takes precedence, and `texts` applies last. Any other option is copied
+only if its value is a number or a boolean, or if it has no value. A `Rule` (see `nodes.systems.configuration`)
+describes a value that Acked cannot reproduce. A rule with `advice` rejects the file, and one without causes a
+warning. An option is *loose* if it has the prefix `loose-`, which makes a server ignore it if it is unknown.
 """
 
 import difflib
@@ -33,6 +34,7 @@ REFUSAL = (
     r"|Error while setting value|option '.*' (?:requires|cannot)|Incorrect .*value|Invalid .*value).*?)"
     r"(?= [0-9]{4}-[0-9]{2}-[0-9]{2}|$)"  # a command's error message joins several log lines
 )
+"""Matches the line with which a server rejects its configuration. Group 1 is the reason."""
 
 PLUGIN_LOAD_ADD = "plugin_load_add"
 

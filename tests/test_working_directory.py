@@ -36,7 +36,7 @@ LINES = {
     "export runs/latest --to edn --out h.edn": 0,
     "run runs/latest --shrink": 1,
     "check runs/latest": 1,
-    "fuzz --seeds 1 --jobs 1 --mode async": 0,
+    "fuzz --seed 1 --seeds 1 --jobs 1 --mode async": 0,
     "verify --backend sim --mode async --fault kill:primary --time-limit 1": 0,
     "nightly plan.yaml --name 1": 1,
     "nightly plan.yaml --name 2": 1,
@@ -111,7 +111,7 @@ def test_a_module_that_shadows_ours_is_named_in_one_line(tmp_path: Path, name: s
 
 
 def test_a_batch_names_the_tested_code_if_its_workers_ignore_the_users_copy(tmp_path: Path) -> None:
-    installed, line = Path(__file__).resolve().parents[1], "fuzz --seeds 1 --fault kill --json"
+    installed, line = Path(__file__).resolve().parents[1], "fuzz --seed 1 --seeds 1 --fault kill --json"
     for name in OURS:
         shutil.copytree(installed / name, tmp_path / name)
     assert "warning" not in acked(tmp_path, line, PYTHONPATH="").stderr

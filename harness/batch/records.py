@@ -91,6 +91,8 @@ class BatchRecord(Struct, frozen=True, kw_only=True):
     """The planned test cases. Only a nightly run lists them."""
     planned: Mapping[str, tuple[str, int]] = {}
     """The mode and the number of runs of each test case, if the batch has a fixed list of runs."""
+    seed: int = 0
+    """The seed of the command, which for fuzzing is the first seed. A nightly run does not use it."""
     fixed_seeds: Mapping[str, tuple[int, ...]] = {}
     known: tuple[KnownFinding, ...] = ()
     allow_skipped: bool = False

@@ -93,7 +93,7 @@ def execute(suite: Suite, options: BatchOptions, defaults: SuiteDefaults) -> int
     for line in defaults.outline:
         display.wrap(line)
     planned = suite.planned if isinstance(suite, ListedRuns | WithProtocol) else {}
-    record = replace(record, allow_skipped=options.allow_skipped, planned=planned)
+    record = replace(record, allow_skipped=options.allow_skipped, planned=planned, seed=defaults.seed)
     resumed = _resume(options.resume, record) if options.resume else None
     runs = plural(defaults.runs, "run") if defaults.runs else "the runs"
     most = jobs.fixed or f"up to {jobs.most(suite.scenarios)}"

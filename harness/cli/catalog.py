@@ -277,7 +277,7 @@ def _list_bugs(name: str | None) -> list[CatalogEntry]:
     bugs = target.bugs()
     return [
         CatalogEntry(
-            name=bug, description=[bugs[bug].summary], facts={"find it": f"`acked fuzz --bug {bug}`"}
+            name=bug, description=[bugs[bug].summary], facts={"find it": f"`acked fuzz --bug {bug} --seed 1`"}
         )
         for bug in _choose("planted bug", name, bugs)
     ]

@@ -26,7 +26,7 @@ EXAMPLES = {
     "run scenario.yaml": "Run a scenario once.",
     "run scenario.yaml --backend sim --repeat 100": "Simulate it with up to 100 seeds, until one fails.",
     "fuzz --budget 10m": "Fuzz the reference store for ten minutes.",
-    "fuzz --bug promote-the-shortest-log --seeds 100": "Find a planted bug, and shrink the failing scenario.",
+    "fuzz --bug promote-the-shortest-log --seed 1 --seeds 100": "Find a planted bug, and shrink its scenario.",
     "nightly plan.yaml --list": "Validate a plan, and list its test cases.",
     "nightly plan.yaml --budget 6h": "Run the plan for at most six hours.",
     "check runs/latest -v": "Show the latest result in full detail.",

@@ -37,6 +37,8 @@ _VERBATIM = re.compile(
 )
 """Matches the lines of a run's summary that are not wrapped: tables, and quotations that people search for."""
 
+_ADDED_WORDS = f"{__name__}.added_words"
+
 
 def new_directory(results: Path, name: str, seed: int, *, exactly: Path | None = None) -> Path:
     """Create a directory below `results`, or at `exactly`, and record the command line in its `run.json`.
@@ -54,7 +56,13 @@ def new_directory(results: Path, name: str, seed: int, *, exactly: Path | None =
 
 def command_words() -> list[str]:
     """Return the command line that repeats the current command."""
-    return [*click.get_current_context().find_root().command_path.split(), *sys.argv[1:]]
+    context = click.get_current_context()
+    return [*context.find_root().command_path.split(), *sys.argv[1:], *context.meta.get(_ADDED_WORDS, ())]
+
+
+def add_to_command(*words: str) -> None:
+    """Append words to `command_words`, so that a repetition uses a value that the current command chose."""
+    click.get_current_context().meta.setdefault(_ADDED_WORDS, []).extend(words)
 
 
 def record_start(directory: Path, seed: int, started: datetime) -> None:

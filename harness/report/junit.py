@@ -37,7 +37,8 @@ def of_batch(result: BatchResult) -> bytes:
     """Return the report of a batch. Each gap in coverage that prevents a pass becomes a failed test case."""
     gaps = [_case("gaps", gap, 0.0, _outcome(Verdict.INCONCLUSIVE, gap)) for gap in result.gaps]
     name = f"acked {result.command}"
-    return _document({name: list(map(_of_test_case, result.test_cases)), f"{name}: gaps": gaps})
+    suites = {name: list(map(_of_test_case, result.test_cases)), f"{name}: gaps": gaps}
+    return _document(suites, result.headline)
 
 
 def _of_test_case(test_case: TestCaseResult) -> ET.Element:
@@ -73,13 +74,16 @@ def _case(classname: str, name: str, seconds: float, outcome: ET.Element) -> ET.
     return element
 
 
-def _document(suites: Mapping[str, Sequence[ET.Element]]) -> bytes:
+def _document(suites: Mapping[str, Sequence[ET.Element]], headline: str = "") -> bytes:
+    """Return the XML document. The `headline` of a batch becomes the output of its first suite."""
     root = _element("testsuites", **_totals([case for cases in suites.values() for case in cases]))
     for name, cases in suites.items():
         if cases:
             suite = _element("testsuite", name=name, **_totals(cases))
             suite.extend(cases)
             root.append(suite)
+    if headline and len(root):
+        ET.SubElement(root[0], "system-out").text = _legal(headline)
     ET.indent(root)
     return bytes(ET.tostring(root, encoding="utf-8", xml_declaration=True)) + b"\n"
 

@@ -72,7 +72,7 @@ def test_the_runs_of_a_verification_come_back_with_their_pages(cluster: Any, tmp
 
 
 def test_a_search_finds_and_shrinks_a_bug_on_a_dask_cluster(cluster: Any, tmp_path: Path) -> None:
-    options = ("--bug", "half-is-a-quorum", "--seeds", "2", "--set", "time_limit_s=0.5")
+    options = ("--bug", "half-is-a-quorum", "--seed", "1", "--seeds", "2", "--set", "time_limit_s=0.5")
     result = acked(cluster, tmp_path, "fuzz", *options)
     shortest = result["findings"][0]["shortest"]
     assert (shortest["complete"], shortest["faults"]) == (True, 0)

@@ -127,6 +127,7 @@ def _conclude_if_killed(directory: Path) -> BatchResult | None:
     result = conclude_killed(batch)
     if result.command == "fuzz":
         result = summarize_seeds(result, batch.runs)
+        result = replace(result, headline=f"seeds starting at {batch.record.seed}: {result.headline}")
     advice = (
         f"The batch was killed. To finish it, repeat its command with --resume {shlex.quote(str(directory))}"
     )

@@ -5,13 +5,16 @@ backend. It shrinks the first violation of each type to a short counterexample. 
 of the time goes to the protocol simulator, unless you select faults or real machines.
 """
 
+import random
+from pathlib import Path
 from typing import Any
 
 import click
 
+from harness import files
 from harness.api.contract import Mode
 from harness.api.planning import BUG
-from harness.batch import availability, protocol
+from harness.batch import availability, batch_directory, protocol
 from harness.batch.suite import Suite
 from harness.cli import batch_options, batches, options, steps
 from harness.cli.batch_options import BatchOptions
@@ -23,6 +26,8 @@ from harness.scenario.generated.scenarios import NODES
 
 DEFAULT_SEEDS = 1000
 REAL_SEEDS = 20
+RANDOM_SEEDS = range(10**8, 10**9)
+"""The possible first seeds if the user gives none. Two commands are unlikely to have a seed in common."""
 PROTOCOL_EVERY = 10
 """The number of scenarios for each seed of the protocol simulator. Both then get a similar share of the time."""
 
@@ -43,14 +48,22 @@ PROTOCOL_EVERY = 10
     type=options.COUNT,
     help=f"Number of seeds. [default without --budget: {DEFAULT_SEEDS} in simulation, otherwise {REAL_SEEDS}]",
 )
-@click.option("--seed", "first", type=options.SEED, default=1, help="The first seed.")
+@click.option(
+    "--seed",
+    "first",
+    type=options.SEED,
+    help="The first seed. [default: random, or that of the resumed batch]",
+)
 @click.option(
     "--nodes", type=click.IntRange(2, 99), help="Cluster size. [default: random, or 3 with vagrant]"
 )
 @options.config
 @options.deployment
 @batch_options.add()
-def command(*, batch: BatchOptions, seeds: int | None, first: int, **selection: Any) -> int:
+def command(*, batch: BatchOptions, seeds: int | None, first: int | None, **selection: Any) -> int:
+    if first is None:
+        first = _choose_first_seed(batch.resume)
+        steps.add_to_command("--seed", str(first))
     system = batch.system or scenario.DEFAULT_SYSTEM
     backend = batch.backend or scenario.DEFAULT_BACKEND
     nodes = selection["nodes"] or NODES
@@ -79,3 +92,9 @@ def command(*, batch: BatchOptions, seeds: int | None, first: int, **selection: 
     identity = (fuzz_target, first, modes)
     defaults = SuiteDefaults("fuzz", first, identity, runs=runs, shrink=True, subject=subject)
     return batches.execute(suite, batch, defaults)
+
+
+def _choose_first_seed(resume: Path | None) -> int:
+    """Return the first seed of the batch in the directory `resume`, or a random seed if there is no such batch."""
+    record = batch_directory.record_in(files.resolve(resume)) if resume else None
+    return record.seed if record else random.choice(RANDOM_SEEDS)

@@ -25,7 +25,7 @@ from harness.verdict import Verdict
 
 Acked = Callable[..., tuple[int, str]]
 VERIFY = ("verify", "--backend=sim", "--mode=quorum")
-FUZZ = ("fuzz", "--seeds=10", "--mode=quorum")
+FUZZ = ("fuzz", "--seed=1", "--seeds=10", "--mode=quorum")
 BUG = "--set=settings.bug=vote-forgotten-by-a-restart"
 
 

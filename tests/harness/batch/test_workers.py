@@ -135,7 +135,16 @@ def test_an_interrupt_stops_the_worker_and_removes_its_scratch_directories(
 
 
 def test_workers_die_with_a_parent_that_is_killed(tmp_path: Path) -> None:
-    command = [sys.executable, "-m", "harness", "fuzz", "--jobs", "1", "--set", "time_limit_s=100000"]
+    command = [
+        sys.executable,
+        "-m",
+        "harness",
+        "fuzz",
+        "--seed=1",
+        "--jobs=1",
+        "--set",
+        "time_limit_s=100000",
+    ]
     with subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.DEVNULL) as parent:
         worker = ["pgrep", "--parent", str(parent.pid), "--full", f"^[^ ]*python.*{simulation.__name__}"]
         try:

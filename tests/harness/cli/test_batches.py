@@ -101,7 +101,7 @@ def test_a_journal_entry_with_a_damaged_test_case_name_is_an_error(home: Path, t
 
 
 def test_a_resumed_batch_that_is_killed_leaves_no_old_report(tmp_path: Path) -> None:
-    line = "fuzz --set time_limit_s=3 --jobs 1 --resume here --seeds"
+    line = "fuzz --seed 1 --set time_limit_s=3 --jobs 1 --resume here --seeds"
     assert acked(tmp_path, f"{line} 1")[1]["runs"] == 1 and (tmp_path / "here/junit.xml").exists()
     with subprocess.Popen([sys.executable, "-m", "harness", *line.split(), "9999"], cwd=tmp_path) as process:
         journal = tmp_path / "here/journal.jsonl"

@@ -105,7 +105,7 @@ def test_listing_starts_no_machines(monkeypatch: pytest.MonkeyPatch) -> None:
         ("systems", "reference", "The reference store"),
         ("backends", "sim", "simulated machines"),
         ("workloads", "mixed", "workload.reads"),
-        ("bugs", "ack-before-local-flush", "acked fuzz --bug ack-before-local-flush"),
+        ("bugs", "ack-before-local-flush", "acked fuzz --bug ack-before-local-flush --seed 1"),
         ("schemas", "run", '"$defs"'),
     ],
 )

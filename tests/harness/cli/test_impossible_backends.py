@@ -24,7 +24,7 @@ def in_own_directory(tmp_path, monkeypatch):
         ("postgresql", "sim", ("run", "s.yaml", "--repeat=3")),
         ("postgresql", "sim", ("nightly", "plan.yaml")),
         ("redis", "external", ("verify", "--probe")),
-        ("redis", "external", ("fuzz",)),
+        ("redis", "external", ("fuzz", "--seed=1")),
         ("redis", "compose", ("run", "s.yaml")),
         ("managed", "local", ("run", "s.yaml", *MANAGED)),
     ],

@@ -2,6 +2,8 @@
 
 import json
 import os
+import re
+import shlex
 import shutil
 import signal
 import subprocess
@@ -15,6 +17,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness.cli import batches, command_line
+from harness.cli.commands import fuzz as fuzz_command
 from harness.history.record import batch_result, run_directory
 from harness.run import signals
 from harness.scenario import scenario_file
@@ -74,7 +77,7 @@ def test_fail_fast_stops_only_at_a_violation_even_after_a_resume(
     acked: Acked, monkeypatch: pytest.MonkeyPatch, fields: dict[str, Any], runs: int
 ) -> None:
     monkeypatch.setattr(run_directory, "in_progress", lambda directory: False)  # this process keeps the lock
-    line = ("fuzz", "--seeds=5", "--jobs=1", "--json", "--resume=batch")
+    line = ("fuzz", "--seed=1", "--seeds=5", "--jobs=1", "--json", "--resume=batch")
     for options, expected in ((["--fail-fast"], runs), (["--fail-fast"], runs), ([], 5)):
         answer(monkeypatch, fields)
         result = json.loads(acked(*line, *options)[1])
@@ -95,7 +98,7 @@ def test_fail_fast_reports_the_remaining_test_cases_as_not_run(acked: Acked) -> 
 
 def test_fuzz_prints_the_finding(acked: Acked, monkeypatch: pytest.MonkeyPatch) -> None:
     answer(monkeypatch, LOST)
-    code, out, err = acked("fuzz", "--seeds", "2")
+    code, out, err = acked("fuzz", "--seed", "1", "--seeds", "2")
     assert code == 1 and "[2/2]" in err
     assert "FAILED: seed-1\n  result  seed-1 lost a write" in out
     assert "In 2 runs of reference (seeds 1, 2)" in out
@@ -107,10 +110,58 @@ def test_check_of_a_killed_batch_lists_its_inconclusive_seeds(
     acked: Acked, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     answer(monkeypatch, {"verdict": Verdict.INCONCLUSIVE, "headline": "no fault had any effect"})
-    acked("fuzz", "--seeds", "2")
+    acked("fuzz", "--seed", "1", "--seeds", "2")
     shutil.copytree("runs/latest", "killed", ignore=shutil.ignore_patterns("batch.json"))
     code, out, _ = acked("check", "killed")
     assert code == 2 and "Inconclusive seeds\n- 2 seeds, such as seed-1: no fault had any effect" in out
+    assert "seeds starting at 1: " in Path("killed/summary.md").read_text()
+
+
+def fuzz_by_chance(
+    acked: Acked, monkeypatch: pytest.MonkeyPatch, seed: int, *args: str
+) -> tuple[int, str, str]:
+    """Run the command line `args`, with `seed` as the only seed that Acked can choose at random."""
+    monkeypatch.setattr(fuzz_command, "RANDOM_SEEDS", [seed])
+    monkeypatch.setattr(sys, "argv", ["acked", *args])
+    monkeypatch.setattr(run_directory, "in_progress", lambda directory: False)  # this process keeps the lock
+    return acked(*args)
+
+
+@pytest.mark.parametrize("place", [(), ("--resume=new",)])
+def test_a_random_first_seed_is_used_and_reported(
+    acked: Acked, monkeypatch: pytest.MonkeyPatch, place: tuple[str, ...]
+) -> None:
+    maker = answer(monkeypatch, {})
+    _, out, err = fuzz_by_chance(acked, monkeypatch, 500, "fuzz", "--seeds=11", "--jobs=1", "--json", *place)
+    result = json.loads(out)
+    assert result["first"] == 500
+    assert "seed 500" in err
+    names = {planned.name for planned in maker.made}
+    assert names == {"protocol-simulation-500", *(f"seed-{seed}" for seed in range(500, 511))}
+    for report in ("report.html", "summary.md", "junit.xml"):
+        assert "11 seeds starting at 500" in Path(result["directory"], report).read_text()
+
+
+def test_the_command_in_the_report_repeats_a_random_first_seed(
+    acked: Acked, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    maker = answer(monkeypatch, {})
+    fuzz_by_chance(acked, monkeypatch, 500, "fuzz", "--seeds=1")
+    command = re.findall(r"acked (fuzz --[^<]*)", Path("runs/latest/report.html").read_text())[0]
+    fuzz_by_chance(acked, monkeypatch, 900, *shlex.split(command))
+    assert [planned.name for planned in maker.made] == ["seed-500", "seed-500"]
+
+
+def test_a_resumed_batch_keeps_its_random_first_seed(acked: Acked, monkeypatch: pytest.MonkeyPatch) -> None:
+    answer(monkeypatch, {}, stop_after=1)
+    line = ("fuzz", "--seeds=3", "--jobs=1")
+    _, out, _ = fuzz_by_chance(acked, monkeypatch, 500, *line)
+    printed = shlex.split(re.findall(r"to resume: acked (.*)", out)[0])
+    maker = answer(monkeypatch, {})
+    for args in ((*line, "--resume=runs/latest"), printed):
+        code, out, err = fuzz_by_chance(acked, monkeypatch, 900, *args)
+        assert code == 0 and "3 seeds starting at 500" in out, err
+    assert [planned.name for planned in maker.made] == ["seed-501", "seed-502"]
 
 
 def test_resumed_fuzzing_may_take_more_seeds_but_no_other_fuzz_target(
@@ -119,7 +170,7 @@ def test_resumed_fuzzing_may_take_more_seeds_but_no_other_fuzz_target(
     maker = answer(monkeypatch, {})
     monkeypatch.setattr(run_directory, "in_progress", lambda directory: False)  # this process keeps the lock
     for seeds in ("2", "2", "3"):
-        code, out, _ = acked("fuzz", "--resume", "search", "--seeds", seeds, "--json")
+        code, out, _ = acked("fuzz", "--resume", "search", "--seed", "1", "--seeds", seeds, "--json")
         assert (code, json.loads(out)["runs"]) == (0, int(seeds))
     for other in (("--seed", "0"), ("--mode", "sync")):
         code, _, err = acked("fuzz", "--resume", "search", *other)
@@ -132,7 +183,7 @@ def test_without_hints_fuzzing_for_a_bug_runs_the_scenarios_of_the_correct_store
 ) -> None:
     def fuzz(*options: str) -> list[Scenario]:
         maker = answer(monkeypatch, {})
-        assert acked("fuzz", "--seeds=30", "--jobs=1", *options)[0] == 0
+        assert acked("fuzz", "--seed=1", "--seeds=30", "--jobs=1", *options)[0] == 0
         return [each.scenario for each in maker.made]
 
     bug = BUGS["leave-degraded-too-early"]
@@ -171,7 +222,7 @@ def test_without_hints_fuzzing_for_a_bug_runs_the_scenarios_of_the_correct_store
     ],
 )
 def test_a_usage_error_exits_with_64(acked: Acked, args: tuple[str, ...], message: str) -> None:
-    code, out, err = acked(*args, "--json")
+    code, out, err = acked(*args, "--seed=1", "--json")
     assert code == 64
     assert message in err
     assert json.loads(out)["exit_code"] == 64
@@ -236,7 +287,7 @@ def test_a_recorded_violation_is_shrunk_to_a_scenario_that_runs_again(acked: Ack
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_a_signal_stops_fuzzing_cleanly(tmp_path: Path, number: signal.Signals) -> None:
-    command = [sys.executable, "-m", "harness", "fuzz", "--budget", "10m", "--fault", "kill", "--json"]
+    command = [sys.executable, "-m", "harness", "fuzz", "--seed=1", "--budget=10m", "--fault=kill", "--json"]
     journal = tmp_path / "runs/latest/journal.jsonl"
     with subprocess.Popen(
         command, cwd=tmp_path, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, start_new_session=True

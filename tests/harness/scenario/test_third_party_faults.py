@@ -96,7 +96,7 @@ def test_fuzzing_runs_with_a_third_party_fault(packages: Path, tmp_path: Path) -
     (site / "more.pth").write_text(
         f"import site; site.addsitedir({sysconfig.get_path('purelib')!r})\n{packages}\n"
     )
-    command = ("fuzz", "--fault", "out-of-memory", "--seeds", "1", "--results", str(tmp_path), "--json")
+    command = ("fuzz", "--fault=out-of-memory", "--seed=1", "--seeds=1", "--results", str(tmp_path), "--json")
     found = json.loads(
         subprocess.check_output([tmp_path / "venv/bin/python", "-P", "-m", "harness", *command])
     )

@@ -30,7 +30,7 @@ def row(known_issue: KnownIssueScenario, directory: Path) -> str:
     runs = [test_case.example for test_case in verified.test_cases if test_case.example]
     found = ", ".join(f"{run.fault or run.name} ({run.lost})" for run in runs if run.lost)
     if known_issue.known.loses and not found:
-        fuzzed = _ask(known_issue, directory, "fuzz", "--budget=3m", "--set=expect.loss=none")
+        fuzzed = _ask(known_issue, directory, "fuzz", "--seed=1", "--budget=3m", "--set=expect.loss=none")
         lost = sum(finding.lost for finding in fuzzed.findings)
         found = f"only `fuzz` ({lost})" if lost else f"**missed**, also by {fuzzed.runs} runs of `fuzz`"
     return f"| {known_issue.name} | {verified.verdict} | {found or 'none'} |"

@@ -291,7 +291,9 @@ def test_the_pytest_plugin_accepts_a_deployment():
 def test_fuzzing_finds_a_missing_flush():
     write_compose(db=redis("no"))
     options = ("--compose=compose.yaml", f"--url={URL}", f"--images={IMAGE}", "--failover-timeout=5")
-    assert "lost" in acked("fuzz", *options, "--fault=power-cut", "--seeds=2", "--no-shrink", code=1)
+    assert "lost" in acked(
+        "fuzz", *options, "--fault=power-cut", "--seed=1", "--seeds=2", "--no-shrink", code=1
+    )
 
 
 @pytest.mark.long

@@ -53,7 +53,7 @@ def test_a_command_reserves_more_machines_when_a_later_step_needs_them(host: Any
     assert not lifecycle.working_directory().exists()
 
 
-@pytest.mark.parametrize("command", ["fuzz --backend vagrant --nodes 5", "nightly plan.yaml"])
+@pytest.mark.parametrize("command", ["fuzz --seed 1 --backend vagrant --nodes 5", "nightly plan.yaml"])
 def test_fuzzing_reserves_its_machines_before_it_checks_which_faults_they_support(
     host: Any, command: str, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -1,9 +1,8 @@
 name: empty-lock-file
-description: A restarting PostgreSQL loses power after it has created postmaster.pid, and before it has written to it.
-system: postgresql
+description: PostgreSQL restarts with an empty postmaster.pid, as after a power cut between its creation and its first write.
+system: ./empty_lock_file.py:EmptyLockFileSystem
 mode: async
 nodes: 1
 time_limit_s: 4
 faults:
-  - {kill: {}, target: n1, at_s: 0.5, for_s: 1}
-  - {power-cut: {at: created, file: "*postmaster.pid", within_s: 25}, target: n1, at_s: 1, for_s: 0.5}
+  - {kill: {}, target: n1, at_s: 0.5, for_s: 1, before: [{that: acknowledged}]}

@@ -14,8 +14,9 @@ new: a finding, or a problem or tolerated crash as `harness.analysis.problems` d
 """
 
 import asyncio
+import contextlib
 import math
-from collections.abc import Collection
+from collections.abc import Collection, Iterator, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Protocol
@@ -105,6 +106,8 @@ class Runner:
         """Whether `fail_fast` has taken effect."""
         self._tasks: dict[asyncio.Task[None], Scenario] = {}
         """The tasks in progress, each with its scenario."""
+        self._candidates: list[Scenario] = []
+        """The scenarios that the shrinking tasks are running in addition to one each."""
         self._simulated_seeds: set[asyncio.Task[None] | None] = set()
         """The tasks that simulate a fuzzing seed."""
 
@@ -136,7 +139,7 @@ class Runner:
     def _fill_jobs(self) -> None:
         """Start tasks while there is room. Shrinking goes before the next run if the budget grants it time."""
         jobs = self._settings.jobs
-        while jobs.has_room(list(self._tasks.values())):
+        while self._has_room():
             backends_in_use = {scenario.backend for scenario in self._tasks.values()}
             busy = set(filter(assembly.is_exclusive, backends_in_use))
             self._next = self._next or self._resume(busy)
@@ -162,6 +165,28 @@ class Runner:
             else:
                 return
             jobs.started()
+
+    def _has_room(self) -> bool:
+        return self._settings.jobs.has_room([*self._tasks.values(), *self._candidates])
+
+    @contextlib.contextmanager
+    def _room_for(self, candidates: Sequence[Scenario]) -> Iterator[Sequence[Scenario]]:
+        """Yield the candidates that a shrinking task may run now: the first, and more if nothing else waits."""
+        run_waits = self._next is not None and not self._stopped_early
+        others_wait = run_waits or self._findings.requests or self._retries.alone.locked()
+        further = []
+        if not others_wait and not assembly.is_exclusive(candidates[0].backend):
+            for candidate in candidates[1:]:
+                if not self._has_room():
+                    break
+                further.append(candidate)
+                self._candidates.append(candidate)
+                self._settings.jobs.started()
+        try:
+            yield [candidates[0], *further]
+        finally:
+            for candidate in further:
+                self._candidates.remove(candidate)
 
     def _resume(self, busy: Collection[str]) -> PlannedRun | None:
         """Return the next run to execute. Skip runs that have finished, and pass their results to the suite."""
@@ -227,7 +252,7 @@ class Runner:
         """Return whether a run saved no files, but is the first to show a finding, a problem or a crash."""
         if entry.summary.directory is not None:
             return False
-        if self._findings.new_keys(planned, entry):
+        if self._findings.new_causes(planned, entry):
             return True
         if planned.purpose is Purpose.AUXILIARY or not assembly.is_simulator(planned.scenario.backend):
             return False
@@ -264,7 +289,7 @@ class Runner:
         limit = f", for at most {slice_s:.0f} s" if math.isfinite(slice_s) else ""
         self._watcher.note(f"shrinking {request.key} in {request.test_case}{limit}")
         with self._budget.reserve(slice_s):
-            await request.shrink(self._executor, slice_s)
+            await request.shrink(self._executor, slice_s, self._room_for, self._watcher.note)
 
 
 def _event_keys(entry: JournalEntry) -> set[tuple[str, str]]:

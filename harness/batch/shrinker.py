@@ -6,13 +6,16 @@ recurs with the same root cause. Runs on real machines are slow and never repeat
 shrinker only removes faults and lowers the time limit.
 
 A *step* is one entry in the scenario's list of faults. The *script* is a workload whose option `calls` lists each
-operation with its time. Every attempt goes through `_Shrinker._fails`, which makes the scenario the new `best` if
-it still shows the violation. Later attempts start from `best`.
+operation with its time. A *candidate* is a smaller variant of `best`, the smallest scenario known to fail. The
+first candidates keep only the *suspects*, which are the steps that the explanation of the violation names.
+
+Candidates may run concurrently, but `_Shrinker._attempt` takes the first failing one in its list, and uses up no
+tries for those after it. The result of simulated shrinking therefore does not depend on the concurrency.
 """
 
 import itertools
 import math
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Protocol, TypeVar
 
@@ -42,56 +45,54 @@ PAUSE_S = 0.05
 SCRIPT = "script"
 
 T = TypeVar("T")
+Steps = tuple[FaultStep, ...]
 
 
 class Trials(Protocol):
     """Executes runs on behalf of the shrinker."""
 
-    def has_time_left(self) -> bool:
-        """Return whether there is time for another run."""
-
-    async def fails(self, scenario: Scenario) -> bool:
-        """Run a scenario, and return whether it reproduces the violation."""
+    async def first_failing(self, candidates: Sequence[Scenario]) -> int | None:
+        """Return the index of the first candidate that reproduces the violation in the time left, or None."""
 
     async def record(self, scenario: Scenario) -> Path:
         """Simulate a scenario, and return the directory of its recording."""
 
 
-async def shrink(scenario: Scenario, trials: Trials, tries: int) -> Scenario:
-    """Return the smallest failing scenario found within `tries` runs. The given scenario must fail."""
+async def shrink(scenario: Scenario, suspects: Collection[int], trials: Trials, tries: int) -> Scenario:
+    """Return the smallest failing scenario found within `tries` runs. The given scenario must fail.
+
+    `suspects` has the ids of injections. The id of a step's first injection is the index of that step.
+    """
     shrinker = _Shrinker(scenario, trials, tries)
+    selections = _select_suspects(scenario.faults, suspects)
     if assembly.is_simulator(scenario.backend):
-        await shrinker.shrink_simulated()
+        await shrinker.shrink_simulated(selections)
     else:
-        await shrinker.shrink_real()
+        await shrinker.shrink_real(selections)
     return shrinker.best
 
 
 async def minimize(
-    items: Sequence[T], fails: Callable[[tuple[T, ...]], Awaitable[bool]], spend: Callable[[], bool]
+    items: Sequence[T], first_failing: Callable[[Iterable[tuple[T, ...]]], Awaitable[tuple[T, ...] | None]]
 ) -> tuple[T, ...]:
-    """Return a minimal subsequence of `items` for which `fails` is true. `fails(items)` must be true.
+    """Return a minimal subsequence of `items` that fails. The whole sequence must fail.
 
-    This is Zeller and Hildebrandt's delta debugging. It calls `spend` before each attempt, and stops early if
-    `spend` returns False.
+    This is Zeller and Hildebrandt's delta debugging. `first_failing` returns the first of the given subsequences
+    that fails, or None.
     """
     remaining = tuple(items)
-    if remaining and spend() and await fails(()):
+    if remaining and await first_failing([()]) is not None:
         return ()
     parts = 2
     while len(remaining) >= 2:
         size = math.ceil(len(remaining) / parts)
-        for start in range(0, len(remaining), size):
-            rest = remaining[:start] + remaining[start + size :]
-            if not spend():
-                return remaining
-            if await fails(rest):
-                remaining = rest
-                parts = max(2, parts - 1)
-                break
+        starts = range(0, len(remaining), size)
+        if rest := await first_failing(remaining[:start] + remaining[start + size :] for start in starts):
+            remaining = rest
+            parts = max(2, parts - 1)
+        elif size == 1:
+            break
         else:
-            if size == 1:
-                break
             parts = min(len(remaining), 2 * parts)
     return remaining
 
@@ -102,31 +103,29 @@ class _Shrinker:
         self._trials = trials
         self._left = tries
 
-    async def shrink_simulated(self) -> None:
+    async def shrink_simulated(self, selections: Sequence[Steps]) -> None:
         """Drop faults, replace the workload with a script, and then make two passes of all reductions."""
+        await self._attempt([replace(self.best, faults=steps) for steps in selections])
         await self._drop_faults()
         if self.best.workload != SCRIPT:
             for scripted in as_script(self.best, await self._trials.record(self.best)):
-                if await self._fails(scripted):
+                if await self._attempt([scripted]) is not None:
                     break
         for _ in range(2):
             if self.best.workload == SCRIPT:
                 await self._cut_script()
-                await minimize(
-                    _calls(self.best), lambda subset: self._fails(_with_calls(self.best, subset)), self._spend
-                )
+                await self._minimize(_calls(self.best), _with_calls)
             await self._drop_faults()
             await self._simplify()
 
-    async def shrink_real(self) -> None:
-        """Drop whole groups of faults, lower the time limit, and then drop single faults."""
+    async def shrink_real(self, selections: Sequence[Steps]) -> None:
+        """Try the suspects, drop whole groups of faults, lower the time limit, and then drop single faults."""
+        # A violation often recurs only in some real runs, so each selection is tried twice.
+        await self._attempt([_with_steps(self.best, steps) for steps in selections] * 2)
         # Shorten the run first, because that makes all later runs faster.
-        whole = self.best
         groups = group_steps(self.best.faults)
-        if 1 < len(groups) < len(whole.faults):
-            await minimize(
-                groups, lambda subset: self._fails_if_valid(_with_groups(whole, subset)), self._spend
-            )
+        if 1 < len(groups) < len(self.best.faults):
+            await self._minimize(groups, lambda whole, kept: _with_steps(whole, [*itertools.chain(*kept)]))
         await self._cut_tail()
         faults = self.best.faults
         await self._drop_faults()
@@ -136,42 +135,49 @@ class _Shrinker:
     async def _cut_tail(self) -> None:
         """Lower the time limit to the first of the `REAL_TAILS_S` with which the violation recurs."""
         last_s = max((step.at_s for step in self.best.faults), default=0.0)
-        for end_s in (round(last_s + tail_s, 3) for tail_s in REAL_TAILS_S):
-            if end_s < self.best.time_limit_s:
-                await self._try(time_limit_s=end_s)
+        ends_s = (round(last_s + tail_s, 3) for tail_s in REAL_TAILS_S)
+        shorter = [
+            replace(self.best, time_limit_s=end_s) for end_s in ends_s if end_s < self.best.time_limit_s
+        ]
+        await self._attempt(shorter)
 
-    def _spend(self) -> bool:
-        """Use up one of the tries, and return whether that try may be made."""
-        self._left -= 1
-        return self._left >= 0 and self._trials.has_time_left()
+    async def _attempt(self, candidates: Sequence[Scenario]) -> int | None:
+        """Make the first candidate that fails the new `best`, and return its index, or None."""
+        candidates = candidates[: self._left]
+        index = await self._trials.first_failing(candidates)
+        if index is None:
+            self._left -= len(candidates)
+        else:
+            self._left -= index + 1
+            self.best = candidates[index]
+        return index
 
-    async def _fails(self, scenario: Scenario) -> bool:
-        if failed := await self._trials.fails(scenario):
-            self.best = scenario
-        return failed
+    async def _minimize(
+        self, items: Sequence[T], build: Callable[[Scenario, tuple[T, ...]], Scenario]
+    ) -> None:
+        """Drop as many items as possible. `build` returns a scenario with only the given items."""
+        whole = self.best
+
+        async def first_failing(subsets: Iterable[tuple[T, ...]]) -> tuple[T, ...] | None:
+            valid = (subset for subset in subsets if _keeps_references(whole, build(whole, subset)))
+            tried = list(itertools.islice(valid, self._left))
+            index = await self._attempt([build(whole, subset) for subset in tried])
+            return None if index is None else tried[index]
+
+        await minimize(items, first_failing)
 
     async def _drop_faults(self) -> None:
         await self._try(final_power_cut=False)
-        await minimize(
-            self.best.faults,
-            lambda subset: self._fails_if_valid(replace(self.best, faults=subset)),
-            self._spend,
-        )
-
-    async def _fails_if_valid(self, scenario: Scenario) -> bool:
-        """Run a scenario with fewer fault steps, unless one of them refers to a step that was dropped."""
-        dropped = {f"${step.bind}" for step in self.best.faults} - {
-            f"${step.bind}" for step in scenario.faults
-        }
-        valid = all(dropped.isdisjoint(step.target_parts) for step in scenario.faults)
-        return valid and await self._fails(scenario)
+        await self._minimize(self.best.faults, lambda whole, kept: replace(whole, faults=kept))
 
     async def _cut_script(self) -> None:
         """End the script earlier. Try to cut half of its time, and halve the cut if the violation is gone."""
         cut_s = self.best.time_limit_s / 2
-        while cut_s > TAIL_S and self._spend():
-            shorter = await self._fails(_ending_at(self.best, round(self.best.time_limit_s - cut_s, 3)))
-            cut_s = min(cut_s, self.best.time_limit_s / 2) if shorter else cut_s / 2
+        while cut_s > TAIL_S:
+            if await self._attempt([_ending_at(self.best, round(self.best.time_limit_s - cut_s, 3))]) is None:
+                cut_s /= 2
+            else:
+                cut_s = min(cut_s, self.best.time_limit_s / 2)
 
     async def _simplify(self) -> None:
         """Try to drop each setting except the planted bug, to use at most three nodes, and to round times."""
@@ -185,8 +191,51 @@ class _Shrinker:
     async def _try(self, **changes: Any) -> None:
         """Run `best` with these fields changed, unless that changes nothing or no try is left."""
         changed = replace(self.best, **changes)
-        if changed != self.best and self._spend():
-            await self._fails(changed)
+        if changed != self.best:
+            await self._attempt([changed])
+
+
+def _select_suspects(steps: Steps, suspects: Collection[int]) -> list[Steps]:
+    """Return the selections of steps to try first, except those that are empty or have all steps.
+
+    They are the suspects, the suspects with the steps that overlap them, and the groups that contain a suspect.
+    Each also has the steps to which its steps refer.
+    """
+    named = [step for index, step in enumerate(steps) if index in suspects]
+    overlapping = [step for step in steps if any(_overlap(step, suspect) for suspect in named)]
+    grouped = [step for group in group_steps(steps) if any(step in group for step in named) for step in group]
+    selections = []
+    for selected in (named, overlapping, grouped):
+        kept = _with_references(steps, selected)
+        if 0 < len(kept) < len(steps) and kept not in selections:
+            selections.append(kept)
+    return selections
+
+
+def _overlap(first: FaultStep, second: FaultStep) -> bool:
+    earlier, later = sorted((first, second), key=lambda step: step.at_s)
+    return earlier.for_s is None or later.at_s <= earlier.at_s + earlier.for_s
+
+
+def _with_references(steps: Steps, selected: Sequence[FaultStep]) -> Steps:
+    names = _references(selected)
+    kept = tuple(step for step in steps if step in selected or step.bind in names)
+    return kept if _references(kept) == names else _with_references(steps, kept)
+
+
+def _references(steps: Sequence[FaultStep]) -> set[str]:
+    """Return the names of the steps to which the targets and preconditions of these steps refer."""
+    names = set[str]()
+    for step in steps:
+        names.update(part[1:] for part in step.target_parts if part.startswith("$"))
+        for precondition in (*step.before, *step.during):
+            names.update(precondition.names)
+    return names
+
+
+def _keeps_references(whole: Scenario, candidate: Scenario) -> bool:
+    dropped = {step.bind for step in whole.faults} - {step.bind for step in candidate.faults}
+    return dropped.isdisjoint(_references(candidate.faults))
 
 
 def group_steps(steps: Sequence[FaultStep]) -> list[list[FaultStep]]:
@@ -201,14 +250,14 @@ def group_steps(steps: Sequence[FaultStep]) -> list[list[FaultStep]]:
     return groups
 
 
-def _with_groups(scenario: Scenario, groups: Sequence[list[FaultStep]]) -> Scenario:
-    """Return the scenario with only these groups of its steps, and without the time that the others took."""
+def _with_steps(scenario: Scenario, kept: Sequence[FaultStep]) -> Scenario:
+    """Return the scenario with only these steps, and without the time of the groups that have none of them."""
     faults = list[FaultStep]()
     saved_s = 0.0
     # A dropped group saves the time until the next group begins, or until its last step if it is the last group.
     for group, following in itertools.pairwise((*group_steps(scenario.faults), scenario.faults[-1:])):
-        if group in groups:
-            faults += (replace(step, at_s=round(step.at_s - saved_s, 3)) for step in group)
+        if steps := [step for step in group if step in kept]:
+            faults += (replace(step, at_s=round(step.at_s - saved_s, 3)) for step in steps)
         else:
             saved_s += following[0].at_s - group[0].at_s
     return replace(scenario, faults=tuple(faults), time_limit_s=round(scenario.time_limit_s - saved_s, 3))

@@ -1,6 +1,7 @@
 """A failing run shrinks to a scenario of a few lines that fails in the same way."""
 
 import asyncio
+import contextlib
 import math
 from collections.abc import Callable
 from pathlib import Path
@@ -53,7 +54,7 @@ def shrink_scenario(scenario: Scenario, key: str, maker: attempts.Attempts, dire
         order = ShrinkRequest(
             batch=directory, test_case="test_case", subject="store", key=key, scenario=scenario
         )
-        await order.shrink(maker, math.inf)
+        await order.shrink(maker, math.inf, lambda waiting: contextlib.nullcontext(waiting[:1]), print)
         await maker.close()
 
     asyncio.run(main())

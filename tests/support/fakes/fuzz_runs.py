@@ -77,7 +77,10 @@ class RuledRuns(Attempts):
         pass
 
 
-class _Nobody:
+class _Notes:
+    def __init__(self, note: Callable[[str], None]) -> None:
+        self._note = note
+
     def started(self, planned: PlannedRun) -> None:
         pass
 
@@ -85,10 +88,18 @@ class _Nobody:
         pass
 
     def note(self, text: str) -> None:
-        pass
+        self._note(text)
 
 
-def run_suite(suite: Suite, directory: Path, maker: Attempts, *, jobs: int = 1, shrink: float = 0.0) -> Any:
+def run_suite(
+    suite: Suite,
+    directory: Path,
+    maker: Attempts,
+    *,
+    jobs: int = 1,
+    shrink: float = 0.0,
+    note: Callable[[str], None] = lambda text: None,
+) -> Any:
     """Run a suite in `directory`, or resume it there, and return its result."""
     directory.mkdir(exist_ok=True)
     now = datetime.now(UTC)
@@ -97,5 +108,5 @@ def run_suite(suite: Suite, directory: Path, maker: Attempts, *, jobs: int = 1, 
         record = batch_directory.resume_record(directory, earlier, record, "")
     batch_directory.save_record(directory, record)
     settings = RunnerSettings(jobs=Concurrency(jobs), shrink=shrink)
-    runner = Runner(suite, directory, record, settings=settings, executor=maker, watcher=_Nobody())
+    runner = Runner(suite, directory, record, settings=settings, executor=maker, watcher=_Notes(note))
     return suite.conclude(asyncio.run(runner.work()))

@@ -6,7 +6,7 @@ A command builds its suite and calls `execute`. `acked nightly` calls the parts 
 `show` and `exit_code_of`. The batch's directory has a `BatchRecord`, which identifies the batch, and a journal of
 the finished runs, so an interrupted batch can be resumed.
 
-A user's own server configuration (`--config`) or deployment (`--compose`) is started once before the batch, in
+A user's own server configuration (`--config`) or deployment of containers is started once before the batch, in
 `ask_server`. What Acked learns from it becomes `Override`s, which are changes to the fields of each scenario.
 """
 

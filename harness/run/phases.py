@@ -121,7 +121,7 @@ async def _start(run: RunContext) -> None:
         run.state.caveats = tuple(map(run.mask.text, await system.caveats()))
     for warning in run.state.caveats:
         run.warn(warning)
-    if isinstance(system, Diagnostics):
+    if isinstance(system, Diagnostics) and plugins.implements(system, Diagnostics.settings):
         try:
             run.state.settings = run.mask.record(tuple(await system.settings(primary)))
         except NodeError as error:

@@ -285,7 +285,8 @@ async def watch(run: RunContext, runner: ClientRunner) -> None:
     now = _measure_usage(runner)
     while True:
         await asyncio.sleep(WINDOW_S)
-        earlier, now = now, _measure_usage(runner)
+        earlier = now
+        now = _measure_usage(runner)
         window = now.since(earlier)
         if window.is_saturated(run.scenario.rate):
             windows += 1

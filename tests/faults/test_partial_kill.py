@@ -29,7 +29,8 @@ class Node:
     stop = System.stop
 
     def __init__(self, cluster: LocalCluster, *database_processes: str) -> None:
-        self.machines, self.traits = cluster.machines, Traits(database_processes=database_processes)
+        self.machines = cluster.machines
+        self.traits = Traits(database_processes=database_processes)
         self.machine, self.starts, self._last_statuses = cluster.machines["n1"], 0, {}
         self.world = FaultCoordinator(cluster=cluster, system=self)
 

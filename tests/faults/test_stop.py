@@ -32,7 +32,8 @@ class Shell:
     stop = System.stop
 
     def __init__(self, cluster: LocalCluster, on_term: str, *database_processes: str) -> None:
-        self.machines, self.traits = cluster.machines, Traits(database_processes=database_processes)
+        self.machines = cluster.machines
+        self.traits = Traits(database_processes=database_processes)
         self._script = f"trap '{on_term}' TERM; echo ready; while :; do sleep 0.05; done"
 
     async def start(self, machine: Machine) -> None:

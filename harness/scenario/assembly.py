@@ -31,7 +31,9 @@ from harness.errors import SettingError, UsageError
 from harness.scenario import yaml_document
 from harness.scenario.fields import Validator
 from harness.scenario.scenario import CheckerSpec, Scenario
-from harness.scenario.yaml_document import hint
+from harness.scenario.yaml_document import YamlNode, hint
+
+_DEFAULTS = "scenario_defaults"
 
 
 def backend(scenario: Scenario, hosts: Hosts | None = None) -> Backend:
@@ -130,6 +132,14 @@ def protocol_simulator(system: str) -> ProtocolSimulator | None:
 def patience_s(scenario: Scenario) -> float:
     """Return the extra time that a slow backend gets for each phase of a run."""
     return plugins.make(Backend, scenario.backend).patience_s
+
+
+def declared_defaults(system: str) -> YamlNode:
+    """Return the `scenario_defaults` of an adapter or of a system's YAML file, without validating them."""
+    if plugins.is_yaml(system):
+        return yaml_document.read(yaml_document.read_text(Path(system)), system)[_DEFAULTS]
+    declared = plugins.load(System, system).traits.scenario_defaults
+    return yaml_document.of_value({_DEFAULTS: declared}, system)[_DEFAULTS]
 
 
 def system(scenario: Scenario) -> System:
@@ -253,6 +263,7 @@ def build(path: Path, changes: Mapping[str, Any], make: Callable[[Mapping[str, A
     root = yaml_document.read(yaml_document.read_text(path), str(path))
     validator = Validator(root, "a system", path.parent)
     settings = {"name": path.stem, **root.plain()}
+    settings.pop(_DEFAULTS, None)
     for name, value in changes.items():
         mergeable = isinstance(value, dict) and isinstance(settings.get(name), dict)
         settings[name] = settings[name] | value if mergeable else value
@@ -263,7 +274,7 @@ def build(path: Path, changes: Mapping[str, Any], make: Callable[[Mapping[str, A
         name = error.field.partition(".")[0]
         # Report the error in the system's file, unless the setting or the mode came from the scenario.
         if name not in changes and (name != "mode" or name in root.keys):
-            validator.reject_setting(error, root, root)
+            validator.reject_setting(error, root, root, also=[_DEFAULTS])
             validator.finish()
         raise
 

@@ -118,7 +118,7 @@ class Validator:
         except SettingError as error:
             self.reject_setting(error, named, *options, also=also)
         except ScenarioError as error:  # the errors are in another file, to which this document refers
-            self.problems += error.problems
+            self.problems += [problem for problem in error.problems if problem not in self.problems]
         except UsageError as error:
             self.reject_key(named, str(error))
         return None

@@ -21,6 +21,7 @@ from harness.scenario import fields
 
 DEFAULT_SYSTEM = "reference"
 DEFAULT_BACKEND = "local"
+DEFAULT_WORKLOAD = "append"
 SIMULATOR = "sim"
 HOSTS_BACKEND = "ssh"
 
@@ -115,7 +116,7 @@ class Scenario(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     guarantee: Guarantee | None = None
     """a stricter guarantee than the mode's. `no acknowledged write is lost` forbids losses that the mode permits.
     `no acknowledged or read write is lost` also protects every write that a read has returned"""
-    workload: str = "append"
+    workload: str = DEFAULT_WORKLOAD
     """a workload's name, or a mapping with `name`, `clients`, `rate`, `quiet_s` and the workload's own options"""
     workload_options: Mapping[str, Any] = {}
     """the workload's own options"""

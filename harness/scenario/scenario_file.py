@@ -50,6 +50,7 @@ from harness.scenario.fields import Readers, Validator
 from harness.scenario.overrides import Override
 from harness.scenario.scenario import (
     DEFAULT_SYSTEM,
+    DEFAULT_WORKLOAD,
     ROLES,
     WORKLOAD_FIELDS,
     CheckerSpec,
@@ -69,6 +70,9 @@ _WORKLOAD: Readers = {
     "name": fields.text,
     **{name: reader for name, reader in fields.readers_of(Scenario).items() if name in WORKLOAD_FIELDS},
 }
+_SYSTEM_DEFAULTS: Readers = {
+    name: _TOP_LEVEL[name] for name in ("ready_s", "recovery_s", "operation_timeout_s", "workload")
+}
 
 LEAST_NODES: Mapping[Mode, tuple[int, str]] = {
     Mode.SEMI_SYNC: (2, "a primary and a replica that confirms"),
@@ -87,6 +91,11 @@ def load(path: Path, changes: Sequence[Override] = ()) -> Scenario:
 
 def change(scenario: Scenario, changes: Sequence[Override], *, mode: bool = True) -> Scenario:
     """Apply changes to a scenario and validate the result. Raises ScenarioError. `mode` is passed to `plain`."""
+    if any(change.path == ("workload", "name") for change in changes):
+        # Another workload must not inherit the options that the system declares for its own.
+        declared = system_defaults(scenario.system).get("workload_options", {})
+        options = dict(item for item in scenario.workload_options.items() if item not in declared.items())
+        scenario = replace(scenario, workload_options=options)
     return parse(plain(scenario, mode=mode), "", changes)
 
 
@@ -178,6 +187,27 @@ def system_of(changes: Sequence[Override]) -> str:
     return str(implied.get("system", DEFAULT_SYSTEM))
 
 
+def system_defaults(system: str) -> dict[str, Any]:
+    """Return the `scenario_defaults` of a system as attributes of `Scenario`. Raises UsageError or PluginError.
+
+    The result has either both `workload` and `workload_options`, or neither.
+    """
+    declared = assembly.declared_defaults(system)
+    if declared.value is None:
+        return {}
+    validator = Validator(declared, "the value", Path())
+    values = validator.table(declared, _SYSTEM_DEFAULTS, homes=dict.fromkeys(_WORKLOAD, "workload"))
+    if "workload" in declared.keys:
+        values |= _read_workload(declared["workload"], validator)
+    if "quiet_s" in values:  # `plain` omits a `quiet_s` of 0, which therefore could not override a default
+        validator.reject_key(declared["workload"]["quiet_s"], "set this in a scenario instead")
+    validator.finish()
+    options = values.pop("workload_options", {})
+    if options or "workload" in values:
+        return {"workload": DEFAULT_WORKLOAD, "workload_options": options, **values}
+    return values
+
+
 def deployment_overrides(scenario: Scenario) -> tuple[Override, ...]:
     """Return overrides that give another scenario the same deployment, guarantee and timeouts."""
     names = (COMPOSE, "guarantee", "ready_s", "recovery_s", "operation_timeout_s")
@@ -192,6 +222,8 @@ def _read_fields(root: YamlNode, validator: Validator) -> Scenario:
         values |= _read_workload(root["workload"], validator)
     if "system" in values:
         values["system"] = validator.plugin_name(values["system"], root["system"])
+        defaults = validator.plugin(partial(system_defaults, values["system"]), root["system"], root)
+        values = _with_defaults(values, defaults or {})
     checkers = (validator.read(node, partial(_read_checker, validator)) for node in root["checkers"].elements)
     values["checkers"] = tuple(filter(None, checkers))
     validator.require(root, "name", "say in a few words what the scenario shows")
@@ -212,6 +244,14 @@ def _read_fields(root: YamlNode, validator: Validator) -> Scenario:
     if scenario.crash_point_share and not scenario.crash_points_s:
         validator.reject(root["crash_point_share"], "it has no effect unless you also set `crash_points_s`")
     return scenario
+
+
+def _with_defaults(values: Mapping[str, Any], defaults: Mapping[str, Any]) -> dict[str, Any]:
+    """Add a system's defaults to `values`. The options of its workload do not apply to another workload."""
+    merged = {**defaults, **values}
+    is_same_workload = merged.get("workload") == defaults.get("workload")
+    options = defaults.get("workload_options", {}) if is_same_workload else {}
+    return merged | {"workload_options": options | values.get("workload_options", {})}
 
 
 def _with_deployment(values: Mapping[str, Any], root: YamlNode, validator: Validator) -> dict[str, Any]:

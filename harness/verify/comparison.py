@@ -17,6 +17,7 @@ from harness.api.steps import Condition, FaultStep
 from harness.history.record.result import InjectionStatistics, RunResult
 from harness.history.record.summary import Comparison, MeasuredValue
 from harness.report.summary_text import milliseconds
+from harness.scenario import scenario_file
 from harness.scenario.builtin.matrix import Plan, seed_of
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
@@ -69,6 +70,7 @@ def plan_test_cases(plan: Plan) -> Iterator[VerifyRun]:
             faults=(_NEAR, _FAR, _STILL_FAR, _SLOW, _DEAD),
             expect={"loss": "none"} if plan.expect_no_loss else {},
         )
+        scenario = replace(scenario, **scenario_file.system_defaults(plan.system))
         yield VerifyRun(name=name, test_case=name, scenario=scenario)
 
 

@@ -293,9 +293,9 @@ class Verification(ListedRuns[VerifyRun]):
             nodes=plan.nodes,
             backend=plan.backends[0],
             time_limit_s=plan.time_limit_s,
-            operation_timeout_s=plan.operation_timeout_s,
-            rate=plan.rate,
+            **scenario_file.system_defaults(plan.system),
         )
+        blank = replace(blank, operation_timeout_s=plan.operation_timeout_s, rate=plan.rate)
         row = self._apply_changes(VerifyRun(name=mode, test_case=mode, scenario=blank))
         # The mode is invalid even without the user's changes, so this cluster does not support it.
         if row.skipped and not plan.modes and _is_refused(blank):
@@ -412,6 +412,8 @@ def _examples(plan: Plan) -> Iterator[VerifyRun]:
         selected = example.name in plan.examples if plan.examples else in_selected_mode
         if selected:
             scenario = replace(example, seed=matrix.seed_of(plan.seed, example.name), system=plan.system)
+            if example.system != plan.system:
+                scenario = replace(scenario, **scenario_file.system_defaults(plan.system))
             yield VerifyRun(name=example.name, test_case=example.name, scenario=scenario)
 
 

@@ -154,15 +154,21 @@ def select_scenarios(plan: Plan, names: Sequence[str]) -> Plan:
 
 
 def fit_to_backends(plan: Plan, *, configured: bool) -> tuple[Plan, Sequence[str]]:
-    """Apply the backend's defaults where the user made no choice. Return the plan and lines that describe it.
+    """Apply the defaults of the system and the backend. Return the plan and lines that describe it.
 
     `configured` means that the user supplied a server configuration.
     """
     try:
         backends = [plugins.make(Backend, name) for name in plan.backends]
         offered = fault_scenarios.usual(fault_scenarios.of_system(plan.system))
+        declared = scenario_file.system_defaults(plan.system)
     except UsageError:  # the caller reports an unknown backend or system later
         return plan, ()
+    plan = replace(
+        plan,
+        operation_timeout_s=declared.get("operation_timeout_s", plan.operation_timeout_s),
+        rate=declared.get("rate", plan.rate),
+    )
     choices = list(filter(None, (backend.default_matrix() for backend in backends)))
     if not choices or not plan.has_columns:
         return plan, ()
@@ -179,7 +185,7 @@ def fit_to_backends(plan: Plan, *, configured: bool) -> tuple[Plan, Sequence[str
         modes=plan.modes or default.modes,
         time_limit_s=default.time_limit_s or plan.time_limit_s,
         least_timeout_s=default.least_timeout_s,
-        rate=default.rate or plan.rate,
+        rate=min(filter(None, (default.rate, plan.rate)), default=0.0),
     )
     timeout_s = max(choice.server_timeout_s for choice in choices)
     if timeout_s > plan.operation_timeout_s and not assembly.can_simulate(plan.system):

@@ -117,7 +117,7 @@ class FuzzTarget(Struct, frozen=True, kw_only=True):
     lacking: tuple[str, ...] = ()
     """The capabilities that the backend lacks."""
     assigned: Mapping[str, Any] = {}
-    """The scenario fields that the user set. They override the generated values."""
+    """The scenario fields that the user or the adapter set. They override the generated values."""
 
     def applied_to(self, scenario: Scenario) -> Scenario:
         """Return the scenario with the fields in `assigned` applied. `settings` are merged instead of replaced."""

@@ -64,6 +64,7 @@ def fuzz_target(
     given: dict[str, str | int] = {"system": system, "backend": backend, "nodes": nodes or NODES}
     options = [overrides.of_option(f"--{key}", key, value) for key, value in given.items()]
     accepted = _accepted(wanted, [*options, *changes])
+    defaults = scenario_file.system_defaults(system)
     assigned = _assigned(changes, accepted[0])
     if assembly.is_deployment(system):
         nodes = accepted[0].nodes
@@ -72,14 +73,14 @@ def fuzz_target(
     if len(accepted) != len(Mode):
         wanted = tuple(scenario.mode for scenario in accepted)
     if not assembly.is_simulator(backend):
-        assigned = {**REAL_PATIENCE, **assigned}
+        defaults |= {name: max(least_s, defaults.get(name, 0)) for name, least_s in REAL_PATIENCE.items()}
     return replace(
         base,
         system=system,
         backend=backend,
         modes=wanted,
         settings={**base.settings, **assigned.get("settings", {})},
-        assigned=assigned,
+        assigned=defaults | assigned,
         faults=named or base.faults,
         nodes=base.nodes if nodes is None else nodes,
     )

@@ -9,7 +9,7 @@ from harness import plugins
 from harness.api.steps import Condition
 from harness.cli.command_line import cli
 from harness.scenario import scenario_file
-from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
+from harness.scenario.builtin.fault_scenarios import BUILT_IN
 from harness.scenario.scenario import ROLES
 from tests.support.pages import reference
 
@@ -42,7 +42,7 @@ def test_only_generated_tables_are_left_out_of_the_word_count() -> None:
 def test_the_readme_and_the_manual_stay_short() -> None:
     manual = [text for page, text in PAGES.items() if page.is_relative_to(ROOT / "docs")]
     assert len(PAGES[ROOT / "README.md"].split()) <= 800
-    assert len(manual) <= 25
+    assert len(manual) <= 26
     assert sum(map(word_count, manual)) <= 24_000
 
 
@@ -125,7 +125,7 @@ def test_the_written_tables_name_everything_that_the_code_has() -> None:
     expected = {
         "checkers.md": plugins.installed("acked.checkers"),
         "faults.md": plugins.installed("acked.faults"),
-        "matrix.md": FAULT_SCENARIOS,
+        "matrix.md": BUILT_IN,
         "scenarios.md": (*plugins.import_builtin("expectations"), *ROLES, *Condition),
         "systems.md": plugins.installed("acked.systems"),
     }

@@ -74,6 +74,8 @@ class Liveness(Checker):
     name = "liveness"
 
     def check(self, run: RecordedRun) -> CheckResult:
+        if not run.contract.has_primary:
+            return self._check_peers(run)
         rescue = run.rescue
         agreed = run.settled is not False and not run.catching_up
         fully_recovered = run.recovered and agreed and run.protected is not False
@@ -162,6 +164,12 @@ class Liveness(Checker):
                 run, "protection-returns", f"the primary did not return to full replication {within}"
             )
         return self._violation(run, "nodes-catch-up", f"the nodes did not converge {within}")
+
+    def _check_peers(self, run: RecordedRun) -> CheckResult:
+        """Check a system without a primary, whose contract does not say which nodes a write needs."""
+        if run.recovered and run.settled is not False:
+            return result_of(self.name, "every node acknowledged a write after the last heal")
+        return self._not_required(run, "not every node acknowledged a write after the last heal")
 
     def _not_required(self, run: RecordedRun, why: str) -> CheckResult:
         """Return the result if the cluster was allowed not to recover in full. Such a result is never a pass."""

@@ -4,6 +4,7 @@ The tables in this module list all rules in order, each with its outcome. A loss
 
 1. The first rule that matches decides. If the nodes report their logs and elections, the rules are `LOG_RULES`,
    followed by `ELECTION_RULES` and the election rules of the mode. Otherwise they are the mode's black-box rules.
+   A system without a primary has `LEADERLESS_RULES`.
 2. Each rule of `REVISIONS` that matches then replaces that classification.
 
 A mode is *asynchronous* if it guarantees only the primary's own copy, and *replicated* otherwise.
@@ -15,7 +16,7 @@ from collections.abc import Iterable, Iterator
 import numpy as np
 from msgspec.structs import replace
 
-from checkers.durability import black_box, by_node_events, revisions
+from checkers.durability import black_box, by_node_events, leaderless, revisions
 from checkers.durability.black_box_evidence import BlackBoxLoss, WriteTrace
 from checkers.durability.classification import (
     Classification,
@@ -31,7 +32,7 @@ from checkers.durability.revisions import Review
 from checkers.evidence.copy_holders import count_copies
 from checkers.evidence.copy_lifetimes import copy_lifetimes
 from checkers.evidence.facts import RunFacts
-from checkers.evidence.fault_effects import suspect_injections
+from checkers.evidence.fault_effects import active_injections, suspect_injections
 from harness.api import checker
 from harness.api.checker import Elected, Permit, Stored
 
@@ -104,6 +105,13 @@ REPLICATED_BLACK_BOX_RULES: Rules[BlackBoxLoss] = {
     black_box.too_many_promotions: LossStatus.UNPROVED,
     black_box.may_have_given_up: LossStatus.UNPROVED,
     black_box.guaranteed_copy_remained: ViolationKind.COPY_REMAINED,
+}
+
+LEADERLESS_RULES: Rules[leaderless.LeaderlessLoss] = {
+    leaderless.enough_copies_lost: Permit.COPIES_LOST,
+    leaderless.storage_fault_not_tolerated: Permit.STORAGE_FAULT,
+    leaderless.holder_may_be_unread: LossStatus.UNPROVED,
+    leaderless.too_few_copies_lost: ViolationKind.COPY_REMAINED,
 }
 
 REVISIONS: Rules[Review] = {
@@ -192,8 +200,17 @@ class LossClassifier:
                 lifetimes = copy_lifetimes(facts, epoch, ledger.offset[batch])
                 for write, copies in zip(map(ledger.write, batch.tolist()), lifetimes, strict=True):
                     yield self._review_reported(ReportedLoss(facts, write, copies))
+        review = self._review_black_box if facts.contract.has_primary else self._review_leaderless
         for write in map(ledger.write, untraced):
-            yield self._review_black_box(WriteTrace.of(write, facts.contract))
+            yield review(WriteTrace.of(write, facts.contract))
+
+    def _review_leaderless(self, trace: WriteTrace) -> Review:
+        facts = self._facts
+        classification = first_match(LEADERLESS_RULES, leaderless.LeaderlessLoss(facts, trace.write))
+        assert classification, "the last rule always matches"
+        later = active_injections(facts.run.injections, since_ns=trace.write.call_ns)
+        causes = tuple(injection.id for injection in later if not injection.idle)
+        return Review.of(facts, trace, replace(classification, injections=causes), None)
 
     def _review_reported(self, loss: ReportedLoss) -> Review:
         facts = self._facts

@@ -128,7 +128,7 @@ def _explanation(facts: RunFacts, write: LedgerRow, holders: Holders) -> Iterato
     returned_ns = write.return_ns or 0
     degraded = " (degraded)" if holders.in_sync_sets else ""
     entry = "" if write.offset is None else f" as offset {write.offset} of epoch {write.epoch}"
-    yield f"{at(returned_ns)}: acknowledged{degraded} by {holders.primary or 'an unknown primary'}{entry}"
+    yield f"{at(returned_ns)}: acknowledged{degraded} by {holders.primary or 'an unknown node'}{entry}"
     if holders.in_sync_sets:
         others = " or ".join(names(nodes) for nodes in holders.in_sync_sets if nodes)
         yield "guaranteed: on the primary's own disk" + (

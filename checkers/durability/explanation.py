@@ -32,7 +32,17 @@ from checkers.evidence.copy_lifetimes import Copy, CopyLoss
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.positions import position_at
-from checkers.evidence.text import at, becomes_primary, fault_name, fault_step, listed, names, seconds
+from checkers.evidence.text import (
+    at,
+    becomes_primary,
+    fault_name,
+    fault_step,
+    listed,
+    names,
+    seconds,
+    with_explanation,
+    write_steps,
+)
 from harness.api.checker import (
     Cause,
     Diagnosis,
@@ -41,6 +51,7 @@ from harness.api.checker import (
     ExplanationStep,
     Finding,
     Injection,
+    LossSite,
     Medium,
     Permit,
     Verdict,
@@ -52,6 +63,9 @@ from harness.text import lost_of, plural
 
 COPIES = 3
 """The maximum number of copies shown for a node that repeatedly stored and lost the same entry."""
+
+FAULTS = 4
+"""The maximum number of faults shown for a loss in a system without a primary."""
 
 VERDICTS: Mapping[LossStatus, Verdict] = {
     LossStatus.PERMITTED: Verdict.PASSED,
@@ -81,6 +95,8 @@ _COPY_LOSSES = {
 
 def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagnosis:
     """Return the diagnosis of the operations `ids`, which were lost in the same way as `first`."""
+    if not facts.contract.has_primary:
+        return _diagnosis_without_primary(facts, first, ids)
     loss = attribute(facts, first, ids)
     write = loss.write
     classification = loss.classification
@@ -141,12 +157,34 @@ def loss_explanation(facts: RunFacts, lost: LostElement) -> Finding:
     if not classification.copies:
         lines.append("it is unknown which nodes held the write")
     if (error := facts.ledger.key_errors.get(write.key)) is not None:
-        lines.append(f"in the end {facts.run.final_primary} reports that {write.key} does not exist: {error}")
+        lines.append(f"in the end {facts.final_source} reports that {write.key} does not exist: {error}")
     return Finding(
         verdict=VERDICTS[classification.status],
         title=f"{write.element} was acknowledged and is lost: {classification.status}",
         lines=(*lines, conclusion(facts, write, classification)),
     )
+
+
+def _diagnosis_without_primary(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagnosis:
+    write = first.write
+    classification = first.classification
+    faults = [fault for fault in facts.run.injections if fault.id in classification.injections[:FAULTS]]
+    read = replace(_final_read_step(facts, write), kind=first.kind, decisive=True)
+    cause_ns = faults[0].from_ns if faults else write.end_ns
+    site = LossSite(
+        nodes=facts.contract.nodes, from_ns=write.call_ns, until_ns=read.at_ns or 0, cause_ns=cause_ns
+    )
+    diagnosis = Diagnosis(
+        clause=f"{classification.status}-loss",
+        title=_title(facts, classification.status, len(ids)),
+        sentence=f"At {at(write.end_ns)} {write.node or 'the system'} acknowledged a write that no final read "
+        f"returned: {reason(facts, write, classification)}.",
+        operations=ids,
+        lost=True,
+        lost_ns=read.at_ns,
+        site=site,
+    )
+    return with_explanation(diagnosis, *write_steps(facts, write), *faults, read)
 
 
 def _title(facts: RunFacts, status: LossStatus, lost: int) -> str:
@@ -340,7 +378,7 @@ def _acknowledgement_step(facts: RunFacts, loss: Attribution) -> ExplanationStep
 
 def _final_read_step(facts: RunFacts, write: LedgerRow) -> ExplanationStep:
     error = f": {facts.ledger.key_errors[write.key]}" if write.key in facts.ledger.key_errors else ""
-    text = f"the final read of {facts.run.final_primary} lacks the write{error}"
+    text = f"the final read of {facts.final_source} lacks the write{error}"
     return ExplanationStep(facts.read_ns(write.key), text)
 
 

@@ -29,6 +29,7 @@ from harness.api.checker import (
     Checker,
     CheckResult,
     Diagnosis,
+    Element,
     ExplanationStep,
     Finding,
     Operation,
@@ -42,6 +43,7 @@ from harness.api.checker import (
     violation,
 )
 from harness.api.injection import UNRELIABLE_DISK, Injection
+from harness.api.workload import SetWorkload
 from harness.history.history import FAIL, INFO
 from harness.text import plural
 
@@ -83,7 +85,7 @@ def integrity_violations(facts: RunFacts) -> Iterator[Finding]:
 def _diagnosis(facts: RunFacts, clause: str, title: str, damages: Sequence[_Damage]) -> Diagnosis:
     first = damages[0]
     ids = list(dict.fromkeys(damage.write.id for damage in damages if damage.write))
-    read = f"the final read of {facts.run.final_primary}"
+    read = f"the final read of {facts.final_source}"
     read_ns = facts.read_ns(first.key) or facts.run.stopped_ns
     if first.read:
         read = first.read.read
@@ -117,7 +119,7 @@ def _find_applied_failed_writes(facts: RunFacts) -> Iterator[_Damage]:
         finding = violation(
             f"{write.element} was refused, but is in the final state",
             f"{at(write.call_ns)}: invoked; the system answered that the write failed",
-            f"the final state of {facts.run.final_primary} shows it",
+            f"the final state of {facts.final_source} shows it",
         )
         yield _Damage(finding, write.key, write, f"{write.element}, {although}")
     for (key, value), read in facts.run.derived(AnomalousReads).refused.items():
@@ -139,8 +141,16 @@ def _find_unwritten_values(facts: RunFacts) -> Iterator[_Damage]:
 
 
 def _find_duplicates(facts: RunFacts) -> Iterator[_Damage]:
-    for (key, value), read in facts.run.derived(AnomalousReads).repeated.items():
-        finding = violation(f"{key}={value} was written once, and is in its list more than once", str(read))
+    repeated: Mapping[Element, ReadSummary | None] = facts.run.derived(AnomalousReads).repeated
+    collection = "list"
+    if isinstance(facts.run.workload, SetWorkload):
+        if not facts.contract.reads.forbids_duplicates:
+            return
+        repeated = {**dict.fromkeys(facts.ledger.duplicates()), **repeated}
+        collection = "set"
+    for (key, value), read in repeated.items():
+        title = f"{key}={value} was written once, and is in its {collection} more than once"
+        finding = violation(title, str(read or "several final reads removed it"))
         what = f"{key}={value} more than once, although a client had written it only once"
         yield _Damage(finding, key, facts.write_of(key, value), what, read)
 

@@ -25,6 +25,7 @@ from checkers.durability.classification import LossStatus, LostElement
 from checkers.durability.classifier import LossClassifier
 from checkers.durability.explanation import VERDICTS, loss_diagnosis, loss_explanation
 from checkers.durability.integrity import integrity_violations
+from checkers.durability.leaderless import find_missing_copies
 from checkers.durability.sampled_epochs import CLAUSE, SampledEpochs
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import active_injections, unless_corrupted
@@ -54,6 +55,7 @@ from harness.api.checker import (
     result_of,
     violation,
 )
+from harness.api.workload import SetWorkload
 from harness.text import first_few, plural
 
 
@@ -70,6 +72,8 @@ class Durability(Checker):
         sampled = SampledEpochs(facts)
         epoch_findings = (*_find_reused_epochs(facts), *sampled.violations())
         others = (*unless_corrupted(run, integrity_violations(facts)), *_find_missing_evidence(facts))
+        if not run.contract.has_primary:
+            others += tuple(find_missing_copies(facts))
         explanation = partial(loss_explanation, facts)
         diagnose = partial(loss_diagnosis, facts)
         findings = (
@@ -85,6 +89,9 @@ class Durability(Checker):
         if statistics["looked_for"]:
             statistics |= {**totals.counts(), **totals.rpo(ledger, run.injections)}
         summary = _summary(run, statistics) + _missing_key_error(facts, rows)
+        if run.read_through:
+            statistics["duplicates"] = len(ledger.duplicates())
+            summary += f"; {plural(statistics['duplicates'], 'duplicate')}"
         if sampled.epochs:
             summary += f"; {len(sampled.epochs)} epochs checked"
         summary += _summarize_other_violations((*epoch_findings, *others))
@@ -155,6 +162,11 @@ def _find_missing_evidence(facts: RunFacts) -> Iterator[Finding]:
         yield inconclusive_finding(
             "no write was acknowledged: the run proves nothing", uncertainty=Uncertainty.UNTESTED
         )
+    elif isinstance(facts.run.workload, SetWorkload):
+        if not facts.run.read_through:
+            yield inconclusive_finding(
+                "the set could not be read completely", uncertainty=Uncertainty.NO_FINAL_STATE
+            )
     elif final_primary is None:
         if facts.run.guarantee or not facts.run.left_down:
             yield inconclusive_finding(
@@ -186,7 +198,7 @@ def _summary(run: RecordedRun, statistics: dict[str, Any]) -> str:
         summary += ": " + ", ".join(
             f"{statistics[status]} {status}" for status in LossStatus if statistics[status]
         )
-        if not run.reports:
+        if not run.reports and run.contract.has_primary:
             summary += " (classified only from roles and faults, because nodes do not report their copies)"
     return summary
 
@@ -196,7 +208,7 @@ def _missing_key_error(facts: RunFacts, rows: Sequence[int]) -> str:
     ledger = facts.ledger
     keys = (ledger.keys[code] for code in dict.fromkeys(ledger.key[rows].tolist()) if ledger.key_errors)
     error = next((ledger.key_errors[key] for key in keys if key in ledger.key_errors), None)
-    return "" if error is None else f"; in the end {facts.run.final_primary} reports: {error}"
+    return "" if error is None else f"; in the end {facts.final_source} reports: {error}"
 
 
 def _summarize_other_violations(others: Sequence[Finding]) -> str:

@@ -65,6 +65,10 @@ TEMPLATES = {
     "too-many-promotions": "{promotions} after those that were examined may have dropped the write",
     "may-have-given-up": "the write may have had only one copy left, and an election may proceed without it",
     "guaranteed-copy-remained": "the write had to be {required}, and no fault destroyed all of those copies",
+    "enough-copies-lost": "the write had to be {required}, and {nodes} may have lost those copies",
+    "storage-fault-not-tolerated": "the system does not claim to tolerate {injection}",
+    "holder-may-be-unread": "the write may still be on {nodes}, through which the final reads failed",
+    "too-few-copies-lost": "the write had to be {required}, and faults did not destroy that many copies",
     "primary-reported-no-copy": "{primary} reported no copy of the write, and no fault affected its disk",
     "missing-before-cause": "{primary} lacked the write at {time}, before any permitted cause of loss",
     "held-until-final-power-cut": "{node} had the write until the final power cut, which must not lose writes",
@@ -84,6 +88,7 @@ _IF_OTHERS = {
     "voter-held-write": _UNJUSTIFIED,
     "power-failed-before-flush": ", and faults destroyed or damaged the disks of {others}",
     "guaranteed-copy-remained": "; only the data of {others} was destroyed or damaged",
+    "too-few-copies-lost": "; at most {others} lacked a copy at one time",
 }
 """The text that is appended to a rule's sentence if `Match.others` is not empty."""
 

@@ -221,6 +221,8 @@ def _storage_fault(review: Review, effects: tuple[Effect, ...]) -> Match | None:
     classification = review.classification
     if classification.status is LossStatus.PERMITTED or classification.cause is ViolationKind.TOO_FEW_COPIES:
         return None
+    if not review.facts.contract.has_primary:
+        return None
     return storage_faults.find_cause(review.black_box or BlackBoxLoss(review.facts, review.trace), effects)
 
 

@@ -18,6 +18,8 @@ The result has one `MeasuredCopy` for each of the primary's disk, the replicas' 
 that order. A single node has only the first. Blocked links measure memory, and blocked flushes measure disks. The
 `state` of a copy is "kept" or "broken" if the guarantee was met or violated, "missed" if this run could not
 measure the copy, and "impossible" if the backend cannot cause the stall.
+
+A system without a primary has one `MeasuredCopy`, for the disks of all nodes. They are measured like replicas.
 """
 
 import math
@@ -173,6 +175,13 @@ def _may_replicate_from_client(facts: RunFacts, copies: Sequence[MeasuredCopy]) 
 
 
 def _guarantees(contract: Contract, primary: str | None) -> Iterator[MeasuredCopy]:
+    if not contract.has_primary:
+        nodes = len(contract.nodes)
+        disks = contract.copies.count if contract.copies.replica_storage is Medium.DISK else 0
+        yield MeasuredCopy(
+            copy=Copy.PEER_DISK, nodes=nodes, guaranteed=disks, guarantee=f"{disks} of {nodes}"
+        )
+        return
     wording = "yes, or one more replica's" if contract.copies.any_majority else "yes"
     yield MeasuredCopy(copy=Copy.PRIMARY_DISK, nodes=1, guaranteed=1, guarantee=wording)
     replicas = len(contract.nodes) - 1
@@ -207,7 +216,7 @@ def _stalled_sets(facts: RunFacts) -> Iterator[_StalledSet]:
         fault_free &= (ledger.return_ns < injection.from_ns) | (
             ledger.call_ns > (injection.healing_ns or FOREVER)
         )
-        if copy := _stalled_copy(injection):
+        if copy := _stalled_copy(injection, facts.contract):
             stalls.setdefault((copy, injection.aim), []).append(injection)
     # The time that a write spends in a queue behind other writes does not count as its usual latency.
     order = np.argsort(ledger.call_ns, kind="stable")
@@ -263,11 +272,14 @@ def _stalled_sets(facts: RunFacts) -> Iterator[_StalledSet]:
         )
 
 
-def _stalled_copy(injection: Injection) -> Copy | None:
+def _stalled_copy(injection: Injection, contract: Contract) -> Copy | None:
     """Return the type of copy that an injection stalled on all its targets."""
-    if not proven_interval(injection) or injection.spared or not injection.primary:
+    if not proven_interval(injection) or injection.spared:
         return None
-    if injection.flushes_stalled or injection.later_flushes_stalled:
+    stalls_flushes = injection.flushes_stalled or injection.later_flushes_stalled
+    if not injection.primary:
+        return Copy.PEER_DISK if stalls_flushes and not contract.has_primary else None
+    if stalls_flushes:
         return Copy.PRIMARY_DISK if injection.primary in injection.targets else Copy.REPLICA_DISK
     return Copy.REPLICA_MEMORY if any(evidence.cut for evidence in injection.injected) else None
 
@@ -291,6 +303,8 @@ def _is_regular(facts: RunFacts, injection: Injection, copy: Copy) -> Mask:
     If replicas were stalled, omit the writes that the primary marked as having fewer copies than usual.
     """
     ledger = facts.ledger
+    if copy is Copy.PEER_DISK:
+        return ledger.acknowledged()
     # If a reply names no node, its index is -1, which selects the final True.
     regular: Mask = np.array([*(node == injection.primary for node in ledger.nodes), True])[ledger.node]
     return regular if copy is Copy.PRIMARY_DISK else regular & ~ledger.degraded
@@ -385,7 +399,7 @@ def _compare_with_guarantee(
 def _mode(contract: Contract, copies: Sequence[MeasuredCopy]) -> Mode | None:
     """Return the replication mode that matches the measured copies, or None if they do not determine one."""
     counts = [copy.measured for copy in copies]
-    if None in counts or not counts[0]:
+    if None in counts or not counts[0] or not contract.has_primary:
         return None
     if counts == [copy.guaranteed for copy in copies]:
         return contract.mode

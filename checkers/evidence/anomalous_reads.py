@@ -5,7 +5,7 @@ node that the client chooses.
 """
 
 from array import array
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 
 import numpy as np
@@ -118,7 +118,7 @@ class AnomalousReads:
         if refused is not None and not may_be_pending and not distinct.isdisjoint(refused):
             _record_first_read(self.refused, key, distinct & refused, read)
         if len(distinct) < len(values):
-            repeated = {value for value in distinct if values.count(value) > 1}
+            repeated = {value for value, count in Counter(values).items() if count > 1}
             _record_first_read(self.repeated, key, repeated, read)
         disorder = self._order.contradiction(key, values, read)
         if disorder is not None:

@@ -210,6 +210,11 @@ class RunFacts:
             return "copies were destroyed"
         return "there were degraded acknowledgements" if self.ledger.degraded.any() else ""
 
+    @property
+    def final_source(self) -> str:
+        """The name of what the final reads have read, for use in a sentence."""
+        return self.run.final_primary or "the cluster"
+
     def primary_of(self, write: LedgerRow) -> str | None:
         """Return the node that acknowledged a write. If the reply names none, use the primary of its epoch."""
         if write.node is not None or write.epoch is None:

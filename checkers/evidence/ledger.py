@@ -3,9 +3,12 @@
 At the end of a run, the *final reads* fetch the *final state* from the primary. An *element* is one value written
 to one key. The ledger has a row for each element, with the client that wrote it, the outcome of the write, and
 whether the final state contains it. The columns are numpy arrays, and a row takes about 80 bytes.
+
+With the workload `set`, the final state is the combined result of the final reads through all nodes.
 """
 
 from array import array
+from collections import Counter
 from collections.abc import Iterator, Mapping
 
 import numpy as np
@@ -13,7 +16,8 @@ from msgspec import Struct
 from numpy.typing import NDArray
 
 from checkers.evidence.arrays import Ints, Mask
-from harness.api.checker import Element, Operation, RecordedRun, is_final_read
+from harness.api.checker import Element, Operation, Outcome, RecordedRun, is_final_read
+from harness.api.workload import SetWorkload
 from harness.history.history import OK, OUTCOMES
 
 _OF_REPLY = ("return_ns", "outcome", "epoch", "offset", "node", "degraded")
@@ -105,13 +109,18 @@ class Ledger(Struct, frozen=True, kw_only=True):
         """Return the mask of acknowledged rows that the final reads should have shown, but did not."""
         return self.acknowledged() & self.covered & ~self.present
 
+    def duplicates(self) -> list[Element]:
+        """Return the elements that the final state contains more than once."""
+        counts = Counter((key, value) for key, values in self.final.items() for value in values)
+        return [element for element, count in counts.items() if count > 1]
+
     def unread(self) -> int:
         """Return the number of acknowledged operations that wrote a key which the final reads left out."""
         return self.operations(self.acknowledged() & ~self.covered)
 
     def last_reads(self, keys: set[str]) -> dict[str, Operation]:
         """Return the last of the final reads of each key."""
-        return {key: read for read in self.final_reads for key in keys.intersection(read.args[0])}
+        return {key: read for read in self.final_reads for key in keys.intersection(_keys_of(read))}
 
     def offset_ranges(self, mask: Mask) -> dict[int, tuple[int, int]]:
         """Return the first and the last offset among the rows in `mask`, by epoch."""
@@ -165,11 +174,13 @@ def read_ledger(run: RecordedRun) -> Ledger:
     }
     del numbers
     final = {key: tuple(values) for read in reads for key, values in _shown(run, read).items()}
+    if isinstance(run.workload, SetWorkload):
+        reads, final = _combine_set_reads(run, run.workload)
     present, unwritten = _compare(keys, columns["key"], columns["value"], final)
     outcome = columns.pop("outcome").astype(np.int8)
     degraded = columns.pop("degraded").astype(np.bool_)
     key_was_read = np.array([key in final for key in keys], np.bool_)
-    key_errors = {key: read.error for read in reads if read.error is not None for key in read.args[0]}
+    key_errors = {key: read.error for read in reads if read.error is not None for key in _keys_of(read)}
     return Ledger(
         keys=tuple(keys),
         nodes=tuple(nodes),
@@ -185,6 +196,29 @@ def read_ledger(run: RecordedRun) -> Ledger:
         lists=frozenset(lists),
         **columns,
     )
+
+
+def _combine_set_reads(
+    run: RecordedRun, workload: SetWorkload
+) -> tuple[list[Operation], dict[str, tuple[int, ...]]]:
+    """Return the final reads of a set, and its final state. An element occurs as often as the system had it."""
+    if not run.read_through:
+        return [], {}
+    reads = [
+        op for op in run.history.called("get") if op.call_ns >= run.stopped_ns and op.outcome is Outcome.OK
+    ]
+    counts = Counter[int]()
+    for read in reads:
+        returned = Counter(value for _, value in workload.sees(read))
+        if workload.drains:
+            counts.update(returned)
+        else:
+            counts |= returned
+    return reads, {workload.key: tuple(counts.elements())}
+
+
+def _keys_of(read: Operation) -> tuple[str, ...]:
+    return tuple(read.args[0] if read.f == "peek" else read.args)
 
 
 def _shown(run: RecordedRun, read: Operation) -> dict[str, list[int]]:

@@ -59,6 +59,7 @@ def group_missing_copies(facts: RunFacts, copies: Copies) -> Iterator[tuple[Mask
             yield copies.too_few, _diagnosis(facts, copies, copies.too_few, step)
             return
     on_primary = _where(copies, [holders.primary not in holders.perhaps_disk for holders in copies.patterns])
+    on_primary &= facts.contract.has_primary
     stalled = _where(copies, [_is_shown_by_stall(facts, holders) for holders in copies.patterns])
     rest = copies.too_few & ~stalled
     for mask in (stalled & on_primary, stalled & ~on_primary, rest & on_primary, rest & ~on_primary):
@@ -139,6 +140,8 @@ def _describe_shortage(facts: RunFacts, write: LedgerRow, holders: Holders) -> t
     contract = facts.contract
     if _is_shown_by_stall(facts, holders):
         kind = "primary-not-flushed" if holders.primary in holders.unflushed else "replica-copy-missing"
+        if not contract.has_primary:
+            kind = "not-flushed"
         return kind, f"while {describe_stall(facts, write, holders)}"
     if not facts.run.reports:
         unreachable = set(contract.nodes) - holders.unknown

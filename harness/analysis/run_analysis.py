@@ -103,6 +103,7 @@ def analyze(recording: Recording, *, limits: Limits | None = None, live: bool = 
             return replace(
                 result,
                 system=name,
+                has_primary=run.contract.has_primary,
                 version=state.version,
                 server=state.server,
                 settings=state.settings,
@@ -180,6 +181,7 @@ def build_recorded_run(recording: Recording, state: RunState, limits: Limits) ->
         statuses=() if reports.complete else recording.statuses,
         flushed_samples=recording.flushed_samples,
         final_primary=state.final_primary,
+        read_through=state.read_through,
         only_server=only_server,
         first_primary=state.first_primary,
         last_primary=state.last_primary,

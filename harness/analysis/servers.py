@@ -105,11 +105,14 @@ def _classify_exit(run: RecordedRun, server_exit: UnexpectedExit) -> str | None:
         server_exit.crashed_by == "SIGPIPE" and _is_during_kill(run, server_exit)
     ):
         return CRASH
-    if run.first_primary is None or _is_normal_operation(
-        run, server_exit
-    ):  # a failed start is the run's error
+    if not _has_started(run) or _is_normal_operation(run, server_exit):  # a failed start is the run's error
         return None
     return UNEXPLAINED_EXIT if run.external_kills_possible else CRASH
+
+
+def _has_started(run: RecordedRun) -> bool:
+    # The sampling of statuses begins with the clients.
+    return bool(run.first_primary if run.contract.has_primary else run.statuses)
 
 
 def _permitting_fault(run: RecordedRun, server_exit: UnexpectedExit) -> Injection | None:
@@ -257,7 +260,7 @@ def _absence_finding(run: RecordedRun, absences: Sequence[Absence], acknowledged
     last_exit = _last_exit(run, first)
     clause, cause = _classify_absence(run, first)
     title = _describe_absences(first.kind, _names([absence.node for absence in absences]), first.waited_s)
-    if run.final_primary is None and acknowledged:
+    if run.final_primary is None and not run.read_through and acknowledged:
         title += f", which left {plural(acknowledged, 'acknowledged write')} unreadable"
     exit_description = last_exit.description if last_exit else ""
     if reason := "; ".join(filter(None, (first.reason, exit_description))):

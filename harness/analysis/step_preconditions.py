@@ -56,6 +56,11 @@ class Observed(Struct, frozen=True):
     first_start_s: float = 0.0
     """How long the cluster took to start for the first time, or 0 if that is unknown."""
 
+    @property
+    def has_peers(self) -> bool:
+        """Whether the nodes report the role of a system without a primary."""
+        return any(sample.role is Role.PEER for sample in self.samples)
+
 
 def of_run(run: RecordedRun, recording: Recording) -> Iterator[PreconditionResult]:
     """Evaluate all preconditions of a recorded run, and yield the results in chronological order."""
@@ -294,6 +299,8 @@ def _usual_latency_s(window: _Window) -> float:
 
 def _stepped_down_s(window: _Window) -> float | None:
     """Return how many seconds into the window the primary stepped down, or None if it did not."""
+    if window.observed.has_peers:
+        return None
     answers = window.answers
     last_primary_ns = max((sample.at_ns for sample in answers if sample.role is Role.PRIMARY), default=-1)
     denials = [sample.at_ns for sample in answers if sample.at_ns > last_primary_ns]
@@ -329,15 +336,18 @@ def _ran_long_enough(window: _Window) -> PreconditionResult:
 def _caught_up(window: _Window) -> PreconditionResult:
     """Check that each node has everything that the primary had at the start of the time window."""
     behind = [node for node in window.nodes if not _has_caught_up(replace(window, nodes=(node,)))]
+    # Without a primary, the samples do not show which writes a node has.
+    verb, past_tense = ("rejoin", "rejoined") if window.observed.has_peers else ("catch up", "caught up")
     if behind:
-        return window.fact(f"{', '.join(behind)} did not catch up {window.when}", met=False)
-    return window.fact(f"{window.who} caught up {window.when}", met=bool(window.nodes))
+        return window.fact(f"{', '.join(behind)} did not {verb} {window.when}", met=False)
+    return window.fact(f"{window.who} {past_tense} {window.when}", met=bool(window.nodes))
 
 
 def _has_caught_up(window: _Window) -> bool:
     reports_offsets = window.last_offset() is not None
     return any(
         sample.role is not Role.UNKNOWN
+        and sample.restored is not False
         and (sample.offset is not None or not reports_offsets)
         and (sample.lag_s or 0) <= window.seconds(sample.at_ns)
         for sample in window.answers

@@ -29,6 +29,7 @@ from harness.api.interfaces import (
     ServerOrigin,
     Switchover,
 )
+from harness.api.leaderless import LeaderlessSystem
 from harness.api.machine import Cluster, CommandResult, Machine, OwnFiles, Process, UserDirectories
 from harness.api.options import HARMLESS, Options, PortOptions
 from harness.api.replica_group import Demotable, ReplicaGroup, ReplicatedServer
@@ -56,6 +57,7 @@ __all__ = [
     "Failover",
     "Inspection",
     "IsolationLevel",
+    "LeaderlessSystem",
     "LogComparison",
     "Machine",
     "Maintenance",

@@ -217,6 +217,8 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
     """Samples of the nodes' roles, in time order. Empty in a simulation, and if the system reports node events."""
     flushed_samples: Sequence[FlushedSample] = ()
     """In time order. Empty in a simulation, and unless the contract has `flushed_survives_restart`."""
+    read_through: tuple[str, ...] = ()
+    """For the workload `set`: the nodes whose last final read succeeded. Empty if those reads prove nothing."""
     only_server: str | None = None
     """The only node, if Acked started it and no other server exists. It acknowledged all writes."""
     first_primary: str | None = None

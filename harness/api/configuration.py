@@ -25,6 +25,7 @@ class Copy(enum.StrEnum):
     PRIMARY_DISK = "the primary's disk"
     REPLICA_MEMORY = "a replica's memory"
     REPLICA_DISK = "a replica's disk"
+    PEER_DISK = "a node's disk"
 
 
 class MeasuredCopy(Struct, frozen=True, kw_only=True):
@@ -83,6 +84,9 @@ class Measurement(Struct, frozen=True, kw_only=True):
         if self.behaves_as:
             shortfall = ", with fewer copies than guaranteed" if self.broken else ""
             return f"behaves as {self.behaves_as}{shortfall}"
+        disks = self.copies[0]
+        if disks.copy is Copy.PEER_DISK and disks.measured is not None:
+            return f"waits for {disks.measured} of {disks.nodes} disks"
         if Copy.PRIMARY_DISK in self.broken:
             return "waits for fewer copies than any mode guarantees"
         partly = any(copy.measured is not None for copy in self.copies)

@@ -47,6 +47,8 @@ class Failover(enum.StrEnum):
     AUTOMATIC = "automatic"
     MANUAL = "manual"
     WITNESS = "witness"
+    NONE = "none"
+    """The system has no primary. Only a `LeaderlessSystem` has such a contract."""
 
 
 class Reads(enum.StrEnum):
@@ -83,6 +85,7 @@ class Permit(enum.StrEnum):
     OPERATOR_PROMOTED_NON_HOLDER = "operator_promoted_non_holder"
     SWITCHOVER_SUFFIX = "switchover_suffix"
     STORAGE_FAULT = "storage_fault"
+    COPIES_LOST = "copies_lost"
 
 
 TEXTS: dict[Permit, str] = {
@@ -102,6 +105,7 @@ TEXTS: dict[Permit, str] = {
     Permit.OPERATOR_PROMOTED_NON_HOLDER: "an operator promoted a node that did not have the write",
     Permit.SWITCHOVER_SUFFIX: "a switchover dropped the old primary's last writes, which its successor lacked",
     Permit.STORAGE_FAULT: "a node forgot the write in a storage fault that the system does not tolerate",
+    Permit.COPIES_LOST: "at least as many nodes as had to store the write lost their copies afterwards",
 }
 
 
@@ -177,6 +181,8 @@ class ReadRules(Struct, frozen=True, kw_only=True):
     `snapshot-isolation`, `repeatable-read` or `read-committed`."""
     snapshot_reads: bool = False
     """A read-only transaction sees one consistent snapshot, even if `isolation` does not require that."""
+    forbids_duplicates: bool = False
+    """An element of the workload `set` must be returned only once. Otherwise duplicates are only counted."""
 
 
 class StorageRules(Struct, frozen=True, kw_only=True):
@@ -263,6 +269,11 @@ class Contract(Struct, frozen=True, kw_only=True):
             defeat_fencing += (Effect.PARTLY_KILLED, Effect.PAUSED, Effect.SLOWED)
         unfenced = any(injection.has_effect(*defeat_fencing) for injection in injections)
         return self.with_reads(stale_reads=True) if unfenced else self
+
+    @property
+    def has_primary(self) -> bool:
+        """Whether one node at a time accepts the writes."""
+        return self.failover.kind is not Failover.NONE
 
     @property
     def fenced(self) -> bool:

@@ -32,6 +32,7 @@ from msgspec.structs import replace
 from harness.api.contract import Contract, Failover
 from harness.api.runbook import PROMOTE
 from harness.api.steps import MOST_ADVANCED, Condition, FaultStep, Precondition, PreconditionKind
+from harness.randomness import Draws
 
 THIS_FAULT = "this fault"
 """In a scenario of `Fault.in_matrix`, a step with this `fault` injects the fault that declares the scenario."""
@@ -114,6 +115,11 @@ class ScenarioTiming(Struct, frozen=True, kw_only=True):
     def patient_s(self) -> float:
         """A timeout with which a request outlasts a failover, even if the system declares no timeouts."""
         return round(max(self.bound_s, 4 * self.calm_s), 3)
+
+    @property
+    def shuffled_nodes(self) -> list[str]:
+        """The data nodes, in an order that depends only on the seed."""
+        return list(Draws(self.seed).shuffled(self.contract.nodes))
 
     @property
     def manual(self) -> bool:

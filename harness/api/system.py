@@ -76,6 +76,8 @@ class Role(enum.StrEnum):
     """The node stores data, and follows a primary or waits for one."""
     WITNESS = "witness"
     """The node votes in elections, but stores no data."""
+    PEER = "peer"
+    """The node accepts writes in a system without a primary."""
     UNKNOWN = "unknown"
     """Any other state, such as a candidate or a node that is still loading its data."""
 
@@ -95,7 +97,8 @@ class NodeStatus(Struct, frozen=True, kw_only=True):
     degraded: bool = False
     """On a primary: it currently requires fewer copies than its mode guarantees."""
     counts: bool | None = None
-    """Whether an election may rely on the node's log. This is false after its disk was wiped, for example."""
+    """Whether an election may rely on the node's log. This is false after its disk was wiped, for example.
+    Without a primary: whether the node has restored its share of the data since it was last erased."""
     joining: tuple[str, ...] = ()
     """The nodes that are still fetching or loading data and have no offset yet. May include this node."""
     awaited: tuple[str, ...] = ()

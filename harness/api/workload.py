@@ -75,6 +75,19 @@ class Workload(Plugin):
         return None
 
 
+class SetWorkload(Workload):
+    """Adds elements to one set. An element survives if a final `get` through any node returns it."""
+
+    key: str
+    """The key of the set."""
+
+    drains: bool
+    """Whether `get` removes the elements that it returns, as from a queue."""
+
+    peeks: bool
+    """Whether the final reads also use `peek` to count the copies of each element."""
+
+
 def reserve(workload: Workload, generator: Generator, count: int) -> tuple[tuple[Invocation, ...], Generator]:
     """Take `count` writes from a generator, and return them with the rest of the generator.
 

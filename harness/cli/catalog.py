@@ -34,7 +34,7 @@ from harness.nightly.plan import TestCaseList
 from harness.run import capabilities
 from harness.scenario import assembly, scenario_file
 from harness.scenario.builtin import known_issues, matrix
-from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
+from harness.scenario.builtin.fault_scenarios import BUILT_IN
 from harness.scenario.generated import target
 from harness.scenario.scenario import ROLES, CheckerSpec, Scenario
 from harness.scenario.yaml_document import hint
@@ -216,7 +216,7 @@ def _describe_mode(mode: Mode) -> _Draft:
 
 
 def _list_scenarios(name: str | None) -> list[CatalogEntry]:
-    drafts = {title: partial(_describe_fault_scenario, title) for title in FAULT_SCENARIOS}
+    drafts = {title: partial(_describe_fault_scenario, title) for title in BUILT_IN}
     for file, text in matrix.example_texts():
         stem = file.removesuffix(".yaml")
         drafts[stem] = partial(_describe_example, stem, text)
@@ -231,7 +231,7 @@ def _list_scenarios(name: str | None) -> list[CatalogEntry]:
 
 
 def _describe_fault_scenario(name: str) -> _Draft:
-    definition = FAULT_SCENARIOS[name]
+    definition = BUILT_IN[name]
     facts = {"tests": definition.asks, "run it": f"`acked verify --scenario {name}`"}
     return CatalogEntry(name=name, description=[f"A fault scenario: {definition.what}."], facts=facts), None
 

@@ -41,7 +41,7 @@ from harness.history.record.batch_result import (
 )
 from harness.nightly.history import NightlyHistory, history_of, lost_in
 from harness.report import confidence, overview
-from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
+from harness.scenario.builtin.fault_scenarios import BUILT_IN
 from harness.text import plural
 from harness.verdict import Verdict
 
@@ -164,7 +164,9 @@ def conclude(nightly_run: Batch, before: NightlyHistory) -> NightlyResult:
         changes=changes if before.nightly_runs else (),
         known=known,
     )
-    tally = f"{result.lost:,} of {result.writes:,} writes lost over {plural(result.failovers, 'failover')}"
+    tally = f"{result.lost:,} of {result.writes:,} writes lost"
+    if result.has_primary:
+        tally += f" over {plural(result.failovers, 'failover')}"
     about = f"Nightly run {nightly_run.name}: {result.about}; {tally}"
     return _with_matrix(replace(result, about=about, sections=tuple(_sections(result))), record)
 
@@ -180,7 +182,7 @@ def _with_matrix(result: NightlyResult, record: BatchRecord) -> NightlyResult:
         result,
         test_cases=(*matrix, *(case for case in result.test_cases if case.name not in planned)),
         probes=tuple(conclusion.probes(overview.examples(matrix))),
-        answer=conclusion.describe_scenarios({case.row: FAULT_SCENARIOS[case.row] for case in matrix}),
+        answer=conclusion.describe_scenarios({case.row: BUILT_IN[case.row] for case in matrix}),
     )
 
 

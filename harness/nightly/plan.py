@@ -38,7 +38,6 @@ from harness.history.record import run_directory
 from harness.scenario import assembly, fields, overrides, scenario, scenario_file, yaml_document
 from harness.scenario.assembly import in_fuzzing
 from harness.scenario.builtin import fault_scenarios, known_issues, matrix, timeouts
-from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
 from harness.scenario.builtin.matrix import MatrixColumn
 from harness.scenario.fields import Reader, Readers, Validator
 from harness.scenario.generated import scenarios, target
@@ -565,7 +564,7 @@ def _identity(source: _Source, changes: Sequence[Override], system: str) -> Nigh
         "mode": part("mode", "any"),
         "backend": part("backend", implied.get("backend", scenario.DEFAULT_BACKEND)),
     }
-    in_matrix = isinstance(source, _MatrixTestCase) and source.column.name in FAULT_SCENARIOS
+    in_matrix = isinstance(source, _MatrixTestCase) and source.column.name in fault_scenarios.BUILT_IN
     return NightlyTestCase(name=".".join(parts.values()), in_matrix=in_matrix, rotation=None, **parts)
 
 

@@ -179,13 +179,20 @@ def tables(result: BatchResult) -> Iterator[Section]:
 
 def all_test_cases(result: BatchResult) -> Section:
     """Return the table of all test cases. Each row shows the totals of its runs."""
-    columns = ("test case", "verdict", "runs", *summary_text.STATISTICS)
+    with_failovers = result.has_primary
+    columns = (
+        "test case",
+        "verdict",
+        "runs",
+        *summary_text.statistics_headings(with_failovers=with_failovers),
+    )
     groups = result.answer.groups if result.answer else {}
     by_heading: dict[str, list[tuple[str, ...]]] = {heading: [] for heading in groups}
     for test_case in result.test_cases:
         fault = test_case.example and test_case.example.fault
         heading = next((heading for heading, names in groups.items() if fault in names), "other test cases")
-        row = (test_case.name, test_case.state.outcome, str(test_case.runs), *_statistics(test_case))
+        statistics = _statistics(test_case, with_failovers=with_failovers)
+        row = (test_case.name, test_case.state.outcome, str(test_case.runs), *statistics)
         by_heading.setdefault(heading, []).append(row)
     rows: list[tuple[str, ...]] = []
     for heading, test_cases in by_heading.items():
@@ -274,12 +281,16 @@ def _confidence(result: BatchResult) -> Iterator[str]:
 
 
 def _in_short(run: RunSummary) -> str:
-    return run.outcome + ("" if run.skipped else f", {plural(run.failovers, 'failover')}")
+    return run.outcome + (
+        "" if run.skipped or not run.has_primary else f", {plural(run.failovers, 'failover')}"
+    )
 
 
-def _statistics(test_case: TestCaseResult) -> Iterable[str]:
+def _statistics(test_case: TestCaseResult, *, with_failovers: bool) -> Iterable[str]:
     run = overview.statistics_of(test_case)
-    return summary_text.statistics(run) if run and not run.skipped else ["-"] * len(summary_text.STATISTICS)
+    if run and not run.skipped:
+        return summary_text.statistics(run, with_failovers=with_failovers)
+    return ["-" for _ in summary_text.statistics_headings(with_failovers=with_failovers)]
 
 
 TITLE = "What an acknowledgement waits for"

@@ -53,7 +53,7 @@ def from_runs(runs: Iterable[RunSummary]) -> Confidence:
         weaknesses.append(
             f"Only {plural(failovers, 'failover')} could be counted. An estimate needs {FEWEST_FAILOVERS}."
         )
-    elif clean and any(run.nodes != 1 for run in counted):
+    elif clean and any(run.nodes != 1 and run.has_primary for run in counted):
         weaknesses.append("No failover was counted, so the risk of a failover is unknown.")
     if lost_at_first:
         weaknesses.append(

@@ -73,7 +73,9 @@ def of_run(run: RunSummary) -> bytes:
     """Return the summary of one run."""
     system = f"{run.system} {run.version}".strip()
     about = " · ".join(filter(None, (run.name, system, f"mode {run.mode}", run.backend, f"seed {run.seed}")))
-    statistics = table(summary_text.STATISTICS, [summary_text.statistics(run)]) if run.checks else ""
+    headings = summary_text.statistics_headings(with_failovers=run.has_primary)
+    row = summary_text.statistics(run, with_failovers=run.has_primary)
+    statistics = table(headings, [row]) if run.checks else ""
     bound = confidence.from_runs([run])
     estimate = "### Confidence", text(f"{bound.sentence or bound.tally}."), bullets(bound.weaknesses)
     outages = bullets((*summary_text.outages(run.outages), *summary_text.preconditions(run)))

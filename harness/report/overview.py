@@ -178,7 +178,7 @@ def waits(result: BatchResult) -> Section:
         for fact in run.preconditions
         if (fact.gave_up_s or fact.waited_s or 0) >= LONG_WAIT_S
     )
-    return Section("How long Acked waited for a blocked primary", tuple(lines))
+    return Section("How long Acked waited for blocked writes", tuple(lines))
 
 
 def shared_weaknesses(by_mode: Mapping[str, Confidence]) -> list[str]:

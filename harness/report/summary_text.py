@@ -26,8 +26,6 @@ NOT_CHECKED = "not checked"
 MOST_OUTAGES = 10
 """The text summary lists at most this many outages."""
 
-STATISTICS = ("acknowledged", "losses", "failovers", "RTO", "p50", "p99")
-
 
 def subject(result: RunResult) -> str:
     """Return the name of a run, followed by what it tested."""
@@ -219,12 +217,20 @@ def lost(result: RunResult | RunSummary) -> str:
     return f"{result.lost:,} of {result.looked_for:,}" if part else f"{result.lost:,}"
 
 
-def statistics(run: RunSummary) -> Iterator[str]:
-    """Yield the `STATISTICS` of a run, for a table."""
+def statistics_headings(*, with_failovers: bool) -> tuple[str, ...]:
+    """Return the headings of `statistics`."""
+    failovers = ("failovers",) if with_failovers else ()
+    return ("acknowledged", "losses", *failovers, "RTO", "p50", "p99")
+
+
+def statistics(run: RunSummary, *, with_failovers: bool) -> Iterator[str]:
+    """Yield the statistics of a run, for a table."""
     permitted = run.lost and run.lost == run.permitted and run.looked_for == run.acknowledged
     yield f"{run.acknowledged:,}"
     yield loss(run) if permitted else losses(run)
-    yield from (str(run.failovers), seconds(run.rto))
+    if with_failovers:
+        yield str(run.failovers)
+    yield seconds(run.rto)
     yield from map(milliseconds, (run.latency.p50, run.latency.p99))
 
 

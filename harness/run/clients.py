@@ -20,6 +20,7 @@ from msgspec.structs import replace
 
 from harness.api.generator import Blocked, Context, Generator, Source, lift
 from harness.api.injection import Effect
+from harness.api.interfaces import ClientRouting
 from harness.api.steps import Condition
 from harness.api.system import primary_of
 from harness.history.history import Invocation, Outcome
@@ -59,6 +60,8 @@ class ClientRunner:
         self._generator: Generator = lift(source)
         self._run = run
         self._workers = workers
+        assigns_nodes = not (run.system.contract().has_primary or isinstance(run.system, ClientRouting))
+        self._direct = self._assign_node if assigns_nodes else self._pin
         self._busy = 0
         """A bit mask of the workers that have a call in progress."""
         self._stopped = False
@@ -127,7 +130,7 @@ class ClientRunner:
         perform = partial(self._perform_watched, session) if watched else session.perform
         while (invocation := await self._next(worker, session.process)) is not None:
             try:
-                result = await perform(self._pin(worker, invocation))
+                result = await perform(self._direct(worker, invocation))
             finally:
                 self._busy &= ~(1 << worker)
                 self._schedule_wake()
@@ -157,6 +160,12 @@ class ClientRunner:
         if write and is_undisturbed and result.outcome is Outcome.OK:
             traffic.note_latency(result.return_ns - result.call_ns)
         return result
+
+    def _assign_node(self, worker: int, invocation: Invocation) -> Invocation:
+        """Keep each worker on one node, even while it is isolated. If the workers are too few, they take turns."""
+        nodes = self._run.nodes
+        turn = worker if self._workers >= len(nodes) else self.calls
+        return replace(invocation, node=nodes[turn % len(nodes)])
 
     def _pin(self, worker: int, invocation: Invocation) -> Invocation:
         """Choose the node for a write while clients are pinned. Reads are never pinned, as they could be stale."""

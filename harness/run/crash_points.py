@@ -84,7 +84,7 @@ _BRIEF_WAIT_S = 0.5
 _FIRST_WAIT_S = 15.0
 """The longest time for which the first round waits for a snapshot."""
 _POLL_S = 0.05
-_ESTABLISHED_ROLES = (Role.PRIMARY, Role.REPLICA)
+_ESTABLISHED_ROLES = (Role.PRIMARY, Role.REPLICA, Role.PEER)
 _MOST_MISSES = 2
 """A moment that this many rounds have waited for in vain is no longer chosen first."""
 _MOST_MISSES_IN_SHARE = 12

@@ -15,7 +15,7 @@ from harness.api.builtin_interfaces import UnknownReplication
 from harness.api.interfaces import ColdStandby, Diagnostics
 from harness.api.server_failures import Absence, AbsenceKind
 from harness.api.system import primary_of
-from harness.api.workload import Workload
+from harness.api.workload import SetWorkload, Workload
 from harness.errors import NodeError
 from harness.history.history import History, Invocation, Outcome, Reply
 from harness.history.reader import read_recorded
@@ -23,6 +23,7 @@ from harness.history.record.run_directory import HISTORY_FILE
 from harness.run.context import RunContext
 from harness.run.readiness import looping_nodes
 from harness.run.session import ABSENT_CONFIRMATIONS, CallResult, Session, harness_session
+from harness.run.set_reads import SetReader
 from harness.run.status import ask
 from harness.tasks import together
 
@@ -44,6 +45,9 @@ DAMAGE_LINES = 10
 async def read(run: RunContext, recover_again: Callable[[], Awaitable[None]]) -> None:
     """Read all keys on all nodes concurrently. If the primary changes meanwhile, recover and read again."""
     state = run.state
+    if isinstance(run.workload, SetWorkload):
+        await _read_set(run, run.workload)
+        return
     for attempts_left in reversed(range(ROUNDS)):
         failures, primary = await _read_all(run)
         if state.final_primary in (None, primary):
@@ -59,6 +63,15 @@ async def read(run: RunContext, recover_again: Callable[[], Awaitable[None]]) ->
         break
     run.mark_inconclusive(*failures)
     state.absences = tuple(absence for absence in state.absences if not _is_disproved(run, absence))
+
+
+async def _read_set(run: RunContext, workload: SetWorkload) -> None:
+    run.history_file.check()
+    run.history_file.drain()
+    with run.phase("read"):
+        run.mark_inconclusive(*await run.with_grace(SetReader(run, workload).read()))
+        failures = await run.with_grace(together(_inspect(run, node) for node in run.state.read_through))
+    run.mark_inconclusive(*filter(None, failures))
 
 
 def _is_disproved(run: RunContext, absence: Absence) -> bool:
@@ -120,16 +133,25 @@ async def _examine(run: RunContext, keys: tuple[str, ...], node: str, *, client_
         failure = await _read_node(run, keys, node, client_works=client_works)
     except NodeError as error:
         failure = f"{node} could not be read: {error}"
-    if state.final_primary is None or not isinstance(system, Diagnostics):
+    if state.final_primary is None:
         return failure
+    inspection_failure = await _inspect(run, node)
+    return failure or inspection_failure
+
+
+async def _inspect(run: RunContext, node: str) -> str | None:
+    """Have the system check a node's files, if it can. Return an error message, or None."""
+    state = run.state
+    if not isinstance(run.system, Diagnostics):
+        return None
     try:
-        inspection = await system.inspect(node)
+        inspection = await run.system.inspect(node)
     except NodeError as error:
-        return failure or f"the files of {node} could not be checked: {error}"
+        return f"the files of {node} could not be checked: {error}"
     if inspection is not None:
         masked = replace(inspection, damage=tuple(map(run.mask.text, inspection.damage[:DAMAGE_LINES])))
         state.inspections = dict(sorted({**state.inspections, node: masked}.items()))
-    return failure
+    return None
 
 
 async def _read_node(run: RunContext, keys: tuple[str, ...], node: str, *, client_works: bool) -> str | None:

@@ -19,7 +19,7 @@ from harness.api.generator import Generator, by_turns, rate, time_limit
 from harness.api.interfaces import ColdStandby, Diagnostics, NodeEvents, ServerConfiguration
 from harness.api.machine import LOG_CUT
 from harness.api.system import STATUS_S, find_unready, primary_of, set_up
-from harness.api.workload import MOST_ATTEMPTS, reserve
+from harness.api.workload import MOST_ATTEMPTS, SetWorkload, reserve
 from harness.errors import NodeError
 from harness.history.record.run_directory import CONTRACT_FILE, LOGS
 from harness.randomness import derive
@@ -28,7 +28,7 @@ from harness.run.clients import ClientRunner
 from harness.run.context import RunContext
 from harness.run.interrupts import Interrupted, unless
 from harness.run.nemesis import FaultSchedule
-from harness.run.readiness import wait_for_copies, write_until_acknowledged
+from harness.run.readiness import wait_for_copies, write_through_all, write_until_acknowledged
 from harness.run.session import Session, harness_session
 from harness.run.status import ask, describe_status_errors
 from harness.run.steering import Steering
@@ -60,6 +60,8 @@ def check_capabilities(run: RunContext) -> bool:
         run.state.skipped = (
             f"final_power_cut needs reads from running replicas, which {run.system.name} does not support"
         )
+    if run.final_plan and isinstance(run.workload, SetWorkload) and run.workload.drains:
+        run.state.skipped = "final_power_cut repeats the final reads, but a queue can be drained only once"
     return run.state.skipped is None
 
 
@@ -99,8 +101,7 @@ async def _start(run: RunContext) -> None:
     async with harness_session(run) as session:
         await set_up(system, run.cluster, on_repair=run.record_repair)
         try:
-            primary = await unless(run.process_exited.wait(), _first_write(run, session))
-            run.state.first_primary = primary
+            run.state.first_primary = await unless(run.process_exited.wait(), _first_write(run, session))
         except (NodeError, Interrupted) as error:
             unexpected_exits = "; ".join(
                 unexpected_exit.description for unexpected_exit in run.state.unexpected_exits
@@ -109,15 +110,16 @@ async def _start(run: RunContext) -> None:
             if not unexpected_exits and not run.state.port_conflict:
                 why += await describe_status_errors(system, run.nodes)
             raise NodeError(f"{system.name} did not come up: {why}; logs: {run.directory / LOGS}") from error
+    node = run.state.first_primary or run.nodes[0]
     try:
-        run.state.version = await asyncio.wait_for(system.version(primary), run.scenario.ready_s)
+        run.state.version = await asyncio.wait_for(system.version(node), run.scenario.ready_s)
     except (NodeError, TimeoutError) as error:
-        run.warn(f"{primary} did not report its version: {str(error) or 'timed out'}")
+        run.warn(f"{node} did not report its version: {str(error) or 'timed out'}")
     if isinstance(system, Diagnostics):
         try:
-            run.state.server = await asyncio.wait_for(system.origin(primary), run.scenario.ready_s)
+            run.state.server = await asyncio.wait_for(system.origin(node), run.scenario.ready_s)
         except (NodeError, TimeoutError) as error:
-            run.warn(f"the origin of the server on {primary} is unknown: {str(error) or 'timed out'}")
+            run.warn(f"the origin of the server on {node} is unknown: {str(error) or 'timed out'}")
     if run.scenario.config and isinstance(system, ServerConfiguration):
         run.state.caveats = tuple(map(run.mask.text, system.deployment().warnings))
     elif isinstance(system, DeployedSystem):
@@ -126,16 +128,16 @@ async def _start(run: RunContext) -> None:
         run.warn(warning)
     if isinstance(system, Diagnostics) and plugins.implements(system, Diagnostics.settings):
         try:
-            run.state.settings = run.mask.record(tuple(await system.settings(primary)))
+            run.state.settings = run.mask.record(tuple(await system.settings(node)))
         except NodeError as error:
-            run.warn(f"{primary} did not report its settings: {error}")
+            run.warn(f"{node} did not report its settings: {error}")
         files.write_json(
             run.directory / CONTRACT_FILE, {"contract": system.contract(), "timeouts": system.timeouts}
         )
 
 
-async def _first_write(run: RunContext, session: Session) -> str:
-    """Start the servers and form the cluster. Return the primary once it has acknowledged a write."""
+async def _first_write(run: RunContext, session: Session) -> str | None:
+    """Start the servers, form the cluster, and wait until it acknowledges writes. Return its primary, if any."""
     loop = asyncio.get_running_loop()
     ready_s = run.scenario.ready_s
     end = loop.time() + ready_s
@@ -153,8 +155,13 @@ async def _first_write(run: RunContext, session: Session) -> str:
         unready = await find_unready(run.system) if formed else ()
         raise NodeError("; ".join((why, *unready))) from error
     run.state.first_start_s = ready_s - (end - loop.time())
-    primary = await write_until_acknowledged(run, session, run.first_writes, max(0.0, end - loop.time()))
-    if not run.simulated:
+    left_s = max(0.0, end - loop.time())
+    primary = None
+    if run.system.contract().has_primary:
+        primary = await write_until_acknowledged(run, session, run.first_writes, left_s)
+    elif errors := await write_through_all(run, session, run.first_writes, left_s):
+        raise NodeError("; ".join(errors.values()))
+    if primary and not run.simulated:
         await wait_for_copies(run, primary, end - loop.time())
     if run.scenario.unflushed_setup and ready_s - (end - loop.time()) > WRITEBACK_S:
         run.warn(

@@ -178,6 +178,33 @@ async def write_until_acknowledged(
     raise NodeError(message)
 
 
+async def write_through_all(
+    run: RunContext, session: Session, writes: deque[Invocation], deadline_s: float
+) -> dict[str, str]:
+    """Pop and perform `writes` until every node of a system without a primary has acknowledged one.
+
+    Return a sentence for each node that has acknowledged none after `deadline_s`.
+    """
+    loop = asyncio.get_running_loop()
+    end = loop.time() + deadline_s
+    pause_s = deadline_s / max(1, len(writes))
+    errors = dict.fromkeys(run.nodes, "it is not ready")
+    while errors.keys() - looping_nodes(run) and loop.time() < end:
+        for node, status in (await ask(run.system, tuple(errors))).items():
+            if status.role is Role.UNKNOWN or not writes:
+                continue
+            answer = await session.perform(replace(writes.popleft(), node=node))
+            if answer.outcome is Outcome.OK:
+                del errors[node]
+            else:
+                errors[node] = str(answer.error)
+                await asyncio.sleep(pause_s)
+        await asyncio.sleep(PAUSE_S)
+    return {
+        node: f"{node} acknowledged no write in {deadline_s:.0f} s: {why}" for node, why in errors.items()
+    }
+
+
 async def wait_for_copies(run: RunContext, primary: str, deadline_s: float) -> None:
     """Wait until Acked's last write is visible on every replica, so that no fault starts before they join.
 

@@ -9,6 +9,7 @@ Invariants
 
 - A rebuild must not cause a loss. It waits until no node is down or isolated, and until the other nodes
   have a primary and have caught up with it. With manual failover, the operator first promotes one of them.
+  In a system without a primary, all other nodes must work, and the guarantees must cover an erased node.
 - A node is rebuilt at most once for each fault, and only after another start has failed too.
 - The rebuild is recorded as the end of the fault's heal. Checkers therefore consider the node's copies destroyed
   from the injection until the rebuild. It is also recorded as a repair, which reports show.
@@ -136,7 +137,16 @@ class _Caretaker:
         if any(self._node in status.joining for status in statuses.values()):
             return False
         is_manual = self._run.system.contract().failover.kind is Failover.MANUAL
-        return is_manual or primary_of(statuses) is not None
+        return is_manual or primary_of(statuses) is not None or self._can_rebuild_from_peers(statuses)
+
+    def _can_rebuild_from_peers(self, statuses: Mapping[str, NodeStatus]) -> bool:
+        contract = self._run.system.contract()
+        peers = sum(status.role is Role.PEER and status.counts is not False for status in statuses.values())
+        return (
+            peers == len(contract.nodes) - 1
+            and contract.copies.count > 1
+            and contract.storage.tolerates_erasure
+        )
 
     async def _ask_others(self) -> Mapping[str, NodeStatus]:
         return await ask(self._run.system, tuple(node for node in self._run.nodes if node != self._node))
@@ -151,7 +161,10 @@ class _Caretaker:
         may_vote_when_blank = (
             cause.has_effect(*UNRELIABLE_DISK) and run.system.contract().storage.tolerates_erasure
         )
-        if primary is not None:
+        if not run.system.contract().has_primary:
+            if self._can_rebuild_from_peers(statuses):
+                await self._rebuild(cause, "let it rejoin")
+        elif primary is not None:
             if self._has_waited() or await self._have_caught_up(statuses[primary]):
                 await self._rebuild(cause, f"rebuilt it from {primary}")
         elif statuses and run.system.contract().failover.kind is Failover.MANUAL:

@@ -13,7 +13,8 @@ The phase has three waits, whose results are recorded in `run.state`:
 3. All nodes must report the same applied offset. This gives `settled`.
 
 In `recovered`, `protected` and `settled`, None means unknown or not tested. A system whose replication Acked does
-not know (`UnknownReplication`) takes the path `_recover_primary` instead.
+not know (`UnknownReplication`) takes the path `_recover_primary` instead, and a system without a primary takes
+`_recover_peers`.
 
 The writes come from three queues that were reserved from the workload: `first_writes`, `recovery_writes` and
 `last_writes`. Each write is used only once, and a wait that fails may empty its queue, so most later waits take
@@ -54,6 +55,7 @@ from harness.run.readiness import (
     dead_nodes,
     looping_nodes,
     settle,
+    write_through_all,
     write_until_acknowledged,
 )
 from harness.run.session import Session, harness_session
@@ -111,6 +113,7 @@ def _forget_recovery(run: RunContext) -> None:
     state.recovered = state.protected = state.final_primary = None
     state.settled = False
     state.counted = ()
+    state.read_through = ()
 
 
 async def cut_power(run: RunContext) -> None:
@@ -195,6 +198,9 @@ async def _recover(run: RunContext) -> None:
             if isinstance(run.system, UnknownReplication):
                 await _recover_primary(run, session)
                 return
+            if not run.system.contract().has_primary:
+                await _recover_peers(run, session)
+                return
             began_ns = run.clock.now_ns()
             state.final_primary, end = await _write_again(run, session)
             if run.system.contract().copies.degrades:
@@ -212,6 +218,17 @@ async def _recover(run: RunContext) -> None:
             run.mark_inconclusive(str(error))
     if state.unsettled and not run.simulated:  # in a simulation, an extra request would change the history
         run.mark_inconclusive((await describe_status_errors(run.system, run.nodes)).removeprefix("; "))
+
+
+async def _recover_peers(run: RunContext, session: Session) -> None:
+    """Wait until every node acknowledges a write. Raises NodeError if none does."""
+    errors = await write_through_all(run, session, run.recovery_writes, run.scenario.recovery_s)
+    complaint = "; ".join(errors.values())
+    if len(errors) == len(run.nodes):
+        raise NodeError(complaint)
+    run.state.unsettled = complaint or None
+    run.state.settled = False if errors else None
+    run.state.recovered = True
 
 
 async def _recover_primary(run: RunContext, session: Session) -> None:

@@ -21,12 +21,13 @@ from harness.api.checker import Checker, Expectation
 from harness.api.deployed_system import DeployedSystem
 from harness.api.fault import Fault, effects_of
 from harness.api.fault_scenario import FaultScenario
+from harness.api.leaderless import LeaderlessSystem
 from harness.api.options import is_port
 from harness.api.planning import FuzzSpec
 from harness.api.protocol import ProtocolSimulator
 from harness.api.steps import FaultStep
 from harness.api.system import INSTANCE_TRAITS, System, Timeout, Traits
-from harness.api.workload import Workload
+from harness.api.workload import SetWorkload, Workload
 from harness.errors import SettingError, UsageError
 from harness.scenario import yaml_document
 from harness.scenario.fields import Validator
@@ -123,6 +124,15 @@ def knows_mode(system: str) -> bool:
     return not issubclass(plugins.load(System, system), UnknownReplication)
 
 
+def has_primary(system: str) -> bool:
+    """Return False for a `LeaderlessSystem`, and for a YAML system whose contract has the field `copies`."""
+    if plugins.is_yaml(system):
+        return (
+            "copies" not in yaml_document.read(yaml_document.read_text(Path(system)), system)["contract"].keys
+        )
+    return not issubclass(plugins.load(System, system), LeaderlessSystem)
+
+
 def protocol_simulator(system: str) -> ProtocolSimulator | None:
     """Return the simulator of a system's protocol, or None if it has none."""
     adapter = plugins.load(System, system)
@@ -162,7 +172,12 @@ def _system(scenario: Scenario, settings: Mapping[str, Any]) -> System:
     _check_intended_exits(built)
     _check_traits(built)
     with plugins.translate_errors(f"the contract of {type(built).__name__}"):
-        mode = built.contract().mode
+        contract = built.contract()
+    if contract.has_primary == isinstance(built, LeaderlessSystem):
+        raise UsageError(
+            f"{built.name} must derive from LeaderlessSystem exactly if its contract has no primary"
+        )
+    mode = contract.mode
     # With a configuration file, the mode is derived from the system, and `scenario_file.build` compares them.
     if mode != scenario.mode and scenario.config is None:
         why = f"with these nodes and settings, {built.name} has the mode {mode}, not {scenario.mode}"
@@ -208,6 +223,10 @@ def workload(scenario: Scenario, system: System | None = None) -> Workload:
         raise UsageError(
             f"the workload {scenario.workload} names no checkers, so its writes would not be checked"
         )
+    if isinstance(system, LeaderlessSystem) and not isinstance(built, SetWorkload):
+        raise UsageError(f"{system.name} has no primary, so it can run only the workload `set`")
+    if system and isinstance(built, SetWorkload) and built.peeks and system.contract().has_primary:
+        raise SettingError("peek", "this option is only for a system without a primary")
     if built.least_clients > scenario.clients:
         raise SettingError(
             "clients",

@@ -25,6 +25,9 @@ DEFAULT_WORKLOAD = "append"
 SIMULATOR = "sim"
 HOSTS_BACKEND = "ssh"
 
+ROLES_BY_COUNT = ("next", "others", "minority", "majority", "all")
+"""The roles that also exist in a system without a primary."""
+
 ROLES = (
     "primary",
     "last-primary",
@@ -39,11 +42,7 @@ ROLES = (
     "most-advanced",
     "least-advanced",
     "successor",
-    "next",
-    "others",
-    "minority",
-    "majority",
-    "all",
+    *ROLES_BY_COUNT,
 )
 """The roles that a fault can target. A role is resolved to nodes when the fault is injected."""
 

@@ -34,6 +34,7 @@ from harness.api.compose import COMPOSE, Compose
 from harness.api.configuration import Configuration
 from harness.api.contract import Failover, Guarantee, Mode
 from harness.api.interfaces import ServerConfiguration
+from harness.api.leaderless import LeaderlessSystem
 from harness.api.steps import (
     MOST_REPETITIONS,
     NOTHING,
@@ -52,6 +53,7 @@ from harness.scenario.scenario import (
     DEFAULT_SYSTEM,
     DEFAULT_WORKLOAD,
     ROLES,
+    ROLES_BY_COUNT,
     WORKLOAD_FIELDS,
     CheckerSpec,
     Scenario,
@@ -193,10 +195,11 @@ def system_defaults(system: str) -> dict[str, Any]:
     The result has either both `workload` and `workload_options`, or neither.
     """
     declared = assembly.declared_defaults(system)
+    implied = {} if assembly.has_primary(system) else {"workload": "set", "workload_options": {}}
     if declared.value is None:
-        return {}
+        return implied
     validator = Validator(declared, "the value", Path())
-    values = validator.table(declared, _SYSTEM_DEFAULTS, homes=dict.fromkeys(_WORKLOAD, "workload"))
+    values = implied | validator.table(declared, _SYSTEM_DEFAULTS, homes=dict.fromkeys(_WORKLOAD, "workload"))
     if "workload" in declared.keys:
         values |= _read_workload(declared["workload"], validator)
     if "quiet_s" in values:  # `plain` omits a `quiet_s` of 0, which therefore could not override a default
@@ -391,7 +394,7 @@ def read(
     for node in plan.elements:
         if (step := _read_step(node, validator, system)) is None:
             continue
-        _check_step(step, node, validator, scenario)
+        _check_step(step, node, validator, scenario, has_primary=not isinstance(system, LeaderlessSystem))
         steps.append(step)
         every_s = node["every_s"].value
         if every_s and limit_s / every_s > MOST_REPETITIONS:
@@ -471,7 +474,9 @@ def _fault_name(node: YamlNode, validator: Validator) -> str:
     return faults[0] if faults else ""
 
 
-def _check_step(step: FaultStep, node: YamlNode, validator: Validator, scenario: Scenario) -> None:
+def _check_step(
+    step: FaultStep, node: YamlNode, validator: Validator, scenario: Scenario, *, has_primary: bool
+) -> None:
     """Check that a step's fields agree with each other, and with the scenario's time limit and nodes."""
     if validator.valid("time_limit_s") and step.at_s >= scenario.time_limit_s:
         message = f"{step.at_s:g} s is too late; it must be below time_limit_s ({scenario.time_limit_s:g})"
@@ -492,6 +497,10 @@ def _check_step(step: FaultStep, node: YamlNode, validator: Validator, scenario:
         known_role = token in allowed or token in numbered_replicas(scenario.nodes)
         if not known_role and not token.startswith("$") and validator.valid("nodes"):
             validator.reject(node["target"], f"'{token}' is neither a role nor a node{hint(token, allowed)}")
+        elif known_role and token not in (*ROLES_BY_COUNT, *scenario.machine_names) and not has_primary:
+            validator.reject(
+                node["target"], f"the system has no primary; use a node, or {', '.join(ROLES_BY_COUNT)}"
+            )
 
 
 def _check_names(steps: Sequence[FaultStep], nodes: Sequence[YamlNode], validator: Validator) -> None:

@@ -17,7 +17,7 @@ from harness.api.steps import Condition, FaultStep
 from harness.history.record.result import InjectionStatistics, RunResult
 from harness.history.record.summary import Comparison, MeasuredValue
 from harness.report.summary_text import milliseconds
-from harness.scenario import scenario_file
+from harness.scenario import assembly, scenario_file
 from harness.scenario.builtin.matrix import Plan, seed_of
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
@@ -52,6 +52,8 @@ _DEAD = FaultStep(fault="kill", target="$slow", at_s=2.6, for_s=0.8, bind="dead"
 def plan_test_cases(plan: Plan) -> Iterator[VerifyRun]:
     """Yield the extra latency test cases. There are none if the user selected specific faults or scenarios."""
     modes = [mode for mode in MODES if not plan.modes or mode in plan.modes]
+    if not assembly.has_primary(plan.system):
+        return
     if len(modes) < 2 or not plan.by_default or plan.examples or plan.scenarios:
         return
     for mode in modes:
@@ -82,7 +84,7 @@ def compare_modes(done: Sequence[tuple[RunOutline, RunResult]], backend: str) ->
     for mode in MODES:
         if of_mode := [(run, result) for run, result in matrix if run.mode is mode]:
             columns.append(_ModeRuns(mode, of_mode, by_name))
-    if len(columns) < 2:
+    if len(columns) < 2 or not all(result.has_primary for _, result in done):
         return None
     return Comparison(
         modes=tuple(column.mode for column in columns),

@@ -80,6 +80,8 @@ async def check_adapter(
     subject = SystemUnderTest(scenario, system, cluster)
     blocking_step = None
     for name, step, vital in _STEPS:
+        if (step in _NEED_PRIMARY and not subject.has_primary) or (step is _waiting and subject.set_workload):
+            continue
         if blocking_step:
             yield StepResult(name, "not tried", f"not run, because the check {blocking_step} must work first")
             continue
@@ -132,7 +134,7 @@ async def _start(subject: SystemUnderTest) -> str:
         raise AdapterError(
             f"{str(error) or 'timed out'}{await describe_status_errors(subject.system, subject.nodes)}"
         ) from error
-    return f"{subject.primary} is the primary"
+    return f"{subject.primary} is the primary" if subject.has_primary else "all nodes are ready"
 
 
 async def _ports(subject: SystemUnderTest) -> str:
@@ -151,12 +153,27 @@ async def _ports(subject: SystemUnderTest) -> str:
 
 async def _write(subject: SystemUnderTest) -> str:
     reply = await subject.eventually(subject.write)
+    if not subject.has_primary:
+        return "a write was acknowledged"
     if reply.node is None:
         raise _Missing("without `node` in the Reply, Acked cannot see that a failover happened")
     return f"{reply.node} acknowledged an append"
 
 
+async def _read_set(subject: SystemUnderTest, *, drains: bool) -> str:
+    await subject.eventually(subject.replicated)
+    if drains:
+        return "get returns the element"
+    try:
+        await subject.eventually(subject.replicated)
+    except AdapterError as error:
+        raise AdapterError("get returned an element only once: set the workload's option `drain`") from error
+    return "get returns the element, and leaves it in the set"
+
+
 async def _read(subject: SystemUnderTest) -> str:
+    if subject.set_workload:
+        return await _read_set(subject, drains=subject.set_workload.drains)
     value = (await subject.eventually(lambda: subject.call("get", KEY))).value
     if subject.written not in (value or ()):
         raise AdapterError(f"get returned {value!r} after the append of {subject.written}")
@@ -189,7 +206,7 @@ async def _cancel(subject: SystemUnderTest) -> str:
         calls = (
             subject.write(),
             subject.call("get", KEY),
-            *(subject.call("peek", [KEY], node=node) for node in subject.nodes),
+            *(subject.call("peek", [KEY], node=node) for node in subject.nodes if not subject.set_workload),
             *map(subject.system.status, subject.nodes),
         )
         tasks = [asyncio.ensure_future(call) for call in calls]
@@ -263,28 +280,31 @@ async def _write_timeout(subject: SystemUnderTest) -> str:
     await subject.settle()
     element = next(subject.numbers)
     async with subject.client() as client:
-        await subject.eventually(lambda: subject.call_on(client, "append", KEY, next(subject.numbers)))
+        await subject.eventually(
+            lambda: subject.call_on(client, subject.write_operation, KEY, next(subject.numbers))
+        )
         async with subject.paused(subject.cluster.machines):
-            write = subject.call_on(client, "append", KEY, element)
+            write = subject.call_on(client, subject.write_operation, KEY, element)
             outcome, status = await asyncio.gather(
                 write, subject.status(subject.primary), return_exceptions=True
             )
     if not isinstance(outcome, BaseException):
         if not subject.system.ports:
             return "the database is embedded, so no client waits for a server"
-        raise AdapterError("an append was acknowledged while all servers were paused")
+        raise AdapterError("a write was acknowledged while all servers were paused")
     if isinstance(status, AdapterError):
         raise status
-    if status is not None:
+    # Without a primary, `status` may only open a connection, which the kernel accepts for a paused server.
+    if status is not None and subject.has_primary:
         raise AdapterError("`status` returned a result for a paused server")
     if not isinstance(outcome, OperationFailed):
-        return "an append to a paused server has an unknown outcome"
+        return "a write to a paused server has an unknown outcome"
     await subject.eventually(subject.write)
     if element in (await subject.eventually(lambda: subject.call("get", KEY))).value:
         raise AdapterError(
-            "an append raised OperationFailed but took effect later: raise a different exception for a timeout"
+            "a write raised OperationFailed but took effect later: raise a different exception for a timeout"
         )
-    return "an append to a paused server failed, and did not take effect later"
+    return "a write to a paused server failed, and did not take effect later"
 
 
 async def _resume(subject: SystemUnderTest) -> str:
@@ -292,7 +312,7 @@ async def _resume(subject: SystemUnderTest) -> str:
         await subject.settle()
     except Exception as error:
         raise AdapterError(f"the cluster fails after its servers were paused: {describe(error)}") from error
-    return "writes reach every node again"
+    return "writes can be read again" if subject.set_workload else "writes reach every node again"
 
 
 async def _kill(subject: SystemUnderTest) -> str:
@@ -305,10 +325,13 @@ async def _kill(subject: SystemUnderTest) -> str:
         raise AdapterError(
             f"{node} survives a kill: start the server with `machine.start`, and make `status` query the server"
         )
-    (read,) = await asyncio.gather(subject.call("peek", [KEY], node=node), return_exceptions=True)
-    if isinstance(read, Reply) and subject.system.ports:  # an embedded database needs no server
+    f, argument = ("get", KEY) if subject.set_workload else ("peek", [KEY])
+    (read,) = await asyncio.gather(subject.call(f, argument, node=node), return_exceptions=True)
+    reads_all_nodes = subject.set_workload and subject.system.contract().copies.client_replicates
+    # An embedded database has no ports, and needs no server.
+    if isinstance(read, Reply) and subject.system.ports and not reads_all_nodes:
         raise AdapterError(
-            f"peek on the killed node {node} succeeded: a read that names a node must not go to another node"
+            f"{f} on the killed node {node} succeeded: a read that names a node must not go to another node"
         )
     return f"{node} does not answer after a kill"
 
@@ -361,7 +384,7 @@ async def _restart(subject: SystemUnderTest, node: str) -> None:
 async def _rejoin(subject: SystemUnderTest) -> str:
     await _restart(subject, subject.killed)
     await subject.settle()
-    return f"{subject.killed} started again, and has the newest write"
+    return f"{subject.killed} started again, and the newest write can be read"
 
 
 async def _stop(subject: SystemUnderTest) -> str:
@@ -369,7 +392,7 @@ async def _stop(subject: SystemUnderTest) -> str:
     # The fault `stop` adds a remark if the shutdown failed and it had to kill the server.
     if evidence.remark:
         raise _Missing(f"{evidence.remark}. Define `stop`, or Acked kills the server at each shutdown")
-    return f"{evidence.what}. It started again, and has the newest write"
+    return f"{evidence.what}. It started again, and the newest write can be read"
 
 
 async def _switch_over(subject: SystemUnderTest) -> str:
@@ -501,6 +524,8 @@ async def _version(subject: SystemUnderTest) -> str:
         raise _Missing("without `version`, reports do not name the server's version")
     return version
 
+
+_NEED_PRIMARY = (_lag, _compare, _fail_over, _switch_over, _timeouts, _order)
 
 _STEPS = (  # Each entry has a name, a function, and whether the later steps depend on this one.
     ("start", _start, True),

@@ -16,6 +16,7 @@ from harness.api.capabilities import Pausable
 from harness.api.interfaces import ColdStandby
 from harness.api.machine import HasSimulatedTime
 from harness.api.system import routed_client, status_of
+from harness.api.workload import SetWorkload
 from harness.errors import PluginError
 from harness.run.blocking import BLOCK_S, LoopWatchdog
 from harness.run.hangs import Watchdog
@@ -53,6 +54,10 @@ class SystemUnderTest:
         self.system = system
         self.cluster = cluster
         self.nodes = system.contract().nodes
+        self.has_primary = system.contract().has_primary
+        workload = assembly.workload(scenario)
+        self.set_workload = workload if isinstance(workload, SetWorkload) else None
+        self.write_operation = "add" if self.set_workload else "append"
         self.numbers = itertools.count(1)
         self._processes = itertools.count()
         self.primary = ""
@@ -130,7 +135,7 @@ class SystemUnderTest:
     async def write(self) -> Reply:
         """Append the next number to the list `KEY`, and store that number in `written`."""
         self.written = next(self.numbers)
-        return await self.call("append", KEY, self.written)
+        return await self.call(self.write_operation, KEY, self.written)
 
     async def status(self, node: str) -> NodeStatus | None:
         """Return a node's status, or None if the node does not answer."""
@@ -146,11 +151,19 @@ class SystemUnderTest:
             ) from error
 
     async def find_primary(self) -> None:
-        """Set `primary`. Raises AdapterError unless exactly one node claims that role."""
+        """Set `primary`. Raises AdapterError unless exactly one node claims that role.
+
+        In a system without a primary, all nodes must be peers, and the first one stands in for the primary.
+        """
         statuses = await together(self.status(node) for node in self.nodes)
         roles = {
             node: reply.role if reply else "silent" for node, reply in zip(self.nodes, statuses, strict=True)
         }
+        if not self.has_primary:
+            if wrong := {str(role) for role in roles.values()} - {Role.PEER}:
+                raise AdapterError(f"every node must have the role peer, but one is {min(wrong)}")
+            self.primary = self.nodes[0]
+            return
         primaries = [node for node, role in roles.items() if role is Role.PRIMARY]
         if len(primaries) != 1:
             raise AdapterError(
@@ -159,7 +172,12 @@ class SystemUnderTest:
         self.primary = primaries[0]
 
     async def replicated(self) -> None:
-        """Raise AdapterError unless every node has the last write."""
+        """Raise AdapterError unless every node has the last write. For a set, one `get` must return it."""
+        if self.set_workload:
+            value = (await self.call("get", KEY)).value
+            if self.written not in (value or ()):
+                raise AdapterError(f"get returned {value!r}, which lacks the integer {self.written}")
+            return
         readable = self.nodes
         if isinstance(self.system, ColdStandby):  # clients cannot read the replicas
             await self.find_primary()

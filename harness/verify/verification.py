@@ -162,7 +162,8 @@ class Verification(ListedRuns[VerifyRun]):
         planned = {run.fault for run in self.runs}
         only_probes = planned <= {PROBE}
         alone = all(run.scenario.nodes == 1 for run in self.runs)
-        needs_failover = not (only_probes or alone or _preconditions_suffice(plan))
+        can_fail_over = assembly.has_primary(plan.system) and not alone
+        needs_failover = can_fail_over and not (only_probes or _preconditions_suffice(plan))
         tested = {name: scenario for name, scenario in offered.items() if name in planned}
         return VerifyOutline(
             runs=tuple(self._outline_of(run, offered) for run in self.runs),

@@ -12,10 +12,10 @@ pinned node, so a pinned former primary restarts as a primary unless its disk wa
 """
 
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cache, partial
 from pathlib import Path
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, TypeVar
 
 import msgspec
 from msgspec import Meta
@@ -78,6 +78,7 @@ class _Guarantees(api.Options, frozen=True):
     stale_reads: bool = False
     eager_replicas: bool = False
     eager_peek: bool = False
+    forbids_duplicates: bool = False
     tolerates_damage: bool = True
     tolerates_erasure: bool = True
     reconnect_s: _Seconds | None = 0.0
@@ -87,14 +88,33 @@ class _Guarantees(api.Options, frozen=True):
     ] = "strict-serializable"
 
 
+class _PeerGuarantees(api.Options, frozen=True):
+    """The `contract` section for a system without a primary."""
+
+    copies: Annotated[int, Meta(ge=1)]
+    on_disk: bool
+    kill_destroys_replica_copy: bool = False
+    client_replicates: bool = False
+    forbids_duplicates: bool = False
+    tolerates_damage: bool = True
+    tolerates_erasure: bool = True
+
+
+_Section = TypeVar("_Section", bound=api.Options)
+
+
 class ProgramSystem(api.System):
     """Your own server, driven by a client program in any language. Select it with `--system FILE.yaml`."""
 
-    modes = tuple(api.Mode)  # `__init__` replaces this with the modes in the file
+    modes: Collection[api.Mode] = tuple(api.Mode)  # `__init__` replaces this with the modes in the file
+    _optional_requests: Sequence[str] = ("rejoin", "promote", "compare", "version", "stop", "switch_over")
 
     def __new__(cls, config: api.SystemConfig) -> "ProgramSystem":
         """Return an adapter with the optional interfaces that the file's `requests` ask for."""
-        requests = _Options.read(config.settings).requests
+        options = _Options.read(config.settings)
+        if "copies" in options.contract:
+            return super().__new__(_WithoutPrimary)
+        requests = options.requests
         mixins = [mixin for request, mixin in _MIXINS.items() if request in requests]
         return super().__new__(_combine(*mixins, cls))
 
@@ -102,9 +122,7 @@ class ProgramSystem(api.System):
         options = _Options.read(config.settings)
         self._options = options
         _refuse_unknown("modes", options.modes, *api.Mode)
-        _refuse_unknown(
-            "requests", options.requests, "rejoin", "promote", "compare", "version", "stop", "switch_over"
-        )
+        _refuse_unknown("requests", options.requests, *self._optional_requests)
         self.name = options.name
         self.modes = tuple(map(api.Mode, options.modes))
         self.disk_mb = options.disk_mb
@@ -127,10 +145,7 @@ class ProgramSystem(api.System):
         """The former primaries that a promotion has replaced, and that have not restarted as replicas since."""
 
     def contract(self) -> api.Contract:
-        try:
-            given = _Guarantees.read(self._options.contract)
-        except api.SettingError as error:
-            raise api.SettingError(f"contract.{error.field}", str(error), error.allowed) from error
+        given = self._read_contract(_Guarantees)
         contract = api.contract_for(
             self.config.mode,
             self.config.nodes,
@@ -159,6 +174,7 @@ class ProgramSystem(api.System):
             peek_shows_pending_writes=given.eager_peek,
             apply_delay_s=given.apply_delay_s,
             isolation=given.isolation,
+            forbids_duplicates=given.forbids_duplicates,
         )
 
     async def setup(self, cluster: api.Cluster) -> None:
@@ -217,6 +233,12 @@ class ProgramSystem(api.System):
 
     async def version(self, node: str) -> Any:
         return await self._ask("version", node, str) if "version" in self._options.requests else ""
+
+    def _read_contract(self, section: type[_Section]) -> _Section:
+        try:
+            return section.read(self._options.contract)
+        except api.SettingError as error:
+            raise api.SettingError(f"contract.{error.field}", str(error), error.allowed) from error
 
     def _is_pinned(self, node: str) -> bool:
         return isinstance(self, api.ManualFailover) and node in self.pinned
@@ -287,6 +309,32 @@ class ProgramSystem(api.System):
         if isinstance(machine, api.OwnFiles):
             return f"{machine.software}/{word.replace('../', '__/')}"
         return str(Path(self._options.directory, word).absolute())
+
+
+class _WithoutPrimary(ProgramSystem, api.LeaderlessSystem):
+    _optional_requests = ("status", "rejoin", "version", "stop")
+
+    def __init__(self, config: api.SystemConfig) -> None:
+        super().__init__(config)
+        self._guarantees = self._read_contract(_PeerGuarantees)
+        self.copies = self._guarantees.copies
+        self.on_disk = self._guarantees.on_disk
+
+    def contract(self) -> api.Contract:
+        given = self._guarantees
+        contract = api.LeaderlessSystem.contract(self).with_reads(forbids_duplicates=given.forbids_duplicates)
+        contract = contract.with_copies(
+            client_replicates=given.client_replicates,
+            kill_destroys_replica_copy=given.kill_destroys_replica_copy,
+        )
+        return contract.with_storage(
+            tolerates_damage=given.tolerates_damage, tolerates_erasure=given.tolerates_erasure
+        )
+
+    async def status(self, node: str) -> api.NodeStatus:
+        if "status" in self._options.requests:
+            return await super().status(node)
+        return await api.LeaderlessSystem.status(self, node)
 
 
 class _WithPromote(ProgramSystem, api.ManualFailover):

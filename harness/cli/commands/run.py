@@ -37,7 +37,7 @@ from harness.run import lifecycle
 from harness.run.progress import record_progress
 from harness.scenario import assembly, overrides, scenario, scenario_file, yaml_document
 from harness.scenario.builtin import known_issues, matrix
-from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
+from harness.scenario.builtin.fault_scenarios import BUILT_IN
 from harness.scenario.overrides import Override
 from harness.scenario.scenario import Scenario, plugin_files
 from harness.text import suggest
@@ -223,7 +223,7 @@ def _scenario_path(path: Path) -> Path:
     """Return the file of the built-in scenario that `path` names, unless the user has a file of that name."""
     if path.suffix or path.name != str(path) or (path.exists() and not path.is_dir()):
         return path
-    if path.name in FAULT_SCENARIOS:
+    if path.name in BUILT_IN:
         raise UsageError(f"{path} is a fault scenario; run it with `acked verify --scenario {path}`")
     built_in = {file.stem: file for file in (*matrix.example_files(), *dict(known_issues.catalogue()))}
     if path.name not in built_in:

@@ -23,7 +23,7 @@ from harness.cli.batches import SuiteDefaults
 from harness.errors import PluginError, UsageError
 from harness.scenario import scenario, scenario_file
 from harness.scenario.builtin import matrix
-from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
+from harness.scenario.builtin.fault_scenarios import BUILT_IN
 from harness.scenario.builtin.matrix import Plan
 from harness.scenario.builtin.probe import PROBE
 from harness.verify.verification import Verification
@@ -90,7 +90,7 @@ def command(
     matrix.refuse_changes(batch.changes)
     matrix.refuse_unknown("mode", modes, tuple(Mode))
     for path in scenarios:
-        if str(path) in FAULT_SCENARIOS and not path.exists():
+        if str(path) in BUILT_IN and not path.exists():
             raise UsageError(f"{path} is a built-in scenario, not a file. Use --scenario {path}.")
     default_backend = scenario.HOSTS_BACKEND if batch.hosts else scenario.DEFAULT_BACKEND
     system = batch.system or scenario_file.system_of(batch.changes)

@@ -323,3 +323,9 @@ class BatchResult(Struct, frozen=True, kw_only=True):
     failed_scenarios_directory: str | None = None
     """A directory that contains the failed scenarios as files for `acked run`."""
     directory: str
+
+    @property
+    def has_primary(self) -> bool:
+        """Whether any checked run tested a system with a primary. If not, reports do not mention failovers."""
+        checked = [case.example for case in self.test_cases if case.example and case.example.checks]
+        return not checked or any(run.has_primary for run in checked)

@@ -234,6 +234,8 @@ class RunResult(Struct, frozen=True, kw_only=True):
     rto: float | None = None
     """The longest outage after the first fault, in seconds. None if there was no outage, or if one never ended."""
     outages: tuple[Outage, ...] = ()
+    has_primary: bool = True
+    """False for a system without a primary, whose reports do not mention failovers."""
     failovers: int = 0
     """The number of failovers that tested durability. The old primary must have acknowledged writes until the
     fault and never become primary again. The final state must have been read from its successor."""

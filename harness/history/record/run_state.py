@@ -41,6 +41,7 @@ class RunState(Struct, kw_only=True):
     recovered: bool | None = None
     protected: bool | None = None
     final_primary: str | None = None
+    read_through: tuple[str, ...] = ()
     primaries: tuple[str, ...] = ()
     """The nodes of a user's deployment that accepted writes at the end of its recovery."""
     counted: tuple[str, ...] = ()

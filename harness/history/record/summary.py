@@ -118,6 +118,7 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     rpo: Rpo | None
     rto: float | None
     outages: tuple[Outage, ...] = ()
+    has_primary: bool = True
     failovers: int = 0
     latency: Latency
     saturation: Saturation | None = None

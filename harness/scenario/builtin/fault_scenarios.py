@@ -47,8 +47,10 @@ from harness.api.fault_scenario import (
 from harness.api.runbook import PROMOTE
 from harness.api.steps import NOTHING, SUCCESSOR, Condition, FaultStep, Precondition, PreconditionKind
 from harness.api.system import System
+from harness.scenario import assembly
 from harness.scenario.builtin import probe
 from harness.scenario.builtin.elections import ELECTIONS
+from harness.scenario.builtin.leaderless import LEADERLESS
 from harness.scenario.builtin.maintenance import MAINTENANCE
 from harness.scenario.builtin.probe import PROBE
 from harness.scenario.builtin.storage import ALL_LOSE_POWER, STORAGE
@@ -87,8 +89,9 @@ _ISOLATED = {"shape": "isolated"}
 def of_system(system: str) -> Mapping[str, FaultScenario]:
     """Return the built-in fault scenarios, followed by the system's own. Raises UsageError or PluginError."""
     declared = plugins.load(System, system).traits.fault_scenarios
-    own = {name: scenario for name, scenario in declared.items() if name not in FAULT_SCENARIOS}
-    return {**FAULT_SCENARIOS, **own}
+    built_in = FAULT_SCENARIOS if assembly.has_primary(system) else WITHOUT_PRIMARY
+    own = {name: scenario for name, scenario in declared.items() if name not in built_in}
+    return {**built_in, **own}
 
 
 def _without_lag(contract: Contract) -> str:
@@ -452,4 +455,17 @@ FAULT_SCENARIOS: Mapping[str, FaultScenario] = {
     **ELECTIONS,
     **MAINTENANCE,
 }
-"""The fault scenarios that are available for every system, by name."""
+"""The fault scenarios that are available for every system with a primary, by name."""
+
+_WITHOUT_ROLES = (
+    PROBE, NONE, "all-lose-power", "early-power-cut", "flush-fails", "disk-fills", "record-damaged", "disk-erased",
+    CRASH_POINTS,
+)  # fmt: skip
+
+WITHOUT_PRIMARY: Mapping[str, FaultScenario] = {
+    **{name: FAULT_SCENARIOS[name] for name in _WITHOUT_ROLES},
+    **LEADERLESS,
+}
+"""The fault scenarios that are available for every system without a primary."""
+
+BUILT_IN: Mapping[str, FaultScenario] = {**FAULT_SCENARIOS, **LEADERLESS}

@@ -32,7 +32,7 @@ from harness.api.system import System, shortest_timeout_s
 from harness.errors import UsageError
 from harness.scenario import assembly, scenario_file
 from harness.scenario.assembly import in_matrix
-from harness.scenario.builtin import fault_scenarios, known_issues, probe, timeouts
+from harness.scenario.builtin import fault_scenarios, known_issues, leaderless, probe, timeouts
 from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
 from harness.scenario.overrides import Override
 from harness.scenario.scenario import DEFAULT_BACKEND, DEFAULT_SYSTEM, RATE, Scenario
@@ -173,6 +173,9 @@ def fit_to_backends(plan: Plan, *, configured: bool) -> tuple[Plan, Sequence[str
     if not choices or not plan.has_columns:
         return plan, ()
     default = choices[0]
+    if not assembly.has_primary(plan.system):
+        possible = tuple(name for name in default.fault_scenarios if name in offered)
+        default = replace(default, fault_scenarios=possible, modes=())
     if configured and default.saves_time:  # a reduced matrix could miss a flaw in the user's configuration
         default = replace(default, fault_scenarios=(), modes=())
     uses_default_scenarios = plan.by_default and not plan.full
@@ -229,7 +232,7 @@ def columns(plan: Plan) -> list[MatrixColumn]:
 def every_variant(fault: str) -> list[MatrixColumn]:
     """Return the columns that `NAME` or `NAME:VARIANT` stands for. Raises InvalidValue."""
     name, colon, label = fault.partition(":")
-    if name in FAULT_SCENARIOS:
+    if name in fault_scenarios.BUILT_IN:
         raise InvalidValue("that is a fault scenario, not a single fault")
     if name not in in_matrix():
         raise InvalidValue(f"unknown fault{hint(name, in_matrix())}")
@@ -276,6 +279,8 @@ def known_bad_scenario(cluster: Scenario, column: MatrixColumn) -> str:
 def notes(cluster: Scenario, column: MatrixColumn) -> Iterator[str]:
     """Yield notes for a test case's report: which settings Acked changed, and who replaces the primary."""
     fault_scenario = column.fault_scenario(cluster.system)
+    if fault_scenario.verbatim and not assembly.has_primary(cluster.system):
+        yield "The nodes have no roles, so a single fault that is named after a role targets a minority."
     if fault_scenario.verbatim or assembly.is_deployment(cluster.system):
         return
     if column.name == probe.PROBE:
@@ -305,6 +310,8 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: f
     fault_scenario = column.fault_scenario(cluster.system)
     if fault_scenario.verbatim:
         steps = _steps(column, cluster, _timing(cluster, seed, outlast_s))
+        if not assembly.has_primary(cluster.system):
+            steps = tuple(map(leaderless.by_count, steps))
         description = f"Mode {cluster.mode_name} under {column.title}."
         return replace(cluster, seed=seed, faults=steps, description=description)
     cluster = timeouts.shorten(cluster)
@@ -391,10 +398,12 @@ def _steps(column: MatrixColumn, cluster: Scenario, timing: ScenarioTiming) -> t
 
 def _large_writes(cluster: Scenario, fault_scenario: FaultScenario) -> Mapping[str, Any]:
     """Return workload options that use up disk space quickly, by creating many long keys."""
-    if not fault_scenario.small_files or cluster.workload not in ("append", "mixed"):
+    if not fault_scenario.small_files or cluster.workload not in ("append", "mixed", "set"):
         return {}
     key_bytes = assembly.system(cluster).key_bytes
     large = {"key_bytes": key_bytes, "length": 5} if key_bytes else {}
+    if cluster.workload == "set":
+        large.pop("length", None)
     return {name: value for name, value in large.items() if name not in cluster.workload_options}
 
 

@@ -12,6 +12,7 @@ stuck flushing an earlier write can delay its confirmations even if it normally 
 
 In the contract, `copies.count` is the number of nodes that must have a write, including the primary. For example,
 if that is 2 of 3 nodes and any replica will do, then the only critical set of replicas is `replica-1+replica-2`.
+In a system without a primary, all nodes take the place of the replicas, and only their disks are measured.
 """
 
 import math
@@ -102,16 +103,23 @@ def steps(timing: ScenarioTiming) -> Iterator[FaultStep]:
     # The shape `primary-cut-off` separates any targets from the other nodes and from the clients.
     shape = "primary-cut-off" if copies.client_replicates else "isolated"
     partition = replace(stall, fault="partition", options={"shape": shape, "brief": True})
-    replicas = numbered_replicas(len(contract.nodes))
-    sets, critical = _replica_sets(contract, replicas)
-    with_primary = ["primary"]
-    if contract.mode is Mode.QUORUM and len(replicas) > 1:  # a quorum need not include the primary
-        with_primary.append("+".join(("primary", *replicas[copies.count - 1 :])))
+    if contract.has_primary:
+        replicas = numbered_replicas(len(contract.nodes))
+        sets, critical = _replica_sets(contract, replicas, copies.count - 1)
+        isolated_sets = sets
+        with_primary = ["primary"]
+        if contract.mode is Mode.QUORUM and len(replicas) > 1:  # a quorum need not include the primary
+            with_primary.append("+".join(("primary", *replicas[copies.count - 1 :])))
+    else:
+        disks = copies.count if copies.replica_storage is Medium.DISK else 0
+        sets, critical = _replica_sets(contract, contract.nodes, disks)
+        isolated_sets = []
+        with_primary = []
     at_s = 0.0
     # The long stalls and the partitions.
     for step, targets, pause_s in (
         (stall, with_primary + sets, _FLOW_S),
-        (partition, sets, for_s + _RESEND_S),
+        (partition, isolated_sets, for_s + _RESEND_S),
     ):
         for target in targets:
             for _ in range(_ROUNDS):
@@ -121,9 +129,9 @@ def steps(timing: ScenarioTiming) -> Iterator[FaultStep]:
     limit_s = _SLOW_SAMPLING_S if timing.slow_backend else _SAMPLING_S
     # A write that waits for a replica's disk also waits for its memory, so one kind of stall is enough.
     replica_step = partition if copies.replica_storage is Medium.MEMORY else stall
-    primary_target = with_primary[-1] if copies.any_majority else "primary"
+    primary_targets = with_primary[-1:] if copies.any_majority else ["primary"]
     for step, targets, within_s in (
-        (stall, [primary_target], limit_s),
+        (stall, primary_targets, limit_s),
         (replica_step, critical, 2 * limit_s),
     ):
         # TCP must retransmit between two partitions, or a connection could starve until a timeout expires.
@@ -139,13 +147,12 @@ def steps(timing: ScenarioTiming) -> Iterator[FaultStep]:
             at_s += _FLOW_S + pause_s
 
 
-def _replica_sets(contract: Contract, replicas: Sequence[str]) -> tuple[list[str], list[str]]:
+def _replica_sets(contract: Contract, replicas: Sequence[str], needed: int) -> tuple[list[str], list[str]]:
     """Return all sets of replicas to stall, and the critical ones among them, as targets.
 
     The guarantee "any k of n" is refuted by n - k + 1 replicas that do not block writes, or by n - k that do.
     Single replicas and one set of each other size measure a system that does not behave as guaranteed.
     """
-    needed = contract.copies.count - 1
     # Start from the last replicas, because a system that waits for specific replicas usually picks the first ones.
     sets = [*replicas, *("+".join(replicas[-size:]) for size in range(2, len(replicas) + 1))]
     if contract.copies.required_nodes or not needed:

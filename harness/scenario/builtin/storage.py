@@ -22,6 +22,9 @@ while a step waits. They refer to each other by these names:
 - `affected` crashes the node whose disk is tested.
 - `intact` keeps down the other nodes that have the latest writes.
 
+In a system without a primary, any node can restore a write, so a lagging node does not expose a loss. The
+situation `REPLICA` therefore erases the other copies, and in the situation `PRIMARY` they return last.
+
 See Alagappan and others, "Protocol-Aware Recovery for Consensus-Based Storage" (FAST 2018).
 """
 
@@ -138,7 +141,11 @@ def why_not_covered(entry: Entry, contract: Contract) -> str:
     if entry.needs_second_copy and (copies.count < 2 or copies.replica_storage is Medium.MEMORY):
         return "the mode does not guarantee a copy on a second disk"
     is_manual = contract.failover.kind is Failover.MANUAL
-    if entry.needs_second_copy and not (is_manual or _has_elections(contract)):
+    if not contract.has_primary:
+        erases_too_much = entry.fault.destroys_copy or not contract.storage.tolerates_erasure
+        if entry.situation is Situation.REPLICA and erases_too_much:
+            return "the guarantees do not cover the erasure of the other copies"
+    elif entry.needs_second_copy and not (is_manual or _has_elections(contract)):
         return "the nodes do not choose their primary by a fixed majority"
     if entry.situation is Situation.EVERY_NODE and entry.fault is not StorageFault.TORN_WRITES:
         leaves_no_copy = entry.fault.destroys_copy or copies.resync_invalidates_copy
@@ -173,6 +180,8 @@ def _steps(entry: Entry, timing: ScenarioTiming) -> Iterator[FaultStep]:
     """Yield the steps of one entry."""
     if entry.situation is Situation.EVERY_NODE:
         yield from _hit(entry, "all")
+    elif not timing.contract.has_primary:
+        yield from _hit_peer(entry, timing)
     elif _has_elections(timing.contract):
         yield from _return_before_intact_nodes(entry, timing)
     elif entry.situation is Situation.PRIMARY:
@@ -235,6 +244,29 @@ def _return_before_intact_nodes(entry: Entry, timing: ScenarioTiming) -> Iterato
         slow = _step("slow-disk", "$intact", 10, 12, otherwise=NOTHING, optional=True, wait_s=wait_s)
         during = (_had_time_to_elect("intact", timing),)
         yield replace(slow, options={"delay_ms": round(1000 * delay_s)}, during=during)
+
+
+def _hit_peer(entry: Entry, timing: ScenarioTiming) -> Iterator[FaultStep]:
+    """Make a cluster without a primary depend on the affected node, while a minority lags.
+
+    All entries of a plan destroy copies only on the same nodes, which are too few to permit a loss.
+    """
+    nodes = timing.shuffled_nodes
+    copies = timing.contract.copies.count
+    lagging = nodes[max(copies, len(nodes) // 2 + 1) :]
+    affected = nodes[1] if entry.fault.destroys_copy else nodes[0]
+    if lagging:
+        yield _kill("+".join(lagging), 0, 8, bind="lagging")
+        yield from _hit(entry, affected, _LAGGED)
+    else:
+        yield from _hit(entry, affected)
+    intact = [node for node in nodes if node not in (affected, *lagging)]
+    if entry.situation is Situation.REPLICA:
+        yield _kill("+".join(nodes[1:copies]), 4, 9, bind="intact")
+        yield _step("disk-loss", "$intact", 5, 6, during=TOOK_EFFECT)
+    elif intact:
+        during = (_had_time_to_elect("affected", timing),)
+        yield _kill("+".join(intact), 4, 9, bind="intact", during=during, wait_s=_recovery_s(timing))
 
 
 def _restart_as_primary(entry: Entry, timing: ScenarioTiming) -> Iterator[FaultStep]:
@@ -401,13 +433,13 @@ STORAGE: Mapping[str, FaultScenario] = {
         Entry(StorageFault.FAILED_FLUSH, Situation.PRIMARY, continues=True),
         # The second attempt is for a system whose snapshot has just replaced the damaged part of its log.
         *[Entry(StorageFault.FAILED_FLUSH, Situation.EVERY_NODE)] * 2,
-        what="a flush fails on the primary, and later on all nodes, which then lose power",
+        what="a flush fails on one node, and later on all nodes, which then lose power",
         asks="is a write acknowledged although its flush failed?",
         least_clients=_FLUSHING_CLIENTS,
     ),
     "disk-fills": FaultScenario(
         group=Group.DISKS,
-        what="the disk fills up on the primary, and later on all nodes, which then lose power",
+        what="the disk fills up on one node, and later on all nodes, which then lose power",
         asks="is a partial write acknowledged, or left in the log?",
         steps=_disk_fills,
         small_files=True,

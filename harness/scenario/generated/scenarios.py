@@ -33,6 +33,7 @@ from harness.errors import SettingError, UsageError
 from harness.randomness import Draws, derive
 from harness.scenario import assembly
 from harness.scenario.assembly import in_fuzzing
+from harness.scenario.builtin.leaderless import by_count
 from harness.scenario.generated.fault_plans import Planner
 from harness.scenario.generated.fault_steps import (
     FAILOVER_S,
@@ -174,6 +175,8 @@ def scenario(seed: int, fuzz_target: FuzzTarget) -> Scenario:
         faults = Planner(_steps(draws, generated, timing, fuzz_target)).enrich(faults)
     if timing.careful and not simulated and not fuzz_target.faults:
         faults = _erase_at_most_one_disk(faults, generated, timing)
+    if not assembly.has_primary(fuzz_target.system):
+        faults = tuple(map(by_count, faults))
     if faults and (simulated or any(step.longest_wait_s for step in faults)):
         # End the run soon after its last fault, because the remaining time would test little.
         last_s = fuzz_target.last_s * timing.scale
@@ -318,6 +321,7 @@ def _timing(scenario: Scenario, fuzz_target: FuzzTarget) -> Timing:
     elects = contract.mode is Mode.QUORUM and contract.failover.kind is Failover.AUTOMATIC
     majorities = elects and contract.spare > 0 and not contract.copies.quorum_shrinks
     final_cut = POWER_CUT in possible(fuzz_target.lacking) and not isinstance(system, ColdStandby)
+    final_cut &= not scenario.workload_options.get("drain")
     # Promoting a stale replica loses writes even in a correct system. If the nodes do not report what they stored,
     # Acked cannot tell such a loss from a bug, so the plan always promotes the most advanced replica.
     return Timing(

@@ -1,4 +1,4 @@
-"""The standard workloads: `append`, `mixed`, `list_append` and `bank`.
+"""The standard workloads: `append`, `set`, `mixed`, `list_append` and `bank`.
 
 Every write stores a value that is unique within the run. The *final reads*, which Acked performs after healing all
 faults, therefore show whether each write survived. Increments are the only exception: a checker can only verify
@@ -14,7 +14,8 @@ from msgspec import Meta, Struct
 
 from harness.api.generator import Context, Generator, Step, stateful
 from harness.api.options import Options
-from harness.api.workload import ARGUMENTS, COUNTER, Element, Workload, takes
+from harness.api.workload import ARGUMENTS, COUNTER, Element, SetWorkload, Workload, takes
+from harness.errors import SettingError
 from harness.history.history import Int64, Invocation, Operation, Outcome
 from harness.randomness import Draws
 
@@ -167,6 +168,43 @@ class append(_RandomWorkload[_AppendOptions]):  # noqa: N801 - named as in scena
         generation = state.value // (self._options.length * lists)
         key = padded(f"list-{generation * lists + state.value % lists}", self._options.key_bytes)
         return Invocation(f="append", args=(key, state.value)), state.after(key)
+
+
+class _SetOptions(Options, frozen=True):
+    reads: Annotated[float, Meta(ge=0, lt=1)] = 0.0
+    drain: bool = False
+    peek: bool = False
+    key_bytes: Annotated[int, Meta(ge=0)] = 0
+
+
+class add_to_set(StandardWorkload, SetWorkload):  # noqa: N801 - named like the other workloads
+    """Adds unique integers to one set, and reads the set through all nodes at the end."""
+
+    checkers = ("durability", "copies", "liveness", "integrity")
+
+    def __init__(self, options: Mapping[str, Any]) -> None:
+        given = _SetOptions.read(options)
+        if given.drain and (given.reads or given.peek):
+            raise SettingError("drain", "a queue is read only by its final drain: remove `reads` and `peek`")
+        self._reads = given.reads
+        self.key = padded("set-0", given.key_bytes)
+        self.drains = given.drain
+        self.peeks = given.peek
+        self.operations = ("add", "get", "peek") if given.peek else ("add", "get")
+
+    def generator(self, nodes: tuple[str, ...], *, seed: int) -> Generator:
+        """Return a generator that adds 0, 1, 2 and so on."""
+
+        def step(_: Context, element: int, draws: Draws) -> tuple[Step, int]:
+            if draws.chance(self._reads):
+                return Invocation(f="get", args=(self.key,)), element
+            return Invocation(f="add", args=(self.key, element)), element + 1
+
+        return stateful(step, 0, seed=seed)
+
+    def final_reads(self, keys: Iterable[str], node: str) -> Iterator[Invocation]:
+        """Yield nothing, because `harness.run.set_reads` chooses the reads as their results arrive."""
+        yield from ()
 
 
 class _MixedOptions(StandardOptions, frozen=True):

@@ -17,7 +17,16 @@ from harness.api import Effect, Evidence, Mode
 from harness.api.contract import Guarantee
 from harness.api.events import Cause
 from tests.support.checkers.durability import classify_loss
-from tests.support.checkers.recorded_runs import NODES, STOPPED, Script, apart, ms, samples
+from tests.support.checkers.recorded_runs import (
+    NODES,
+    STOPPED,
+    Script,
+    apart,
+    ms,
+    read_set,
+    samples,
+    set_script,
+)
 
 TABLES = [table for name, table in vars(classifier).items() if name.endswith(("_RULES", "REVISIONS"))]
 OUTCOMES = {rule: outcome for table in TABLES for rule, outcome in table.items()}
@@ -524,6 +533,28 @@ def acknowledging_nodes():
     script = black_box(Mode.ASYNC)
     script.injection("kill", "n1", at=300)
     return take_over(script, "n2")
+
+
+@example
+def enough_copies_lost():
+    return read_set(set_script("disk-loss n1 n2"), [0])
+
+
+@example
+def storage_fault_not_tolerated():
+    script = set_script("bit-rot n1")
+    script.contract = script.contract.with_storage(tolerates_damage=False)
+    return read_set(script, [0])
+
+
+@example
+def holder_may_be_unread():
+    return read_set(set_script("disk-loss n1"), [0], read_through=("n1", "n3"))
+
+
+@example
+def too_few_copies_lost():
+    return read_set(set_script("power-cut n1 n2 n3"), [0])
 
 
 def test_every_rule_has_a_name_of_its_own_and_an_example():

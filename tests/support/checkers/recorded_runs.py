@@ -10,13 +10,14 @@ from harness.api.contract import Contract, Mode, contract_for
 from harness.api.events import Cause, Elected, Medium, NodeEvent, Stored, Truncated
 from harness.api.fault import effects_of
 from harness.api.injection import Effect, Evidence, Injection
+from harness.api.leaderless import LeaderlessSystem
 from harness.api.observer import StatusSample
 from harness.api.steps import MOST_ADVANCED, FaultStep
-from harness.api.system import Role
+from harness.api.system import Role, SystemConfig
 from harness.api.workload import Workload
 from harness.history.history import History, Operation, Outcome
 from harness.scenario import assembly
-from harness.scenario.workloads.standard import append, mixed
+from harness.scenario.workloads.standard import add_to_set, append, mixed
 
 MS = 1_000_000
 NODES = ("n1", "n2", "n3")
@@ -248,3 +249,31 @@ def result_text(result: CheckResult) -> str:
 def mixed_script(mode: Mode = Mode.ASYNC, **settings: Any) -> Script:
     """Return a script of the mixed workload."""
     return Script(mode, workload=mixed({}), **settings)
+
+
+class _TwoCopies(LeaderlessSystem):
+    ports = {"server": 1}  # noqa: RUF012
+    copies = 2
+    start = client = None
+
+
+def set_script(*faults: str, on_disk: bool = True, **options: Any) -> Script:
+    """Return a script without a primary, in which n1 acknowledges the elements 0 and 1 with two copies each.
+
+    Each fault is a name followed by its targets. It follows the writes, and lasts from 300 to 900 ms.
+    """
+    system = _TwoCopies(SystemConfig(mode=Mode.QUORUM, nodes=NODES, settings={}, seed=0))
+    system.on_disk = on_disk
+    script = Script(contract=system.contract(), workload=add_to_set(options), reports=False)
+    script.op("add", "set-0", 0, at=50, node="n1")
+    script.op("add", "set-0", 1, at=200, node="n1")
+    for fault in faults:
+        script.injection(*fault.split(), at=300, until=900)
+    return script
+
+
+def read_set(script: Script, *values: Sequence[int], **fields: Any) -> RecordedRun:
+    """Return the run, after final reads through n1, n2 and so on have returned these values."""
+    for node, elements in zip(NODES, values, strict=False):
+        script.op("get", "set-0", at=STOPPED + 100, node=node, value=list(elements))
+    return script.run(None, **{"read_through": NODES, **fields})

@@ -13,7 +13,7 @@ import msgspec
 from harness import api, plugins
 
 USUAL = {
-    "The base class": "System Traits SystemConfig Timeout NodeStatus Role wait_for_roles",
+    "The base class": "System LeaderlessSystem Traits SystemConfig Timeout NodeStatus Role wait_for_roles",
     "The contract": "contract_for Contract contract.CopyRules contract.FailoverRules contract.ReadRules "
     "contract.StorageRules "
     "Mode Failover Visibility",

@@ -19,6 +19,7 @@ def losses() -> Iterator[str]:
     yield from ("### Without node events", "", *_terms(black_box))
     yield from _table("In `async`", classifier.ASYNC_BLACK_BOX_RULES)
     yield from _table("In other modes", classifier.REPLICATED_BLACK_BOX_RULES)
+    yield from _table("Without a primary", classifier.LEADERLESS_RULES)
     yield from ("### Revisions", "")
     yield from _table("Revision", classifier.REVISIONS)
 

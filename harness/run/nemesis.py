@@ -392,7 +392,7 @@ class FaultSchedule:
         injection = replace(injection, healing_ns=self.clock.now_ns())
         self.log.record(injection)
         targets = injection.intended_targets
-        failure = ""
+        failures = [injection.error]
         for attempt in range(HEAL_ATTEMPTS):
             if attempt:
                 await asyncio.sleep(HEAL_PAUSE_S)
@@ -401,11 +401,11 @@ class FaultSchedule:
                     self._heal_s, lambda: fault.heal(self.world, targets), "the heal"
                 )
             except Exception as error:
-                failure = f"heal: {_describe_error(error)}"
+                failures.append(f"heal: {_describe_error(error)}")
             else:
                 self.log.record(replace(injection, healed=evidence_items, until_ns=self.clock.now_ns()))
                 return
-        self.log.record(replace(injection, error="; ".join(filter(None, (injection.error, failure)))))
+        self.log.record(replace(injection, error="; ".join(filter(None, dict.fromkeys(failures)))))
 
     async def _ends_before(self, at_s: float | None, seconds: float | None) -> bool:
         """Wait until the scenario's time is `at_s`, and return whether the run ended first.

@@ -155,7 +155,8 @@ def journal(device: str) -> Range:
     """Return the sectors of an ext4 journal, which mkfs allocates in one extent."""
     block_sectors = int(_field(call("dumpe2fs", "-h", device).splitlines(), "Block size:")) // SECTOR
     # Inode 8 is the journal. The line of an extent ends with its first block, its last block and its length.
-    leaves = [line.split() for line in call("debugfs", "-R", "ex <8>", device).splitlines()]
+    # `-c` skips the bitmaps, whose checksums may be wrong after a power cut until the journal has been replayed.
+    leaves = [line.split() for line in call("debugfs", "-c", "-R", "ex <8>", device).splitlines()]
     for fields in leaves:
         numbers = [field for field in fields if field.isdigit()]
         if len(numbers) >= 5 and fields[-1].isdigit():

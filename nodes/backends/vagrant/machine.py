@@ -37,6 +37,7 @@ class VagrantMachine(SshMachine):
         self._network = network
         self._injectors = self.host.injectors
         self.off = False
+        self._has_agent = True
         self._caching = False
         """Whether an emulated write cache (`DiskFault.VOLATILE`) was injected since the last power cut."""
         self._pending_wipes = 0
@@ -57,6 +58,7 @@ class VagrantMachine(SshMachine):
         async with self._without_stalls(outage=True):
             await self._before_outage()
             self.off = True
+            self._has_agent = False
         await self._vms.power(self.name).cut()
         await self.channel.detach()
         self.processes.abandon()
@@ -65,14 +67,13 @@ class VagrantMachine(SshMachine):
     async def restore_power(self) -> None:
         if not self.off:
             return
-        await self._vms.power(self.name).restore()
-        await self._vms.log_in(self.name)
-        await self.channel.open()
-        try:
-            await self.create(self._spec, blank=self._pending_wipes > 0)
-        except BaseException:
-            await self.channel.detach()  # the next attempt opens the channel again
-            raise
+        # After a failed attempt, the agent still runs, and would take a new channel's requests for duplicates.
+        if not self._has_agent:
+            await self._vms.power(self.name).restore()
+            await self._vms.log_in(self.name)
+            await self.channel.open()
+            self._has_agent = True
+        await self.create(self._spec, blank=self._pending_wipes > 0)
         self._pending_wipes = 0
         self.off = False
         jumped_ns = self._jumped_ns  # any later jump goes directly to the agent

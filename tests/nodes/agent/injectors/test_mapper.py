@@ -4,6 +4,8 @@ import pytest
 
 from nodes.agent.injectors import flush_errors, mapper
 from nodes.agent.injectors.mapper import Range
+from nodes.agent.linux.disk import make_ext4
+from nodes.agent.linux.programs import call
 
 DEVICE = "/dev/vdb"
 
@@ -68,3 +70,13 @@ Totals:
 """
     assert flush_errors.read(histogram) == [(622, 2), (1008, 11)]
     assert flush_errors.read("# event histogram\n") == []
+
+
+def test_the_journal_is_found_although_a_power_cut_left_a_bitmap_with_a_wrong_checksum(tmp_path) -> None:
+    image = tmp_path / "disk.img"
+    with image.open("wb") as file:
+        file.truncate(32 << 20)
+    make_ext4(image, zeroed=True)
+    intact = mapper.journal(str(image))
+    call("debugfs", "-w", "-R", "set_bg 0 block_bitmap_csum 1", str(image))
+    assert mapper.journal(str(image)) == intact

@@ -59,6 +59,7 @@ def test_a_machine_that_could_not_boot_is_booted_again_over_one_connection(machi
         with pytest.raises(NodeError, match="its disk is busy"):
             await machine.restore_power()
         assert not await machine.powered()
+        assert machine.channel.opened, "the agent would ignore the requests of a new channel"
         machine.host.create.side_effect = None
         await machine.restore_power()
         assert await machine.powered() and machine.channel.opened

@@ -17,6 +17,7 @@ NAMED = {
     "harness/api/fault_scenario.py": "the steps that failures share",
     "harness/scenario/builtin/maintenance.py": "more failures",
     "harness/scenario/builtin/elections.py": "it defines fault scenarios",
+    "harness/scenario/builtin/leaderless.py": "it defines fault scenarios",
     "harness/scenario/builtin/storage.py": "it defines the table of storage faults",
     "harness/verify/comparison.py": "the test cases of the comparison are scenarios, as the example scenarios are",
     "nodes/systems/mysql/system.py": "a system's own failures are explanations of several faults, too",

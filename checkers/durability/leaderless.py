@@ -97,8 +97,9 @@ def find_missing_copies(facts: RunFacts) -> Iterator[Finding]:
     shortages = {}
     for write in facts.ledger.writes(facts.ledger.acknowledged() & facts.ledger.present):
         lacking = {node for node, elements in own_copies.items() if (write.key, write.value) not in elements}
-        lacking -= {event.node for event, _ in LeaderlessLoss(facts, write).destructions}
-        if len(lacking) > run.contract.spare:
+        loss = LeaderlessLoss(facts, write)
+        lacking -= {event.node for event, repair_ns in loss.destructions if repair_ns == FOREVER}
+        if len(lacking) > run.contract.spare and not enough_copies_lost(loss):
             shortages[write] = lacking
     if not shortages:
         return

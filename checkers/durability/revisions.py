@@ -212,6 +212,8 @@ def scenario_guarantee(review: Review) -> Match | None:
 
     Example: `acked verify --expect-no-loss` finds a write that `async` lost at a failover.
     """
+    if review.classification.rule == "holder-may-be-unread":  # the write may not be lost at all
+        return None
     guarantee = review.facts.run.guarantee
     applies = guarantee is Guarantee.READS_LAST or (guarantee and review.trace.acknowledged)
     return review.classification.match if applies else None

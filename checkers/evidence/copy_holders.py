@@ -338,6 +338,8 @@ def _possible_origins(facts: RunFacts, node: str | None, call_ns: int, until_ns:
 
     If `node` was promoted during the write, a former primary may have received the write and sent it to `node`.
     """
+    if facts.contract.copies.client_replicates and not facts.contract.has_primary:
+        return facts.contract.nodes
     promotions = facts.run.derived(Terms).promotions
     inherited = any(
         promotion.node == node and promotion.from_ns <= until_ns and promotion.until_ns >= call_ns
@@ -370,7 +372,7 @@ def _reachable_nodes(facts: RunFacts, rows: Ints) -> tuple[Ints, list[Nodes]]:
         unflushed = frozenset(node for node in stalled_writes if stalled_writes[node][index])
         origins = _possible_origins(facts, write.node, write.call_ns, write.end_ns)
         sets = (nodes_reached(origin, write.call_ns, write.end_ns) for origin in origins)
-        sender = {write.node} if write.node and len(origins) > 1 else set()
+        sender = {write.node} if write.node and len(origins) > 1 and facts.contract.has_primary else set()
         reachable_sets.append(
             max((nodes | sender for nodes in sets), key=partial(_rank, facts.contract, unflushed))
         )

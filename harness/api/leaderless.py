@@ -32,7 +32,7 @@ class LeaderlessSystem(System):
         if not self.ports:
             raise UsageError(f"the `ports` of {self.name} must begin with the port for clients")
         medium = Medium.DISK if self.on_disk else Medium.MEMORY
-        place = "on disk" if self.on_disk else "in memory"
+        place = "on disk" if self.on_disk else "in the page cache"
         return Contract(
             mode=self.config.mode,
             nodes=nodes,

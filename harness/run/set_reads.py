@@ -7,8 +7,12 @@ continue until they have returned every acknowledged element, or until `recovery
 
 import asyncio
 from collections import Counter
+from typing import TypeVar
+
+import msgspec
 
 from harness.api.workload import SetWorkload
+from harness.errors import UsageError
 from harness.history.history import Invocation, Outcome, Reply
 from harness.history.reader import read_recorded
 from harness.history.record.run_directory import HISTORY_FILE
@@ -16,6 +20,8 @@ from harness.run.context import RunContext
 from harness.run.readiness import looping_nodes
 from harness.run.session import CallResult, harness_session
 from harness.tasks import together
+
+T = TypeVar("T")
 
 _PAUSE_S = 0.5
 
@@ -41,30 +47,31 @@ class SetReader:
         """Perform the reads, and return the reasons why they are incomplete."""
         run = self._run
         loop = asyncio.get_running_loop()
-        has_primary = run.system.contract().has_primary
-        # A replica may refuse every read.
-        required = {run.state.final_primary} if has_primary else set(run.nodes)
+        nodes = run.nodes
+        if run.system.contract().has_primary:  # a former primary could show writes that a failover has lost
+            nodes = tuple(filter(None, [run.state.final_primary]))
+        if not nodes:
+            return []
         end_s = loop.time() + run.scenario.recovery_s
         while True:
             missing_before = len(self._missing)
-            returned = await together(map(self._get, run.nodes))
+            returned = await together(map(self._get, nodes))
             if self._workload.drains and len(self._missing) < missing_before:
                 end_s = max(end_s, loop.time() + _PROGRESS_S)
             is_draining = self._workload.drains and any(returned)
             lacks_copies = self._workload.peeks and await self._lacks_copies()
-            awaited = required.intersection(self._errors).difference(looping_nodes(run))
+            awaited = self._errors.keys() - looping_nodes(run)
             if loop.time() >= end_s or not (self._missing or awaited or is_draining or lacks_copies):
                 break
             await asyncio.sleep(0 if is_draining else _PAUSE_S)
+        if self._missing and is_draining:
+            return ["the queue was not empty in time; try a longer recovery_s"]
         if self._missing and self._has_unknown_drain:
             return [
                 f"a read with an unknown outcome may have removed the {len(self._missing)} missing elements"
             ]
-        readable = tuple(node for node in run.nodes if node not in self._errors)
-        if required.intersection(readable):
-            run.state.read_through = readable
-        failed = (node for node in self._errors if node in required)
-        return [f"the final reads through {node} failed: {self._errors[node]}" for node in failed]
+        run.state.read_through = tuple(node for node in nodes if node not in self._errors)
+        return [f"the final reads through {node} failed: {error}" for node, error in self._errors.items()]
 
     async def _get(self, node: str) -> list[int]:
         """Read the set through a node, and return its elements."""
@@ -76,7 +83,7 @@ class SetReader:
             self._errors[node] = str(answer.error)
             return []
         self._errors.pop(node, None)
-        elements = list(answer.reply.value or ())
+        elements = _validated("get", answer.reply, list[int], "a list of integers")
         self._missing.difference_update(elements)
         return elements
 
@@ -86,7 +93,10 @@ class SetReader:
         for node in self._run.nodes:
             answer = await self._perform(Invocation(f="peek", args=((self._workload.key,),), node=node))
             if answer.reply:
-                copies.update(set(answer.reply.value[0] or ()))
+                (elements,) = _validated(
+                    "peek", answer.reply, tuple[list[int]], "one list of integers for each key"
+                )
+                copies.update(set(elements))
             else:
                 self._errors[node] = str(answer.error)
         guaranteed = self._run.system.contract().copies.count
@@ -95,3 +105,10 @@ class SetReader:
     async def _perform(self, read: Invocation, if_absent: Reply | None = None) -> CallResult:
         async with harness_session(self._run, least_timeout_s=self._run.scenario.recovery_s / 2) as session:
             return await session.perform(read, if_absent=if_absent)
+
+
+def _validated(f: str, reply: Reply, form: type[T], description: str) -> T:
+    try:
+        return msgspec.convert(reply.value, form)
+    except msgspec.ValidationError as error:
+        raise UsageError(f"the value of the client's `{f}` must be {description}: {error}") from error

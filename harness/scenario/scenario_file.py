@@ -241,12 +241,20 @@ def _read_fields(root: YamlNode, validator: Validator) -> Scenario:
     least, why = LEAST_NODES.get(scenario.mode, (1, ""))
     alone = scenario.mode is Mode.QUORUM and scenario.nodes == 1  # a single node is a valid quorum
     # The minimum does not apply if the user supplies the servers, as with the backends `external` and `compose`.
-    if scenario.nodes < least and not alone and not assembly.is_endpoints(scenario.backend):
+    too_few = scenario.nodes < least and not alone and not assembly.is_endpoints(scenario.backend)
+    if too_few and not _is_leaderless(scenario.system):
         message = f"{scenario.nodes} is too few for {scenario.mode}: at least {least}, {why}"
         validator.reject(root["nodes"], message)
     if scenario.crash_point_share and not scenario.crash_points_s:
         validator.reject(root["crash_point_share"], "it has no effect unless you also set `crash_points_s`")
     return scenario
+
+
+def _is_leaderless(system: str) -> bool:
+    try:
+        return not assembly.has_primary(system)
+    except UsageError:  # an invalid system is reported for its own field
+        return False
 
 
 def _with_defaults(values: Mapping[str, Any], defaults: Mapping[str, Any]) -> dict[str, Any]:
@@ -440,7 +448,9 @@ def _read_step(node: YamlNode, validator: Validator, system: System | None) -> F
     values.pop("every_s", None)
     values["repeat"] = Repeat(**repeat) if repeated else None
     step = FaultStep(fault=validator.plugin_name(name, node[name]), options=options, **values)
-    validator.plugin(lambda: assembly.fault(step, system), node, node[name])
+    fault = validator.plugin(lambda: assembly.fault(step, system), node, node[name])
+    if fault and isinstance(system, LeaderlessSystem):  # the fault's default target may be a role
+        return replace(step, target=step.target or fault.target())
     return step
 
 

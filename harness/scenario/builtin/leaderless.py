@@ -20,17 +20,22 @@ from harness.api.steps import Condition, FaultStep, Precondition, PreconditionKi
 from harness.scenario import assembly
 from harness.scenario.builtin.storage import STORAGE
 
-ONE_BY_ROLE = re.compile(r"\b((last-|new-)?primary|replica|holder|slowest)\b")
+_ONE_BY_ROLE = re.compile(r"\b((last-|new-)?primary|replica|holder|slowest)\b")
 """Matches the roles with which single faults and generated plans choose one node."""
+
+
+def without_roles(text: str) -> str:
+    """Return a target, or the label of a single fault, with a number of nodes in place of each role."""
+    return _ONE_BY_ROLE.sub("minority", text).replace("replicas", "majority")
 
 
 def by_count(step: FaultStep) -> FaultStep:
     """Return a step that was made for a system with a primary, without its roles and its waits for them."""
     target = step.target or assembly.fault(step).target()
     if target:
-        target = ONE_BY_ROLE.sub("minority", target).replace("replicas", "majority")
+        target = without_roles(target)
     options = dict(step.options)
-    if ONE_BY_ROLE.match(options.get("shape", "")):
+    if _ONE_BY_ROLE.match(options.get("shape", "")):
         options["shape"] = "isolated"
     when = step.when if step.when is Condition.ACKNOWLEDGED else None
     until = step.until if step.until is Condition.ACKNOWLEDGED else None

@@ -111,7 +111,9 @@ class MatrixColumn(Struct, frozen=True):
     def fault_scenario(self, system: str) -> FaultScenario:
         """Return the definition of the column, which may depend on the system."""
         if self.label:
-            return in_matrix()[self.name][self.label]
+            variants = in_matrix()[self.name]
+            renamed = (variants[label] for label in variants if leaderless.without_roles(label) == self.label)
+            return variants.get(self.label) or next(renamed)
         return fault_scenarios.of_system(system)[self.name]
 
     @property
@@ -226,6 +228,8 @@ def columns(plan: Plan) -> list[MatrixColumn]:
             columns += every_variant(fault)
         except InvalidValue as error:
             raise UsageError(f"--fault {fault}: {error}") from None
+    if not assembly.has_primary(plan.system):
+        columns = [replace(column, label=leaderless.without_roles(column.label)) for column in columns]
     return list({column.title: column for column in columns}.values())
 
 
@@ -279,8 +283,6 @@ def known_bad_scenario(cluster: Scenario, column: MatrixColumn) -> str:
 def notes(cluster: Scenario, column: MatrixColumn) -> Iterator[str]:
     """Yield notes for a test case's report: which settings Acked changed, and who replaces the primary."""
     fault_scenario = column.fault_scenario(cluster.system)
-    if fault_scenario.verbatim and not assembly.has_primary(cluster.system):
-        yield "The nodes have no roles, so a single fault that is named after a role targets a minority."
     if fault_scenario.verbatim or assembly.is_deployment(cluster.system):
         return
     if column.name == probe.PROBE:

@@ -4,6 +4,7 @@ import pytest
 
 from checkers.durability.copies import CopiesAtAck
 from checkers.durability.lost_writes import Durability
+from harness.api.contract import Guarantee
 from harness.api.observer import StatusSample
 from harness.api.system import Role
 from harness.history.history import Outcome
@@ -97,3 +98,24 @@ def test_an_isolated_node_must_not_acknowledge_a_write(isolated, verdict):
     script = set_script()
     script.partition(apart(isolated, set(NODES) - {isolated}))
     assert CopiesAtAck().check(read_set(script, [0, 1])).verdict == verdict
+
+
+@pytest.mark.parametrize(("killed", "verdict"), [(["n1"], "passed"), (["n1", "n2"], "failed")])
+def test_a_client_that_replicates_needs_enough_nodes_but_not_its_own(killed, verdict):
+    script = set_script()
+    script.contract = script.contract.with_copies(client_replicates=True)
+    script.injection("kill", *killed, at=100, until=900)
+    assert CopiesAtAck().check(read_set(script, [0, 1])).verdict == verdict
+
+
+def test_a_stricter_guarantee_does_not_make_an_unread_write_a_violation():
+    run = read_set(set_script(), [0], read_through=("n1",), guarantee=Guarantee.NO_LOSS)
+    assert classify_loss(run).status == "unproved"
+
+
+def test_a_node_that_reports_its_repair_must_have_its_copies():
+    script = set_script("disk-loss n2")
+    for node in NODES:
+        script.final(node, {"set-0": [0, 1] if node == "n1" else [0]}, at=STOPPED + 50)
+    statuses = [StatusSample(at_ns=ms(1_000), node="n2", role=Role.PEER, restored=True)]
+    assert Durability().check(read_set(script, [0, 1], statuses=statuses)).verdict == "failed"

@@ -124,3 +124,17 @@ def test_only_a_drain_with_an_unknown_outcome_may_have_removed_elements(store, e
 def test_peek_counts_the_copies(store, execute, holders, verdict):
     store.own_copy = lambda node: list(store.elements) if node in holders else []
     assert execute(peek=True).verdict is verdict
+
+
+def test_a_queue_that_is_not_empty_in_time_proves_no_loss(store, execute):
+    store.read = lambda node: [10**6]
+    result = execute(drain=True)
+    assert (result.verdict, result.lost) == (Verdict.INCONCLUSIVE, None)
+
+
+@pytest.mark.parametrize("value", [None, 7, [[1]], ["1"]])
+def test_a_value_of_the_wrong_form_is_an_error_of_the_adapter(store, execute, value):
+    store.read = lambda node: value
+    result = execute()
+    assert result.verdict is Verdict.ERROR
+    assert "must be a list of integers" in result.error

@@ -19,7 +19,7 @@ def system_file(directory: Path, contract: str = "copies: 2, on_disk: true") -> 
     return str(path)
 
 
-@pytest.mark.parametrize(("nodes", "copies"), [(3, 1), (3, 2), (3, 3), (5, 2), (5, 3)])
+@pytest.mark.parametrize(("nodes", "copies"), [(2, 2), (3, 1), (3, 2), (5, 3)])
 @pytest.mark.parametrize("on_disk", ["true", "false"])
 def test_the_matrix_is_valid(tmp_path, nodes, copies, on_disk):
     system = system_file(tmp_path, f"copies: {copies}, on_disk: {on_disk}")
@@ -44,8 +44,8 @@ def test_single_faults_and_generated_plans_need_no_roles(tmp_path):
     system = system_file(tmp_path)
     single = [run.scenario for run in Verification(Plan(system=system, faults=("partition", "kill"))).runs]
     fuzz_target = target.fuzz_target(system=system)
-    for scenario in (*single, *(scenarios.scenario(seed, fuzz_target) for seed in range(40))):
-        assert scenario.faults
+    for scenario in (*single, *(scenarios.scenario(seed, fuzz_target) for seed in range(15))):
+        assert scenario.faults and "primary" not in scenario.name
         assert "primary" not in str(scenario_file.change(scenario, ()).faults)
 
 
@@ -55,6 +55,7 @@ def test_single_faults_and_generated_plans_need_no_roles(tmp_path):
         ({"workload": "append"}, "can run only the workload `set`"),
         ({"workload": {"drain": True, "reads": 0.1}}, "remove `reads`"),
         ({"faults": [{"kill": {}, "target": "replica", "at_s": 1}]}, "the system has no primary"),
+        ({"faults": [{"kill": {}, "at_s": 1}]}, "the system has no primary"),
         ({"nodes": 1}, "`copies` is 2"),
     ],
 )

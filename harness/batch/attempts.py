@@ -35,13 +35,19 @@ from harness.report import run_page
 from harness.run.interrupts import Interrupted, Interrupts, unless
 from harness.scenario import assembly, scenario_file
 from harness.scenario.scenario import Scenario
-from harness.verdict import Verdict, exit_code, merge
+from harness.verdict import ExitCode, Verdict, exit_code, merge
 
 STOP_S = 20.0
 """The maximum time that a timed-out run gets to heal its faults and analyze its recording."""
 
 SCENARIO_HASH = "ACKED_SCENARIO_SHA256"
 """The environment variable that gives a run the hash of its scenario file, which another user could replace."""
+
+PROCESS_FAILED = "process-failed"
+"""The error type of a run whose process crashed or was killed."""
+
+REFUSED = "refused"
+"""The error type of a run that `acked run` did not begin, for example because it could not import the adapter."""
 
 _HANG = "hang"
 """The error type of a run that exceeded its time limit."""
@@ -273,6 +279,9 @@ def _result(
         killed = cut_short and ended.returncode == -signal.SIGKILL
         if agreed or killed or result.verdict is Verdict.FAILED:
             return result
+    began = (directory / "scenario.yaml").exists()
+    refused = ended.returncode in (ExitCode.USAGE, ExitCode.ERROR) and not began
+    error_type = REFUSED if refused else PROCESS_FAILED
     if hang_error:
         why = hang_error
     elif ended.returncode < 0:
@@ -287,7 +296,7 @@ def _result(
         result or failure,  # the recorded result may show a loss or a crash
         verdict=Verdict.ERROR,
         error=failure.error,
-        error_type=_HANG if hang_error else "process-failed",
+        error_type=_HANG if hang_error else error_type,
         setup_failed=not (result or hang_error or (directory / HISTORY_FILE).exists()),
         skipped=None,
         interrupted=False,

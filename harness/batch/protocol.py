@@ -172,6 +172,11 @@ class WithProtocol:
         self._reached.update(new)
         return replace(entry, reached=new)
 
+    def cancel(self, planned: PlannedRun) -> None:
+        """Pass a canceled run to the suite. Protocol runs are never canceled."""
+        self._unfinished -= 1
+        self.suite.cancel(planned)
+
     def outline(self) -> "ProtocolOutline":
         """Return what the result needs to know about the protocol runs."""
         simulator = assembly.protocol_simulator(self._system) if self._system else None

@@ -5,15 +5,13 @@ problem is. A fuzzing run is retried only after an error during a shortage on th
 seed is as useful.
 """
 
-import asyncio
-import contextlib
-import math
 from collections.abc import Callable
 from pathlib import Path
 
 from msgspec.structs import replace
 
 from harness.analysis import problems
+from harness.batch import setup_errors
 from harness.batch.attempts import Attempts
 from harness.batch.records import JournalEntry
 from harness.batch.suite import Budget, PlannedRun
@@ -29,31 +27,17 @@ class Retries:
         self._executor = executor
         self._budget = budget
         self._note = note
-        self._first_tries: set[asyncio.Task[JournalEntry]] = set()
-        self.alone = asyncio.Lock()
-        """Held by a retry that needs exclusive use of the host. No other run may start meanwhile."""
 
     async def make(self, planned: PlannedRun, directory: Path) -> JournalEntry:
-        """Execute a run, and retry it if appropriate.
-
-        The retry gets the host to itself if the first attempt was starved of CPU or the batch has no time limit.
-        """
-        task = asyncio.create_task(self._executor.make(planned, directory, self._budget.left_s))
-        self._first_tries.add(task)
-        task.add_done_callback(self._first_tries.discard)
-        entry = await task
-        if (first := first_attempt(entry)) is None:
+        """Execute a run, and retry it at once if appropriate. Other runs continue meanwhile."""
+        entry = await self._executor.make(planned, directory, self._budget.left_s)
+        first = first_attempt(entry)
+        if first is None or self._executor.interrupts.stop.is_set() or self._budget.left_s <= 0:
             return entry
-        needs_whole_host = first.starved or math.isinf(self._budget.left_s)
-        async with self.alone if needs_whole_host else contextlib.nullcontext():
-            if self.alone.locked() and self._first_tries:
-                await asyncio.wait(self._first_tries)
-            if self._executor.interrupts.stop.is_set() or self._budget.left_s <= 0:
-                return entry
-            self._note(f"{planned.name} will be retried, because its verdict was {first.verdict}")
-            again = directory.with_name(directory.name + AGAIN)
-            retry = replace(planned, scenario=assembly.for_retry(planned.scenario))
-            return combine(entry, first, await self._executor.make(retry, again, self._budget.left_s))
+        self._note(f"{planned.name} will be retried, because its verdict was {first.verdict}")
+        again = directory.with_name(directory.name + AGAIN)
+        retry = replace(planned, scenario=assembly.for_retry(planned.scenario))
+        return combine(entry, first, await self._executor.make(retry, again, self._budget.left_s))
 
 
 def first_attempt(entry: JournalEntry) -> FirstAttempt | None:
@@ -61,7 +45,7 @@ def first_attempt(entry: JournalEntry) -> FirstAttempt | None:
     run = entry.summary
     if run.verdict is Verdict.PASSED or run.skipped or run.interrupted or problems.shows_problem(run):
         return None
-    if entry.hung or assembly.is_simulator(run.backend):
+    if entry.hung or assembly.is_simulator(run.backend) or setup_errors.is_permanent(run):
         return None
     if entry.generated and not (problems.had_shortage(run) and run.verdict is Verdict.ERROR):
         return None

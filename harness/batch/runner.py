@@ -30,12 +30,14 @@ from harness.batch.attempts import Attempts
 from harness.batch.concurrency import MEASURE_EVERY_S, Concurrency
 from harness.batch.counterexamples import ShrinkQueue, ShrinkRequest
 from harness.batch.journal import Journal, is_violation, recover_problem
-from harness.batch.records import Batch, BatchRecord, JournalEntry, has_unknown_problem
+from harness.batch.records import Batch, BatchRecord, JournalEntry, has_unknown_problem, state_of
 from harness.batch.retention import Pruner
 from harness.batch.retries import Retries
+from harness.batch.setup_errors import SetupErrors
 from harness.batch.suite import Budget, PlannedRun, Purpose, RecordingPolicy, Suite
 from harness.errors import AckedError
 from harness.files import remove_abandoned
+from harness.history.record.batch_result import TestCaseState
 from harness.history.record.recording import why_refused
 from harness.history.record.run_directory import TEST_CASES
 from harness.scenario import assembly
@@ -99,6 +101,7 @@ class Runner:
         self._budget = Budget(record, settings.shrink)
         self._journal = Journal(before, record, self._budget)
         self._retries = Retries(executor, self._budget, watcher.note)
+        self._setup_errors = SetupErrors()
         self._findings = ShrinkQueue(before, settings.shrunk)
         self._recorded_keys: set[tuple[str, str]] = set()
         """The test case and the key of each problem and tolerated crash for which a run's files were saved."""
@@ -151,8 +154,12 @@ class Runner:
             must_stop = (
                 self._executor.interrupts.stop.is_set() or self._journal.failure or self._budget.left_s <= 0
             )
-            if must_stop or self._retries.alone.locked():
+            if must_stop:
                 return
+            if planned and self._cannot_start(planned):
+                self._suite.cancel(planned)
+                self._next = None
+                continue
             requests = [
                 request for request in self._findings.requests if request.scenario.backend not in busy
             ]
@@ -170,6 +177,10 @@ class Runner:
                 return
             jobs.started()
 
+    def _cannot_start(self, planned: PlannedRun) -> bool:
+        needs_no_cluster = planned.skipped or planned.scenario.does_not_apply or planned.protocol
+        return not needs_no_cluster and self._setup_errors.is_broken(planned.scenario)
+
     def _has_room(self) -> bool:
         return self._settings.jobs.has_room([*self._tasks.values(), *self._candidates])
 
@@ -177,7 +188,7 @@ class Runner:
     def _room_for(self, candidates: Sequence[Scenario]) -> Iterator[Sequence[Scenario]]:
         """Yield the candidates that a shrinking task may run now: the first, and more if nothing else waits."""
         run_waits = self._next is not None and not self._stopped_early
-        others_wait = run_waits or self._findings.requests or self._retries.alone.locked()
+        others_wait = run_waits or self._findings.requests
         further = []
         if not others_wait and not assembly.is_exclusive(candidates[0].backend):
             for candidate in candidates[1:]:
@@ -275,12 +286,25 @@ class Runner:
             checks = entry.summary.checks if entry.summary.unexpected_exits else ()  # they classify the exits
             entry = replace(entry, summary=replace(entry.summary, directory=None, checks=checks))
         self._journal.add(entry)
+        self._note_setup(planned, entry)
         self._add_findings(planned, entry)
         if is_violation(entry, self._record.known) and entry.test_case not in self._failing:
             self._failing.add(entry.test_case)
             self._settings.after_violation()
         if self._settings.pruner:
             self._settings.pruner.add_and_prune(self._directory, entry, datetime.now(UTC))
+
+    def _note_setup(self, planned: PlannedRun, entry: JournalEntry) -> None:
+        """Record whether a run could start. An error that the user has accepted cancels no other runs."""
+        is_accepted = state_of([entry], self._record.known) is TestCaseState.KNOWN
+        if planned.protocol or (is_accepted and entry.summary.setup_failed):
+            return
+        was_broken = self._cannot_start(planned)
+        self._setup_errors.add(planned.scenario, entry.summary)
+        if self._cannot_start(planned) and not was_broken:
+            self._watcher.note(
+                f"the error of {planned.name} would recur, so its configuration is not run again"
+            )
 
     def _add_findings(self, planned: PlannedRun, entry: JournalEntry) -> None:
         """Queue the new findings of a run for shrinking, note which keys have files, and apply `fail_fast`."""

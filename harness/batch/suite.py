@@ -109,6 +109,9 @@ class Suite(Protocol):
     def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
         """Accept the result of a run, and return the entry for the journal. Runs can end in any order."""
 
+    def cancel(self, planned: PlannedRun) -> None:
+        """Accept that a run is not executed, because it could not start. Stop any endless supply of such runs."""
+
     def conclude(self, batch: Batch) -> BatchResult:
         """Return the result of the batch."""
 
@@ -167,6 +170,9 @@ class ListedRuns(Generic[RunT]):
         if self._until_failed and entry.summary.verdict is Verdict.FAILED:
             self._waiting = [run for run in self._waiting if run.test_case != planned.test_case]
         return entry
+
+    def cancel(self, planned: PlannedRun) -> None:
+        """Do nothing. A run without a result is reported as not run."""
 
     def conclude(self, batch: Batch) -> BatchResult:
         """Return the result. A test case passes only if all of its runs were executed."""

@@ -112,6 +112,10 @@ class Fuzzing:
         self._reached.update(new)
         return replace(entry, reached=new)
 
+    def cancel(self, planned: PlannedRun) -> None:
+        """Supply no more seeds."""
+        self._runs.close()
+
     def conclude(self, batch: Batch) -> FuzzResult:
         """Return the result."""
         return self.outline.conclude(batch)

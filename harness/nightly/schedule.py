@@ -153,6 +153,10 @@ class NightlySuite:
                     other.may_hang = True
         return entry
 
+    def cancel(self, planned: PlannedRun) -> None:
+        """Give the run's test case no more runs."""
+        self._usages[planned.test_case].retired = True
+
     def conclude(self, batch: Batch) -> NightlyResult:
         """Return the result of the nightly run."""
         return outcome.conclude(batch, self._earlier)

@@ -1,5 +1,6 @@
 """A run gets a retry only if it has no verdict, and both attempts are kept."""
 
+import asyncio
 from pathlib import Path
 
 import msgspec
@@ -11,15 +12,18 @@ from harness.api.checker import Uncertainty, inconclusive_result
 from harness.api.injection import Evidence, Injection
 from harness.api.machine import UnexpectedExit
 from harness.batch import retries
+from harness.batch.attempts import Attempts
 from harness.batch.records import JournalEntry
+from harness.batch.suite import PlannedRun
 from harness.history.record import starvation
 from harness.history.record.result import RunResult
 from harness.history.record.run_state import STATE_FILE, RunState
 from harness.history.record.starvation import StarvationPeriod
 from harness.history.record.summary import FirstAttempt, summarize
 from harness.report import batch_report, summary_text
+from harness.run.interrupts import Interrupts
 from harness.verdict import Verdict
-from tests.support.fakes.batch import entry, work
+from tests.support.fakes.batch import entry, states, work
 
 S = 10**9
 CRASH = UnexpectedExit(node="n1", process="etcd", at_ns=S, status=2)
@@ -149,3 +153,18 @@ def test_cpu_starvation_explains_only_errors_at_the_same_time(
 def test_a_run_with_an_unexplained_loss_is_not_retried(permitted: int, again: bool) -> None:
     first = retries.first_attempt(inconclusive_entry(lost=3, permitted=permitted))
     assert (first and first.lost) == (3 if again else None)
+
+
+def test_other_runs_continue_and_start_during_a_retry(tmp_path: Path) -> None:
+    started = {name: asyncio.Event() for name in ("x", "x-again", "long", "last")}
+    awaited = {"long": "x-again", "x-again": "last"}
+
+    class Interlocked(Attempts):
+        async def make(self, planned: PlannedRun, directory: Path, left_s: float) -> JournalEntry:
+            name = directory.name
+            started[name].set()
+            await asyncio.wait_for(started[awaited.get(name, name)].wait(), 60)
+            return inconclusive_entry() if name == "x" else entry(planned.name)
+
+    result = work(tmp_path, "x", "long", "last", maker=Interlocked(Interrupts()))
+    assert states(result) == {"x": "flaky", "long": "passing", "last": "passing"}

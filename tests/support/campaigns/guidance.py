@@ -116,6 +116,9 @@ class PairedArms:
         self._waiting = next(self._runs)
         return replace(planned, name=f"{arm}-{planned.name}", test_case=arm, subject=None)
 
+    def cancel(self, planned: PlannedRun) -> None:
+        """Do nothing. `next` soon ends, because a guided run needs the missing result."""
+
     def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
         """Accept the result of a run."""
         if planned.test_case == GUIDED:

@@ -184,6 +184,12 @@ class SelfTesting:
             self._left.pop(0)
         return None
 
+    def cancel(self, planned: PlannedRun) -> None:
+        """End the run's search."""
+        search = self._searches[planned.test_case]
+        search.running -= 1
+        search.left_s = 0
+
     def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
         """Record the result of a run. A violation that only ignored checkers report becomes inconclusive."""
         search, summary = self._searches[planned.test_case], entry.summary

@@ -96,6 +96,9 @@ class TrackRecordRuns:
                 return planned
         return None
 
+    def cancel(self, planned: PlannedRun) -> None:
+        """Leave the try without a result, so that no further try becomes due."""
+
     def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
         """Learn how a try ended."""
         self._runs[planned.name] = entry

@@ -134,7 +134,8 @@ class SampledEpochs:
                 cause = "A node probably voted twice, because it had not saved its vote or its epoch."
                 yield self._violation(title, "two-primaries", first, second, cause)
                 break
-        yield from filter(None, map(self._find_decrease, self._periods))
+        if self._contract.failover.epochs_survive_restart:
+            yield from filter(None, map(self._find_decrease, self._periods))
 
     def _certain_primary_periods(self) -> Iterator[_Period]:
         """Yield the periods as primary, except those that may combine a role and an epoch from two moments."""

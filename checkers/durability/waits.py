@@ -138,6 +138,10 @@ def _measure_copy(unmeasured: MeasuredCopy, sets: Sequence[_StalledSet], contrac
     result = _compare_with_guarantee(result, unmeasured, of_copy, must_block)
     if result.state != "kept" or not result.measured:
         return result
+    relays = _relays(sets) if copy is Copy.REPLICA_MEMORY else ()
+    if relays and result.measured < result.nodes:
+        behaviour = f"waits for {result.measured} of {result.nodes}, probably relayed by {listed(relays)}"
+        result = replace(result, behaviour=behaviour)
     # A write that waited for a replica's disk also waited for that replica to receive it.
     if copy is Copy.REPLICA_MEMORY and contract.copies.replica_storage is Medium.DISK:
         of_copy += [stall for stall in sets if stall.copy is Copy.REPLICA_DISK]
@@ -154,6 +158,16 @@ def _measure_copy(unmeasured: MeasuredCopy, sets: Sequence[_StalledSet], contrac
     overlapped = min(max(part.overlapped for part in parts) for parts in tested)
     evidence += f" (group commit: {f'{detectable_percent(overlapped)}%' if overlapped else 'not tested'})"
     return replace(result, samples=samples, group_commit_samples=overlapped, evidence=evidence)
+
+
+def _relays(sets: Sequence[_StalledSet]) -> Sequence[str]:
+    """Return the replicas whose links a write needs although another replica's disk suffices, as in a chain."""
+    disks = [stall for stall in sets if stall.copy is Copy.REPLICA_DISK]
+    if not any(stall.waits for stall in disks):
+        return ()
+    optional = {node for stall in disks if stall.unblocked for node in stall.nodes}
+    needed_links = {stall.nodes for stall in sets if stall.copy is Copy.REPLICA_MEMORY and stall.waits}
+    return sorted(node for node in optional if {node} in needed_links)
 
 
 def _must_block(stalled: _StalledSet, copy: MeasuredCopy, contract: Contract) -> bool:

@@ -255,7 +255,7 @@ def _tried(window: _Window) -> PreconditionResult:
         for write in window.observed.writes
         if write.call_ns <= window.until_ns
         and window.end_ns(write) > window.from_ns
-        and not window.went_elsewhere(write)
+        and (write.forwarded_by in window.nodes or not window.went_elsewhere(write))
     ]
     if not writes:
         return window.fact(f"no client wrote to {window.who} {window.when}", met=False)
@@ -308,7 +308,7 @@ def _returned(window: _Window) -> PreconditionResult:
             return window.fact(
                 f"{window.who} had lost its disk, so it could not rejoin with its data", met=False
             )
-    count = sum(write.node in window.nodes for write in window.ended())
+    count = sum(write.node in window.nodes or write.forwarded_by in window.nodes for write in window.ended())
     text = f"{window.who} still had its disk {window.when}, and clients sent it {plural(count, 'write')}"
     return window.counted(text, count)
 

@@ -151,6 +151,9 @@ class FailoverRules(Struct, frozen=True, kw_only=True):
     """`NodeStatus.epoch` is an election term, as in Raft: an epoch has at most one primary, and a node's epoch
     never decreases. `contract_for` sets this for `quorum` with automatic failover. Clear it if the epoch is
     anything else, such as the term of the last log entry."""
+    epochs_survive_restart: bool = True
+    """Clear this if a node's epoch may decrease, as when a restarted node learns it from a peer. With
+    `election_terms`, Acked then still checks that an epoch has at most one primary."""
     reconnect_s: float | None = 0.0
     """How many seconds the servers may need to detect and replace a broken connection. This is the sum of the
     timeouts involved, or None if they are unknown."""

@@ -45,7 +45,7 @@ class Reply(Struct, frozen=True, kw_only=True):
 
     value: Any = None
     node: str | None = None
-    """The node that answered."""
+    """The node that performed the operation. Do not name a node that only forwarded the request."""
     epoch: int | None = None
     offset: int | None = None
     """`epoch` and `offset` identify the log entry of a write, if the system reports them."""
@@ -65,6 +65,8 @@ class Operation(Struct, frozen=True, kw_only=True):
     f: str
     args: tuple[Any, ...] = ()
     node: str | None = None
+    forwarded_by: str | None = None
+    """The node that the call named, if the reply names another `node`."""
     call_ns: int
     return_ns: int | None = None
     outcome: Outcome = Outcome.INFO

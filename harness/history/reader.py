@@ -79,6 +79,7 @@ def _complete(call: Operation, line: Line, mask: Callable[[str], str]) -> Operat
     return replace(
         call,
         node=node,
+        forwarded_by=None if node == call.node else call.node,
         return_ns=line.return_ns,
         outcome=line.outcome,
         value=line.value,

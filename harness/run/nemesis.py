@@ -113,6 +113,8 @@ class FaultSchedule:
         self._steps = dict(enumerate(self.plan, self.first_id))
         self._injected = {id_: asyncio.Event() for id_ in self._steps}
         """For each step, an event that is set when its fault has been injected or the step has ended."""
+        self._resolved = {id_: asyncio.Event() for id_ in self._steps}
+        """For each step, an event that is set when its targets are known or the step has ended."""
         self._ending = asyncio.Event()
         """Set when all faults must be healed. It ends the waits of all steps."""
         self._tasks: list[asyncio.Task[None]] = []
@@ -167,6 +169,7 @@ class FaultSchedule:
         try:
             await self._perform_step(id_, *self._steps[id_], start_ns)
         finally:
+            self._resolved[id_].set()
             self._injected[id_].set()
             self._order.end((id_, "inject"))
             self._order.end((id_, "heal"))
@@ -192,6 +195,8 @@ class FaultSchedule:
             self.log.record(_never_injected(planned, "the run ended before the fault was due"))
             return
         try:
+            if {"others", "next"}.intersection(step.target_parts):
+                await self._await_names(id_, step)
             await self._await_turn(step, planned)
             if not await self._await_condition(step.when, step):
                 if step.optional:
@@ -218,6 +223,7 @@ class FaultSchedule:
             return
         if step.bind is not None:
             self.targets.bind(step.bind, resolved.nodes)
+        self._resolved[id_].set()
         began_ns = self.clock.now_ns()
         first = _with_targets(replace(planned, aim=resolved.nodes[0] if fault.trigger else target), resolved)
         await self._inject_and_heal(first, step, fault, draws)
@@ -294,6 +300,12 @@ class FaultSchedule:
             pause_s = max(POLL_S, _POLL_SHARE * (self.clock.now_ns() - began_ns) / 1e9)
             await unless(self._ending.wait(), asyncio.sleep(pause_s))
         return not (self.meets and preconditions)
+
+    async def _await_names(self, id_: int, step: FaultStep) -> None:
+        """Wait until the preceding steps with the same time have bound their names."""
+        for other_id, (other, fault) in self._steps.items():
+            if other_id < id_ and other.at_s == step.at_s and other.bind and not fault.trigger:
+                await unless(self._ending.wait(), self._resolved[other_id].wait())
 
     async def _await_turn(self, step: FaultStep, planned: Injection) -> None:
         """Wait for a step's preconditions `before`. If they stay unmet, the run may still find a violation.

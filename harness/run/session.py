@@ -111,12 +111,14 @@ class Session:
         return_ns = run.clock.now_ns()
         details = reply or Reply()
         run.recorder.returned(id_, outcome, return_ns=return_ns, reply=details, error=error)
+        node = details.node or invocation.node
         operation = Operation(
             id=id_,
             process=self.process,
             f=invocation.f,
             args=invocation.args,
-            node=details.node or invocation.node,
+            node=node,
+            forwarded_by=None if node == invocation.node else invocation.node,
             call_ns=call_ns,
             return_ns=return_ns,
             outcome=outcome,

@@ -284,3 +284,22 @@ def test_partitions_that_drop_no_packet_suggest_that_the_client_replicates():
     script.injections[-1] = replace(script.injection("partition", at=100, until=500), injected=seen)
     script.append(1, at=200)
     assert "`client_replicates`" in result_text(Waits().check(script.run()))
+
+
+@pytest.mark.parametrize(
+    ("needed_disks", "behaviour"),
+    [({"n2", "n3"}, "waits for 1 of 2, probably relayed by n3"), ({"n3"}, "waits for n3")],
+)
+def test_a_replica_that_relays_writes_is_not_reported_as_required(needed_disks, behaviour):
+    script = Script(Mode.SEMI_SYNC, reports=False)
+    script.append(0, at=0)
+    for number, stalled in enumerate([("n2",), ("n3",), ("n2", "n3")] * 2, 1):
+        at = 2_000 * number
+        stall(script, *stalled, at=at)
+        script.append(at, at=at + 10, returned=at + (310 if needed_disks <= set(stalled) else 20))
+        at += 1_000
+        cut = Evidence(what="cut", shown=True, cut=tuple(("n1", node) for node in stalled))
+        partition = script.injection("partition", *stalled, at=at, until=at + 300)
+        script.injections[-1] = replace(partition, injected=(cut,), primary="n1", aim="+".join(stalled))
+        script.append(at, at=at + 10, returned=at + (310 if "n3" in stalled else 20))
+    assert measure(script.run()).copies[1].behaviour == behaviour

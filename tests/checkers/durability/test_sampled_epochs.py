@@ -175,3 +175,9 @@ def test_a_voter_must_remember_its_epoch_if_the_winner_needed_the_vote():
 def test_a_candidate_may_forget_an_unsaved_epoch_in_which_it_votes_later():
     shown = {"n1": "P1 - - - - - - -", "n2": "r1 u1 u1 u1 u1 u1 P2 P2", "n3": "r1 u2 - u1 u1 u1 r2 r2"}
     assert keys(quorum(("kill", "n1", 100, 3000), ("kill", "n3", 300, 600)), shown) == []
+
+
+@pytest.mark.parametrize(("shown", "expected"), [(DOUBLE_VOTE, [RIVALS]), (LOST_VOTE, [])])
+def test_an_epoch_that_may_decrease_must_still_have_only_one_primary(shown, expected):
+    contract = contract_for(Mode.QUORUM, NODES).with_failover(epochs_survive_restart=False)
+    assert keys(quorum(("kill", "n1", 100, 1400), contract=contract), shown) == expected

@@ -58,6 +58,7 @@ def fact(precondition: Precondition, *seen: Seen, injection: Injection = CUT) ->
         pytest.param([in_vain(30, 90)], False, id="the clients start late"),
         pytest.param([ok(0, 9), in_vain(10, 50)], False, id="it has always been slow"),
         pytest.param([in_vain(10, 11), ok(11, 55, "n2"), ok(11, 55, "n2")], False, id="the clients leave"),
+        pytest.param([replace(ok(11, 55, "n2"), forwarded_by="n1")], True, id="it forwards"),
         pytest.param([ok(18, 19), ok(19, 20)], True, id="it gives up"),
         pytest.param([ok(9, 11), ok(9, 11)], False, id="it answers only earlier calls"),
         pytest.param([in_vain(10, 11), *says("n1", Role.UNKNOWN, Role.REPLICA)], True, id="it steps down"),
@@ -105,6 +106,7 @@ def test_an_old_primary_has_returned_if_it_has_its_disk_and_gets_writes() -> Non
     )
     wipe = replace(CUT, id=1, name=None, effects=(Effect.DISK_LOST,))
     assert fact(back, in_vain(21, 22), injection=healed).met
+    assert fact(back, replace(ok(21, 22, "n2"), forwarded_by="n1"), injection=healed).met
     assert not fact(back, in_vain(19, 22), ok(21, 22, "n2"), injection=healed).met
     assert not fact(back, in_vain(21, 22), wipe, injection=healed).met
 

@@ -285,3 +285,12 @@ with Spool() as spool:
     read = [op.args[1] for op in read_recorded(path)]
     assert len(read) > 500
     assert read == list(range(len(read)))
+
+
+def test_a_forwarded_call_keeps_both_nodes(path: Path) -> None:
+    with Spool() as spool:
+        recorder = Recorder(spool.open(path), ORIGIN)
+        id_ = recorder.call(Invocation(f="append", node="n1"), process=0, call_ns=1)
+        recorder.returned(id_, Outcome.OK, return_ns=2, reply=Reply(node="n2"))
+    (operation,) = read_recorded(path)
+    assert (operation.forwarded_by, operation.node) == ("n1", "n2")

@@ -109,3 +109,10 @@ def test_an_optional_kill_of_a_crashed_node_is_not_reported_as_missing(tmp_path:
     result = lifecycle.perform(Recording(tmp_path, scenario_file.parse(text, "x")))
     assert result.injections[1].idle
     assert (result.verdict, result.faults) == (Verdict.PASSED, FaultTally(proved=1))
+
+
+def test_others_excludes_what_a_preceding_step_names_at_the_same_time(tmp_path: Path) -> None:
+    named = FaultStep(fault="pause", target="replica+primary", at_s=1, for_s=0.1, bind="two")
+    rest = FaultStep(fault="kill", target="others", at_s=1, for_s=0.1)
+    first, second = in_order(simulate(tmp_path, named, rest))
+    assert sorted(first.targets + second.targets) == ["n1", "n2", "n3"]

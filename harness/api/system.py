@@ -133,14 +133,21 @@ OnRepair = Callable[[str, str], None]
 """Receives the name of a node, and what was done to repair it."""
 
 
-INSTANCE_TRAITS = ("client_class", "reusable_clients", "database_processes")
+INSTANCE_TRAITS = (
+    "client_class",
+    "reusable_clients",
+    "database_processes",
+    "snapshot_settings",
+    "crash_settings",
+    "probe_settings",
+)
 """The fields of `Traits` that Acked reads from an instance. It reads the others from the class."""
 
 
 class Traits(Struct, frozen=True, kw_only=True):
     """Optional facts about a system, and hints for `acked verify` and `acked fuzz`.
 
-    Set `System.traits` on the class. An instance may replace only the first three fields.
+    Set `System.traits` on the class. An instance may replace only the first three and the last three fields.
     """
 
     client_class: type | None = None

@@ -26,7 +26,9 @@ from harness.api.servers import output_of, until
 _REJOIN_S = 20.0
 _LONGEST_REPAIR = 1000
 _PLACEHOLDER = re.compile(r"\{\{|(?<!\$)\{([\w.-]+)\}")
+_SETTING = re.compile(r"\{(settings\.[\w.-]+)\}")
 _Seconds = Annotated[float, Meta(ge=0, le=1e9)]
+_Value = str | bool | int | float
 
 
 class _Options(api.Options, frozen=True, kw_only=True):
@@ -60,6 +62,18 @@ class _Options(api.Options, frozen=True, kw_only=True):
         Sequence[str],
         Meta(description="regular expressions for the errors with which the server exits by design"),
     ] = ()
+    settings: Annotated[Mapping[str, _Value], Meta(description="your own settings, with their defaults")] = {}
+    snapshot_settings: Annotated[
+        Mapping[str, _Value], Meta(description="values for `crash-points` that cause frequent snapshots")
+    ] = {}
+    crash_settings: Annotated[
+        Mapping[str, _Value],
+        Meta(description="values for `disk-fills` that make the server allocate space quickly"),
+    ] = {}
+    probe_settings: Annotated[
+        Mapping[str, _Value],
+        Meta(description="values for the probe that set any client timeout to ten seconds"),
+    ] = {}
     directory: Annotated[str, Meta(description="the base of `./` paths, relative to this YAML file")] = "."
 
 
@@ -69,6 +83,7 @@ class _Guarantees(api.Options, frozen=True):
     failover: Literal["automatic", "manual"]
     k: Annotated[int, Meta(ge=1)] = 1
     election_terms: bool | None = None
+    epochs_survive_restart: bool = True
     lossy_switchover: bool = False
     any_majority: bool = False
     client_replicates: bool = False
@@ -94,12 +109,12 @@ class ProgramSystem(api.System):
 
     def __new__(cls, config: api.SystemConfig) -> "ProgramSystem":
         """Return an adapter with the optional interfaces that the file's `requests` ask for."""
-        requests = _Options.read(config.settings).requests
+        requests = _read_options(config.settings).requests
         mixins = [mixin for request, mixin in _MIXINS.items() if request in requests]
         return super().__new__(_combine(*mixins, cls))
 
     def __init__(self, config: api.SystemConfig) -> None:
-        options = _Options.read(config.settings)
+        options = _read_options(config.settings)
         self._options = options
         _refuse_unknown("modes", options.modes, *api.Mode)
         _refuse_unknown(
@@ -110,6 +125,8 @@ class ProgramSystem(api.System):
         self.disk_mb = options.disk_mb
         self.key_bytes = options.key_bytes
         self.intended_exits = options.intended_exits
+        self.traits = _traits(options)
+        self._settings = {f"settings.{name}": _spell(value) for name, value in options.settings.items()}
         super().__init__(config)
         self.ports = api.PortOptions().chosen_ports(**options.ports)
         self.timeouts = tuple(api.Timeout(name, seconds) for name, seconds in options.timeouts.items())
@@ -119,7 +136,7 @@ class ProgramSystem(api.System):
         _refuse_unknown("member", _placeholders(options.member), *known)
         _refuse_unknown("start", _placeholders(" ".join(self._start_argv)), *known, "members", "primary")
         _refuse_unknown("repair", _placeholders(" ".join(self._repair_argv)), *known, "members", "primary")
-        self._program = api.ClientProgram([self._path(str(word)) for word in options.client])
+        self._program = api.ClientProgram([self._client_argument(str(word)) for word in options.client])
         self._formed = False
         self._last_error = ""
         self._primary = config.nodes[0]
@@ -147,6 +164,7 @@ class ProgramSystem(api.System):
             )
         if given.election_terms is not None:
             contract = contract.with_failover(election_terms=given.election_terms)
+        contract = contract.with_failover(epochs_survive_restart=given.epochs_survive_restart)
         contract = contract.with_copies(client_replicates=given.client_replicates)
         contract = contract.with_storage(
             tolerates_damage=given.tolerates_damage,
@@ -218,6 +236,11 @@ class ProgramSystem(api.System):
     async def version(self, node: str) -> Any:
         return await self._ask("version", node, str) if "version" in self._options.requests else ""
 
+    def _client_argument(self, word: str) -> str:
+        """Fill in the settings. Other braces are left unchanged, because the argument may be a script."""
+        _refuse_unknown("client", _SETTING.findall(word), *self._settings)
+        return self._path(_SETTING.sub(lambda match: self._settings[match[1]], word))
+
     def _is_pinned(self, node: str) -> bool:
         return isinstance(self, api.ManualFailover) and node in self.pinned
 
@@ -278,6 +301,7 @@ class ProgramSystem(api.System):
             "directory": f"{directory}/data",
             "mode": self.config.mode,
             **{f"ports.{name}": str(port) for name, port in self.ports.items()},
+            **self._settings,
         }
 
     def _path(self, word: str, machine: api.Machine | None = None) -> str:
@@ -320,6 +344,35 @@ def _combine(*bases: type) -> type:
 
 class _Status(api.NodeStatus, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A `NodeStatus` that rejects unknown fields, so that a misspelled offset is not silently ignored."""
+
+
+def _read_options(given: Mapping[str, Any]) -> _Options:
+    """Read the file's fields. A scenario's values for the file's own `settings` arrive among them."""
+    declared = dict(given).get("settings")  # an `OptionSurvey` would record its own `get`
+    if not isinstance(declared, dict):
+        return _Options.read(given)
+    for name in declared:
+        if name in _Options.__struct_fields__:
+            raise api.SettingError(f"settings.{name}", "a field of this file has that name; choose another")
+    fields = {name: value for name, value in given.items() if name not in declared}
+    for name in fields:
+        if name not in _Options.__struct_fields__:
+            raise api.SettingError(name, f"unknown option {name!r}", (*declared, *_Options.__struct_fields__))
+    chosen = {name: given.get(name, default) for name, default in declared.items()}
+    return _Options.read(fields | {"settings": chosen})
+
+
+def _traits(options: _Options) -> api.Traits:
+    hints = {
+        name: getattr(options, name) for name in ("snapshot_settings", "crash_settings", "probe_settings")
+    }
+    for field, values in hints.items():
+        _refuse_unknown(field, values, *options.settings)
+    return api.Traits(**hints)
+
+
+def _spell(value: object) -> str:
+    return str(value).lower() if isinstance(value, bool) else str(value)
 
 
 def _host(address: str) -> str:

@@ -42,6 +42,9 @@ from harness.text import suggest
 FULL_MATRIX_FAULTS = ("partition", "kill", "pause", "power-cut", "disk-loss")
 """The single faults that `acked verify --full` adds, in order. Most backends support all of them."""
 
+OWN_FIELDS = ("name", "mode", "system", "backend", "seed", "faults")
+"""The scenario fields that the matrix sets for each test case."""
+
 ENOUGH_WRITES = 50
 """How many writes must be acknowledged before the first fault, unless the user has chosen a low rate."""
 
@@ -205,7 +208,7 @@ def fit_to_backends(plan: Plan, *, configured: bool) -> tuple[Plan, Sequence[str
 def refuse_changes(changes: Sequence[Override]) -> None:
     """Raise UsageError if an override changes a field that the matrix sets for each test case."""
     for change in changes:
-        if change.path[0] in ("name", "mode", "system", "backend", "seed", "faults"):
+        if change.path[0] in OWN_FIELDS:
             raise UsageError(
                 f"{change.label}: the matrix sets this field; use an option such as --mode or --seed instead"
             )
@@ -409,10 +412,9 @@ def _why_not_applicable(system: System, name: str, nodes: int) -> str:
 
 def _small_files(cluster: Scenario, fault_scenario: FaultScenario) -> Mapping[str, Any]:
     """Return settings that make the system create new files or snapshots soon, unless the user has set them."""
-    maker = plugins.load(System, cluster.system)
-    small = maker.traits.crash_settings if fault_scenario.small_files else {}
+    small = assembly.system(cluster).traits.crash_settings if fault_scenario.small_files else {}
     if fault_scenario is FAULT_SCENARIOS[fault_scenarios.CRASH_POINTS]:
-        small = maker.traits.snapshot_settings
+        small = assembly.system(cluster).traits.snapshot_settings
     return {name: value for name, value in small.items() if name not in cluster.settings}
 
 

@@ -16,6 +16,7 @@ from harness.cli import command_line
 from harness.history.record.run_directory import SCENARIO_FILE
 from harness.nightly.plan import load_plan
 from harness.scenario import assembly, scenario_file
+from harness.scenario.builtin import matrix
 from harness.scenario.generated import target
 from harness.scenario.yaml_document import ScenarioError
 
@@ -43,6 +44,9 @@ def file(tmp_path: Path) -> Path:
         ("rejoin", "join", "7:1: requests: 'join' is not known"),
         ("{directory}", "{dir}", "9:1: start: 'dir' is not known; allowed: node"),
         ("[./client]", "./client -v", "6:1: client: client must be a list"),
+        ("[./client]", "[./client, '{settings.w}']", "6:1: client: 'settings.w' is not known"),
+        ("disk_mb: 512", "settings: {ports: 1}", "5:12: settings.ports: a field of this file has that name"),
+        ("disk_mb: 512", "snapshot_settings: {every: 1}", "5:1: snapshot_settings: 'every' is not known"),
     ],
 )
 def test_a_mistake_has_its_line(file: Path, before: str, after: str, message: str) -> None:
@@ -161,3 +165,34 @@ def test_the_contract_says_which_storage_faults_it_tolerates(file: Path, field: 
     file.write_text(file.read_text().replace("automatic,", f"automatic, {field}"))
     scenario = scenario_file.parse(json.dumps(SCENARIO | {"system": str(file)}), "own")
     assert assembly.system(scenario).contract().storage.summary == summary
+
+
+@pytest.fixture
+def with_settings(file: Path) -> Path:
+    text = file.read_text().replace("[./client]", "[client, '{x} {settings.fsync}']")
+    file.write_text(
+        text + "  - --fsync={settings.fsync},{settings.every}\n"
+        "settings: {fsync: true, every: 1000}\n"
+        "snapshot_settings: {every: 50}\n"
+        "crash_settings: {every: 60}\n"
+        "probe_settings: {every: 70}\n"
+    )
+    return file.parent
+
+
+def test_own_settings_reach_the_commands(with_settings: Path) -> None:
+    _, system, _ = scenario_file.build({**SCENARIO, "settings": {"fsync": False}}, "", base=with_settings)
+    machine = AsyncMock(address="n1", directory="/disk")
+    machine.name = "n1"
+    system.machines = {"n1": machine}
+    asyncio.run(system.start(machine))
+    assert machine.start.call_args.args[1][-1] == "--fsync=false,1000"
+    assert system._program._argv == ("client", "{x} false")
+    with pytest.raises(ScenarioError, match="did you mean 'fsync'"):
+        scenario_file.build({**SCENARIO, "settings": {"fsnc": False}}, "", base=with_settings)
+
+
+@pytest.mark.parametrize(("name", "every"), [("crash-points", 50), ("disk-fills", 60), ("probe", 70)])
+def test_the_matrix_uses_the_settings_for_a_scenario(with_settings: Path, name: str, every: int) -> None:
+    cluster = scenario_file.parse(SCENARIO, "", base=with_settings)
+    assert matrix.scenario(cluster, matrix.MatrixColumn(name), 1).settings == {"every": every}

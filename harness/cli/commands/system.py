@@ -3,27 +3,36 @@
 import asyncio
 import contextlib
 import itertools
+import json
 import re
+import subprocess
 import sys
 from collections.abc import Sequence
 from importlib import resources
 from pathlib import Path
+from typing import Any
 
 import click
+import msgspec
 
-from harness import files, masking, plugins
+from harness import files, host, interpreter, masking, plugins
+from harness.analysis import problems
 from harness.api import System
 from harness.api.backend import Backend
 from harness.api.machine import ClusterConfig, UnexpectedExit
+from harness.batch import workers
 from harness.cli import batch_options, options, steps
 from harness.cli.display import Colored, Display, print_result, say
-from harness.errors import UsageError
+from harness.errors import KilledError, UsageError
+from harness.history.record.batch_result import TestCaseResult
 from harness.scenario import assembly, overrides, scenario_file
+from harness.scenario.builtin import matrix
 from harness.scenario.scenario import DEFAULT_BACKEND, HOSTS_BACKEND, Scenario
 from harness.scenario.yaml_document import ScenarioError
 from harness.text import plural
 from harness.verdict import Verdict, exit_code, merge
 from harness.verify import conformance
+from harness.verify.conformance import StepResult
 
 _VERDICTS = {"wrong": Verdict.FAILED, "not tried": Verdict.INCONCLUSIVE}
 
@@ -83,6 +92,9 @@ def client(*, args: tuple[str, ...]) -> int:
 @batch_options.with_host_options
 @options.results
 @options.as_json
+@click.option(
+    "--in-process", is_flag=True, hidden=True, help="Test the methods here, and omit the final run."
+)
 def check(
     *,
     name: str,
@@ -91,11 +103,12 @@ def check(
     hosts: batch_options.HostOptions | None,
     results: Path,
     as_json: bool,
+    in_process: bool,
 ) -> int:
     """Test each method of an adapter, and report what is wrong or missing.
 
-    SYSTEM is a name, ./mine.yaml or ./mine.py:MySystem. The exit code is 1 if a step fails, and 2 if a step could
-    not be run.
+    SYSTEM is a name, ./mine.yaml or ./mine.py:MySystem. The last step is a short run of `acked verify`. The exit
+    code is 1 if a step fails, and 2 if a step could not be run.
     """
     fields = {"system": name, "backend": HOSTS_BACKEND if hosts else DEFAULT_BACKEND}
     changes = [overrides.of_option(f"--{key}", key, value) for key, value in fields.items()]
@@ -103,19 +116,77 @@ def check(
     scenario, system = _first_accepted([mode] if mode else _MODES, changes)
     assembly.require_compatible(scenario.system, scenario.backend)
     display = Display(stderr=as_json)
-    display.say(f"{system.name} in mode {scenario.mode}, on {plural(scenario.nodes, 'node')}")
     backend = assembly.backend(scenario, hosts.hosts if hosts else None)
     backend.refuse_directory(results)
-    directory = steps.new_directory(results, scenario.name, scenario.seed)
-    sys.stdout.flush()
     steps.provision([(scenario.backend, scenario.nodes)])
-    backend.enter()
-    checked = backend.run_event_loop(_run_steps(scenario, system, backend, directory, display))
-    steps.record_end(directory)
+    if in_process:
+        directory = steps.new_directory(results, scenario.name, scenario.seed)
+        backend.enter()
+        checked = backend.run_event_loop(_run_steps(scenario, system, backend, directory, display))
+        steps.record_end(directory)
+    else:
+        display.say(f"{system.name} in mode {scenario.mode}, on {plural(scenario.nodes, 'node')}")
+        if warning := host.find_ignored_code():
+            say(f"acked: warning: {warning}", err=True)
+        shared = [f"--mode={scenario.mode}", f"--results={results}", *(hosts.arguments if hosts else ())]
+        # `backend.enter` cannot be undone, so the methods are tested in a process of their own.
+        command = ["system", "check", scenario.system, "--in-process", *shared]
+        methods = _call_acked(command, assignments, progress=None if as_json else sys.stdout.fileno())
+        if "error" in methods:  # the child has printed it
+            print_result(methods, [], as_json=as_json)
+            return int(methods["exit_code"])
+        directory = Path(methods["directory"])
+        last = StepResult("run", "not tried", "not run, because the other checks must work first")
+        if methods["verdict"] != Verdict.FAILED and methods["steps"][0]["state"] == "ok":
+            last = _verify(scenario, shared, assignments)
+        _show(last, display)
+        checked = [*(StepResult(**step) for step in methods["steps"]), last]
     verdict = merge(_VERDICTS.get(step.state, Verdict.PASSED) for step in checked)
     result = {"verdict": verdict, "steps": [step._asdict() for step in checked], "directory": str(directory)}
     print_result(result, [f"The servers' logs are in {directory / 'logs'}"], as_json=as_json)
     return exit_code(verdict)
+
+
+def _verify(scenario: Scenario, shared: Sequence[str], assignments: Sequence[str]) -> StepResult:
+    """Run the matrix's scenario without faults. `shared` has further options for `acked verify`."""
+    cluster = [f"--{field}={getattr(scenario, field)}" for field in ("system", "backend", "nodes")]
+    allowed = [text for text in assignments if overrides.of_set(text).path[0] not in matrix.OWN_FIELDS]
+    result = _call_acked(
+        ["verify", "--scenario=none", *cluster, *shared], allowed, progress=subprocess.DEVNULL
+    )
+    if "error" in result:
+        return StepResult("run", "not tried", result["error"])
+    test_case = msgspec.convert(result["test_cases"][0], TestCaseResult)
+    if test_case.state.verdict is Verdict.PASSED:
+        return StepResult("run", "ok", "a run without faults passed in `acked verify`")
+    run = test_case.example
+    is_wrong = run and (run.error or problems.shows_problem(run))
+    detail = f"{test_case.headline}; the run is in {result['directory']}"
+    return StepResult("run", "wrong" if is_wrong else "not tried", detail)
+
+
+def _call_acked(command: Sequence[str], assignments: Sequence[str], *, progress: int | None) -> Any:
+    """Run a command with the imports of a batch's runs, and return its JSON. `progress` gets its other output."""
+    python = interpreter.command("-m", "harness", *command, "--json")
+    argv = [workers.require_setpriv(), "--pdeathsig=KILL", *python]
+    argv += [word for text in assignments for word in ("--set", text)]
+    sys.stdout.flush()
+    with subprocess.Popen(argv, stdout=subprocess.PIPE, stderr=progress, start_new_session=True) as child:
+        try:
+            output, _ = child.communicate()
+        except KeyboardInterrupt:
+            child.terminate()
+            child.communicate()  # the child stops its servers
+            raise
+    try:
+        return json.loads(output.splitlines()[-1])  # an adapter may have printed other lines
+    except (IndexError, ValueError) as error:
+        raise KilledError(f"the check ended with exit status {child.returncode} and no result") from error
+
+
+def _show(step: StepResult, display: Display) -> None:
+    state = Colored(f"{step.state:<10}", _VERDICTS.get(step.state, Verdict.PASSED))
+    display.say(state, f"{step.step:<10} {step.detail}")
 
 
 def _first_accepted(modes: Sequence[str], changes: Sequence[overrides.Override]) -> tuple[Scenario, System]:
@@ -133,7 +204,7 @@ def _first_accepted(modes: Sequence[str], changes: Sequence[overrides.Override])
 
 async def _run_steps(
     scenario: Scenario, system: System, backend: Backend, directory: Path, display: Display
-) -> list[conformance.StepResult]:
+) -> list[StepResult]:
     alarms = asyncio.Queue[UnexpectedExit | str]()
     config = ClusterConfig(
         names=scenario.machine_names,
@@ -153,6 +224,5 @@ async def _run_steps(
             teardown.enter_context(masking.withhold())
         async for step in conformance.check_adapter(scenario, system, cluster, alarms):
             checked.append(step)
-            state = Colored(f"{step.state:<10}", _VERDICTS.get(step.state, Verdict.PASSED))
-            display.say(state, f"{step.step:<10} {step.detail}")
+            _show(step, display)
     return checked

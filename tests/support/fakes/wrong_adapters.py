@@ -5,7 +5,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from harness.api import Contract, NodeStatus, Reply, SystemConfig, Timeout, Visibility
+from harness.api import Contract, NodeStatus, Reply, SystemConfig, Timeout, Traits, Visibility
 from harness.api.clients import RoutedClient
 from nodes.systems.reference import ReferenceSystem
 
@@ -127,3 +127,12 @@ class NeverHandsOver(ReferenceSystem):
 class TextAsEpoch(ReferenceSystem):
     async def status(self, node: str) -> NodeStatus:
         return replace(await super().status(node), epoch="1")
+
+
+class WrongWorkload(ReferenceSystem):
+    traits = Traits(scenario_defaults={"workload": "mixed"})
+
+    def routed_client(self, process: int) -> Any:
+        client: Any = super().routed_client(process)
+        client.increment = None
+        return client

@@ -78,6 +78,7 @@ test-long: install-test-system ## Run the long tests, and more random examples
 	@.ci/host test-system
 	@.ci/host compose
 	@.ci/host databases
+	$(RUN) harness system install mongodb 8.3.7
 	$(RUN) harness system install mysql 8.4.2
 	ACKED_LONG=1 $(RUN) $(PYTEST) $(PYTEST_ARGS)
 

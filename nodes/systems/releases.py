@@ -465,6 +465,7 @@ SOURCES = {
         },
     ),
     "mariadb": ServerSource(programs=("mariadbd",), debian="mariadb-server"),
+    "mongodb": ServerSource(programs=("mongod",), conda="mongodb", default="8.3.7"),
     "mysql": ServerSource(programs=("mysqld",), conda="mysql-server", default="8.4.2", namesake="mariadbd"),
     "nats": ServerSource(
         programs=("nats-server",),

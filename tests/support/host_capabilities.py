@@ -30,6 +30,15 @@ class Capability(NamedTuple):
     needs: tuple[str, ...] = ()
 
 
+def _release(name: str, version: str) -> Capability:
+    system = name.lower()
+    return Capability(
+        'for top in "$ACKED_RELEASES" /var/cache/acked/releases "${XDG_CACHE_HOME:-$HOME/.cache}/acked/releases"\n'
+        f'do test ! -e "$top/{system}-{version}" || exit 0; done; false',
+        f"{name} is not installed: run `acked system install {system} {version}`",
+    )
+
+
 CAPABILITIES = {
     "other users": Capability(
         f"touch f; chown 65534 f; {_NOBODY} true", "this user can't act as another one"
@@ -75,11 +84,8 @@ CAPABILITIES = {
     "PostgreSQL": Capability(
         "ls /usr/lib/postgresql/*/bin/initdb", "PostgreSQL is not installed", ("other users",)
     ),
-    "MySQL": Capability(
-        'for top in "$ACKED_RELEASES" /var/cache/acked/releases "${XDG_CACHE_HOME:-$HOME/.cache}/acked/releases"\n'
-        'do test ! -e "$top/mysql-8.4.2" || exit 0; done; false',
-        "MySQL is not installed: run `acked system install mysql 8.4.2`",
-    ),
+    "MongoDB": _release("MongoDB", "8.3.7"),
+    "MySQL": _release("MySQL", "8.4.2"),
     "Compose": Capability(
         f"test -e {shlex.quote(str(IMAGE))}",
         "the Compose examples have no image: run `.ci/host compose`",

@@ -14,7 +14,7 @@ pytestmark = pytest.mark.slow
 
 WITHOUT_DRIVERS = """
 import runpy, sys
-sys.modules.update(dict.fromkeys(["aiohttp", "aiomysql", "hiredis", "kazoo", "nats", "psycopg"]))
+sys.modules.update(dict.fromkeys(["aiohttp", "aiomysql", "hiredis", "kazoo", "nats", "psycopg", "pymongo"]))
 runpy.run_module("harness", run_name="__main__")
 """
 
@@ -62,6 +62,7 @@ def test_doctor_lists_all_that_each_system_lacks(tmp_path: Path, monkeypatch: py
     assert systems["reference"]["ok"]
     assert requirements(systems["nats"]["detail"]) == ["aiohttp"]
     assert requirements(systems["managed"]["detail"]) == ["aiomysql"]
+    assert requirements(systems["mongodb"]["detail"]) == ["pymongo"]
     assert requirements(systems["zookeeper"]["detail"]) == ["kazoo"]
     assert "acked system install litestream " in systems["litestream"]["detail"]
 

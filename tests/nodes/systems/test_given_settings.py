@@ -15,6 +15,8 @@ from harness.scenario import assembly, scenario_file
         ("zookeeper, mode: quorum", "{parameters: {forceSync: no}}", "forceSync = no (the scenario)"),
         ("nats, mode: async", "{}", "jetstream.sync_interval = 2m (the server's default)"),
         ("nats, mode: async", "{sync_interval: always}", "jetstream.sync_interval = always (the scenario)"),
+        ("mongodb, mode: quorum", "{}", "j = true (Acked's preset)"),
+        ("mongodb, mode: quorum", "{j: false}", "writeConcernMajorityJournalDefault = false (the scenario)"),
         ("sqlite, mode: async", "{synchronous: normal}", "synchronous = normal (the scenario)"),
         ("litestream, mode: async", "{}", "replica.sync-interval = 1s (the server's default)"),
     ],

@@ -298,7 +298,7 @@ def test_the_default_release_serves_a_machine_whose_mysqld_is_mariadb_or_confine
     assert asyncio.run(Build("mysql", {}).program(machine, "mysqld")).endswith(used)
 
 
-@pytest.mark.parametrize("system", ["mysql", "valkey", "litestream"])
+@pytest.mark.parametrize("system", ["mongodb", "mysql", "valkey", "litestream"])
 def test_another_installed_release_does_not_replace_the_default(root, system, monkeypatch):
     program, default = releases.SOURCES[system].programs[0], releases.SOURCES[system].default
     put_release(root, f"{system}-99.0.0", program)

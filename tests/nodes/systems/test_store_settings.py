@@ -21,6 +21,8 @@ def contract(name, mode, nodes, settings):
     ("scenario", "copies", "failover", "reads"),
     [
         (("etcd", "quorum", 5, {}), 3, Failover.AUTOMATIC, Reads.LINEARIZABLE),
+        (("mongodb", "quorum", 5, {"j": False}), 3, Failover.AUTOMATIC, Reads.LINEARIZABLE),
+        (("mongodb", "async", 3, {}), 1, Failover.AUTOMATIC, Reads.STALE),
         (("zookeeper", "quorum", 3, {}), 2, Failover.AUTOMATIC, Reads.STALE),
         (("nats", "quorum", 3, {"version": "0.0.1"}), 2, Failover.AUTOMATIC, Reads.STALE),
         (("nats", "async", 1, {"sync_interval": "1m30s"}), 1, Failover.AUTOMATIC, Reads.STALE),
@@ -45,6 +47,9 @@ def test_the_contract_follows_from_the_settings(scenario, copies, failover, read
         (("etcd", "quorum", 3, {"parameters": {"listen-client-urls": "http://0.0.0.0:1"}}), "parameters"),
         (("zookeeper", "quorum", 3, {"version": "3.9.2"}), "version"),
         (("zookeeper", "quorum", 3, {"parameters": {"dataDir": "/"}}), "parameters"),
+        (("mongodb", "sync", 3, {}), "mode"),
+        (("mongodb", "quorum", 8, {}), "nodes"),
+        (("mongodb", "quorum", 3, {"parameters": {"electionTimeoutMillis": "soon"}}), "parameters"),
         (("nats", "async", 3, {}), "mode"),
         (("nats", "quorum", 7, {}), "nodes"),
         (("nats", "quorum", 3, {"sync_interval": "120"}), "sync_interval"),

@@ -62,6 +62,7 @@ ROWS = (
     *presets("mariadb", *USUAL),
     Row("mariadb", "defaults, `log_bin`", config=("my.cnf", "[mysqld]\nlog_bin\n")),
     Row("galera", BOTH),
+    *presets("mongodb", "async", "quorum"),
     *presets("redis", *USUAL[:2]),
     Row("redis", "defaults", config=("redis.conf", "appendonly no\n")),
     *presets("valkey", *USUAL[:2]),

@@ -1,0 +1,288 @@
+"""A MongoDB replica set as a system under test (docs/reference/systems.md).
+
+Acked's workload appends integers to named lists. Each list is one document, and an append is a `$push`. The mode
+selects the write concern. The servers create all their files themselves and the adapter flushes none of them, so
+`unflushed_setup` makes no difference.
+"""
+
+import contextlib
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Annotated, Any
+
+import pymongo
+from bson import Timestamp
+from msgspec import Meta
+from pymongo.errors import NotPrimaryError, PyMongoError, ServerSelectionTimeoutError
+from pymongo.read_concern import ReadConcern
+
+from harness import api
+from harness.api.servers import asking, describe_given, endpoint, server_parameters, server_timeout, until
+from nodes.systems.releases import Build, ReleaseOptions, SystemWithBuild
+
+_NOT_WRITABLE_PRIMARY = 10107
+"""The error with which a node refuses a write. The other errors of a former primary may come after the write."""
+
+_PRIMARY = 1
+_SECONDARY = 2
+_INITIAL_SYNC = 5
+
+_MOST_VOTERS = 7
+_FREEZE_S = 20
+_CLOSE_S = 0.1
+_RECONNECT_S = 75.0
+"""A secondary waits up to 65 s for the first answer of its source, and may then avoid that source for 10 s."""
+
+_PRESETS = {
+    "electionTimeoutMillis": 2000,
+    "heartbeatIntervalMillis": 400,
+    "diagnosticDataCollectionEnabled": False,
+    "shutdownTimeoutMillisForSignaledShutdown": 2000,
+    "initialSyncTransientErrorRetryPeriodSeconds": 5,
+}
+_REPLICA_SET_SETTINGS = (
+    "electionTimeoutMillis",
+    "heartbeatIntervalMillis",
+    "catchUpTimeoutMillis",
+    "chainingAllowed",
+)
+"""The `parameters` that belong in the configuration of the replica set. The others go to `--setParameter`."""
+
+
+class MongoDBClient:
+    """A client of one member. The driver neither retries an operation nor looks for another member."""
+
+    def __init__(self, machine: api.Machine, *, port: int, w: int | str = "majority", j: bool = True) -> None:
+        self._node = machine.name
+        self._linearizable = w == "majority"
+        self._driver = pymongo.AsyncMongoClient[dict[str, Any]](
+            endpoint(machine, port),
+            w=w,
+            journal=j,
+            directConnection=True,
+            retryWrites=False,
+            retryReads=False,
+            connectTimeoutMS=2000,
+            serverSelectionTimeoutMS=700,  # after an error, the driver checks the server every 500 ms
+            serverMonitoringMode="poll",
+        )
+        self._lists = self._driver.acked.lists
+
+    async def append(self, key: str, element: int) -> api.Reply:
+        with self._translating_errors():
+            await self._lists.update_one({"_id": key}, {"$push": {"elements": element}}, upsert=True)
+        return api.Reply(node=self._node)
+
+    async def get(self, key: str) -> api.Reply:
+        """Read from the primary. The read is linearizable if writes wait for a majority."""
+        # On a direct connection, a secondary also serves local reads.
+        if not self._linearizable and not (await self.command(hello=1))["isWritablePrimary"]:
+            raise api.OperationFailed(f"{self._node} is not the primary")
+        (elements,) = await self._read([key], "linearizable" if self._linearizable else "local")
+        return api.Reply(value=elements, node=self._node)
+
+    async def peek(self, keys: Sequence[str]) -> api.Reply:
+        return api.Reply(value=await self._read(keys, "local"), node=self._node)
+
+    async def close(self) -> None:
+        # The driver first ends its sessions, and would wait forever for a paused server.
+        with pymongo.timeout(_CLOSE_S):
+            await self._driver.close()
+
+    async def command(self, *, check: bool = True, **command: Any) -> dict[str, Any]:
+        """Send an administrative command. Without `check`, an error from the server is returned as the answer."""
+        with self._translating_errors():
+            return await self._driver.admin.command(command, check=check)
+
+    async def _read(self, keys: Sequence[str], level: str) -> list[list[int]]:
+        collection = self._lists.with_options(read_concern=ReadConcern(level))
+        with self._translating_errors():
+            documents = await collection.find({"_id": {"$in": keys}}).to_list()
+        lists = {document["_id"]: document["elements"] for document in documents}
+        return [lists.get(key, []) for key in keys]
+
+    @contextlib.contextmanager
+    def _translating_errors(self) -> Iterator[None]:
+        """Raise OperationFailed if the request was not sent or was refused, and NodeError for any other error."""
+        try:
+            yield
+        except ServerSelectionTimeoutError as error:
+            reason = str(error).partition(", Timeout: ")[0].partition(" (configured timeouts")[0]
+            raise api.OperationFailed(f"cannot connect to {self._node}: {reason}") from error
+        except PyMongoError as error:
+            kind = api.OperationFailed if _is_refusal(error) else api.NodeError
+            reason = str(error).partition(", full error: ")[0]
+            raise kind(f"{self._node}: {reason}") from error
+
+
+class _Options(ReleaseOptions, frozen=True):
+    j: Annotated[bool, Meta(description="whether a write waits until the journal is flushed")] = True
+    journal_kb: Annotated[int, Meta(ge=100, description="the size of each file of the journal")] = 8192
+
+
+class MongoDBSystem(SystemWithBuild, api.Switchover):
+    """A MongoDB replica set in which every member stores data and votes."""
+
+    name = "mongodb"
+    traits = api.Traits(
+        client_class=MongoDBClient,
+        snapshot_settings={"journal_kb": 100, "parameters": {"syncdelay": 1}},
+        crash_settings={"journal_kb": 100},
+    )
+    key_bytes = 900
+    disk_mb = 1024  # MongoDB builds no index if less than 500 MB are free
+    switchover_by = "MongoDB's replSetStepDown"
+    intended_exits = (r'"Fatal assertion".*"msgid":40088\b',)  # all attempts at an initial sync have failed
+    modes = (api.Mode.ASYNC, api.Mode.QUORUM)
+
+    def __init__(self, config: api.SystemConfig) -> None:
+        super().__init__(config)
+        if len(config.nodes) > _MOST_VOTERS:
+            raise api.SettingError("nodes", f"a replica set has at most {_MOST_VOTERS} voting members")
+        self._options = _Options.read(config.settings)
+        self._build = Build(self.name, config.settings)
+        self._w: int | str = "majority" if config.mode is api.Mode.QUORUM else 1
+        self._parameters = _PRESETS | server_parameters(self._options, ())
+        self.ports = self._options.chosen_ports(server=27017)
+        election = server_timeout(self._parameters, "electionTimeoutMillis", unit_s=0.001)
+        longest = api.Timeout("the longest random election timeout", 1.15 * election.seconds)
+        self.timeouts = (election, longest)
+        self._admin_clients: dict[str, MongoDBClient] = {}
+
+    def contract(self) -> api.Contract:
+        """Return the guarantees of the write concern with `j: true`, so `j: false` violates them."""
+        contract = api.contract_for(self.config.mode, self.config.nodes, any_majority=True)
+        if self.config.mode is api.Mode.ASYNC:
+            contract = contract.with_reads(visibility=api.Visibility.ON_APPLY, stale_reads=True)
+        # The manual's page "Resync a Member" warns that a resync can lose majority-committed writes. A resync is
+        # also how the manual repairs a damaged member.
+        contract = contract.with_storage(tolerates_damage=False, tolerates_erasure=False)
+        return contract.with_reads(peek_shows_pending_writes=True).with_failover(reconnect_s=_RECONNECT_S)
+
+    async def settings(self, node: str) -> Sequence[api.ServerSetting]:
+        given = {"w": self._w, **self._options.parameters}
+        if not self._options.j:
+            given |= {"j": False, "writeConcernMajorityJournalDefault": False}
+        defaults = {"writeConcernMajorityJournalDefault": "true", "chainingAllowed": "true"}
+        return describe_given(_spelled(given), presets=_spelled({"j": True, **_PRESETS}), defaults=defaults)
+
+    async def start(self, machine: api.Machine) -> None:
+        """Start a member. If its disk is empty, it copies the data of another member by itself."""
+        argv = [
+            self._build.current(machine, "mongod"),
+            "--replSet=acked",
+            f"--dbpath={machine.directory}",
+            f"--bind_ip={machine.address}",
+            f"--port={self.ports['server']}",
+            "--ipv6",
+            "--nounixsocket",
+            "--quiet",
+            "--oplogSize=100",
+            "--wiredTigerCacheSizeGB=0.25",
+            f"--wiredTigerEngineConfigString=log=(file_max={self._options.journal_kb}KB,prealloc=false)",
+        ]
+        for name, value in _spelled(self._parameters).items():
+            if name not in _REPLICA_SET_SETTINGS:
+                argv += ["--setParameter", f"{name}={value}"]
+        await machine.start("mongod", argv)
+
+    async def form(self) -> None:
+        await until("the replica set", self._initiate, timeout_s=None)
+        await api.wait_for_roles(self)
+
+    async def status(self, node: str) -> api.NodeStatus:
+        answer = await self._ask(node, replSetGetStatus=1, check=False)
+        if not answer["ok"]:  # the node does not have the configuration of the replica set yet
+            return api.NodeStatus(role=api.Role.UNKNOWN, counts=False, note=answer["errmsg"])
+        state = answer["myState"]
+        role = api.Role.UNKNOWN
+        if state == _SECONDARY:
+            role = api.Role.REPLICA
+        elif state == _PRIMARY and await self._accepts_writes(node, answer["term"]):
+            role = api.Role.PRIMARY
+        return api.NodeStatus(
+            role=role,
+            epoch=max(answer["term"], 0),
+            flushed=_offset(answer["optimes"]["durableOpTime"]["ts"]),
+            applied=_offset(answer["optimes"]["appliedOpTime"]["ts"]),
+            counts=state != _INITIAL_SYNC,
+            joining=(node,) if state == _INITIAL_SYNC else (),
+        )
+
+    async def version(self, node: str) -> str:
+        return str((await self._ask(node, buildInfo=1))["version"])
+
+    async def switch_over(self, node: str) -> None:
+        """Keep the other secondaries from standing for election, and make the primary step down."""
+        others = {self._host(other): other for other in self.machines if other != node}
+        primary = others.get((await self._ask(node, hello=1)).get("primary", ""))
+        if primary is None:
+            raise api.OperationFailed(f"{node} follows no primary")
+
+        async def is_elected() -> bool:
+            return (await self.status(node)).role is api.Role.PRIMARY
+
+        try:
+            await self._freeze(others.values(), _FREEZE_S)
+            await self._ask(primary, replSetStepDown=_FREEZE_S)
+            await until(f"the election of {node}", is_elected)
+        finally:
+            await self._freeze(others.values(), 0)
+
+    def client(self, node: str) -> MongoDBClient:
+        return MongoDBClient(self.machines[node], port=self.ports["server"], w=self._w, j=self._options.j)
+
+    async def disconnect(self) -> None:
+        while self._admin_clients:
+            _, client = self._admin_clients.popitem()
+            await client.close()
+
+    async def _initiate(self) -> bool:
+        """Create the replica set, unless an earlier request has done so after its timeout."""
+        for node in self.machines:
+            if "setName" in await self._ask(node, hello=1):
+                return True
+        members = [{"_id": number, "host": self._host(node)} for number, node in enumerate(self.machines)]
+        settings = {name: value for name, value in self._parameters.items() if name in _REPLICA_SET_SETTINGS}
+        configuration = {
+            "_id": "acked",
+            "members": members,
+            "settings": settings,
+            "writeConcernMajorityJournalDefault": self._options.j,
+        }
+        await self._ask(self.config.nodes[0], replSetInitiate=configuration)
+        return True
+
+    async def _accepts_writes(self, node: str, term: int) -> bool:
+        """Return whether the node won this term and has caught up. An election's id ends with its term."""
+        hello = await self._ask(node, hello=1)
+        return bool(hello["isWritablePrimary"]) and int.from_bytes(hello["electionId"].binary[4:]) == term
+
+    async def _freeze(self, nodes: Iterable[str], seconds: int) -> None:
+        for node in nodes:
+            with contextlib.suppress(api.NodeError):  # the node is down, or is not a secondary
+                await self._ask(node, replSetFreeze=seconds)
+
+    async def _ask(self, node: str, **command: Any) -> dict[str, Any]:
+        if node not in self._admin_clients:
+            self._admin_clients[node] = self.client(node)
+        async with asking(node, api.OperationFailed):
+            return await self._admin_clients[node].command(**command)
+
+    def _host(self, node: str) -> str:
+        return endpoint(self.machines[node], self.ports["server"])
+
+
+def _is_refusal(error: PyMongoError) -> bool:
+    """Return whether a node refused a request before executing it. `n` would be the number of its writes."""
+    answer = dict(error.details) if isinstance(error, NotPrimaryError) else {}
+    return answer.get("code") == _NOT_WRITABLE_PRIMARY and "n" not in answer
+
+
+def _offset(timestamp: Timestamp) -> int:
+    """Combine the second of an oplog entry and its number within that second."""
+    return timestamp.time * 1_000_000 + timestamp.inc
+
+
+def _spelled(values: Mapping[str, object]) -> dict[str, object]:
+    """Write booleans in lower case, as MongoDB requires."""
+    return {name: str(value).lower() if isinstance(value, bool) else value for name, value in values.items()}

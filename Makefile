@@ -74,10 +74,11 @@ test-system: install-test-system ## Run the tests that need database servers or 
 	$(RUN) harness system install mysql 8.4.2
 	$(RUN) $(PYTEST) --target test-system $(PYTEST_ARGS)
 
-test-long: install-test-system ## Run the long tests, and more random examples
+test-long: install-test-system install-examples ## Run the long tests, and more random examples
 	@.ci/host test-system
 	@.ci/host compose
 	@.ci/host databases
+	@.ci/host examples
 	$(RUN) harness system install mongodb 8.3.7
 	$(RUN) harness system install mysql 8.4.2
 	ACKED_LONG=1 $(RUN) $(PYTEST) $(PYTEST_ARGS)

@@ -266,7 +266,9 @@ def _tried(window: _Window) -> PreconditionResult:
         return window.fact(f"no client wrote to {window.who} {window.when}", met=False)
     first_ns = max(window.from_ns, min(write.call_ns for write in writes))
     waited_s = (max(map(window.end_ns, writes)) - first_ns) / 1e9
-    met = waited_s >= window.precondition.seconds and waited_s >= BLOCKED_LATENCIES * _usual_latency_s(window)
+    # A window that begins with the run is a warm-up, in which the usual latency is still changing.
+    blocked_s = BLOCKED_LATENCIES * _usual_latency_s(window) if window.from_ns else 0
+    met = waited_s >= max(window.precondition.seconds, blocked_s)
     gave_up_s = None
     stepped_down_s = _stepped_down_s(window)
     outcome = "acknowledged none"

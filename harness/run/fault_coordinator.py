@@ -114,7 +114,20 @@ class FaultCoordinator:
                 raise NodeError(f"cannot start {name}: it is powered off, although no fault keeps it off")
             if self._kills[name] or self._to_restart[name]:
                 return await self._start_missing(name)
-            return await self.runs(name) or await self._start(name)
+            if not await self.runs(name):
+                return await self._start(name)
+            # A postponed start may have launched the server, but not joined it. A `ReplicaGroup` joins it anyway.
+            if (
+                name in self.postponed
+                and isinstance(machine, NamedProcesses)
+                and not ReplicaGroup.of(self.system)
+            ):
+                running = [
+                    process.name for process in machine.supervised().values() if process.returncode is None
+                ]
+                with machine.skip_starts(running):
+                    return await self._start(name)
+            return True
 
     def storage_fault(self, name: str) -> Injection | None:
         injections = self._injections()

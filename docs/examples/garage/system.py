@@ -10,6 +10,7 @@ from functools import partial
 from typing import Literal
 
 import aiohttp
+from obstore.exceptions import BaseError
 from obstore.store import S3Store
 
 from harness import api
@@ -47,23 +48,25 @@ class GarageOptions(api.PortOptions, frozen=True):
     engine: Literal["lmdb", "sqlite"] = "lmdb"
     fsync: bool = True  # Garage's own default is false.
     consistency: Literal["consistent", "dangerous"] = "consistent"
-    on_disk: bool = True
 
 
 class GarageSystem(api.LeaderlessSystem):
     name = "garage"
     copies = 2
+    on_disk = True
     timeouts = (api.Timeout("rpc_timeout_msec", 2),)
     key_bytes = 200
-    traits = api.Traits(scenario_defaults={"operation_timeout_s": 3, "workload": {"rate": 50}})
+    traits = api.Traits(
+        scenario_defaults={"operation_timeout_s": 3, "recovery_s": 60, "workload": {"rate": 30}}
+    )
 
     def __init__(self, config):
         super().__init__(config)
         self.options = GarageOptions.read(config.settings)
-        self.on_disk = self.options.on_disk
         self.ports = self.options.chosen_ports(s3=3900, rpc=3901, admin=3903)
         self.ids = {}
         self.unassigned = set()
+        self.layout_version = 1
         self.stores = {}
 
     def contract(self):
@@ -90,7 +93,7 @@ class GarageSystem(api.LeaderlessSystem):
         env = {"RUST_LOG": "garage=info,garage_api_common=warn", "NO_COLOR": "1"}
         await machine.start("garage", [program, "-c", path, "server"], env=env)
         if node in self.unassigned:
-            await api.servers.until(f"{node} to join the layout", partial(self.replace, node))
+            await api.servers.until(f"{node} to join the layout", partial(self.replace, node), timeout_s=50)
 
     async def form(self):
         for node in self.machines:
@@ -119,7 +122,7 @@ class GarageSystem(api.LeaderlessSystem):
         self.ids[node] = (await self.info(node))["nodeId"]
         await self.admin(node, "ConnectClusterNodes", self.peers_of(node))
         other = next(name for name in self.machines if name != node)
-        version = await self.update_layout(other)
+        version = self.layout_version = await self.update_layout(other)
         await self.admin(other, "ClusterLayoutSkipDeadNodes", {"version": version, "allowMissingData": False})
         await self.flush_setup(self.machines[node])
         self.unassigned.remove(node)
@@ -138,18 +141,13 @@ class GarageSystem(api.LeaderlessSystem):
         return layout["version"] + 1
 
     async def status(self, node):
-        """A node has restored its data once it has synchronized with a layout that includes it."""
+        """A node has restored its data once all nodes have synchronized, so that only one layout is live."""
         history = await self.admin(node, "GetClusterLayoutHistory")
         version = history["currentVersion"]
         if not version or node in self.unassigned:
             return api.NodeStatus(role=api.Role.UNKNOWN, note="the node is not in the layout")
-        trackers = history["updateTrackers"]
-        restored = not trackers or trackers.get(self.ids[node], {}).get("sync") == version
-        layout = await self.admin(node, "GetClusterLayout")
-        is_member = layout["version"] == version and any(
-            role["id"] == self.ids[node] for role in layout["roles"]
-        )
-        return api.NodeStatus(role=api.Role.PEER, counts=restored and is_member)
+        restored = version == self.layout_version and not history["updateTrackers"]
+        return api.NodeStatus(role=api.Role.PEER, counts=restored)
 
     async def version(self, node):
         return (await self.info(node))["garageVersion"]
@@ -197,7 +195,10 @@ class GarageClient:
         self.store = store
 
     async def add(self, key, element):
-        await self.store.put_async(f"{key}/{element}", b"x")
+        try:
+            await self.store.put_async(f"{key}/{element}", b"x")
+        except BaseError as error:
+            raise api.NodeError(str(error).splitlines()[0]) from error
         return api.Reply()
 
     async def get(self, key):

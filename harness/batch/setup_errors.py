@@ -20,7 +20,7 @@ _PERMANENT = (
     *(REFUSED, "MissingError", "UsageError", "SettingError", "PluginError"),
     *("ImportError", "ModuleNotFoundError", "NameError", "AttributeError", "TypeError"),
 )
-_CONFIGURATION = ("system", "mode", "nodes", "settings", "config", "compose", "backend", "ip", "workload")
+_CONFIGURATION = ("system", "mode", "nodes", "settings", "supplied", "backend", "ip", "workload")
 
 
 def is_permanent(run: RunSummary) -> bool:

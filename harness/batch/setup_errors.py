@@ -17,7 +17,7 @@ from harness.scenario.scenario import Scenario
 MOST_FAILURES = 3
 
 _PERMANENT = (
-    *(REFUSED, "MissingError", "UsageError", "SettingError", "PluginError"),
+    *("MissingError", "UsageError", "SettingError", "PluginError"),
     *("ImportError", "ModuleNotFoundError", "NameError", "AttributeError", "TypeError"),
 )
 _CONFIGURATION = ("system", "mode", "nodes", "settings", "supplied", "backend", "ip", "workload")
@@ -25,7 +25,10 @@ _CONFIGURATION = ("system", "mode", "nodes", "settings", "supplied", "backend", 
 
 def is_permanent(run: RunSummary) -> bool:
     """Return whether a run cannot start until the user installs or fixes something."""
-    return run.setup_failed and run.error_type in _PERMANENT
+    if run.error_type == REFUSED:
+        return True
+    # Without a directory, the error came from the batch itself, for example from writing the run's files.
+    return run.setup_failed and run.error_type in _PERMANENT and run.directory is not None
 
 
 class SetupErrors:

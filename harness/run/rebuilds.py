@@ -72,6 +72,8 @@ class _Caretaker:
         self._node = node
         self._restarted_after: set[int] = set()
         """The ids of the storage faults after which the server has had its second start."""
+        self._late_exits: set[int] = set()
+        """The ids of the faults for which `_restart_after_late_exit` has started the server."""
         self._calm_since_ns = 0
         """The last time at which the node had a role, or at which the operator had to wait for a fault."""
 
@@ -89,10 +91,27 @@ class _Caretaker:
         cause = run.world.storage_fault(self._node)
         if self._must_wait():
             self._calm_since_ns = run.clock.now_ns()
+            if cause:
+                await self._restart_after_late_exit(cause)
         elif self._node in run.world.postponed:
             await self._start()
         elif cause and await self._refuses(cause):
             await self._rebuild_if_safe(cause)
+
+    async def _restart_after_late_exit(self, cause: Injection) -> None:
+        """Start a server that exited after its failed disk was healed, even while other nodes are down.
+
+        The heal restarts only a server that has already exited. MongoDB keeps answering for several seconds while
+        it prints a stack trace, and the scenario may need it for a majority.
+        """
+        run = self._run
+        if not cause.has_effect(Effect.DISK_FAILED) or cause.id in self._late_exits:
+            return
+        faults = [fault for fault in run.injections.injections if self._node in fault.targets]
+        was_last = faults[-1].id == cause.id and all(fault.until_ns for fault in faults)
+        if was_last and run.state.recovered is None and not await run.world.runs(self._node):
+            self._late_exits.add(cause.id)
+            await self._start()
 
     def _must_wait(self) -> bool:
         """Return whether a fault affects the cluster or the node's disk, or whether recovery has ended."""

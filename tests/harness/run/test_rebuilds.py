@@ -150,6 +150,28 @@ def test_a_failed_flush_explains_a_refusal_only_until_the_second_power_cut(cuts,
     assert (world.storage_fault("n2") is not None) is may_refuse
 
 
+@pytest.mark.parametrize(("killed", "healed_ns", "starts"), [("n1", 2, 1), ("n1", None, 0), ("n2", 2, 0)])
+def test_a_server_that_exits_after_its_disk_was_healed_is_started_once_during_an_outage(
+    killed, healed_ns, starts
+):
+    kill = Injection(id=0, fault="kill", targets=(killed,), effects=(Effect.KILLED,), from_ns=0)
+    failure = Injection(
+        id=1,
+        fault="flush-error",
+        targets=("n2",),
+        effects=(Effect.DISK_FAILED,),
+        from_ns=1,
+        until_ns=healed_ns,
+    )
+    run = Mock(world=world_after(start=AsyncMock()), state=Mock(recovered=None))
+    run.injections.injections = [kill, failure]
+    run.world.storage_fault = lambda _: failure
+    caretaker = rebuilds._Caretaker(run, "n2")
+    for _ in range(2):
+        asyncio.run(caretaker._attend())
+    assert run.world.system.start.await_count == starts
+
+
 def test_the_only_node_is_never_erased(tmp_path, monkeypatch):
     monkeypatch.setattr(rebuilds, "_WAIT_S", 0.5)
     steps = (

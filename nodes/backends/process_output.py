@@ -54,8 +54,8 @@ _ADDRESS_IN_USE = re.compile(
     r"address (is )?(already )?in use|EADDRINUSE|AddrInUse|\bport .*(in use|taken)", re.I
 )
 
-_GO_PANIC = re.compile(rb"\n(?:panic|fatal error): .*\n")
-"""The first line of a Go program's crash. The stack traces that follow it can be longer than `_TAIL_BYTES`."""
+_CRASH_START = re.compile(rb'\n(?:panic: |fatal error: |.*"msg":"(?:Fatal assertion|Invariant failure)").*\n')
+"""The first line of a crash of a Go program or MongoDB. The stack traces can be longer than `_TAIL_BYTES`."""
 
 
 class LineBuffer:
@@ -130,8 +130,8 @@ class LogStream:
             earlier = self._tail if at_ns - self._tail_ns < _PAUSE_NS else b""
             text = (earlier or b"\n") + chunk
             dropped = len(text) - _TAIL_BYTES
-            # If the first line of a Go program's crash is about to leave the tail, keep it at the beginning.
-            panic = _GO_PANIC.search(text, 0, dropped + _SHOWN_CHARACTERS) if dropped > 0 else None
+            # If the first line of a crash is about to leave the tail, keep it at the beginning.
+            panic = _CRASH_START.search(text, 0, dropped + _SHOWN_CHARACTERS) if dropped > 0 else None
             self._tail = (panic[0] + b" " if panic else b"") + text[-_TAIL_BYTES:]
             self._tail_ns = at_ns
         block, lines = self._buffer.feed(chunk)

@@ -158,13 +158,14 @@ def test_the_mirror_declares_only_the_panic_that_its_fencing_causes(error, inten
 
 
 @pytest.mark.parametrize("size", [100, 1 << 20])
-def test_long_stack_traces_do_not_hide_a_panic(tmp_path, size):
+@pytest.mark.parametrize("panic", ["fatal error: fault", '{"s":"F","msg":"Fatal assertion","attr":{}}'])
+def test_long_stack_traces_do_not_hide_a_panic(tmp_path, size, panic):
     out, err = open_log(tmp_path / "log", recorder=None, on_line=None, limit_mb=1)
-    text = b"fatal error: fault\n" + b"goroutine 1 [select]:\n\tdb.go:1054 +0x1ea\n" * 3000
+    text = f"{panic}\n".encode() + b"goroutine 1 [select]:\n\tdb.go:1054 +0x1ea\n" * 3000
     for at in range(0, len(text), size):
         err.take(0, text[at : at + size])
     out.end(), err.end()
-    assert find_exit_reason(err.lines) == "fatal error: fault"
+    assert find_exit_reason(err.lines) == panic
 
 
 def mariadb_client(machine, *, port):

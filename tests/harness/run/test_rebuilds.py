@@ -2,13 +2,13 @@
 
 import asyncio
 from pathlib import Path
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import AsyncMock, MagicMock, Mock
 
 import pytest
 from msgspec.structs import replace
 
 from faults.base import ensure_running
-from harness.api import Effect, Mode, NodeError, NodeStatus, Role, Traits
+from harness.api import Effect, Mode, NamedProcesses, NodeError, NodeStatus, Role, Traits
 from harness.api.injection import Injection
 from harness.api.steps import FaultStep
 from harness.history.record.recording import Recording
@@ -135,6 +135,17 @@ def test_an_erased_node_that_needs_its_peers_does_not_delay_their_return(monkeyp
         assert not await world.down()
 
     asyncio.run(steps())
+
+
+def test_a_postponed_start_is_repeated_although_it_has_launched_the_server():
+    world = world_after(Effect.DISK_LOST, start=AsyncMock())
+    machine = world.cluster.machines["n2"] = MagicMock(spec=NamedProcesses, alive=AsyncMock(return_value=[1]))
+    server = Mock(returncode=None)
+    machine.supervised.return_value = {server.name: server}
+    world.postponed.add("n2")
+    assert asyncio.run(restart(world, "n2"))
+    machine.skip_starts.assert_called_once_with([server.name])
+    assert (world.system.start.await_count, world.postponed) == (1, set())
 
 
 @pytest.mark.parametrize(("cuts", "may_refuse"), [(1, True), (2, False)])

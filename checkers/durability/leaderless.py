@@ -126,5 +126,5 @@ def _repair_ns(run: RecordedRun, event: Destruction) -> int:
     # A node notices an empty disk, but it may not notice damage or the loss of unflushed writes.
     if event.damage or not event.disk:
         return FOREVER
-    samples = (sample for sample in run.statuses if sample.node == event.node and sample.restored)
+    samples = (sample for sample in run.statuses if sample.node == event.node and sample.counts)
     return next((sample.at_ns for sample in samples if sample.at_ns > event.until_ns), FOREVER)

@@ -26,7 +26,7 @@ from msgspec import Struct
 from harness.api.checker import RecordedRun
 from harness.api.injection import Effect, Injection
 from harness.api.observer import StatusSample
-from harness.api.runbook import PROMOTE
+from harness.api.runbook import PROMOTE, erasures
 from harness.api.steps import Precondition, PreconditionKind
 from harness.api.system import Role
 from harness.history.history import Operation, Outcome
@@ -346,10 +346,14 @@ def _caught_up(window: _Window) -> PreconditionResult:
 
 
 def _has_caught_up(window: _Window) -> bool:
+    # An erased node may have its data back before it may vote. Another fault could then leave too few voters.
+    was_erased = any(
+        at_ns <= window.until_ns for at_ns in erasures(window.observed.injections, window.nodes[0])
+    )
     reports_offsets = window.last_offset() is not None
     return any(
         sample.role is not Role.UNKNOWN
-        and sample.restored is not False
+        and not (was_erased and sample.counts is False)
         and (sample.offset is not None or not reports_offsets)
         and (sample.lag_s or 0) <= window.seconds(sample.at_ns)
         for sample in window.answers

@@ -21,8 +21,8 @@ class StatusSample(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A lower bound on the replica's apply lag. None if the replica or the primary reported no offset."""
     degraded: bool = False
     needs_operator: bool = False
-    restored: bool | None = None
-    """`NodeStatus.counts`, if the role is `peer`."""
+    counts: bool | None = None
+    """See `NodeStatus.counts`."""
 
 
 class FlushedSample(Struct, frozen=True, kw_only=True):

@@ -193,7 +193,7 @@ class LagMeter:
                 lag_s=lag_s,
                 degraded=status.degraded,
                 needs_operator=status.needs_operator,
-                restored=status.counts if status.role is Role.PEER else None,
+                counts=status.counts,
             )
 
     def _note(self, at_ns: int, primary: str, status: NodeStatus) -> int | None:

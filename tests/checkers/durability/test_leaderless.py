@@ -47,7 +47,7 @@ def test_an_erasure_before_the_write_does_not_count():
 def test_a_node_that_reports_its_repair_before_the_next_erasure_has_its_copy_again(at, restored, status):
     script = set_script("disk-loss n1")
     script.injection("disk-loss", "n2", at=2_000, until=2_100)
-    statuses = [StatusSample(at_ns=ms(at), node="n1", role=Role.PEER, restored=restored)]
+    statuses = [StatusSample(at_ns=ms(at), node="n1", role=Role.PEER, counts=restored)]
     assert classify_loss(read_set(script, [0], statuses=statuses)).status == status
 
 
@@ -117,5 +117,5 @@ def test_a_node_that_reports_its_repair_must_have_its_copies():
     script = set_script("disk-loss n2")
     for node in NODES:
         script.final(node, {"set-0": [0, 1] if node == "n1" else [0]}, at=STOPPED + 50)
-    statuses = [StatusSample(at_ns=ms(1_000), node="n2", role=Role.PEER, restored=True)]
+    statuses = [StatusSample(at_ns=ms(1_000), node="n2", role=Role.PEER, counts=True)]
     assert Durability().check(read_set(script, [0, 1], statuses=statuses)).verdict == "failed"

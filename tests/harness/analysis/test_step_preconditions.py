@@ -188,3 +188,23 @@ def test_a_write_is_kept_waiting_if_it_is_delayed_but_does_not_time_out(
 ) -> None:
     result = fact(Precondition(PreconditionKind.KEPT_WAITING, seconds=40), *seen)
     assert (result.met, result.applies) == (met, applies)
+
+
+def test_a_warm_up_does_not_depend_on_the_latency_that_it_is_still_measuring() -> None:
+    warm_up = Precondition(PreconditionKind.TRIED, count=1000, seconds=3)
+    assert evaluate(warm_up, CUT, Observed([CUT], [ok(1, 3), ok(3, 5)], []), 9 * S, during=False).met
+
+
+@pytest.mark.parametrize(
+    ("effect", "counts", "met"),
+    [
+        (Effect.DISK_LOST, False, False),
+        (Effect.DISK_LOST, True, True),
+        (Effect.DISK_LOST, None, True),
+        (Effect.KILLED, False, True),
+    ],
+)
+def test_an_erased_node_has_not_caught_up_until_an_election_may_rely_on_it(effect, counts, met) -> None:
+    sample = StatusSample(at_ns=12 * S, node="n1", role=Role.REPLICA, counts=counts)
+    caught_up = Precondition(PreconditionKind.CAUGHT_UP, of="cut")
+    assert fact(caught_up, sample, injection=replace(CUT, effects=(effect,))).met is met

@@ -26,6 +26,7 @@ from harness.verify.verification import Verification
 from tests.support.fakes.batch import batch, entry
 
 TWO = Plan(modes=(Mode.SYNC,), fault_scenarios=("primary-destroyed", "primary-restarts"))
+WITH_PRIMARY = (Copy.PRIMARY_DISK, Copy.REPLICA_MEMORY, Copy.REPLICA_DISK)
 WAITS = MeasuredCopy(
     copy=Copy.PRIMARY_DISK,
     nodes=2,
@@ -53,7 +54,7 @@ def conclude(
         }
         if run.fault == "probe":
             copies = tuple(
-                replace(WAITS, copy=each, nodes=1 + (each is not Copy.PRIMARY_DISK)) for each in Copy
+                replace(WAITS, copy=each, nodes=1 + (each is not Copy.PRIMARY_DISK)) for each in WITH_PRIMARY
             )
             fields["measurement"] = Measurement(copies=copies[: plan.nodes], behaves_as=run.scenario.mode)
         if (changes := last if run is suite.runs[-1] else {}) is not None:
@@ -83,7 +84,7 @@ def test_a_passing_default_matrix_needs_one_line_per_scenario_and_20_more() -> N
     ],
 )
 def test_the_miss_rate_of_group_commit_is_stated_separately(primary: int, replica: int, text: str) -> None:
-    counts = zip(Copy, (primary, 0, replica), strict=True)
+    counts = zip(WITH_PRIMARY, (primary, 0, replica), strict=True)
     copies = tuple(replace(WAITS, copy=copy, group_commit_samples=count) for copy, count in counts)
     result = conclude(Plan(modes=(Mode.SYNC,)), {})
     probe = replace(result.probes[0], measurement=Measurement(copies=copies, behaves_as=Mode.SYNC))

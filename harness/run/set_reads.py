@@ -3,6 +3,8 @@
 A store may need time to repair a node, and a queue may return its elements in several parts. The reads therefore
 continue until they have returned every acknowledged element, or until `recovery_s` has passed. Only then is
 `RunState.read_through` set, so an interrupted wait cannot make an element appear to be lost.
+
+If the system has a primary, only the final primary is read.
 """
 
 import asyncio

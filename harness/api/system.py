@@ -191,7 +191,7 @@ class Traits(Struct, frozen=True, kw_only=True):
 
     probe_settings: Mapping[str, Any] = {}
     """Settings for the probe, a run that stalls flushes to see which copies an acknowledgement waits for. They
-    must set any client timeout to ten seconds."""
+    must set any client timeout to ten seconds. The scenario `brief-failovers` uses them too."""
 
 
 class System(Plugin):

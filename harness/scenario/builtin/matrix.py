@@ -298,6 +298,8 @@ def notes(cluster: Scenario, column: MatrixColumn) -> Iterator[str]:
     if small := {**_small_files(cluster, fault_scenario), **_large_writes(cluster, fault_scenario)}:
         named = ", ".join(f"{name} = {value}" for name, value in small.items())
         yield f"{column.name} ran with {named}, so that the system soon needs new files or more disk space."
+    for name, value in _client_timeouts(cluster, fault_scenario).items():
+        yield f"{column.name} ran with {name} = {value}, so that clients wait during a failover."
     if fault_scenario.failover and assembly.system(cluster).contract().failover.kind is Failover.MANUAL:
         yield (
             "This system has no automatic failover, so Acked promotes the most advanced replica. "
@@ -344,7 +346,11 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: f
         unflushed_setup=cluster.unflushed_setup or fault_scenario.unflushed_setup,
         does_not_apply=does_not_apply,
         time_limit_s=placed.time_limit_s,
-        settings={**cluster.settings, **_small_files(cluster, fault_scenario)},
+        settings={
+            **cluster.settings,
+            **_small_files(cluster, fault_scenario),
+            **_client_timeouts(cluster, fault_scenario),
+        },
         recovery_s=max(cluster.recovery_s, 1.5 * reconnect_s),
     )
 
@@ -427,6 +433,12 @@ def _small_files(cluster: Scenario, fault_scenario: FaultScenario) -> Mapping[st
     if fault_scenario is FAULT_SCENARIOS[fault_scenarios.CRASH_POINTS]:
         small = assembly.system(cluster).traits.snapshot_settings
     return {name: value for name, value in small.items() if name not in cluster.settings}
+
+
+def _client_timeouts(cluster: Scenario, fault_scenario: FaultScenario) -> Mapping[str, Any]:
+    """Return settings that keep the adapter's clients from giving up early, unless the user has set them."""
+    longer = assembly.system(cluster).traits.probe_settings if fault_scenario.patient_clients else {}
+    return {name: value for name, value in longer.items() if name not in cluster.settings}
 
 
 def _place(steps: Sequence[FaultStep], timing: ScenarioTiming, cluster: Scenario) -> Iterator[FaultStep]:

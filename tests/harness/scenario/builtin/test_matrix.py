@@ -297,3 +297,10 @@ def test_a_fault_can_declare_a_scenario_of_several_steps(monkeypatch: pytest.Mon
     assert built.faults[0].before, "it waits for the clients, as a built-in scenario does"
     pair = Scenario(name="x", mode=Mode.SYNC, backend="sim", nodes=2)
     assert matrix.lacks(pair, column) == "it needs 3 nodes with data"
+
+
+@pytest.mark.parametrize(("settings", "timeout_ms"), [({}, 10_000), ({"timeout_ms": 700}, 700)])
+def test_the_adapters_own_clients_outlast_a_brief_failover(settings: dict, timeout_ms: int) -> None:
+    cluster = Scenario(name="cluster", mode=Mode.QUORUM, settings=settings)
+    scenario = matrix.scenario(cluster, matrix.MatrixColumn("brief-failovers"), 1)
+    assert scenario.settings["timeout_ms"] == timeout_ms

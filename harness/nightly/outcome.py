@@ -121,8 +121,9 @@ def conclude(nightly_run: Batch, before: NightlyHistory) -> NightlyResult:
     runs = by_test_case(nightly_run.runs)
     test_cases = [_test_case(case, runs[case.name], record, after) for case in record.test_cases]
     test_cases = list(_with_waiting(test_cases, before))
+    advice = " (a shard in a new directory needs --history)" if record.shards else ""
     gaps = (
-        *_not_repeated(test_cases, after),
+        *(gap + advice for gap in _not_repeated(test_cases, after)),
         *_untested_systems(nightly_run, test_cases),
         *(
             f"the last nightly run is damaged, so a failing seed may be missing from this run: {problem}"

@@ -249,7 +249,7 @@ def test_a_new_machine_needs_the_merged_history_to_repeat_a_failing_seed(runs, o
     assert contents("nightly") == history
     merged_code, merged = merge()
     assert merged_code == code
-    assert all("was not rerun" in gap for gap in merged["gaps"])
+    assert all("was not rerun" in gap and "needs --history" in gap for gap in merged["gaps"])
 
 
 def test_all_shards_share_the_endless_fuzzing_of_a_nightly_plan(runs):

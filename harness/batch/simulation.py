@@ -9,6 +9,7 @@ import gc
 import hashlib
 import os
 import sys
+import threading
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
@@ -78,11 +79,22 @@ def simulate(request: SimulationRequest) -> SimulationReply:
 
 def simulate_or_exit(request: SimulationRequest) -> SimulationReply:
     """Simulate a run on a remote worker. Acked cannot kill such a worker, so the worker exits if the run hangs."""
-    faulthandler.dump_traceback_later(request.limit_s, exit=True)
+    timer = threading.Timer(request.limit_s, _exit_with_traceback)
+    timer.start()
+    # This watchdog is only for a C function that never releases the GIL. It reads the stacks without that lock,
+    # and can therefore crash while Python code is running.
+    faulthandler.dump_traceback_later(request.limit_s + 60, exit=True)
     try:
         return simulate(request)
     finally:
+        timer.cancel()
         faulthandler.cancel_dump_traceback_later()
+
+
+def _exit_with_traceback() -> None:
+    sys.stderr.write("Timeout: the simulation did not end within its time limit.\n")
+    faulthandler.dump_traceback()
+    os._exit(1)
 
 
 def unchecked_result(

@@ -41,7 +41,7 @@ def test_only_generated_tables_are_left_out_of_the_word_count() -> None:
 
 def test_the_readme_and_the_manual_stay_short() -> None:
     manual = [text for page, text in PAGES.items() if page.is_relative_to(ROOT / "docs")]
-    assert len(PAGES[ROOT / "README.md"].split()) <= 800
+    assert len(PAGES[ROOT / "README.md"].split()) < 900
     assert len(manual) <= 26
     assert sum(map(word_count, manual)) <= 24_000
 

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from harness.analysis import problems
 from harness.api import events
 from harness.api.checker import CheckResult
+from harness.api.contract import StorageRules
 from harness.api.machine import describe_unexpected_exits
 from harness.history.record.result import Latency, Outage, Rpo, RunResult
 from harness.history.record.summary import CheckLine, FirstAttempt, RunSummary, summarize
@@ -133,9 +134,18 @@ def repairs(run: RunResult | RunSummary) -> Iterator[str]:
 
 
 def storage_limits(runs: Iterable[RunResult | RunSummary]) -> list[str]:
-    """Return a sentence for each distinct guarantee that does not cover all storage faults."""
-    sentences = (run.storage.summary for run in runs if run.storage and not run.storage.tolerates_both)
-    return list(dict.fromkeys(sentences))
+    """Return a sentence for each distinct guarantee that does not cover all storage faults.
+
+    If the runs have different guarantees, each sentence starts with the systems to which it applies.
+    """
+    systems = defaultdict[StorageRules, set[str]](set)
+    for run in runs:
+        if run.storage:
+            systems[run.storage].add(run.system)
+    limited = [rules for rules in systems if not rules.tolerates_both]
+    if len(systems) == 1:
+        return [rules.summary for rules in limited]
+    return [f"{', '.join(sorted(systems[rules]))}: {rules.summary}" for rules in limited]
 
 
 def saturation(run: RunResult | RunSummary) -> str:

@@ -1,4 +1,4 @@
-"""Counts failed system calls, and ends the fault `flush error` after the first failed flush.
+"""Counts failed system calls and disk writes, and ends the fault `flush error` after the first failed flush.
 
 The counts come from the kernel's histogram triggers (Documentation/trace/histogram.rst).
 """
@@ -15,6 +15,9 @@ from nodes.agent.linux import kernel
 from nodes.agent.linux.programs import call
 
 _POLL_S = 0.01
+
+_COMPLETED_REQUESTS = Path("/sys/kernel/tracing/events/block/block_bio_complete")
+_FAILED_REQUESTS = f"hist:keys=common_pid if error == -{errno.EIO}"
 
 
 class FlushErrorWatch:
@@ -33,17 +36,28 @@ class FlushErrorWatch:
         with suppress(OSError), kernel.opened(Path(directory)) as fd:
             kernel.flush_file_system(fd)
         begin(errno.EIO)
+        (_COMPLETED_REQUESTS / "trigger").write_text(_FAILED_REQUESTS)
 
     def start(self) -> None:
         """Start to watch."""
         self._thread.start()
 
-    def end(self) -> None:
-        """Stop watching."""
+    def failed_writes(self) -> int:
+        """Return how many writes the disk has failed, whether or not a flush has reported them."""
+        histogram = (_COMPLETED_REQUESTS / "hist").read_text()
+        return sum(hits for _, hits in read(histogram))
+
+    def end(self) -> int:
+        """End the fault if it is still active, stop watching, and return the final number of failed writes."""
         self._stopping.set()
         if self._thread.ident is not None:
             self._thread.join()
+        if not self.failed_flushes:
+            mapper.exchange(self._healthy)  # no write may fail after the final count
+        failed_writes = self.failed_writes()
+        (_COMPLETED_REQUESTS / "trigger").write_text(f"!{_FAILED_REQUESTS}")
         end(errno.EIO)
+        return failed_writes
 
     def _watch(self) -> None:
         while not count(errno.EIO):

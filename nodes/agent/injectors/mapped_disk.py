@@ -40,6 +40,9 @@ from nodes.agent.linux.programs import call, find, last_line
 LOOP = "loop"
 """A special device name that requests a loop device on a file of the host."""
 
+FAILED_WRITES = "failed writes"
+"""The key in `effect_counts` for the writes that the fault `flush error` has failed."""
+
 _MERGE_S = 60.0
 
 SHARED = frozenset({"slow", "full"})
@@ -160,9 +163,7 @@ class MappedDisk:
         active = self._active.pop(key, None)
         if active is None:
             return True
-        self._effect_counts[active.fault] += self._count(active)
-        if active.watch is not None:
-            active.watch.end()
+        self._save_counts(active)
         was_last = active.fault not in self._faults()
         if was_last and active.fault == "lying flush":
             self._merge_snapshot()
@@ -176,6 +177,8 @@ class MappedDisk:
         counts = Counter(self._effect_counts)
         for active in self._active.values():
             counts[active.fault] += self._count(active)
+            if active.watch is not None:
+                counts[FAILED_WRITES] += active.watch.failed_writes()
         return dict(counts)
 
     def probe(self, root: Path) -> dict[str, Any]:
@@ -231,9 +234,7 @@ class MappedDisk:
     def _reset(self) -> None:
         """End all faults. The file system must not be mounted."""
         for active in self._active.values():
-            self._effect_counts[active.fault] += self._count(active)
-            if active.watch is not None:
-                active.watch.end()
+            self._save_counts(active)
         if "full" in self._faults():
             flush_errors.end(errno.ENOSPC)
         self._active.clear()
@@ -241,6 +242,12 @@ class MappedDisk:
         if mapper.PATH.exists() and self._sectors:
             mapper.exchange(mapper.linear(self._device, self._sectors))
         self._memory.forget()
+
+    def _save_counts(self, active: ActiveFault) -> None:
+        """Stop watching a fault that is ending, and add its effects to the totals."""
+        if active.watch is not None:
+            self._effect_counts[FAILED_WRITES] += active.watch.end()
+        self._effect_counts[active.fault] += self._count(active)
 
     def _count(self, active: ActiveFault) -> int:
         """Return how often an active fault has had an effect."""

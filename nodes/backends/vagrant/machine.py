@@ -16,6 +16,7 @@ from harness.api.capabilities import Activity, ClockReading, DiskFault, DiskProb
 from harness.api.machine import ClusterConfig
 from harness.errors import NodeError, UsageError
 from nodes.agent.host import MachineFacts, MachineSpec
+from nodes.agent.injectors.mapped_disk import FAILED_WRITES
 from nodes.backends.ssh.cluster import SshCluster, SshMachine
 from nodes.backends.ssh.network import HostNetwork
 from nodes.backends.vagrant.lifecycle import VirtualMachines
@@ -161,6 +162,11 @@ class VagrantMachine(SshMachine):
     async def disk_fault_counts(self) -> Mapping[DiskFault, int]:
         total = self._earlier_counts + await self._effect_counts()
         return {fault: total[fault.value] for fault in DiskFault}
+
+    async def disk_use(self, fault: DiskFault) -> int:
+        """Return how often `fault` has had an effect, or for FLUSH_ERROR, how many writes the disk has failed."""
+        total = self._earlier_counts + await self._effect_counts()
+        return total[FAILED_WRITES if fault is DiskFault.FLUSH_ERROR else fault.value]
 
     async def probe_disk(self) -> DiskProbe:
         async with self._without_stalls():

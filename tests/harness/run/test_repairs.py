@@ -2,6 +2,7 @@
 
 from harness.analysis import run_analysis
 from harness.api.checker import Limits
+from harness.api.contract import StorageRules
 from harness.api.steps import FaultStep
 from harness.batch.suite import ListedRuns
 from harness.cli import batch_output
@@ -62,3 +63,14 @@ def test_reports_name_the_storage_faults_that_the_guarantee_does_not_cover(tmp_p
     of_batch = ListedRuns([planned("a")]).conclude(batch(entry("a", storage=result.storage)))
     batch_output.show(of_batch, Display(stderr=False), verbose=False)
     assert sentence in capsys.readouterr().out
+
+
+def test_different_storage_guarantees_name_their_systems():
+    tolerates_damage = {"redis": False, "etcd": True, "mysql": False}
+    runs = [
+        entry(system, system=system, storage=StorageRules(tolerates_damage=tolerated)).summary
+        for system, tolerated in tolerates_damage.items()
+    ]
+    assert summary_text.storage_limits(runs) == [
+        "mysql, redis: The guarantee covers an erased node, but not a damaged record."
+    ]

@@ -82,6 +82,24 @@ def test_each_disk_fault_passes_its_conformance_check(
     runner.run(check(machine))
 
 
+@pytest.mark.parametrize(
+    ("script", "fails"),
+    [("true", False), ("dd if=/dev/zero of=log bs=4096 count=1 conv=notrunc oflag=direct", True)],
+    ids=["no write", "a write without a flush"],
+)
+def test_a_flush_error_counts_failed_writes_that_no_flush_reports(
+    machine: VagrantMachine, runner: asyncio.Runner, say: Say, script: str, fails: bool
+) -> None:
+    say(write("a", block=0))
+    before = runner.run(machine.disk_use(DiskFault.FLUSH_ERROR))
+    runner.run(machine.break_disk("k", DiskFault.FLUSH_ERROR))
+    assert ("Input/output error" in say(script)) == fails
+    during = runner.run(machine.disk_use(DiskFault.FLUSH_ERROR))
+    runner.run(machine.heal_disk("k"))
+    after = runner.run(machine.disk_use(DiskFault.FLUSH_ERROR))
+    assert (during > before, after > before) == (fails, fails)
+
+
 def test_a_disk_has_one_kind_of_fault_at_a_time(machine: VagrantMachine, runner: asyncio.Runner) -> None:
     runner.run(machine.break_disk("k", DiskFault.FULL, amount=0))
     with pytest.raises(NodeError, match="at the same time"):  # a repair of the full disk would end the lie

@@ -2,15 +2,17 @@
 
 import asyncio
 from pathlib import Path
-from unittest.mock import call, create_autospec
+from unittest.mock import Mock, call, create_autospec
 
 import pytest
 
+from faults.disk import FlushError
 from harness.api.capabilities import DiskFault, WriteCache
 from harness.api.machine import ClusterConfig
 from harness.errors import NodeError
 from nodes.agent.host import HostService, MachineSpec
 from nodes.agent.injector_service import Injectors
+from nodes.agent.injectors.mapped_disk import FAILED_WRITES
 from nodes.agent.service import MachineService
 from nodes.backends.process_output import ProcessTable
 from nodes.backends.ssh.network import HostNetwork
@@ -83,6 +85,24 @@ def test_counts_and_a_pending_wipe_survive_an_outage(machine: VagrantMachine, wi
         assert (await machine.disk_fault_counts())[DiskFault.SLOW] == 4
 
     asyncio.run(outage())
+
+
+@pytest.mark.parametrize(("counts", "is_idle"), [({}, True), ({FAILED_WRITES: 1}, False)])
+def test_an_unreported_flush_error_is_idle_only_if_no_write_failed(
+    machine: VagrantMachine, counts: dict[str, int], is_idle: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("faults.disk._EFFECT_WAIT_S", 0)
+    world = Mock(machine=lambda name: machine)
+
+    async def inject() -> None:
+        await machine.create(SPEC)
+        fault = FlushError({})
+        await fault.inject(world, ("n1",))
+        machine.host.injectors.disk_fault_counts.return_value = counts
+        (evidence,) = await fault.evidence(world, ("n1",))
+        assert (evidence.shown, evidence.idle) == (False, is_idle)
+
+    asyncio.run(inject())
 
 
 @pytest.mark.parametrize("healed", [False, True])

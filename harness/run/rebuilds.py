@@ -9,6 +9,7 @@ Invariants
 
 - A rebuild must not cause a loss. It waits until no node is down or isolated, and until the other nodes
   have a primary and have caught up with it. With manual failover, the operator first promotes one of them.
+  If they cannot have a primary without a damaged node, that node is rebuilt after a wait.
   In a system without a primary, all other nodes must work, and the guarantees must cover an erased node.
 - A node is rebuilt at most once for each fault, and only after another start has failed too.
 - The rebuild is recorded as the end of the fault's heal. Checkers therefore consider the node's copies destroyed
@@ -180,16 +181,22 @@ class _Caretaker:
         may_vote_when_blank = (
             cause.has_effect(*UNRELIABLE_DISK) and run.system.contract().storage.tolerates_erasure
         )
+        is_manual = run.system.contract().failover.kind is Failover.MANUAL
+        has_successor = any(
+            promotion.injection_proven and promotion.targets[0] in statuses
+            for promotion in self._promotions_since(cause)
+        )
         if not run.system.contract().has_primary:
             if self._can_rebuild_from_peers(statuses):
                 await self._rebuild(cause, "let it rejoin")
         elif primary is not None:
             if self._has_waited() or await self._have_caught_up(statuses[primary]):
                 await self._rebuild(cause, f"rebuilt it from {primary}")
-        elif statuses and run.system.contract().failover.kind is Failover.MANUAL:
+        elif statuses and is_manual and not has_successor:
             if self._has_waited() or all(status.role is Role.REPLICA for status in statuses.values()):
                 await self._fail_over(cause, tuple(statuses))
-        elif statuses and may_vote_when_blank and self._has_waited():  # the others may need it for a majority
+        elif statuses and may_vote_when_blank and self._has_waited():
+            # The others may need this node for a majority, or as a synchronous replica.
             await self._rebuild(cause, "started it, although no other node was the primary")
 
     async def _awaits_intact_node(self, statuses: Mapping[str, NodeStatus]) -> bool:
@@ -213,14 +220,19 @@ class _Caretaker:
         """Promote the most advanced candidate, once. While a node is destroyed, the scenario does the failover."""
         run = self._run
         can_promote = isinstance(run.system, ManualFailover) and isinstance(run.system, LogComparison)
-        promoted = any(
-            injection.compared and injection.from_ns > cause.from_ns
-            for injection in run.injections.injections
-        )
+        promoted = bool(self._promotions_since(cause))
         if can_promote and not promoted and not await run.world.down() and not self._must_wait():
             # The logs cannot be compared until the replicas have started.
             with contextlib.suppress(NodeError):
                 await promote_most_advanced(run, tuple(candidates), f"because {self._node} refused to work")
+
+    def _promotions_since(self, cause: Injection) -> list[Injection]:
+        """Return the attempts to promote the most advanced node that began after the storage fault."""
+        return [
+            injection
+            for injection in self._run.injections.injections
+            if injection.compared and injection.from_ns > cause.from_ns
+        ]
 
     async def _rebuild(self, cause: Injection, outcome: str) -> None:
         run = self._run

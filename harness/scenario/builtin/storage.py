@@ -229,19 +229,28 @@ def _hit(entry: Entry, timing: ScenarioTiming, target: str, *before: Preconditio
 def _hit_up_to_date_node(entry: Entry, timing: ScenarioTiming, *, lagging_until: int) -> Iterator[FaultStep]:
     """Take down the replicas that a write does not need, and then inject the fault on an up-to-date node."""
     role = "primary" if entry.situation is Situation.PRIMARY else "holder"
-    if timing.contract.spare:
+    if _can_lag(entry, timing):
         yield _kill("spare", 0, lagging_until, bind="lagging")
         yield from _hit(entry, timing, f"{role} - $lagging", _LAGGED)
     else:
         yield from _hit(entry, timing, role)
 
 
+def _can_lag(entry: Entry, timing: ScenarioTiming) -> bool:
+    """Return whether there are spare replicas, and whether the entry can proceed while they are down."""
+    contract = timing.contract
+    if entry.continues and entry.situation is Situation.PRIMARY and not timing.real:
+        # The store's primary exits at the error. No election ends while all copies of a write could be missing.
+        return 0 < contract.spare < contract.copies.count
+    return contract.spare > 0
+
+
 def _return_before_intact_nodes(entry: Entry, timing: ScenarioTiming) -> Iterator[FaultStep]:
     """Let the affected node and the lagging ones try to elect a primary, before the intact nodes return."""
     yield from _hit_up_to_date_node(entry, timing, lagging_until=8)
-    spares = timing.contract.spare
-    others = "all - $affected - $lagging" if spares else "all - $affected"
-    had_time = _had_time_to_elect("lagging" if spares else "affected", timing)
+    lags = _can_lag(entry, timing)
+    others = "all - $affected - $lagging" if lags else "all - $affected"
+    had_time = _had_time_to_elect("lagging" if lags else "affected", timing)
     wait_s = _recovery_s(timing)
     yield _kill(others, 4, 11, bind="intact", during=(had_time,), wait_s=wait_s)
     if entry.fault.destroys_copy:
@@ -280,7 +289,11 @@ def _restart_as_primary(entry: Entry, timing: ScenarioTiming) -> Iterator[FaultS
     yield from _hit(entry, timing, "primary")
     if entry.fault is StorageFault.ERASED_DISK:
         cut, *rest = destroy_primary(timing, 8 * STEP_GAP_S, primary="$affected")
-        yield _after_recovery(cut, (_had_time_to_elect("affected", timing),), timing)
+        had_time = _had_time_to_elect("affected", timing)
+        if not timing.real:
+            # The store's primary resumes by an election. An erased one needs two, because it has lost its epoch.
+            had_time = replace(had_time, seconds=2 * had_time.seconds)
+        yield _after_recovery(cut, (had_time,), timing)
         yield from rest
 
 

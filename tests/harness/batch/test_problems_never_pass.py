@@ -95,7 +95,8 @@ class CheckedPruner(Pruner):
     made: dict[Path, str]
 
     def prune(self, now: datetime) -> None:
-        before = {self._root / name for name in self.kept}
+        # A resumed batch has already replaced the killed attempts that showed only known findings.
+        before = {self._root / name for name in self.kept if (self._root / name).exists()}
         super().prune(now)
         if any(self.made[path] in PROBLEMS for path in before if not path.exists()):
             for path in filter(Path.exists, before):

@@ -65,6 +65,8 @@ KEPT = [
     (ERASED_PRIMARY, Mode.SEMI_SYNC, "manual", 3),
     (ERASED_PRIMARY, Mode.QUORUM, "automatic", 5),
     (FAILING_EVERYWHERE, Mode.SYNC, "automatic", 3),
+    (replace(FAILING_PRIMARY, continues=True), Mode.SEMI_SYNC, "automatic", 5),
+    (Entry(StorageFault.DAMAGED_RECORD, Situation.PRIMARY), Mode.SYNC, "manual", 3),
 ]
 
 

@@ -153,7 +153,9 @@ class Targets:
             order = draws.shuffled(self.nodes)
             suitable = await _suitable(order, suits)
             nodes = (*suitable, *(node for node in order if node not in suitable))[:count]
-        elif part in (MOST_ADVANCED, LEAST_ADVANCED):
+        elif part == MOST_ADVANCED:
+            nodes = (draws.choice(await self._most_advanced()),)
+        elif part == LEAST_ADVANCED:
             nodes = (draws.choice(await self.extremes(part)),)
         elif part == SUCCESSOR:
             await self.statuses()
@@ -172,6 +174,12 @@ class Targets:
         else:
             raise NodeError(f"{part!r} is neither a node ({', '.join(self.nodes)}) nor a role")
         return replace(before, nodes=nodes)
+
+    async def _most_advanced(self) -> Sequence[str]:
+        """Return the nodes with the longest log. In a tie, prefer the synchronous replicas."""
+        tied = await self.extremes(MOST_ADVANCED)
+        required = self.system.contract().copies.required_nodes
+        return [node for node in tied if node in required] or tied
 
     async def _unbound_nodes(self) -> tuple[str, ...]:
         """Return the data nodes that no step has bound. The synchronous replicas come first."""

@@ -33,7 +33,7 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
-from harness.api import Effect, NodeError, NodeStatus, Role
+from harness.api import Effect, NodeError, NodeStatus, Role, runbook
 from harness.api.capabilities import WipeableDisk
 from harness.api.contract import Failover
 from harness.api.fault import effects_of
@@ -182,17 +182,13 @@ class _Caretaker:
             cause.has_effect(*UNRELIABLE_DISK) and run.system.contract().storage.tolerates_erasure
         )
         is_manual = run.system.contract().failover.kind is Failover.MANUAL
-        has_successor = any(
-            promotion.injection_proven and promotion.targets[0] in statuses
-            for promotion in self._promotions_since(cause)
-        )
         if not run.system.contract().has_primary:
             if self._can_rebuild_from_peers(statuses):
                 await self._rebuild(cause, "let it rejoin")
         elif primary is not None:
             if self._has_waited() or await self._have_caught_up(statuses[primary]):
                 await self._rebuild(cause, f"rebuilt it from {primary}")
-        elif statuses and is_manual and not has_successor:
+        elif statuses and is_manual and not self._successor_is_stuck(cause, statuses):
             if self._has_waited() or all(status.role is Role.REPLICA for status in statuses.values()):
                 await self._fail_over(cause, tuple(statuses))
         elif statuses and may_vote_when_blank and self._has_waited():
@@ -225,6 +221,19 @@ class _Caretaker:
             # The logs cannot be compared until the replicas have started.
             with contextlib.suppress(NodeError):
                 await promote_most_advanced(run, tuple(candidates), f"because {self._node} refused to work")
+
+    def _successor_is_stuck(self, cause: Injection, statuses: Mapping[str, NodeStatus]) -> bool:
+        """Return whether a promoted node has all acknowledged writes, and has had time to become the primary."""
+        run = self._run
+        promotions = self._promotions_since(cause)
+        if not promotions or not promotions[-1].injection_proven:
+            return False
+        promotion = promotions[-1]
+        damaged = runbook.affected_nodes(run.injections.injections, runbook.DESTROYS_DATA)
+        intact = {node for node in promotion.compared if node in statuses and node not in damaged}
+        has_all_writes = promotion.targets[0] in intact and run.system.contract().cover_all_writes(intact)
+        waited_s = (run.clock.now_ns() - promotion.from_ns) / 1e9
+        return has_all_writes and waited_s >= _WAIT_S
 
     def _promotions_since(self, cause: Injection) -> list[Injection]:
         """Return the attempts to promote the most advanced node that began after the storage fault."""

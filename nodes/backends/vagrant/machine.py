@@ -8,7 +8,6 @@ all flush stalls before an action that they would block.
 import signal
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
-from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -193,8 +192,11 @@ class VagrantMachine(SshMachine):
 
         An emulated write cache keeps even flushed data in memory, so that data is now copied to the real disk.
         """
-        with suppress(NodeError):  # a badly broken disk cannot report its counts
+        try:
             self._earlier_counts.update(await self._effect_counts())
+        except NodeError:
+            # A badly broken disk cannot report its counts. That must not prove that a flush error had no effect.
+            self._earlier_counts[FAILED_WRITES] += 1
         if self._caching:
             # This is the agent's simulated power cut, which writes the flushed data of the cache to the disk.
             await super().cut_power()

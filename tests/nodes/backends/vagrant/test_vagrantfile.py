@@ -73,6 +73,36 @@ def test_a_setting_that_existing_machines_cannot_follow_is_refused(
     assert (json.loads((tmp_path / ".vagrant/acked.json").read_text())[name] == value) != refused
 
 
+KILL_WHILE_LOCKED = """
+index = Vagrant::MachineIndex.new(Pathname.pwd)
+entry = index.set(Vagrant::MachineIndex::Entry.new)
+index.release(entry)
+
+running = Vagrant::MachineState.new(:running, "running", "running")
+machine = Vagrant::Machine.allocate
+machine.define_singleton_method(:index_uuid) { entry.id }
+machine.instance_variable_set(:@provider, Struct.new(:state).new(running))
+machine.instance_variable_set(:@env, Struct.new(:machine_index).new(index))
+machine.instance_variable_set(:@state_mutex, Mutex.new)
+
+# Vagrant calls `set` while it holds the machine's lock.
+index.define_singleton_method(:set) do |_|
+  poller = Thread.current
+  Thread.new { poller.kill }.join
+end
+poller = Thread.new { loop { machine.state } }
+poller.join
+index.get(entry.id)
+abort "The lock was released."
+"""
+
+
+def test_a_machine_does_not_stay_locked_if_vagrant_kills_the_thread_that_polls_it(tmp_path: Path) -> None:
+    (tmp_path / "Vagrantfile").write_text(f'load "{PROJECT}/Vagrantfile"{KILL_WHILE_LOCKED}')
+    done = vagrant(tmp_path, "validate", VAGRANT_CWD=str(tmp_path))
+    assert "The lock was released." in done.stderr
+
+
 def test_acked_and_the_vagrantfile_agree_on_the_mark() -> None:
     assert f'"{MARK}"' in (PROJECT / "Vagrantfile").read_text()
 

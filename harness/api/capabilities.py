@@ -383,7 +383,10 @@ class CountsDiskUse(Protocol):
     """A machine that counts the system's writes and flushes."""
 
     async def disk_use(self, fault: DiskFault) -> int:
-        """Return the system's number of flushes or of writes, depending on which of the two `fault` affects."""
+        """Return a counter that grows with each write or flush that `fault` affects.
+
+        It may count other requests too. If it is unchanged after an injection, the fault had no effect.
+        """
 
 
 @runtime_checkable

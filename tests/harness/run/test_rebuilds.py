@@ -8,8 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from faults.base import ensure_running
-from harness.api import Effect, Mode, NamedProcesses, NodeError, NodeStatus, Role, Traits
-from harness.api.injection import Injection
+from harness.api import Effect, Mode, NamedProcesses, NodeError, NodeStatus, Role, Traits, contract_for
+from harness.api.injection import Evidence, Injection
 from harness.api.steps import FaultStep
 from harness.history.record.recording import Recording
 from harness.history.record.result import RunResult
@@ -181,6 +181,44 @@ def test_a_server_that_exits_after_its_disk_was_healed_is_started_once_during_an
     for _ in range(2):
         asyncio.run(caretaker._attend())
     assert run.world.system.start.await_count == starts
+
+
+@pytest.mark.parametrize(
+    ("damaged", "answering", "proven", "waited_s", "stuck"),
+    [
+        pytest.param(("n1",), ("n2", "n3"), True, 11, True, id="intact successor"),
+        pytest.param(("n1",), ("n2", "n3"), True, 9, False, id="too early"),
+        pytest.param(("n1",), ("n2", "n3"), False, 11, False, id="failed promotion"),
+        pytest.param(("n1",), ("n3",), True, 11, False, id="silent successor"),
+        pytest.param(("n1", "n2"), ("n2", "n3"), True, 11, False, id="damaged successor"),
+    ],
+)
+def test_a_damaged_primary_is_erased_only_for_an_intact_successor_that_has_waited(
+    damaged, answering, proven, waited_s, stuck
+):
+    assert is_n2_stuck(Mode.SYNC, damaged, answering, proven=proven, waited_s=waited_s) is stuck
+
+
+@pytest.mark.parametrize(("mode", "stuck"), [(Mode.SYNC, True), (Mode.SEMI_SYNC, False)])
+def test_a_damaged_primary_is_not_erased_if_the_intact_nodes_may_lack_a_write(mode, stuck):
+    assert is_n2_stuck(mode, ("n1", "n3"), ("n2", "n3"), proven=True, waited_s=11) is stuck
+
+
+def is_n2_stuck(
+    mode: Mode, damaged: tuple[str, ...], answering: tuple[str, ...], *, proven: bool, waited_s: int
+) -> bool:
+    """Return whether the operator would erase n1, because n2 is still a replica after its promotion."""
+    damage = Injection(id=0, fault="bit-rot", targets=damaged, effects=(Effect.BIT_FLIPPED,), from_ns=0)
+    evidence = Evidence(what="n2 was promoted", shown=proven)
+    promotion = Injection(
+        id=1, fault="promote", targets=("n2",), compared=("n2", "n3"), injected=(evidence,), from_ns=1
+    )
+    run = Mock()
+    run.injections.injections = [damage, promotion]
+    run.clock.now_ns.return_value = waited_s * 10**9
+    run.system.contract.return_value = contract_for(mode, ("n1", "n2", "n3"))
+    statuses = dict.fromkeys(answering, NodeStatus(role=Role.REPLICA))
+    return rebuilds._Caretaker(run, "n1")._successor_is_stuck(damage, statuses)
 
 
 def test_the_only_node_is_never_erased(tmp_path, monkeypatch):

@@ -201,8 +201,9 @@ def _peers_had_to_recover(run: RecordedRun) -> bool:
     """Return whether a system without a primary had the data, the servers and the time to accept a write."""
     if _why_recovery_is_optional(run) or _lacks_a_server(run) or _slow_starters(run):
         return False
-    needs_restart: set[str] = set()  # a server may refuse writes after a disk error
-    for fault in sorted(run.injections, key=lambda fault: fault.from_ns):
+    # After a disk error, a server may refuse writes until it is restarted on a healed disk.
+    needs_restart: set[str] = set()
+    for fault in sorted(run.injections, key=lambda fault: fault.healing_ns or fault.from_ns):
         if fault.has_effect(Effect.DISK_FAILED):
             needs_restart.update(fault.targets)
         elif fault.has_effect(Effect.KILLED):

@@ -415,3 +415,14 @@ def test_peers_need_not_recover_after_too_many_erasures():
 def test_peers_may_refuse_writes_after_a_disk_error_until_they_restart():
     assert stuck_peers("disk-full n1 n2", "power-cut n3") is Verdict.INCONCLUSIVE
     assert stuck_peers("disk-full n1 n2", "power-cut n1 n2") is Verdict.FAILED
+
+
+@pytest.mark.parametrize(("restart_ms", "verdict"), [(300, Verdict.INCONCLUSIVE), (700, Verdict.FAILED)])
+def test_peers_that_restarted_while_their_disks_were_full_may_still_refuse_writes(restart_ms, verdict):
+    script = set_script()
+    script.injection("disk-full", *NODES, at=100, until=500)
+    script.injection("kill", *NODES, at=200, until=restart_ms)
+    statuses = [
+        StatusSample(at_ns=ms(at_ms), node=node, role=Role.PEER) for at_ms in (10, STOPPED) for node in NODES
+    ]
+    assert run_checker(script, recovered=False, statuses=statuses).verdict is verdict

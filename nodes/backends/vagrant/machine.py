@@ -47,6 +47,8 @@ class VagrantMachine(SshMachine):
         """The sum of all clock jumps, which is applied again after each boot."""
         self._earlier_counts = Counter[str]()
         """The effects of disk faults that agents have counted before earlier power cuts."""
+        self._lost_counts = 0
+        """The number of power cuts before which the agent could not report its counts."""
 
     async def create(self, spec: MachineSpec, *, blank: bool = True) -> MachineFacts:
         self._spec = spec
@@ -163,9 +165,12 @@ class VagrantMachine(SshMachine):
         return {fault: total[fault.value] for fault in DiskFault}
 
     async def disk_use(self, fault: DiskFault) -> int:
-        """Return how often `fault` has had an effect, or for FLUSH_ERROR, how many writes the disk has failed."""
+        """Return how often `fault` has had an effect, or for FLUSH_ERROR, how many writes the disk has failed.
+
+        Each loss of the counts adds one, because the fault may have had an effect before it.
+        """
         total = self._earlier_counts + await self._effect_counts()
-        return total[FAILED_WRITES if fault is DiskFault.FLUSH_ERROR else fault.value]
+        return self._lost_counts + total[FAILED_WRITES if fault is DiskFault.FLUSH_ERROR else fault.value]
 
     async def probe_disk(self) -> DiskProbe:
         async with self._without_stalls():
@@ -194,9 +199,8 @@ class VagrantMachine(SshMachine):
         """
         try:
             self._earlier_counts.update(await self._effect_counts())
-        except NodeError:
-            # A badly broken disk cannot report its counts. That must not prove that a flush error had no effect.
-            self._earlier_counts[FAILED_WRITES] += 1
+        except NodeError:  # a badly broken disk cannot report its counts
+            self._lost_counts += 1
         if self._caching:
             # This is the agent's simulated power cut, which writes the flushed data of the cache to the disk.
             await super().cut_power()

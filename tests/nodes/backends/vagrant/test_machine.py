@@ -105,12 +105,15 @@ def test_an_unreported_flush_error_is_idle_only_if_no_write_failed(
     asyncio.run(inject())
 
 
-def test_counts_that_a_power_cut_lost_do_not_rule_out_failed_writes(machine: VagrantMachine) -> None:
+@pytest.mark.parametrize("fault", DiskFault)
+def test_counts_that_a_power_cut_lost_do_not_rule_out_an_effect(
+    machine: VagrantMachine, fault: DiskFault
+) -> None:
     async def outage() -> None:
         await machine.create(SPEC)
         machine.host.injectors.disk_fault_counts.side_effect = NodeError("the disk is broken")
         await machine.cut_power()
-        assert await machine.disk_use(DiskFault.FLUSH_ERROR) > 0
+        assert await machine.disk_use(fault) > 0
 
     asyncio.run(outage())
 

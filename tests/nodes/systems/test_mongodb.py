@@ -124,6 +124,37 @@ def test_a_write_fails_without_a_connection():
         asyncio.run(main(closed.getsockname()[1]))
 
 
+@pytest.mark.parametrize("listening", [False, True])
+@pytest.mark.parametrize("loop_iterations", range(12))
+def test_a_client_that_is_closed_while_it_connects_closes_its_socket(listening, loop_iterations):
+    async def main(port):
+        loop = asyncio.get_running_loop()
+        sock_connect = loop.sock_connect
+        sockets = asyncio.Queue()
+
+        def record_socket(connection, address):
+            sockets.put_nowait(connection)
+            return sock_connect(connection, address)
+
+        loop.sock_connect = record_socket
+        client = MongoDBClient(MACHINE, port=port)
+        write = asyncio.create_task(client.append("key", 1))
+        async with asyncio.timeout(60):
+            connection = await sockets.get()
+        for _ in range(loop_iterations):
+            await asyncio.sleep(0)
+        write.cancel()
+        await client.close()
+        return connection
+
+    with socket.socket() as server:
+        server.bind((MACHINE.address, 0))
+        if listening:
+            server.listen()
+        with asyncio.run(main(server.getsockname()[1])) as connection:
+            assert connection.fileno() == -1
+
+
 @pytest.mark.parametrize(
     ("mode", "concern", "level"),
     [

@@ -35,10 +35,9 @@ def make_test_case(directory: Path, mode: str, failure: str, **settings: object)
         [
             ("sync", "all-lose-power", "postgresql", False),
             ("semi_sync_memory", "flush-pending", "sqlite", True),
-            ("async", "primary-isolated", "sqlite", True),
-            ("async", "primary-isolated", "postgresql", True),
+            ("async", "replicas-down", "postgresql", True),
         ],
-        [("async", "primary-isolated", "postgresql", True)],
+        [("async", "replicas-down", "postgresql", True)],
     ),
 )
 def test_each_mirror_mode_loses_only_the_writes_that_it_may_lose(
@@ -46,4 +45,14 @@ def test_each_mirror_mode_loses_only_the_writes_that_it_may_lose(
 ) -> None:
     run = make_test_case(tmp_path, mode, failure, application=application)
     assert (run["verdict"], run["lost"] > 0) == ("passed", loses), run
+    assert "integrity" in {check["checker"] for check in run["checks"]}
+
+
+@pytest.mark.needs("PostgreSQL")
+@pytest.mark.parametrize("application", sample(["sqlite", "postgresql"], ["postgresql"]))
+def test_an_isolated_asynchronous_primary_loses_writes(tmp_path: Path, application: str) -> None:
+    # An isolated primary acknowledges writes only until its lease expires. On a busy disk, a single flush can
+    # outlast the default lease, and then there is no write to lose.
+    run = make_test_case(tmp_path, "async", "primary-isolated", application=application, lease_ms=10_000)
+    assert (run["verdict"], run["lost"] > 0) == ("passed", True), run
     assert "integrity" in {check["checker"] for check in run["checks"]}

@@ -304,8 +304,9 @@ def _closing_when_cancelled(connect: Callable[..., Awaitable[socket.socket]]) ->
             return await connect(*args, **kwargs)
         except asyncio.CancelledError as cancellation:
             for frame, _ in traceback.walk_tb(cancellation.__traceback__):
-                if "sock" in frame.f_locals:
-                    frame.f_locals["sock"].close()
+                new_socket = frame.f_locals.get("sock")
+                if isinstance(new_socket, socket.socket):
+                    new_socket.close()
             raise
 
     return connect_or_close

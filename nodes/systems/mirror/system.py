@@ -24,6 +24,7 @@ from msgspec.structs import replace
 
 from harness import api
 from harness.api.builtin_interfaces import PlantedBugs
+from harness.api.planning import KnownBadConfiguration
 from harness.api.servers import output_of, until
 from nodes.mirror import bugs as planted
 from nodes.mirror import flush_rules, network, settings
@@ -85,8 +86,14 @@ class MirrorSystem(
     """SQLite or PostgreSQL running on the file mirror. The last of the three nodes is the witness."""
 
     name = "mirror"
-    # The clients of all applications have the same operations.
-    traits = api.Traits(client_class=sqlite.SqliteClient)
+    traits = api.Traits(
+        # The clients of all applications have the same operations.
+        client_class=sqlite.SqliteClient,
+        known_bad_configurations=(
+            KnownBadConfiguration("primary-destroyed", api.Mode.ASYNC),
+            KnownBadConfiguration("primary-isolated", api.Mode.ASYNC),
+        ),
+    )
     planted_bugs = planted.BUGS
     # The mirror fences a deposed primary by failing its file operations, at which PostgreSQL panics.
     intended_exits = ("PANIC: .*: (Input/output error|Transport endpoint is not connected)",)

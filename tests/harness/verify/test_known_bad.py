@@ -159,6 +159,19 @@ def test_no_mode_passes_a_scenario_on_machines_where_async_lost_nothing(
     assert f"async must lose writes in {fault_scenario}" in test_cases[f"sync-{fault_scenario}-local"].why
 
 
+@pytest.mark.parametrize("fault_scenario", ["primary-destroyed", "primary-isolated"])
+@pytest.mark.parametrize(("lost", "state"), [(0, "inconclusive"), (1, "passing")])
+def test_the_asynchronous_mirror_passes_only_if_its_isolated_primary_lost_a_write(
+    fault_scenario: str, lost: int, state: str
+) -> None:
+    plan = Plan(system="mirror", modes=(Mode.ASYNC,), fault_scenarios=(fault_scenario,), backends=("local",))
+    suite = Verification(plan)
+    (planned,) = suite.runs
+    run = replace(entry(planned.name, lost=lost, permitted=lost), known_bad_for=planned.known_bad_for)
+    (test_case,) = suite.conclude(batch(run)).test_cases
+    assert test_case.state == state
+
+
 def test_the_reports_of_a_missed_known_bad_configuration_agree_with_its_test_case(tmp_path: Path) -> None:
     calm = Scenario(name="a", mode=Mode.ASYNC, backend="sim", time_limit_s=0.5)
     planned = VerifyRun(name="a", test_case="a", scenario=calm, known_bad_for="primary-destroyed")

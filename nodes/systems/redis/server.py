@@ -8,7 +8,7 @@ from itertools import starmap
 from typing import Any
 
 from harness.api import Machine, MissingError, NamedProcesses, NodeError, Process, ReplicaGroup
-from harness.api.servers import output_of, until, write_file
+from harness.api.servers import WAIT_S, output_of, until, write_file
 from nodes.systems.configuration import Parameters
 from nodes.systems.redis.client import ask
 from nodes.systems.redis.configuration import line
@@ -120,6 +120,8 @@ def quoted(text: str) -> str:
 
 
 _SERVICE = "acked"
+_TILT_S = 30.0
+"""After a stall of two seconds, a Sentinel is in *TILT mode* for this long, and performs no failover."""
 
 
 class OperatedGroup(ReplicaGroup):
@@ -166,14 +168,21 @@ class SentinelGroup:
             await machine.start("sentinel", [server.program, file, "--sentinel"])
 
     async def form(self) -> None:
-        """Wait until each Sentinel knows all replicas and all other Sentinels."""
+        """Wait until each Sentinel knows all replicas and all other Sentinels, and is not in TILT mode."""
 
         async def complete() -> bool:
             states = [await self._state(node) for node in self._servers]
             others = str(len(self._servers) - 1)
             return all(state["num-slaves"] == state["num-other-sentinels"] == others for state in states)
 
+        async def can_fail_over() -> bool:
+            for server in self._servers.values():
+                if "sentinel_tilt:1" in await ask(server.machine, self._port, "INFO", "sentinel"):
+                    return False
+            return True
+
         await until("the Sentinels to find each other", complete, timeout_s=None)
+        await until("the Sentinels to leave TILT mode", can_fail_over, timeout_s=None)
 
     async def view(self, node: str) -> tuple[str, int]:
         """Return the primary and epoch according to the Sentinel on `node`, or the latest known if it is down."""
@@ -203,7 +212,7 @@ class SentinelGroup:
         _, priority = await server.ask("CONFIG", "GET", "replica-priority")
         await server.ask("CONFIG", "SET", "replica-priority", 1)
         try:
-            await until(f"Sentinel to promote {node}", chosen)
+            await until(f"Sentinel to promote {node}", chosen, timeout_s=_TILT_S + WAIT_S)
         finally:
             with contextlib.suppress(NodeError):
                 await server.ask("CONFIG", "SET", "replica-priority", priority)

@@ -16,6 +16,7 @@ from harness import plugins
 from harness.api import Mode, NodeError, OperationFailed, Role, System, SystemConfig, together
 from harness.api.servers import until
 from harness.api.system import database_pids, routed_client, set_up
+from nodes.systems.redis.client import ask
 from tests.support.backends.local_cluster import on_cluster
 
 pytestmark = pytest.mark.needs("machines", "etcd", "nats-server", "redis-server")
@@ -149,6 +150,37 @@ async def redis_with_wait(cluster):
 @pytest.mark.parametrize("steps", [etcd, sentinel])
 def test_a_promoted_node_takes_writes_and_only_unsent_writes_fail(steps, tmp_path):
     on_cluster(steps, tmp_path, ip=6, timeout_s=300)
+
+
+async def is_tilted(system, machine):
+    return "sentinel_tilt:1" in await ask(machine, system.ports["sentinel"], "INFO", "sentinel")
+
+
+async def tilt_sentinel(system, machine):
+    await machine.pause()
+    await asyncio.sleep(3)  # Sentinel enters TILT mode after a stall of two seconds.
+    await machine.resume()
+    await until("TILT mode", lambda: is_tilted(system, machine))
+
+
+async def form_while_tilted(cluster):
+    async with running("redis", Mode.ASYNC, cluster, failover="sentinel") as system:
+        await tilt_sentinel(system, cluster.machines["n2"])
+        await system.form()
+        assert not await is_tilted(system, cluster.machines["n2"])
+
+
+async def switch_over_while_tilted(cluster):
+    async with running("redis", Mode.ASYNC, cluster, failover="sentinel") as system:
+        await tilt_sentinel(system, cluster.machines["n2"])
+        await system.switch_over("n2")
+        assert (await system.status("n2")).role is Role.PRIMARY
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("steps", [form_while_tilted, switch_over_while_tilted])
+def test_the_adapter_waits_for_a_sentinel_to_leave_tilt_mode(steps, tmp_path):
+    on_cluster(steps, tmp_path, timeout_s=300)
 
 
 def test_only_unsent_messages_of_jetstream_fail(tmp_path):

@@ -22,7 +22,7 @@ from harness.analysis import run_analysis
 from harness.api.contract import Mode
 from harness.api.steps import FaultStep
 from harness.errors import AckedError
-from harness.history.record.recording import Recording
+from harness.record.recording import Recording
 from harness.report import run_page
 from harness.run import lifecycle
 from harness.scenario import scenario_file

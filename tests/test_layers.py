@@ -18,7 +18,7 @@ LAYERS = (
     {"batch"},
     {"run", "report"},
     {"analysis"},
-    {"history.record", "scenario"},
+    {"record", "scenario"},
     {"api"},
     {"history"},
     {"root files"},
@@ -79,8 +79,6 @@ def imports(module: str) -> tuple[str, ...]:
 
 def directory(module: str) -> str:
     """Return the directory of `harness` that a module is in."""
-    if within(module, {"harness.history.record"}):
-        return "history.record"
     parts = module.split(".")
     inside = len(parts) > 1 and (ROOT / "harness" / parts[1]).is_dir()
     return parts[1] if inside else "cli" if module == "harness.__main__" else "root files"

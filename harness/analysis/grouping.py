@@ -26,7 +26,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from harness.api.checker import CheckResult, Diagnosis, ExplanationStep, Finding, Uncertainty
-from harness.history.record.result import RootCause, format_ids, ranges
+from harness.record.result import RootCause, format_ids, ranges
 from harness.text import brief, plural
 from harness.verdict import Verdict
 

@@ -13,9 +13,9 @@ from harness.api.machine import LOG_CUT
 from harness.api.runbook import affected_nodes
 from harness.errors import DamagedError, UsageError
 from harness.history import json_lines
-from harness.history.record import node_events
-from harness.history.record.run_directory import LOGS
 from harness.masking import Mask
+from harness.record import node_events
+from harness.record.run_directory import LOGS
 from harness.text import escape_invisible, plural
 
 NAME = "log-patterns"

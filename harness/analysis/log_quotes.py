@@ -23,9 +23,9 @@ from harness.api.checker import LossSite
 from harness.api.machine import LogTime
 from harness.errors import DamagedError
 from harness.history import json_lines
-from harness.history.record.recording import Recording
-from harness.history.record.result import LogQuote, RootCause
-from harness.history.record.run_directory import LOG_TIMES_FILE, LOGS
+from harness.record.recording import Recording
+from harness.record.result import LogQuote, RootCause
+from harness.record.run_directory import LOG_TIMES_FILE, LOGS
 from harness.text import escape_invisible
 
 QUOTES = 3

@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 
 from harness.api.injection import Injection
-from harness.history.record.result import Outage
-from harness.history.record.starvation import WINDOW_S, StarvationPeriod
+from harness.record.result import Outage
+from harness.record.starvation import WINDOW_S, StarvationPeriod
 
 _PATIENCE_SHARE = 0.01
 """Slow machines pause now and then. A pause is normal if it is shorter than this part of their extra time."""

@@ -26,8 +26,8 @@ from harness.api.machine import describe_unexpected_exits
 from harness.api.runbook import SWITCHOVER
 from harness.api.steps import FaultStep
 from harness.api.system import OPERATOR_WAITS
-from harness.history.record.result import FaultTally, PreconditionResult
-from harness.history.record.run_state import RunState
+from harness.record.result import FaultTally, PreconditionResult
+from harness.record.run_state import RunState
 from harness.text import plural
 
 NAME = "preconditions"

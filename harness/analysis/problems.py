@@ -25,12 +25,12 @@ from harness.api import server_failures
 from harness.api.checker import Uncertainty
 from harness.errors import DamagedError
 from harness.history import json_lines
-from harness.history.record import run_state, starvation
-from harness.history.record.result import RootCause, RunResult
-from harness.history.record.run_directory import RESULTS_FILE
-from harness.history.record.run_state import RunState
-from harness.history.record.starvation import StarvationPeriod
-from harness.history.record.summary import RunSummary
+from harness.record import run_state, starvation
+from harness.record.result import RootCause, RunResult
+from harness.record.run_directory import RESULTS_FILE
+from harness.record.run_state import RunState
+from harness.record.starvation import StarvationPeriod
+from harness.record.summary import RunSummary
 from harness.text import plural
 from harness.verdict import Verdict
 

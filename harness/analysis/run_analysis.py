@@ -60,11 +60,11 @@ from harness.api.interfaces import NodeEvents
 from harness.api.system import shortest_timeout_s
 from harness.errors import DamagedError
 from harness.history.history import without_positions
-from harness.history.record import starvation
-from harness.history.record.recording import Recording
-from harness.history.record.result import RootCause, Rpo, RunResult
-from harness.history.record.run_directory import RESULTS_FILE
-from harness.history.record.run_state import RunState
+from harness.record import starvation
+from harness.record.recording import Recording
+from harness.record.result import RootCause, Rpo, RunResult
+from harness.record.run_directory import RESULTS_FILE
+from harness.record.run_state import RunState
 from harness.scenario import assembly
 from harness.scenario.scenario import FINAL_CUT, Scenario
 from harness.text import plural

@@ -22,8 +22,8 @@ from msgspec import Struct
 from harness.api.injection import Injection
 from harness.api.workload import Workload
 from harness.history.history import History, Outcome
-from harness.history.record.result import P99_WRITES, InjectionStatistics, Latency, Outage
-from harness.history.record.run_state import RunState
+from harness.record.result import P99_WRITES, InjectionStatistics, Latency, Outage
+from harness.record.run_state import RunState
 
 if TYPE_CHECKING:
     import numpy as np

@@ -30,8 +30,8 @@ from harness.api.runbook import PROMOTE, erasures
 from harness.api.steps import Precondition, PreconditionKind
 from harness.api.system import Role
 from harness.history.history import Operation, Outcome
-from harness.history.record.recording import Recording
-from harness.history.record.result import PreconditionResult
+from harness.record.recording import Recording
+from harness.record.result import PreconditionResult
 from harness.text import plural
 
 BLOCKED_LATENCIES = 5

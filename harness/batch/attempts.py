@@ -26,11 +26,11 @@ from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy
 from harness.batch.workers import DaskWorkers, LocalWorkers
 from harness.errors import AckedError, DamagedError, HarnessError
 from harness.history import json_lines
-from harness.history.record.batch_result import SCHEDULE_SUFFIX
-from harness.history.record.recording import Recording
-from harness.history.record.result import RunResult
-from harness.history.record.run_directory import HISTORY_FILE, RESULTS_FILE, TEST_CASES
-from harness.history.record.summary import RunSummary, summarize
+from harness.record.batch_result import SCHEDULE_SUFFIX
+from harness.record.recording import Recording
+from harness.record.result import RunResult
+from harness.record.run_directory import HISTORY_FILE, RESULTS_FILE, TEST_CASES
+from harness.record.summary import RunSummary, summarize
 from harness.report import run_page
 from harness.run.interrupts import Interrupted, Interrupts, unless
 from harness.scenario import assembly, scenario_file

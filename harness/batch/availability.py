@@ -29,7 +29,7 @@ from harness.api.machine import Capability, ClusterConfig, require
 from harness.api.system import set_up
 from harness.errors import AckedError, UsageError
 from harness.files import Scratch
-from harness.history.record.run_directory import ELSEWHERE
+from harness.record.run_directory import ELSEWHERE
 from harness.run import capabilities
 from harness.scenario import assembly
 from harness.scenario.assembly import in_fuzzing

@@ -30,8 +30,8 @@ from harness.batch.fingerprint import fingerprint
 from harness.batch.records import Batch, BatchRecord, JournalEntry, ShrunkScenario
 from harness.errors import DamagedError, UsageError
 from harness.history import json_lines
-from harness.history.record import run_directory
-from harness.history.record.run_directory import PROGRESS_FILE, SHORTEST
+from harness.record import run_directory
+from harness.record.run_directory import PROGRESS_FILE, SHORTEST
 from harness.scenario.scenario import Scenario
 from harness.text import escape_invisible, plural
 

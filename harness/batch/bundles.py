@@ -44,9 +44,9 @@ from harness.batch.records import (
 from harness.batch.shards import Shard
 from harness.errors import AckedError, DamagedError, UsageError
 from harness.history import json_lines
-from harness.history.record.result import RunResult
-from harness.history.record.run_directory import RESULTS_FILE, SCENARIO_FILE, SHORTEST, TEST_CASES
 from harness.masking import Mask
+from harness.record.result import RunResult
+from harness.record.run_directory import RESULTS_FILE, SCENARIO_FILE, SHORTEST, TEST_CASES
 from harness.report import pages
 from harness.report.run_page import REPORT_FILE
 from harness.scenario import scenario_file

@@ -41,7 +41,7 @@ from harness.batch.records import (
     violations,
 )
 from harness.files import Manifest
-from harness.history.record.batch_result import (
+from harness.record.batch_result import (
     SCHEDULE_SUFFIX,
     BatchFinding,
     BatchProblem,
@@ -54,9 +54,9 @@ from harness.history.record.batch_result import (
     TestCaseState,
     Totals,
 )
-from harness.history.record.result import PreconditionResult, RootCause, first_cause_title, qualify
-from harness.history.record.run_directory import TEST_CASES
-from harness.history.record.summary import RunSummary
+from harness.record.result import PreconditionResult, RootCause, first_cause_title, qualify
+from harness.record.run_directory import TEST_CASES
+from harness.record.summary import RunSummary
 from harness.report import confidence, overview
 from harness.scenario.builtin.fault_scenarios import MEASUREMENTS
 from harness.scenario.builtin.probe import PROBE

@@ -20,7 +20,7 @@ from harness.batch.attempts import Attempts
 from harness.batch.records import Batch, JournalEntry, ShrunkScenario, failed_causes
 from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy
 from harness.files import Manifest, Scratch
-from harness.history.record.result import RootCause
+from harness.record.result import RootCause
 from harness.scenario import assembly, scenario_file
 from harness.scenario.scenario import SIMULATOR, Scenario
 from harness.text import plural

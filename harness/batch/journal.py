@@ -11,7 +11,7 @@ from harness.batch.known_findings import KnownFinding
 from harness.batch.records import Batch, BatchRecord, JournalEntry, has_unknown_problem, state_of
 from harness.batch.suite import Budget, PlannedRun
 from harness.errors import AckedError
-from harness.history.record.batch_result import TestCaseState
+from harness.record.batch_result import TestCaseState
 from harness.verdict import Verdict
 
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from harness.api.checker import Uncertainty
 from harness.batch.records import Batch, JournalEntry
-from harness.history.record.result import RootCause
+from harness.record.result import RootCause
 from harness.verdict import Verdict
 
 

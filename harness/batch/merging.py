@@ -31,9 +31,9 @@ from harness.batch.shard_inputs import ShardInputs
 from harness.batch.shards import Shard
 from harness.errors import DamagedError, UsageError
 from harness.history import json_lines
-from harness.history.record.batch_result import BatchResult, Section
-from harness.history.record.run_directory import TEST_CASES
-from harness.history.record.summary import AGAIN
+from harness.record.batch_result import BatchResult, Section
+from harness.record.run_directory import TEST_CASES
+from harness.record.summary import AGAIN
 from harness.text import clock, duration, first_few, plural
 
 ResultT = TypeVar("ResultT", bound=BatchResult)

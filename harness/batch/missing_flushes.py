@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from harness.api.configuration import Copy
 from harness.batch.records import Batch, JournalEntry, violations
-from harness.history.record.result import RootCause
+from harness.record.result import RootCause
 from harness.verdict import Verdict
 
 

@@ -26,7 +26,7 @@ from harness.batch.records import Batch, JournalEntry, by_test_case
 from harness.batch.suite import ListedRuns, PlannedRun, RecordingPolicy, Suite
 from harness.batch.verdict import decide
 from harness.errors import UsageError
-from harness.history.record.batch_result import PROTOCOL, BatchResult, Section, TestCaseState
+from harness.record.batch_result import PROTOCOL, BatchResult, Section, TestCaseState
 from harness.report import overview
 from harness.scenario import assembly, scenario_file, yaml_document
 from harness.scenario.overrides import Override

@@ -20,9 +20,9 @@ from harness.api.checker import Uncertainty
 from harness.batch.known_findings import KnownFinding, entry_for
 from harness.batch.shards import Shard
 from harness.history.json_lines import FORMAT
-from harness.history.record.batch_result import TestCaseState
-from harness.history.record.result import RootCause
-from harness.history.record.summary import RunSummary
+from harness.record.batch_result import TestCaseState
+from harness.record.result import RootCause
+from harness.record.summary import RunSummary
 from harness.verdict import Verdict, merge
 
 NIGHTLY = "nightly"

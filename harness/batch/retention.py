@@ -24,9 +24,9 @@ from harness.batch.records import Batch, JournalEntry, findings_in, has_unknown_
 from harness.errors import DamagedError
 from harness.files import Manifest, lock_if_unused, remove_abandoned
 from harness.history import json_lines
-from harness.history.record import run_directory
-from harness.history.record.run_directory import RESULTS_FILE, TEST_CASES
-from harness.history.record.summary import AGAIN
+from harness.record import run_directory
+from harness.record.run_directory import RESULTS_FILE, TEST_CASES
+from harness.record.summary import AGAIN
 from harness.verdict import Verdict
 
 

@@ -15,7 +15,7 @@ from harness.batch import setup_errors
 from harness.batch.attempts import Attempts
 from harness.batch.records import JournalEntry
 from harness.batch.suite import Budget, PlannedRun
-from harness.history.record.summary import AGAIN, FirstAttempt, RunSummary
+from harness.record.summary import AGAIN, FirstAttempt, RunSummary
 from harness.scenario import assembly
 from harness.verdict import Verdict
 

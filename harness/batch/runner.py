@@ -37,9 +37,9 @@ from harness.batch.setup_errors import SetupErrors
 from harness.batch.suite import Budget, PlannedRun, Purpose, RecordingPolicy, Suite
 from harness.errors import AckedError
 from harness.files import remove_abandoned
-from harness.history.record.batch_result import TestCaseState
-from harness.history.record.recording import why_refused
-from harness.history.record.run_directory import TEST_CASES
+from harness.record.batch_result import TestCaseState
+from harness.record.recording import why_refused
+from harness.record.run_directory import TEST_CASES
 from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
 from harness.scenario.trust import Trust

@@ -11,7 +11,7 @@ import msgspec
 
 from harness.analysis import problems
 from harness.batch.attempts import PROCESS_FAILED, REFUSED
-from harness.history.record.summary import RunSummary
+from harness.record.summary import RunSummary
 from harness.scenario.scenario import Scenario
 
 MOST_FAILURES = 3

@@ -26,10 +26,10 @@ from harness import files
 from harness.api.injection import Injection
 from harness.api.planning import BUG
 from harness.api.steps import FaultStep
-from harness.history.record import run_state
-from harness.history.record.recording import read_injections
-from harness.history.record.run_directory import HISTORY_FILE, INJECTIONS_FILE
 from harness.history.recorder import Line
+from harness.record import run_state
+from harness.record.recording import read_injections
+from harness.record.run_directory import HISTORY_FILE, INJECTIONS_FILE
 from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
 

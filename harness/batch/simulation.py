@@ -22,12 +22,12 @@ from harness.api.checker import ExplanationStep
 from harness.api.protocol import ProtocolSearch
 from harness.errors import HarnessError
 from harness.files import Scratch, in_memory
-from harness.history.record import node_events, run_directory
-from harness.history.record.batch_result import PROTOCOL
-from harness.history.record.recording import Recording
-from harness.history.record.result import RootCause, RunResult
-from harness.history.record.summary import RunSummary, summarize
 from harness.masking import Mask
+from harness.record import node_events, run_directory
+from harness.record.batch_result import PROTOCOL
+from harness.record.recording import Recording
+from harness.record.result import RootCause, RunResult
+from harness.record.summary import RunSummary, summarize
 from harness.run import lifecycle
 from harness.scenario import assembly
 from harness.scenario.scenario import Scenario

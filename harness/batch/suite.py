@@ -22,8 +22,8 @@ from harness.batch import conclusion, known_bad
 from harness.batch.known_findings import KnownFinding
 from harness.batch.records import NIGHTLY, Batch, BatchRecord, JournalEntry, by_test_case, count_distinct
 from harness.errors import UsageError
-from harness.history.record.batch_result import BatchResult, Omission, TestCaseResult, TestCaseState
-from harness.history.record.summary import AGAIN
+from harness.record.batch_result import BatchResult, Omission, TestCaseResult, TestCaseState
+from harness.record.summary import AGAIN
 from harness.scenario.scenario import Scenario
 from harness.text import plural
 from harness.verdict import Verdict

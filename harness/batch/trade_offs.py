@@ -8,7 +8,7 @@ scenarios depend more on the load of the host than on the mode. The lost writes 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 
-from harness.history.record.batch_result import MeasuredValue, TestCaseResult, TestCaseState, TradeOff
+from harness.record.batch_result import MeasuredValue, TestCaseResult, TestCaseState, TradeOff
 from harness.report.summary_text import milliseconds
 from harness.scenario.builtin import latency
 from harness.scenario.builtin.fault_scenarios import FLUSH_PENDING, PRIMARY_DESTROYED

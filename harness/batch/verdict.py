@@ -22,7 +22,7 @@ from msgspec.structs import replace
 
 from harness.batch.known_findings import KnownFinding
 from harness.batch.records import JournalEntry, causes_except_known, findings_in
-from harness.history.record.batch_result import PROTOCOL, BatchResult, Omission, TestCaseResult, TestCaseState
+from harness.record.batch_result import PROTOCOL, BatchResult, Omission, TestCaseResult, TestCaseState
 from harness.verdict import ExitCode, FailOn, Verdict, exit_code
 
 

@@ -24,7 +24,8 @@ from harness.batch.records import NIGHTLY
 from harness.cli import steps
 from harness.cli.display import Colored, Display, short_path
 from harness.errors import AckedError
-from harness.history.record.batch_result import (
+from harness.nightly.outcome import NightlyFinding
+from harness.record.batch_result import (
     PROTOCOL,
     BatchFinding,
     BatchResult,
@@ -34,9 +35,8 @@ from harness.history.record.batch_result import (
     TestCaseResult,
     TestCaseState,
 )
-from harness.history.record.run_directory import TEST_CASES
-from harness.history.record.summary import RunSummary
-from harness.nightly.outcome import NightlyFinding
+from harness.record.run_directory import TEST_CASES
+from harness.record.summary import RunSummary
 from harness.report import batch_text, overview, sequence, summary_text, tables, trade_off_text
 from harness.report.run_page import REPORT_FILE
 from harness.scenario.assembly import is_simulator

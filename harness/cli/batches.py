@@ -48,9 +48,9 @@ from harness.cli.display import Display, print_json, say, short_path
 from harness.cli.progress import BatchProgress
 from harness.errors import UsageError
 from harness.files import hold
-from harness.history.record import run_directory
-from harness.history.record.batch_result import BATCH_FILE, BatchResult
 from harness.masking import Mask
+from harness.record import run_directory
+from harness.record.batch_result import BATCH_FILE, BatchResult
 from harness.report import batch_report, junit, markdown
 from harness.report.run_page import REPORT_FILE
 from harness.run import server_settings

@@ -27,10 +27,10 @@ from harness.batch import availability
 from harness.batch.availability import BackendSupport, Subject
 from harness.errors import AckedError, SettingError, UsageError
 from harness.fuzz.search import FuzzResult
-from harness.history.record.batch_result import BatchResult
-from harness.history.record.summary import CommandFailure, RunSummary
 from harness.nightly.outcome import NightlyResult
 from harness.nightly.plan import TestCaseList
+from harness.record.batch_result import BatchResult
+from harness.record.summary import CommandFailure, RunSummary
 from harness.run import capabilities
 from harness.scenario import assembly, scenario_file
 from harness.scenario.builtin import known_issues, matrix

@@ -123,7 +123,7 @@ def preload(system: str, backend: str) -> None:
     """Import the modules that `acked run` needs, except third parties' plugins, which might start threads."""
     os.environ.update(_NO_THREADS)
     from harness import plugins
-    from harness.history.record import run_directory
+    from harness.record import run_directory
 
     for module in ("harness.cli.commands.run", "harness.report.timeline.build", "numpy.ma", "uvloop"):
         # uvloop is optional, and a run reports any other missing module.

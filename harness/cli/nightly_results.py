@@ -12,10 +12,10 @@ from harness.batch.retention import Pruner
 from harness.cli import batches, steps
 from harness.cli.display import Display, short_path
 from harness.errors import AckedError
-from harness.history.record.batch_result import BatchResult
 from harness.nightly import directories, history_cache, history_page
 from harness.nightly.history import NightlyHistory
 from harness.nightly.plan import NightlyPlan
+from harness.record.batch_result import BatchResult
 from harness.report import batch_report
 
 

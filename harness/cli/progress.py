@@ -25,10 +25,10 @@ from harness.batch.records import BatchRecord, JournalEntry, state_of
 from harness.batch.retention import attempt_directories
 from harness.batch.suite import PlannedRun, Purpose
 from harness.cli.display import Colored, Display, LiveView
-from harness.history.record import run_directory, run_state
-from harness.history.record.batch_result import TestCaseState
-from harness.history.record.run_state import RunProgress
-from harness.history.record.summary import RunSummary
+from harness.record import run_directory, run_state
+from harness.record.batch_result import TestCaseState
+from harness.record.run_state import RunProgress
+from harness.record.summary import RunSummary
 from harness.report import overview, summary_text, tables
 from harness.report.summary_text import latency
 from harness.text import clock, duration, plural, share_of

@@ -17,12 +17,12 @@ from harness.api.backend import Backend
 from harness.api.system import System
 from harness.cli.display import Colored, Display, print_json, print_result, say, short_path
 from harness.errors import AckedError, PluginError
-from harness.history.record import run_directory, summary
-from harness.history.record.batch_result import TestCaseState
-from harness.history.record.recording import Recording, check_command
-from harness.history.record.result import RunResult
 from harness.installation import acked_command
 from harness.masking import Mask
+from harness.record import run_directory, summary
+from harness.record.batch_result import TestCaseState
+from harness.record.recording import Recording, check_command
+from harness.record.result import RunResult
 from harness.report import summary_text, tables
 from harness.run import signals
 from harness.run.interrupts import Interrupts

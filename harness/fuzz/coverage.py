@@ -17,9 +17,9 @@ from harness.api.injection import Injection
 from harness.api.observer import StatusSample
 from harness.batch.records import JournalEntry
 from harness.errors import DamagedError
-from harness.history.record.batch_result import Section
-from harness.history.record.recording import Recording
-from harness.history.record.run_directory import LOGS
+from harness.record.batch_result import Section
+from harness.record.recording import Recording
+from harness.record.run_directory import LOGS
 from harness.text import plural
 
 CRASH_POINT = "crash point"

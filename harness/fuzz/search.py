@@ -18,9 +18,9 @@ from harness.batch.records import Batch, JournalEntry, by_test_case, count_disti
 from harness.batch.shards import WHOLE, Shard
 from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy
 from harness.fuzz import coverage
-from harness.history.record.batch_result import BatchResult, Section
-from harness.history.record.result import qualify
 from harness.randomness import Draws, derive
+from harness.record.batch_result import BatchResult, Section
+from harness.record.result import qualify
 from harness.report import overview
 from harness.scenario import assembly
 from harness.scenario.generated import scenarios

@@ -20,9 +20,9 @@ from harness.batch import batch_directory, retention
 from harness.batch.records import NIGHTLY, BatchRecord
 from harness.errors import DirectoryError, UsageError
 from harness.files import Manifest, lock_if_unused
-from harness.history.record import run_directory
-from harness.history.record.run_directory import LATEST, PROGRESS_FILE, TEST_CASES
 from harness.nightly.plan import NightlyPlan
+from harness.record import run_directory
+from harness.record.run_directory import LATEST, PROGRESS_FILE, TEST_CASES
 
 RESUME_WITHIN = timedelta(hours=12)
 """Without `--name`, an unfinished nightly run is resumed only if it was active this recently.

@@ -30,7 +30,7 @@ from harness.batch.records import (
     violations,
 )
 from harness.batch.shards import Shard
-from harness.history.record.batch_result import TestCaseState
+from harness.record.batch_result import TestCaseState
 from harness.scenario.builtin.matrix import seed_of
 
 

@@ -22,11 +22,11 @@ from harness import files
 from harness.batch import batch_directory
 from harness.batch.retention import KeptRun, Pruner
 from harness.errors import AckedError
-from harness.history.record.run_directory import SHORTEST, TEST_CASES
 from harness.nightly import directories, history_page
 from harness.nightly.history import NightlyHistory, history_of
 from harness.nightly.history_page import NightlyRunColumn
 from harness.nightly.plan import NightlyPlan
+from harness.record.run_directory import SHORTEST, TEST_CASES
 
 FILE = ".earlier.msgpack.z"
 

@@ -16,10 +16,10 @@ from msgspec import Struct
 from harness import files
 from harness.batch.records import Batch, by_test_case, state_of
 from harness.errors import UsageError
-from harness.history.record.batch_result import TestCaseState
-from harness.history.record.run_directory import TEST_CASES
 from harness.nightly import directories, outcome
 from harness.nightly.history import NightlyHistory
+from harness.record.batch_result import TestCaseState
+from harness.record.run_directory import TEST_CASES
 from harness.report import pages
 from harness.report.run_page import REPORT_FILE
 from harness.verdict import Verdict

@@ -27,8 +27,8 @@ from harness.batch.shard_inputs import ShardInputs
 from harness.errors import AckedError, DamagedError, UsageError
 from harness.files import Manifest
 from harness.history import json_lines
-from harness.history.record.batch_result import BATCH_FILE, BatchResult
 from harness.nightly import directories
+from harness.record.batch_result import BATCH_FILE, BatchResult
 from harness.report import junit, markdown
 from harness.report.run_page import REPORT_FILE
 from harness.verdict import Verdict

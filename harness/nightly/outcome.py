@@ -32,7 +32,8 @@ from harness.batch.records import (
     known_finding_for,
     violations,
 )
-from harness.history.record.batch_result import (
+from harness.nightly.history import NightlyHistory, history_of, lost_in
+from harness.record.batch_result import (
     BatchFinding,
     BatchResult,
     Omission,
@@ -40,7 +41,6 @@ from harness.history.record.batch_result import (
     TestCaseResult,
     TestCaseState,
 )
-from harness.nightly.history import NightlyHistory, history_of, lost_in
 from harness.report import confidence, overview
 from harness.scenario.builtin.fault_scenarios import BUILT_IN
 from harness.text import plural

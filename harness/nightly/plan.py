@@ -34,7 +34,7 @@ from harness.batch.records import BatchRecord, NightlyTestCase
 from harness.batch.retention import KeepPolicy
 from harness.batch.shards import WHOLE, Shard
 from harness.errors import MissingError, UsageError
-from harness.history.record import run_directory
+from harness.record import run_directory
 from harness.scenario import assembly, fields, overrides, scenario, scenario_file, yaml_document
 from harness.scenario.assembly import in_fuzzing
 from harness.scenario.builtin import fault_scenarios, known_issues, latency, matrix, timeouts

@@ -19,12 +19,12 @@ from harness.batch.journal import recover_problem
 from harness.batch.known_findings import entry_for
 from harness.batch.records import Batch, JournalEntry
 from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy
-from harness.history.record.run_directory import RESULTS_FILE, TEST_CASES
-from harness.history.record.summary import AGAIN
 from harness.nightly import outcome
 from harness.nightly.history import NightlyHistory, new_seeds
 from harness.nightly.outcome import NightlyResult
 from harness.nightly.plan import NightlyPlan, PlannedTestCase
+from harness.record.run_directory import RESULTS_FILE, TEST_CASES
+from harness.record.summary import AGAIN
 from harness.scenario.builtin.matrix import seed_of
 from harness.verdict import Verdict
 

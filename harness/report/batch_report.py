@@ -8,9 +8,9 @@ from urllib.parse import quote
 
 from harness import files
 from harness.history import json_lines
-from harness.history.record import run_directory, summary
-from harness.history.record.batch_result import BATCH_FILE, BatchResult
-from harness.history.record.run_directory import RunInfo
+from harness.record import run_directory, summary
+from harness.record.batch_result import BATCH_FILE, BatchResult
+from harness.record.run_directory import RunInfo
 from harness.report import batch_text, junit, markdown, overview, pages, summary_text, tables, trade_off_text
 from harness.report.run_page import REPORT_FILE
 

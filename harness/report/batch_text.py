@@ -17,7 +17,7 @@ import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
-from harness.history.record.batch_result import (
+from harness.record.batch_result import (
     BatchFinding,
     BatchProblem,
     BatchResult,
@@ -29,7 +29,7 @@ from harness.history.record.batch_result import (
     TestCaseResult,
     TradeOff,
 )
-from harness.history.record.summary import RunSummary, compared_backends, side_by_side
+from harness.record.summary import RunSummary, compared_backends, side_by_side
 from harness.report import overview, summary_text, trade_off_text
 from harness.text import plural
 

@@ -15,8 +15,8 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from xml.etree import ElementTree as ET
 
-from harness.history.record.batch_result import BatchResult, Omission, TestCaseResult, TestCaseState
-from harness.history.record.summary import RunSummary
+from harness.record.batch_result import BatchResult, Omission, TestCaseResult, TestCaseState
+from harness.record.summary import RunSummary
 from harness.report import overview, summary_text
 from harness.text import brief, escape_invisible
 from harness.verdict import Verdict

@@ -4,8 +4,8 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
-from harness.history.record.batch_result import BatchResult, Section
-from harness.history.record.summary import RunSummary
+from harness.record.batch_result import BatchResult, Section
+from harness.record.summary import RunSummary
 from harness.report import batch_text, confidence, overview, summary_text
 from harness.report.pages import SYMBOLS
 from harness.text import brief, escape_invisible, plural

@@ -13,9 +13,9 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from harness.history.record.batch_result import BatchResult, Omission, Section, TestCaseResult, TestCaseState
-from harness.history.record.result import Latency, RootCause
-from harness.history.record.summary import Confidence, RunSummary
+from harness.record.batch_result import BatchResult, Omission, Section, TestCaseResult, TestCaseState
+from harness.record.result import Latency, RootCause
+from harness.record.summary import Confidence, RunSummary
 from harness.text import brief, first_few, listed, lost_of, plural
 from harness.verdict import Verdict
 

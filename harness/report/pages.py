@@ -19,7 +19,7 @@ from markupsafe import Markup
 from harness.analysis.checking import meaning
 from harness.api import machine, sharing
 from harness.api.checker import CheckResult, Finding
-from harness.history.record.result import RootCause
+from harness.record.result import RootCause
 from harness.report import summary_text
 from harness.text import brief, plural, visible
 from harness.verdict import Verdict

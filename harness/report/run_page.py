@@ -17,10 +17,10 @@ from harness.api.builtin_interfaces import UnknownReplication
 from harness.api.contract import TEXTS, Contract
 from harness.errors import AckedError, PluginError, UsageError
 from harness.history import json_lines
-from harness.history.record import run_directory, summary
-from harness.history.record.recording import Recording, check_command
-from harness.history.record.result import RunResult
-from harness.history.record.run_directory import PROGRESS_FILE, RESULTS_FILE, RunInfo
+from harness.record import run_directory, summary
+from harness.record.recording import Recording, check_command
+from harness.record.result import RunResult
+from harness.record.run_directory import PROGRESS_FILE, RESULTS_FILE, RunInfo
 from harness.report import confidence, junit, markdown, pages, sequence
 from harness.report.sequence import Chart
 from harness.scenario import assembly

@@ -31,8 +31,8 @@ from harness.api.observer import StatusSample
 from harness.api.system import Role
 from harness.api.workload import Workload, is_final_read
 from harness.history.history import Operation, Outcome
-from harness.history.record.recording import Recording
-from harness.history.record.result import RootCause, ranges
+from harness.record.recording import Recording
+from harness.record.result import RootCause, ranges
 from harness.report import summary_text
 from harness.text import brief, plural
 from harness.verdict import Verdict

@@ -15,8 +15,8 @@ from harness.api import events
 from harness.api.checker import CheckResult
 from harness.api.contract import StorageRules
 from harness.api.machine import describe_unexpected_exits
-from harness.history.record.result import Latency, Outage, Rpo, RunResult
-from harness.history.record.summary import CheckLine, FirstAttempt, RunSummary, summarize
+from harness.record.result import Latency, Outage, Rpo, RunResult
+from harness.record.summary import CheckLine, FirstAttempt, RunSummary, summarize
 from harness.report import confidence, overview
 from harness.text import brief, plural
 from harness.verdict import NOT_APPLICABLE, Verdict

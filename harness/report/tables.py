@@ -14,7 +14,7 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from harness.api.configuration import Copy, MeasuredCopy, detectable_percent
-from harness.history.record.batch_result import (
+from harness.record.batch_result import (
     BatchResult,
     ProbeAnswer,
     TestCaseResult,

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator, Sequence
 from operator import attrgetter
 from typing import NamedTuple
 
-from harness.history.record.batch_result import MeasuredValue, TradeOff
+from harness.record.batch_result import MeasuredValue, TradeOff
 
 TITLE = "What each mode guarantees and costs"
 GUARANTEE = "An acknowledged write is"

@@ -24,7 +24,7 @@ from harness.api.contract import Failover
 from harness.api.interfaces import ColdStandby
 from harness.api.server_failures import EXITS, START_FACTOR, Absence, AbsenceKind
 from harness.api.system import database_pids
-from harness.history.record import starvation
+from harness.record import starvation
 from harness.run.context import RunContext
 from harness.run.readiness import crashed_nodes, looping_nodes, restarts_servers, why_unseen
 from harness.run.status import ask

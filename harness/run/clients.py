@@ -24,7 +24,7 @@ from harness.api.interfaces import ClientRouting
 from harness.api.steps import Condition
 from harness.api.system import primary_of
 from harness.history.history import Invocation, Outcome
-from harness.history.record.result import Saturation
+from harness.record.result import Saturation
 from harness.run.context import RunContext
 from harness.run.session import CallResult, Session
 

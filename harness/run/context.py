@@ -43,17 +43,17 @@ from harness.api.steps import FaultStep
 from harness.api.system import NodeStatus, Repair
 from harness.errors import AckedError, DirectoryError
 from harness.history.history import HOST_TIME, Clock, Invocation, Operation, Origin
-from harness.history.record.node_events import EvidenceRecorder
-from harness.history.record.recording import InjectionLog, Recording
-from harness.history.record.run_directory import (
+from harness.history.recorder import LineFile, Recorder, Spool
+from harness.record.node_events import EvidenceRecorder
+from harness.record.recording import InjectionLog, Recording
+from harness.record.run_directory import (
     ACTIONS_FILE,
     ERROR_FILE,
     HISTORY_FILE,
     INJECTIONS_FILE,
     LOG_TIMES_FILE,
 )
-from harness.history.record.run_state import RunState
-from harness.history.recorder import LineFile, Recorder, Spool
+from harness.record.run_state import RunState
 from harness.run import capabilities
 from harness.run.blocking import LoopWatchdog
 from harness.run.fault_coordinator import FaultCoordinator

@@ -10,7 +10,7 @@ from harness.api import Effect, NodeError
 from harness.api.deployed_system import DeployedSystem, RecoveryWait
 from harness.api.fault import effects_of
 from harness.api.server_failures import Absence, AbsenceKind
-from harness.history.record import starvation
+from harness.record import starvation
 from harness.run.absences import LACK_OF_CPU
 from harness.run.context import RunContext
 

@@ -19,7 +19,7 @@ from harness.api.workload import SetWorkload, Workload
 from harness.errors import NodeError
 from harness.history.history import History, Invocation, Outcome, Reply
 from harness.history.reader import read_recorded
-from harness.history.record.run_directory import HISTORY_FILE
+from harness.record.run_directory import HISTORY_FILE
 from harness.run.context import RunContext
 from harness.run.readiness import looping_nodes
 from harness.run.session import ABSENT_CONFIRMATIONS, CallResult, Session, harness_session

@@ -31,11 +31,11 @@ from harness.api.capabilities import SealedDisk
 from harness.api.machine import DetectsUnreachableMachines
 from harness.api.observer import Observer
 from harness.errors import AckedError, DirectoryError, NodeError
-from harness.history.record import run_state, starvation
-from harness.history.record.recording import Recording
-from harness.history.record.result import RunResult
-from harness.history.record.run_directory import FLUSHED_FILE, RESULTS_FILE, SCENARIO_FILE, STATUS_FILE
 from harness.history.recorder import Spool
+from harness.record import run_state, starvation
+from harness.record.recording import Recording
+from harness.record.result import RunResult
+from harness.record.run_directory import FLUSHED_FILE, RESULTS_FILE, SCENARIO_FILE, STATUS_FILE
 from harness.run import capabilities, crash_points, final_reads, phases, progress, rebuilds, recovery
 from harness.run.context import RunContext
 from harness.run.flushed_offsets import FlushedOffsets

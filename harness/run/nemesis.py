@@ -39,9 +39,9 @@ from harness.api.injection import Effect, Evidence, Injection, idle
 from harness.api.steps import WAIT_S, Condition, FaultStep, Precondition, PreconditionKind
 from harness.errors import AckedError, NodeError
 from harness.history.history import Clock
-from harness.history.record.recording import InjectionLog
 from harness.masking import Mask
 from harness.randomness import Draws, derive
+from harness.record.recording import InjectionLog
 from harness.run.interrupts import Interrupted, unless
 from harness.run.targets import ResolvedTargets, Targets
 from harness.scenario import assembly

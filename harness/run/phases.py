@@ -21,8 +21,8 @@ from harness.api.machine import LOG_CUT
 from harness.api.system import STATUS_S, find_unready, primary_of, set_up
 from harness.api.workload import MOST_ATTEMPTS, SetWorkload, reserve
 from harness.errors import NodeError
-from harness.history.record.run_directory import CONTRACT_FILE, LOGS
 from harness.randomness import derive
+from harness.record.run_directory import CONTRACT_FILE, LOGS
 from harness.run import capabilities, clients, conditions, crash_points, final_reads
 from harness.run.clients import ClientRunner
 from harness.run.context import RunContext

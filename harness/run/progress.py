@@ -25,11 +25,11 @@ from harness.api.observer import Observer, StatusSample
 from harness.api.system import NodeStatus, Role, primary_of
 from harness.errors import DirectoryError
 from harness.history.history import Clock, Operation, Outcome
-from harness.history.record import run_state
-from harness.history.record.recording import Recording
-from harness.history.record.result import P99_WRITES, Latency
-from harness.history.record.run_state import RunProgress
 from harness.history.recorder import LineFile, Spool
+from harness.record import run_state
+from harness.record.recording import Recording
+from harness.record.result import P99_WRITES, Latency
+from harness.record.run_state import RunProgress
 from harness.run.context import RunContext
 from harness.run.flushed_offsets import FlushedOffsets
 from harness.run.status import applied_offset, ask, ask_when_free, listeners

@@ -42,7 +42,7 @@ from harness.api.steps import MOST_ADVANCED, FaultStep
 from harness.api.system import primary_of
 from harness.errors import PluginError
 from harness.history.history import Invocation
-from harness.history.record import node_events, starvation
+from harness.record import node_events, starvation
 from harness.run import deployments, hangs, phases
 from harness.run.absences import RecoveryWatch, restart_crashed_servers
 from harness.run.context import RunContext

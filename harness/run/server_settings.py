@@ -28,8 +28,8 @@ from harness.api.interfaces import ServerConfiguration
 from harness.api.machine import ClusterConfig, UnexpectedExit
 from harness.api.system import System, set_up
 from harness.errors import AckedError, HarnessError, MissingError, NodeError, UsageError
-from harness.history.record.run_directory import LOGS
 from harness.masking import Mask
+from harness.record.run_directory import LOGS
 from harness.scenario import assembly
 from harness.scenario.scenario import Scenario, node_names
 from harness.tasks import cancel_and_wait, run_to_completion

@@ -19,7 +19,7 @@ from harness.api.workload import SetWorkload
 from harness.errors import UsageError
 from harness.history.history import Invocation, Outcome, Reply
 from harness.history.reader import read_recorded
-from harness.history.record.run_directory import HISTORY_FILE
+from harness.record.run_directory import HISTORY_FILE
 from harness.run.context import RunContext
 from harness.run.readiness import looping_nodes
 from harness.run.session import CallResult, harness_session

@@ -19,7 +19,7 @@ from harness import files
 from harness.api import NodeStatus
 from harness.api.injection import Injection
 from harness.api.steps import FaultStep
-from harness.history.record.run_directory import SCENARIO_FILE
+from harness.record.run_directory import SCENARIO_FILE
 from harness.run import capabilities, status
 from harness.run.clients import ClientRunner
 from harness.run.context import RunContext

@@ -30,10 +30,10 @@ from harness.batch.records import JournalEntry, state_of
 from harness.errors import AckedError
 from harness.files import Scratch
 from harness.history import json_lines
-from harness.history.record import run_directory
-from harness.history.record.batch_result import TestCaseResult
-from harness.history.record.result import RunResult
-from harness.history.record.summary import summarize
+from harness.record import run_directory
+from harness.record.batch_result import TestCaseResult
+from harness.record.result import RunResult
+from harness.record.summary import summarize
 from harness.report import summary_text
 from harness.report.run_page import REPORT_FILE
 from harness.run import steering

@@ -14,8 +14,8 @@ from msgspec.structs import replace
 from harness.analysis.preconditions import count_moments, of_crash_points
 from harness.api.capabilities import CrashPoint
 from harness.batch.records import JournalEntry
-from harness.history.record.batch_result import Section, TestCaseResult
-from harness.history.record.summary import RunSummary
+from harness.record.batch_result import Section, TestCaseResult
+from harness.record.summary import RunSummary
 from harness.scenario import assembly
 from harness.scenario.builtin.fault_scenarios import CRASH_POINTS
 from harness.scenario.builtin.matrix import seed_of

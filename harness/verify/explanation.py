@@ -27,10 +27,10 @@ from harness.api import Failover
 from harness.api.configuration import Configuration, Fix, Risk
 from harness.api.interfaces import ServerConfiguration
 from harness.batch.suite import Purpose
-from harness.history.record.batch_result import ConfigAnswer, Explanation, LossCause, LossesByMode, Snippet
-from harness.history.record.run_directory import LOGS
-from harness.history.record.summary import RunSummary
 from harness.masking import Mask
+from harness.record.batch_result import ConfigAnswer, Explanation, LossCause, LossesByMode, Snippet
+from harness.record.run_directory import LOGS
+from harness.record.summary import RunSummary
 from harness.report import overview, summary_text
 from harness.report.overview import EXPECTATIONS
 from harness.scenario import assembly, overrides, scenario_file

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from harness.api.contract import Failover
 from harness.api.steps import PreconditionKind
-from harness.history.record.summary import RunSummary
+from harness.record.summary import RunSummary
 from harness.scenario import assembly
 from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
 from harness.verdict import Verdict

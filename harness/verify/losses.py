@@ -12,9 +12,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from msgspec.structs import replace
 
 from harness.batch.conclusion import measurements
-from harness.history.record.batch_result import LossesByMode, TestCaseResult, TestCaseState
-from harness.history.record.result import qualify
-from harness.history.record.summary import RunSummary
+from harness.record.batch_result import LossesByMode, TestCaseResult, TestCaseState
+from harness.record.result import qualify
+from harness.record.summary import RunSummary
 from harness.report import overview, summary_text
 from harness.scenario.builtin.fault_scenarios import MEASUREMENTS
 from harness.scenario.builtin.latency import LATENCY

@@ -18,9 +18,9 @@ from harness.batch import conclusion, known_bad, trade_offs
 from harness.batch.missing_flushes import link_losses_to_probes
 from harness.batch.records import Batch, by_test_case, state_of
 from harness.batch.suite import conclude_listed
-from harness.history.record.batch_result import BatchResult, LossesByMode, Section, TestCaseResult
-from harness.history.record.result import qualify
-from harness.history.record.summary import RunSummary
+from harness.record.batch_result import BatchResult, LossesByMode, Section, TestCaseResult
+from harness.record.result import qualify
+from harness.record.summary import RunSummary
 from harness.report import batch_text
 from harness.scenario import assembly
 from harness.scenario.builtin.fault_scenarios import CRASH_POINTS

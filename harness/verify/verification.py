@@ -28,9 +28,9 @@ from harness.batch.concurrency import Concurrency
 from harness.batch.records import Batch, JournalEntry
 from harness.batch.suite import ListedRuns, PlannedRun
 from harness.errors import AckedError, UsageError
-from harness.history.record.batch_result import BatchResult, Section
-from harness.history.record.summary import RunSummary
 from harness.masking import Mask
+from harness.record.batch_result import BatchResult, Section
+from harness.record.summary import RunSummary
 from harness.report import overview
 from harness.scenario import assembly, scenario_file
 from harness.scenario.builtin import fault_scenarios, matrix, quick, timeouts

@@ -14,7 +14,7 @@ import time
 from pathlib import Path
 
 from harness.analysis import run_analysis
-from harness.history.record.recording import Recording
+from harness.record.recording import Recording
 from harness.report import run_page
 
 

@@ -19,7 +19,7 @@ from pathlib import Path
 import msgspec
 from playwright.sync_api import sync_playwright
 
-from harness.history.record.recording import Recording
+from harness.record.recording import Recording
 from harness.report import run_page
 
 SCENARIO = """

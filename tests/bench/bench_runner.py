@@ -25,8 +25,8 @@ from redis.asyncio import Connection
 
 from harness.api import Cluster, Mode, Reply
 from harness.api.generator import Context, Generator, Step
-from harness.history.record.recording import Recording
 from harness.history.recorder import Recorder, Spool
+from harness.record.recording import Recording
 from harness.run.clients import ClientRunner
 from harness.run.context import RunContext
 from harness.run.progress import ProgressLog

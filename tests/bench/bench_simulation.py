@@ -19,7 +19,7 @@ import time
 
 from harness.batch.simulation import SimulationReply, SimulationRequest, simulate
 from harness.batch.workers import LocalWorkers
-from harness.history.record.summary import RunSummary
+from harness.record.summary import RunSummary
 from harness.scenario.generated.scenarios import FuzzTarget, scenario
 
 FUZZ_TARGET = FuzzTarget(nodes=3)

@@ -5,7 +5,7 @@ import pytest
 from harness.api import Mode
 from harness.api.steps import FaultStep
 from harness.history.history import Outcome
-from harness.history.record.recording import Recording
+from harness.record.recording import Recording
 from harness.run import lifecycle
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict

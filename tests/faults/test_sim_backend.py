@@ -20,8 +20,8 @@ from harness.api.machine import ClusterConfig
 from harness.api.steps import FaultStep
 from harness.api.system import NodeStatus
 from harness.errors import NodeError
-from harness.history.record.recording import Recording
-from harness.history.record.result import RunResult
+from harness.record.recording import Recording
+from harness.record.result import RunResult
 from harness.run import lifecycle
 from harness.run.fault_coordinator import FaultCoordinator
 from harness.scenario.scenario import Scenario

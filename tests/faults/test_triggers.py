@@ -7,8 +7,8 @@ import pytest
 import yaml
 
 from harness.api.events import Elected, NodeEvent, Started
-from harness.history.record.recording import Recording
-from harness.history.record.result import RunResult
+from harness.record.recording import Recording
+from harness.record.result import RunResult
 from harness.run import lifecycle
 from harness.scenario import scenario_file
 from harness.scenario.yaml_document import ScenarioError

@@ -10,12 +10,12 @@ from msgspec.structs import replace
 from harness import files
 from harness.batch import batch_directory
 from harness.batch.records import Batch, BatchRecord, JournalEntry, NightlyTestCase
-from harness.history.record.batch_result import BATCH_FILE
-from harness.history.record.result import RootCause, RunResult
-from harness.history.record.summary import summarize
 from harness.nightly.history import NightlyHistory, history_of
 from harness.nightly.plan import NightlyPlan
 from harness.nightly.schedule import NightlySuite
+from harness.record.batch_result import BATCH_FILE
+from harness.record.result import RootCause, RunResult
+from harness.record.summary import summarize
 from harness.report import batch_report
 from harness.verdict import Verdict
 

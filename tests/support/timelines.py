@@ -5,8 +5,8 @@ from pathlib import Path
 
 from harness.api.injection import Injection
 from harness.history.history import History
-from harness.history.record.recording import Recording
-from harness.history.record.result import RootCause, RunResult
+from harness.record.recording import Recording
+from harness.record.result import RootCause, RunResult
 from harness.report.timeline import build
 from harness.verdict import Verdict
 

@@ -16,7 +16,7 @@ from harness.batch.attempts import Attempts
 from harness.batch.simulation import SimulationReply, SimulationRequest, simulate, unchecked_result
 from harness.batch.suite import PlannedRun
 from harness.batch.workers import DaskWorkers
-from harness.history.record.summary import summarize
+from harness.record.summary import summarize
 from harness.run.interrupts import Interrupts
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict

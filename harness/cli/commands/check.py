@@ -25,9 +25,9 @@ from harness.cli.display import Display, print_json
 from harness.errors import DamagedError, UsageError
 from harness.fuzz.search import summarize_seeds
 from harness.history import json_lines
-from harness.history.record.batch_result import BATCH_FILE, BatchResult
-from harness.history.record.result import RunResult
-from harness.history.record.run_directory import PROGRESS_FILE, RESULTS_FILE, TEST_CASES, in_progress
+from harness.record.batch_result import BATCH_FILE, BatchResult
+from harness.record.result import RunResult
+from harness.record.run_directory import PROGRESS_FILE, RESULTS_FILE, TEST_CASES, in_progress
 from harness.report import batch_report, run_page
 
 _READ_ONLY = "the reports were not rewritten, because the directory is read-only"

@@ -9,7 +9,7 @@ from harness.cli import options, steps
 from harness.cli.display import print_result
 from harness.errors import UsageError
 from harness.history.export import FORMATS, export
-from harness.history.record import run_directory
+from harness.record import run_directory
 from harness.text import plural
 from harness.verdict import ExitCode
 

@@ -25,10 +25,10 @@ from harness.cli.display import Display, print_json
 from harness.errors import AckedError, DamagedError, UsageError
 from harness.fuzz.search import FuzzOutline
 from harness.history import json_lines
-from harness.history.record.batch_result import BatchResult
 from harness.nightly import directories, history_page, merged_runs, outcome
 from harness.nightly.history import NightlyHistory
 from harness.nightly.plan import NightlyKeepPolicy, NightlyPlan
+from harness.record.batch_result import BatchResult
 from harness.text import plural
 from harness.verdict import FailOn
 from harness.verify.outcome import VerifyOutline

@@ -26,12 +26,12 @@ from harness.cli.display import Display, print_result, say
 from harness.cli.progress import BatchProgress
 from harness.errors import DirectoryError, NodeError, UsageError
 from harness.files import hold
-from harness.history.record.batch_result import BatchResult
-from harness.history.record.recording import why_refused
-from harness.history.record.run_directory import SCENARIO_FILE
 from harness.nightly import directories, history_cache, history_page
 from harness.nightly.plan import USUAL_SHRINK, NightlyPlan, TestCaseList, load_plan
 from harness.nightly.schedule import NightlySuite
+from harness.record.batch_result import BatchResult
+from harness.record.recording import why_refused
+from harness.record.run_directory import SCENARIO_FILE
 from harness.scenario import fields, overrides
 from harness.scenario.overrides import Override
 from harness.scenario.scenario import Scenario

@@ -28,10 +28,10 @@ from harness.cli.batch_options import BatchOptions
 from harness.cli.batches import SuiteDefaults
 from harness.cli.display import Display
 from harness.errors import DamagedError, KilledError, PluginError, UsageError
-from harness.history.record import run_directory
-from harness.history.record.batch_result import SCHEDULE_SUFFIX
-from harness.history.record.recording import Recording
-from harness.history.record.run_directory import SCENARIO_FILE
+from harness.record import run_directory
+from harness.record.batch_result import SCHEDULE_SUFFIX
+from harness.record.recording import Recording
+from harness.record.run_directory import SCENARIO_FILE
 from harness.report import run_page
 from harness.run import lifecycle
 from harness.run.progress import record_progress

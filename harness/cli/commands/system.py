@@ -24,7 +24,7 @@ from harness.batch import workers
 from harness.cli import batch_options, options, steps
 from harness.cli.display import Colored, Display, print_result, say
 from harness.errors import KilledError, UsageError
-from harness.history.record.batch_result import TestCaseResult
+from harness.record.batch_result import TestCaseResult
 from harness.scenario import assembly, overrides, scenario_file
 from harness.scenario.builtin import matrix
 from harness.scenario.scenario import DEFAULT_BACKEND, HOSTS_BACKEND, Scenario

@@ -27,8 +27,8 @@ from harness.api.injection import Injection
 from harness.api.observer import StatusSample
 from harness.api.system import Role, System
 from harness.history.history import History, Operation
-from harness.history.record.recording import Recording
-from harness.history.record.result import RootCause, RunResult, ranges
+from harness.record.recording import Recording
+from harness.record.result import RootCause, RunResult, ranges
 from harness.report.timeline import lanes, operations
 from harness.report.timeline.lanes import NodeFacts, Track, TrackSpan, safe_label
 from harness.report.timeline.operations import LAYERS, Ints, PlottedOperations

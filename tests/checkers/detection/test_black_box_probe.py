@@ -9,7 +9,7 @@ from checkers.durability.copies import CopiesAtAck
 from checkers.durability.waits import measure
 from checkers.evidence.facts import RunFacts
 from harness.api import Mode
-from harness.history.record.recording import Recording
+from harness.record.recording import Recording
 from harness.run import lifecycle
 from harness.run.session import Session
 from harness.scenario.builtin import matrix

@@ -7,9 +7,9 @@ import pytest
 from msgspec.structs import replace
 
 from harness.analysis import run_analysis
-from harness.history.record.node_events import EvidenceRecorder, NodeOutputLine
-from harness.history.record.recording import Recording
-from harness.history.record.result import RunResult
+from harness.record.node_events import EvidenceRecorder, NodeOutputLine
+from harness.record.recording import Recording
+from harness.record.result import RunResult
 from harness.report import run_page
 from harness.run.context import RunContext
 from harness.run.lifecycle import perform

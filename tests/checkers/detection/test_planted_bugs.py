@@ -8,7 +8,7 @@ from statistics import median
 import msgspec
 import pytest
 
-from harness.history.record.batch_result import TestCaseState
+from harness.record.batch_result import TestCaseState
 from harness.verdict import Verdict, exit_code
 from tests.support.campaigns.planted_bugs import SelfTest
 from tests.support.effort import size

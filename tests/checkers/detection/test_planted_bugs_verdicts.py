@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from harness.batch import conclusion
 from harness.batch.suite import PlannedRun
-from harness.history.record.batch_result import TestCaseState
+from harness.record.batch_result import TestCaseState
 from harness.scenario.generated import scenarios, target
 from harness.scenario.generated.scenarios import FuzzTarget
 from harness.verdict import Verdict

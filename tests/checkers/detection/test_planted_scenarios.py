@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from harness.history.record.recording import Recording
+from harness.record.recording import Recording
 from harness.run.lifecycle import perform
 from harness.scenario import scenario_file
 from harness.scenario.scenario import Scenario

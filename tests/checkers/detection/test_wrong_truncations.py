@@ -9,8 +9,8 @@ import pytest
 from harness.api.checker import CheckResult
 from harness.api.contract import Mode
 from harness.api.steps import FaultStep
-from harness.history.record.recording import Recording
-from harness.history.record.result import RunResult
+from harness.record.recording import Recording
+from harness.record.result import RunResult
 from harness.run import lifecycle
 from harness.scenario.generated import scenarios
 from harness.scenario.generated.scenarios import FuzzTarget

@@ -10,9 +10,9 @@ from harness.api.contract import Mode
 from harness.api.machine import ClockSample
 from harness.api.system import SystemConfig
 from harness.history.history import Origin
-from harness.history.record import node_events
-from harness.history.record.node_events import EvidenceRecorder, RecordedEvents
 from harness.history.recorder import Spool
+from harness.record import node_events
+from harness.record.node_events import EvidenceRecorder, RecordedEvents
 from harness.verdict import Verdict
 from nodes.systems.reference import ReferenceSystem
 from tests.support.checkers.recorded_runs import NODES, Script, ms

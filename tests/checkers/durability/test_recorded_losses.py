@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from harness.analysis.run_analysis import build_recorded_run
 from harness.api.checker import Limits
-from harness.history.record.recording import Recording
+from harness.record.recording import Recording
 from tests.support.campaigns.black_box import blinded
 from tests.support.checkers.durability import classify_losses
 

@@ -2,8 +2,8 @@
 
 import json
 
-from harness.history.record.recording import Recording
-from harness.history.record.run_directory import RESULTS_FILE
+from harness.record.recording import Recording
+from harness.record.run_directory import RESULTS_FILE
 from harness.report import run_page
 from harness.run.lifecycle import perform
 from harness.scenario import scenario_file

@@ -21,7 +21,7 @@ from harness.api.checker import (
 )
 from harness.api.contract import Guarantee
 from harness.history.history import Outcome
-from harness.history.record.result import RootCause, RunResult, format_ids, ranges
+from harness.record.result import RootCause, RunResult, format_ids, ranges
 from harness.scenario import assembly
 from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import NODES, Script, ms

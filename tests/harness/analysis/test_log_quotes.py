@@ -10,10 +10,10 @@ from harness.analysis import log_quotes
 from harness.api.checker import LossSite
 from harness.api.machine import ClusterConfig
 from harness.history.history import Origin
-from harness.history.record.result import RootCause, RunResult
-from harness.history.record.run_directory import LOG_TIMES_FILE
-from harness.history.record.run_state import RunState
 from harness.masking import Mask
+from harness.record.result import RootCause, RunResult
+from harness.record.run_directory import LOG_TIMES_FILE
+from harness.record.run_state import RunState
 from harness.report import summary_text
 from harness.verdict import Verdict
 from nodes.backends.process_output import ProcessTable

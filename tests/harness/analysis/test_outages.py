@@ -5,9 +5,9 @@ from msgspec.structs import replace
 
 from harness.analysis import run_analysis
 from harness.analysis.outages import find_warnings
-from harness.history.record.recording import Recording
-from harness.history.record.result import Outage
-from harness.history.record.starvation import StarvationPeriod
+from harness.record.recording import Recording
+from harness.record.result import Outage
+from harness.record.starvation import StarvationPeriod
 from tests.support.checkers.recorded_runs import Script, ms
 from tests.support.fakes.run import FakeRun
 

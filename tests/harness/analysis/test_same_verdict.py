@@ -3,7 +3,7 @@
 import pytest
 
 from harness.api.contract import Mode
-from harness.history.record.recording import Recording
+from harness.record.recording import Recording
 from harness.run import lifecycle
 from harness.scenario import overrides, scenario_file
 from harness.scenario.scenario import Scenario

@@ -9,7 +9,7 @@ from harness.api.observer import StatusSample
 from harness.api.steps import Precondition, PreconditionKind
 from harness.api.system import Role
 from harness.history.history import Operation, Outcome
-from harness.history.record.result import PreconditionResult
+from harness.record.result import PreconditionResult
 from harness.scenario import scenario_file
 from harness.scenario.yaml_document import ScenarioError
 

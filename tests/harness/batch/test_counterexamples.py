@@ -17,9 +17,9 @@ from harness.batch.records import JournalEntry, failed_causes
 from harness.batch.simulation import SimulationRequest, simulate, unchecked_result
 from harness.batch.suite import PlannedRun
 from harness.files import Scratch
-from harness.history.record.recording import Recording
-from harness.history.record.result import RootCause
-from harness.history.record.summary import summarize
+from harness.record.recording import Recording
+from harness.record.result import RootCause
+from harness.record.summary import summarize
 from harness.report import sequence
 from harness.run import lifecycle
 from harness.run.interrupts import Interrupts

@@ -10,7 +10,7 @@ from harness.api.configuration import Copy, MeasuredCopy, Measurement, ServerSet
 from harness.api.contract import Mode
 from harness.cli import batch_output
 from harness.cli.display import Display
-from harness.history.record.result import RootCause
+from harness.record.result import RootCause
 from harness.scenario.builtin.matrix import Plan
 from harness.verdict import Verdict
 from harness.verify.verification import Verification

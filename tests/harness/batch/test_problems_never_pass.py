@@ -32,13 +32,13 @@ from harness.batch.suite import ListedRuns, Suite
 from harness.batch.verdict import exit_code_of
 from harness.cli import batch_output
 from harness.fuzz.search import Fuzzing
-from harness.history.record.batch_result import BatchResult
-from harness.history.record.result import RunResult
-from harness.history.record.summary import summarize
 from harness.nightly import directories, history_page
 from harness.nightly.history import NightlyHistory
 from harness.nightly.plan import NightlyKeepPolicy, NightlyPlan, PlannedTestCase
 from harness.nightly.schedule import NightlySuite
+from harness.record.batch_result import BatchResult
+from harness.record.result import RunResult
+from harness.record.summary import summarize
 from harness.report import batch_report, markdown
 from harness.run.interrupts import Interrupts
 from harness.scenario.builtin.matrix import Plan, select_scenarios

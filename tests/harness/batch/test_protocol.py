@@ -16,8 +16,8 @@ from harness.batch.attempts import Attempts, entry_of
 from harness.batch.records import JournalEntry
 from harness.batch.simulation import unchecked_result
 from harness.batch.suite import PlannedRun
-from harness.history.record.batch_result import PROTOCOL
-from harness.history.record.summary import summarize
+from harness.record.batch_result import PROTOCOL
+from harness.record.summary import summarize
 from harness.verdict import Verdict
 from tests.support.command import acked
 

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from harness import files
 from harness.batch import retention
 from harness.files import hold
-from harness.history.record import run_directory
+from harness.record import run_directory
 
 NOW = datetime.now(UTC)
 

@@ -15,11 +15,11 @@ from harness.batch import retries
 from harness.batch.attempts import Attempts
 from harness.batch.records import JournalEntry
 from harness.batch.suite import PlannedRun
-from harness.history.record import starvation
-from harness.history.record.result import RunResult
-from harness.history.record.run_state import STATE_FILE, RunState
-from harness.history.record.starvation import StarvationPeriod
-from harness.history.record.summary import FirstAttempt, summarize
+from harness.record import starvation
+from harness.record.result import RunResult
+from harness.record.run_state import STATE_FILE, RunState
+from harness.record.starvation import StarvationPeriod
+from harness.record.summary import FirstAttempt, summarize
 from harness.report import batch_report, summary_text
 from harness.run.interrupts import Interrupts
 from harness.verdict import Verdict

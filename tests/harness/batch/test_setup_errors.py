@@ -16,10 +16,10 @@ from harness.batch.protocol import WithProtocol
 from harness.batch.runner import Runner, RunnerSettings
 from harness.batch.suite import Suite
 from harness.fuzz.search import Fuzzing
-from harness.history.record.result import RunResult
 from harness.nightly.history import NightlyHistory
 from harness.nightly.plan import NightlyPlan, PlannedTestCase
 from harness.nightly.schedule import NightlySuite
+from harness.record.result import RunResult
 from harness.run.interrupts import Interrupts
 from harness.scenario.generated.scenarios import FuzzTarget
 from harness.scenario.scenario import Scenario

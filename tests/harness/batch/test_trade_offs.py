@@ -6,9 +6,9 @@ from msgspec.structs import replace
 from harness.api.contract import Mode
 from harness.batch import trade_offs
 from harness.batch.attempts import entry_of
-from harness.history.record.batch_result import TestCaseState
-from harness.history.record.recording import Recording
-from harness.history.record.summary import summarize
+from harness.record.batch_result import TestCaseState
+from harness.record.recording import Recording
+from harness.record.summary import summarize
 from harness.report import batch_report, markdown
 from harness.run import lifecycle
 from harness.scenario import overrides

@@ -7,8 +7,8 @@ from harness.batch import conclusion, verdict
 from harness.batch.known_findings import KnownFinding
 from harness.batch.records import JournalEntry
 from harness.batch.suite import conclude_listed
-from harness.history.record.batch_result import BatchResult
-from harness.history.record.summary import summarize
+from harness.record.batch_result import BatchResult
+from harness.record.summary import summarize
 from harness.verdict import FailOn, Verdict
 from tests.support.fakes.batch import batch, entry
 from tests.support.fakes.outcomes import ENDINGS, result_for

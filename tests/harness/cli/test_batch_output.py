@@ -16,9 +16,9 @@ from harness.api.configuration import Copy, MeasuredCopy, Measurement
 from harness.api.contract import Mode
 from harness.cli import batch_output, command_line, help_text, steps
 from harness.cli.display import Display
-from harness.history.record.batch_result import BatchResult
-from harness.history.record.recording import Recording
-from harness.history.record.result import FaultTally, RootCause, RunResult
+from harness.record.batch_result import BatchResult
+from harness.record.recording import Recording
+from harness.record.result import FaultTally, RootCause, RunResult
 from harness.scenario import overrides
 from harness.scenario.builtin.matrix import Plan
 from harness.verdict import Verdict

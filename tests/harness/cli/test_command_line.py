@@ -17,10 +17,10 @@ from harness.batch.suite import ListedRuns
 from harness.cli import batch_output, batches, command_line, commands
 from harness.cli.display import Display
 from harness.errors import AckedError, DirectoryError, HarnessError, KilledError, MissingError, UsageError
-from harness.history.record.batch_result import TestCaseResult, TestCaseState
-from harness.history.record.recording import Recording
-from harness.history.record.result import Latency, Rpo, RunResult
-from harness.history.record.summary import RunSummary
+from harness.record.batch_result import TestCaseResult, TestCaseState
+from harness.record.recording import Recording
+from harness.record.result import Latency, Rpo, RunResult
+from harness.record.summary import RunSummary
 from harness.report import batch_report, batch_text, run_page
 from harness.run import lifecycle
 from harness.verdict import Verdict

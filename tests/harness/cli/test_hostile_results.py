@@ -10,7 +10,7 @@ from harness.batch import attempts, batch_directory
 from harness.cli import steps
 from harness.cli.commands import run as run_command
 from harness.errors import UsageError
-from harness.history.record.recording import Recording
+from harness.record.recording import Recording
 from nodes import reference
 from tests.support.command import acked
 

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from harness.cli.display import Display, LiveView
 from harness.cli.progress import BatchProgress
-from harness.history.record.result import FaultTally, RootCause
+from harness.record.result import FaultTally, RootCause
 from harness.verdict import Verdict
 from tests.support.fakes.batch import entry, planned, record
 

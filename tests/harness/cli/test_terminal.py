@@ -16,8 +16,8 @@ from pathlib import Path
 import pytest
 
 from harness.batch import retention
-from harness.history.record import run_directory, run_state
-from harness.history.record.recording import Recording
+from harness.record import run_directory, run_state
+from harness.record.recording import Recording
 from tests.support.command import ACKED
 from tests.support.waiting import wait_until
 

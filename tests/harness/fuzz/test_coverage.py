@@ -15,7 +15,7 @@ from harness.batch.records import JournalEntry
 from harness.batch.suite import PlannedRun
 from harness.fuzz import coverage
 from harness.fuzz.search import Fuzzing, plan_runs, summarize_seeds
-from harness.history.record.run_directory import HISTORY_FILE, INJECTIONS_FILE, LOGS, STATUS_FILE
+from harness.record.run_directory import HISTORY_FILE, INJECTIONS_FILE, LOGS, STATUS_FILE
 from harness.scenario import overrides
 from harness.scenario.generated import target
 from tests.support.fakes.batch import EMPTY, entry

@@ -13,7 +13,7 @@ from harness.batch.attempts import Attempts
 from harness.batch.records import JournalEntry
 from harness.batch.suite import PlannedRun, Purpose
 from harness.fuzz.search import Fuzzing, FuzzResult
-from harness.history.record.result import RootCause
+from harness.record.result import RootCause
 from harness.run.interrupts import Interrupts
 from harness.scenario import scenario_file
 from harness.scenario.generated import scenarios

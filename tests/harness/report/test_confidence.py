@@ -7,8 +7,8 @@ from harness.analysis import preconditions
 from harness.api.checker import not_applicable, result_of
 from harness.api.injection import Evidence, Injection, idle
 from harness.api.steps import FaultStep
-from harness.history.record.result import RunResult
-from harness.history.record.summary import FirstAttempt, summarize
+from harness.record.result import RunResult
+from harness.record.summary import FirstAttempt, summarize
 from harness.report import confidence
 from harness.verdict import Verdict
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 from harness.analysis.run_analysis import analyze
 from harness.errors import NodeError
-from harness.history.record.recording import Recording
+from harness.record.recording import Recording
 from harness.report import run_page, summary_text
 from harness.run import lifecycle
 from harness.scenario import scenario_file

@@ -17,8 +17,8 @@ from harness.api.contract import Mode, contract_for
 from harness.api.injection import Evidence, Injection
 from harness.errors import DamagedError
 from harness.history.history import History, Operation, Outcome
-from harness.history.record import summary
-from harness.history.record.batch_result import (
+from harness.record import summary
+from harness.record.batch_result import (
     BatchFinding,
     BatchResult,
     Counterexample,
@@ -27,9 +27,9 @@ from harness.history.record.batch_result import (
     TestCaseResult,
     TestCaseState,
 )
-from harness.history.record.recording import Recording
-from harness.history.record.result import Latency, RootCause, Rpo, RunResult
-from harness.history.record.run_directory import RunInfo
+from harness.record.recording import Recording
+from harness.record.result import Latency, RootCause, Rpo, RunResult
+from harness.record.run_directory import RunInfo
 from harness.report import batch_report, junit, overview, run_page, summary_text
 from harness.report import pages as templates
 from harness.report.pages import SYMBOLS

@@ -19,8 +19,8 @@ from harness.api.injection import Injection
 from harness.api.observer import StatusSample
 from harness.errors import UsageError
 from harness.history.history import History, Operation, Outcome
-from harness.history.record.recording import Recording
-from harness.history.record.result import RootCause
+from harness.record.recording import Recording
+from harness.record.result import RootCause
 from harness.report import run_page, sequence
 from harness.report.sequence import CLIENTS, Chart, Gap, Row, collapse_repeats, excerpt, mark_cause
 from harness.run import lifecycle

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from harness.api import OperationFailed
-from harness.history.record.recording import Recording
+from harness.record.recording import Recording
 from harness.run import blocking
 from harness.tasks import run_and_close, together
 from harness.verdict import Verdict

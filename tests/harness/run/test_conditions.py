@@ -10,8 +10,8 @@ from harness.api.events import Applied, Elected
 from harness.api.injection import Injection
 from harness.api.steps import Condition, FaultStep
 from harness.history.history import Outcome
-from harness.history.record.recording import Recording
-from harness.history.record.result import FaultTally
+from harness.record.recording import Recording
+from harness.record.result import FaultTally
 from harness.run import lifecycle
 from harness.scenario import scenario_file
 from harness.scenario.scenario import Scenario

@@ -11,10 +11,10 @@ from harness.analysis.preconditions import check_preconditions
 from harness.api.machine import MACHINE, Machine, UnexpectedExit, describe_unexpected_exits
 from harness.api.workload import RESERVED
 from harness.history.history import Reply
-from harness.history.record import summary
-from harness.history.record.recording import Recording
-from harness.history.record.run_state import RunState
 from harness.history.recorder import Spool
+from harness.record import summary
+from harness.record.recording import Recording
+from harness.record.run_state import RunState
 from harness.report import run_page, summary_text
 from harness.verdict import Verdict, exit_code
 from tests.support.fakes.run import FakeRun

@@ -12,8 +12,8 @@ from harness.analysis.run_analysis import analyze
 from harness.api import Mode
 from harness.api.steps import FaultStep
 from harness.history.history import History
-from harness.history.record.recording import Recording
-from harness.history.record.result import RunResult
+from harness.record.recording import Recording
+from harness.record.result import RunResult
 from harness.run import final_reads, lifecycle
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict

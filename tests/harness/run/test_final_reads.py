@@ -10,8 +10,8 @@ from harness.api.workload import RESERVED
 from harness.errors import DoesNotExist, OperationFailed
 from harness.history.history import Operation, Outcome, Reply
 from harness.history.reader import read_recorded
-from harness.history.record import run_state
-from harness.history.record.result import RunResult
+from harness.record import run_state
+from harness.record.result import RunResult
 from harness.report import summary_text
 from harness.run import final_reads
 from harness.run.session import ABSENT_CONFIRMATIONS

@@ -14,7 +14,7 @@ from harness.analysis.run_analysis import build_recorded_run
 from harness.api import NodeError, NodeStatus, Role
 from harness.api.checker import Limits
 from harness.api.observer import FlushedSample
-from harness.history.record.recording import Recording
+from harness.record.recording import Recording
 from harness.run.flushed_offsets import FlushedOffsets
 from harness.tasks import cancel_and_wait
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from harness.api import NodeError, NodeStatus
-from harness.history.record import run_state
+from harness.record import run_state
 from harness.run import clients, final_reads, hangs, recovery
 from harness.verdict import Verdict
 from tests.support.fakes.run import FakeRun

@@ -6,7 +6,7 @@ import pytest
 
 from harness.analysis.run_analysis import analyze
 from harness.api.observer import Observer
-from harness.history.record.recording import Recording
+from harness.record.recording import Recording
 from harness.run import lifecycle, recovery
 from harness.run.interrupts import Interrupts
 from harness.scenario import scenario_file

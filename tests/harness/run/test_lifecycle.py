@@ -23,10 +23,10 @@ from harness.api.workload import RESERVED
 from harness.errors import DamagedError, DirectoryError, MissingError, NodeError, UsageError
 from harness.history.history import Outcome, Reply
 from harness.history.reader import read_recorded
-from harness.history.record import run_state
-from harness.history.record.recording import Recording
-from harness.history.record.result import RunResult
 from harness.history.recorder import LineFile, Spool
+from harness.record import run_state
+from harness.record.recording import Recording
+from harness.record.result import RunResult
 from harness.report import summary_text
 from harness.run import final_reads, lifecycle, phases, progress, recovery, signals
 from harness.run.nemesis import FaultSchedule
@@ -894,7 +894,7 @@ def test_an_exception_in_a_sample_of_the_status_makes_the_run_inconclusive(
 @pytest.mark.parametrize(
     ("function", "observer"),
     [
-        ("harness.history.record.starvation.watch", "starvation-watch"),
+        ("harness.record.starvation.watch", "starvation-watch"),
         ("harness.run.recovery.run_on_call_operator", "on-call-operator"),
         ("harness.run.clients.watch", "saturation-watch"),
     ],

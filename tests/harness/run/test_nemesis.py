@@ -14,11 +14,11 @@ from harness.api.steps import Condition, FaultStep, Precondition, PreconditionKi
 from harness.api.system import NodeStatus
 from harness.errors import DamagedError, NodeError
 from harness.history.history import Clock, Origin
-from harness.history.record import recording
-from harness.history.record.recording import InjectionLog
 from harness.history.recorder import Spool
 from harness.masking import Mask
 from harness.randomness import Draws
+from harness.record import recording
+from harness.record.recording import InjectionLog
 from harness.run import targets
 from harness.run.fault_coordinator import FaultCoordinator
 from harness.run.nemesis import FaultSchedule

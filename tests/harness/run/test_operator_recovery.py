@@ -8,8 +8,8 @@ import pytest
 
 from harness.api.contract import Mode
 from harness.api.steps import FaultStep
-from harness.history.record.recording import Recording
-from harness.history.record.result import RunResult
+from harness.record.recording import Recording
+from harness.record.result import RunResult
 from harness.report import run_page
 from harness.run import lifecycle, recovery
 from harness.scenario.scenario import Scenario

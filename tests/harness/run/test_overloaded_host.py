@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from harness.api import NodeError
 from harness.api.builtin_interfaces import UnknownReplication
-from harness.history.record import starvation
-from harness.history.record.starvation import StarvationPeriod
+from harness.record import starvation
+from harness.record.starvation import StarvationPeriod
 from harness.run import recovery
 from harness.verdict import Verdict
 from tests.support.fakes.run import KILL, FakeRun

@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from harness.errors import NodeError
-from harness.history.record import starvation
+from harness.record import starvation
 from harness.run import recovery
 
 

@@ -25,7 +25,7 @@ import json, sys
 from pathlib import Path
 from harness import files
 from harness.__main__ import main
-from harness.history.record import recording
+from harness.record import recording
 from harness.run import final_reads
 from harness.scenario import assembly, yaml_document
 

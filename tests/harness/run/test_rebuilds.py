@@ -12,9 +12,9 @@ from harness.api import Effect, Mode, NamedProcesses, NodeError, NodeStatus, Rol
 from harness.api.injection import Evidence, Injection
 from harness.api.machine import UnexpectedExit
 from harness.api.steps import FaultStep
-from harness.history.record.recording import Recording
-from harness.history.record.result import RunResult
-from harness.history.record.summary import summarize
+from harness.record.recording import Recording
+from harness.record.result import RunResult
+from harness.record.summary import summarize
 from harness.report import summary_text
 from harness.run import fault_coordinator, lifecycle, rebuilds
 from harness.scenario.scenario import Scenario

@@ -7,8 +7,8 @@ from harness.api.steps import FaultStep
 from harness.batch.suite import ListedRuns
 from harness.cli import batch_output
 from harness.cli.display import Display
-from harness.history.record.recording import Recording
-from harness.history.record.summary import summarize
+from harness.record.recording import Recording
+from harness.record.summary import summarize
 from harness.report import batch_report, markdown, summary_text
 from harness.verdict import Verdict
 from tests.support.fakes.batch import batch, entry, planned

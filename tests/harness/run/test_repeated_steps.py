@@ -5,7 +5,7 @@ from itertools import pairwise
 import pytest
 
 from harness.batch.shrinker import as_script
-from harness.history.record.recording import Recording
+from harness.record.recording import Recording
 from harness.run import lifecycle
 from harness.scenario import scenario_file
 from harness.scenario.yaml_document import ScenarioError

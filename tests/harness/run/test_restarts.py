@@ -19,8 +19,8 @@ from harness.api import Failover, Mode, NodeError, Reply, server_failures
 from harness.api.capabilities import Activity
 from harness.api.machine import UnexpectedExit
 from harness.api.steps import FaultStep
-from harness.history.record.recording import Recording
-from harness.history.record.summary import summarize
+from harness.record.recording import Recording
+from harness.record.summary import summarize
 from harness.report import summary_text
 from harness.run import absences, final_reads, recovery
 from harness.verdict import Verdict

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from harness.history.record.recording import Recording
-from harness.history.record.summary import summarize
+from harness.record.recording import Recording
+from harness.record.summary import summarize
 from harness.report import markdown, run_page, summary_text
 from harness.run import clients
 from harness.run.clients import Usage

@@ -10,9 +10,9 @@ from xml.etree import ElementTree as ET
 import pytest
 
 from harness.history import json_lines
-from harness.history.record import run_directory
-from harness.history.record.recording import Recording
-from harness.history.record.result import RunResult
+from harness.record import run_directory
+from harness.record.recording import Recording
+from harness.record.result import RunResult
 from harness.scenario import scenario_file
 from tests.support.waiting import wait_until
 

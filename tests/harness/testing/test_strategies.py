@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from hypothesis import given
 
-from harness.history.record.recording import Recording
+from harness.record.recording import Recording
 from harness.run import lifecycle
 from harness.scenario import scenario_file
 from harness.scenario.generated.scenarios import with_promotions

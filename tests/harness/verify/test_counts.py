@@ -14,7 +14,7 @@ from harness.batch.protocol import WithProtocol
 from harness.batch.records import JournalEntry
 from harness.batch.suite import PlannedRun
 from harness.cli.batch_output import summary_line
-from harness.history.record.batch_result import BatchResult
+from harness.record.batch_result import BatchResult
 from harness.report import batch_report, batch_text, junit, markdown, tables
 from harness.scenario.builtin.matrix import Plan
 from harness.verdict import Verdict

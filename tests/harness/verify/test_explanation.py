@@ -11,8 +11,8 @@ from harness.api.configuration import ConfigLine, Configuration, Copy, MeasuredC
 from harness.batch.suite import Purpose
 from harness.cli import batch_output
 from harness.cli.display import Display
-from harness.history.record.batch_result import LossCause
-from harness.history.record.result import PreconditionResult
+from harness.record.batch_result import LossCause
+from harness.record.result import PreconditionResult
 from harness.report import batch_report, batch_text
 from harness.run.server_settings import describe_refusal
 from harness.scenario import overrides

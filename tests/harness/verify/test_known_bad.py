@@ -12,10 +12,10 @@ from msgspec.structs import replace
 from harness import plugins
 from harness.api import Mode, UsageError
 from harness.batch import attempts, batch_directory, retries
-from harness.history.record.recording import Recording
 from harness.nightly.history import NightlyHistory
 from harness.nightly.plan import load_plan
 from harness.nightly.schedule import NightlySuite
+from harness.record.recording import Recording
 from harness.run import lifecycle
 from harness.run.interrupts import Interrupts
 from harness.scenario.builtin import fault_scenarios

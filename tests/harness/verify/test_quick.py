@@ -10,8 +10,8 @@ from harness.api.contract import Mode
 from harness.api.planning import DefaultMatrix
 from harness.batch.attempts import Attempts, entry_of
 from harness.batch.simulation import unchecked_result
-from harness.history.record.result import RunResult
-from harness.history.record.summary import summarize
+from harness.record.result import RunResult
+from harness.record.summary import summarize
 from harness.scenario.builtin.matrix import Plan
 from harness.verdict import Verdict
 from harness.verify.verification import Verification

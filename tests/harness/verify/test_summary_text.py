@@ -10,8 +10,8 @@ from harness.api.checker import CheckResult
 from harness.api.contract import Mode
 from harness.api.injection import Effect, Injection
 from harness.batch.simulation import unchecked_result
-from harness.history.record.batch_result import BatchResult
-from harness.history.record.result import FaultTally, Outage
+from harness.record.batch_result import BatchResult
+from harness.record.result import FaultTally, Outage
 from harness.report import batch_report, batch_text, summary_text
 from harness.scenario.builtin.matrix import Plan
 from harness.scenario.scenario import Scenario

@@ -8,9 +8,9 @@ from msgspec.structs import replace
 from harness.api import ManualFailover
 from harness.api.contract import Contract, Failover, Mode, contract_for
 from harness.batch.attempts import entry_of
-from harness.history.record.batch_result import Omission, TestCaseState
-from harness.history.record.recording import Recording
-from harness.history.record.summary import summarize
+from harness.record.batch_result import Omission, TestCaseState
+from harness.record.recording import Recording
+from harness.record.summary import summarize
 from harness.report import batch_report, junit, markdown
 from harness.run import lifecycle
 from harness.scenario import assembly

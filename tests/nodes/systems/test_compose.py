@@ -21,8 +21,8 @@ from harness.batch.attempts import entry_of
 from harness.batch.records import state_of
 from harness.batch.simulation import unchecked_result
 from harness.history.history import Operation, Outcome
-from harness.history.record.result import PreconditionResult
-from harness.history.record.summary import FirstAttempt, summarize
+from harness.record.result import PreconditionResult
+from harness.record.summary import FirstAttempt, summarize
 from harness.scenario import assembly, scenario_file
 from harness.scenario.builtin import matrix
 from harness.scenario.builtin.elections import ELECTIONS

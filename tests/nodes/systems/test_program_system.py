@@ -13,8 +13,8 @@ from harness.api.machine import CommandResult
 from harness.api.system import set_up
 from harness.batch.fingerprint import fingerprint
 from harness.cli import command_line
-from harness.history.record.run_directory import SCENARIO_FILE
 from harness.nightly.plan import load_plan
+from harness.record.run_directory import SCENARIO_FILE
 from harness.scenario import assembly, scenario_file
 from harness.scenario.builtin import matrix
 from harness.scenario.generated import target

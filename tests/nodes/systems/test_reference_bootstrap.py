@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from harness.api.contract import Mode
-from harness.history.record.recording import Recording
+from harness.record.recording import Recording
 from harness.run import lifecycle
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict

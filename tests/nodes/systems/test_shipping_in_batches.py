@@ -7,8 +7,8 @@ import pytest
 from harness.api.contract import Mode
 from harness.api.system import SystemConfig
 from harness.errors import SettingError
-from harness.history.record.recording import Recording
-from harness.history.record.result import RunResult
+from harness.record.recording import Recording
+from harness.record.result import RunResult
 from harness.run import lifecycle
 from harness.scenario import overrides, scenario_file
 from harness.verdict import Verdict

@@ -27,10 +27,10 @@ from harness.api.checker import Limits, RecordedRun
 from harness.api.steps import FaultStep
 from harness.files import Scratch, in_memory
 from harness.history.history import History, without_positions
-from harness.history.record.recording import Recording
-from harness.history.record.result import RunResult
-from harness.history.record.run_state import RunState
 from harness.randomness import Draws, derive
+from harness.record.recording import Recording
+from harness.record.result import RunResult
+from harness.record.run_state import RunState
 from harness.run import lifecycle
 from harness.run.context import RunContext
 from harness.scenario.generated import scenarios, target

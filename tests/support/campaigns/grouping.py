@@ -14,9 +14,9 @@ from pathlib import Path
 
 from harness.analysis.run_analysis import analyze
 from harness.fuzz.search import plan_runs
-from harness.history.record.recording import Recording
-from harness.history.record.result import RootCause
-from harness.history.record.summary import summarize
+from harness.record.recording import Recording
+from harness.record.result import RootCause
+from harness.record.summary import summarize
 from harness.run import lifecycle
 from harness.scenario import scenario_file
 from harness.scenario.generated import target

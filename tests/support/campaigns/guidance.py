@@ -27,8 +27,8 @@ from harness.cli.batch_options import BatchOptions
 from harness.cli.batches import SuiteDefaults
 from harness.fuzz import coverage
 from harness.fuzz.search import plan_runs
-from harness.history.record.batch_result import BatchResult, Section
 from harness.randomness import Draws, derive
+from harness.record.batch_result import BatchResult, Section
 from harness.scenario import scenario
 from harness.scenario.generated import target
 from harness.scenario.generated.fault_steps import ends_at_s

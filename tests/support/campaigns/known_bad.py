@@ -17,8 +17,8 @@ from harness.cli import batch_options, batches, options
 from harness.cli.batch_options import BatchOptions
 from harness.cli.batches import SuiteDefaults
 from harness.errors import UsageError
-from harness.history.record.batch_result import BatchResult, Omission, Section, TestCaseResult, TestCaseState
-from harness.history.record.summary import RunSummary
+from harness.record.batch_result import BatchResult, Omission, Section, TestCaseResult, TestCaseState
+from harness.record.summary import RunSummary
 from harness.scenario import assembly, overrides, scenario
 from harness.scenario.builtin import matrix
 from harness.scenario.builtin.fault_scenarios import CRASH_POINTS

@@ -24,7 +24,7 @@ from harness.cli.batch_options import BatchOptions
 from harness.cli.batches import SuiteDefaults
 from harness.errors import UsageError
 from harness.fuzz.search import plan_runs
-from harness.history.record.batch_result import BatchResult, Omission, Section, TestCaseResult, TestCaseState
+from harness.record.batch_result import BatchResult, Omission, Section, TestCaseResult, TestCaseState
 from harness.scenario import assembly, scenario
 from harness.scenario.generated import fault_steps, scenarios, target
 from harness.scenario.generated.scenarios import FuzzTarget

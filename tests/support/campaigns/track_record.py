@@ -28,8 +28,8 @@ from harness.cli.batch_options import BatchOptions
 from harness.cli.batches import SuiteDefaults
 from harness.cli.display import say
 from harness.errors import UsageError
-from harness.history.record.batch_result import BatchResult, Omission, Section, TestCaseResult, TestCaseState
-from harness.history.record.summary import RunSummary
+from harness.record.batch_result import BatchResult, Omission, Section, TestCaseResult, TestCaseState
+from harness.record.summary import RunSummary
 from harness.scenario import overrides
 from harness.scenario.builtin.known_issues import KnownIssue, catalogue, load
 from harness.scenario.overrides import Override

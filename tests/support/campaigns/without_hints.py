@@ -15,7 +15,7 @@ from pathlib import Path
 import msgspec
 
 from harness import interpreter
-from harness.history.record.batch_result import BATCH_FILE, BatchResult
+from harness.record.batch_result import BATCH_FILE, BatchResult
 from tests.support.campaigns import track_record
 from tests.support.campaigns.track_record import KnownIssueScenario
 

@@ -19,9 +19,9 @@ from harness.batch.concurrency import Concurrency
 from harness.batch.records import Batch, BatchRecord, JournalEntry
 from harness.batch.runner import Runner, RunnerSettings
 from harness.batch.suite import ListedRuns, PlannedRun
-from harness.history.record.batch_result import BatchResult
-from harness.history.record.result import RunResult
-from harness.history.record.summary import summarize
+from harness.record.batch_result import BatchResult
+from harness.record.result import RunResult
+from harness.record.summary import summarize
 from harness.run import signals
 from harness.run.interrupts import Interrupts
 from harness.scenario.scenario import Scenario

@@ -12,8 +12,8 @@ from harness.api.backend import Backend
 from harness.batch.attempts import Attempts
 from harness.cli import batches
 from harness.errors import UsageError
-from harness.history.record.recording import Recording
-from harness.history.record.result import RunResult
+from harness.record.recording import Recording
+from harness.record.result import RunResult
 from harness.run import lifecycle
 from harness.scenario.builtin import matrix
 from harness.scenario.scenario import Scenario

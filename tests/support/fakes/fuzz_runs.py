@@ -15,8 +15,8 @@ from harness.batch.records import BatchRecord, JournalEntry
 from harness.batch.runner import Runner, RunnerSettings
 from harness.batch.simulation import unchecked_result
 from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy, Suite
-from harness.history.record.result import RootCause
-from harness.history.record.summary import CheckLine, summarize
+from harness.record.result import RootCause
+from harness.record.summary import CheckLine, summarize
 from harness.run.interrupts import Interrupts
 from harness.verdict import Verdict
 

@@ -17,9 +17,9 @@ from harness.api.checker import (
     violation,
 )
 from harness.api.machine import UnexpectedExit
-from harness.history.record import starvation
-from harness.history.record.result import RunResult
-from harness.history.record.run_directory import RESULTS_FILE
+from harness.record import starvation
+from harness.record.result import RunResult
+from harness.record.run_directory import RESULTS_FILE
 from harness.verdict import Verdict
 
 

@@ -11,8 +11,8 @@ from harness.api.contract import Mode
 from harness.api.machine import ClusterConfig
 from harness.api.observer import Observer
 from harness.api.steps import FaultStep
-from harness.history.record.recording import Recording
-from harness.history.record.result import RunResult
+from harness.record.recording import Recording
+from harness.record.result import RunResult
 from harness.run import lifecycle
 from harness.run.context import RunContext
 from harness.run.interrupts import Interrupts

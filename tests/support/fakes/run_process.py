@@ -16,7 +16,7 @@ def write(verdict: Verdict, *, skipped: str | None = None, forbidden: int = 0, c
     import msgspec
 
     from harness.api.checker import CheckResult
-    from harness.history.record.result import RunResult
+    from harness.record.result import RunResult
 
     result = RunResult(
         name=DIRECTORY.name,
@@ -58,7 +58,7 @@ if __name__ == "__main__":
     if BEHAVIOUR.startswith("starved"):
         import msgspec
 
-        from harness.history.record import starvation
+        from harness.record import starvation
 
         starved = starvation.StarvationPeriod(from_ns=5, until_ns=9, late_s=0.4, waiting=1.0)
         (DIRECTORY / starvation.FILE).write_bytes(msgspec.json.encode(starved) + b"\n")

@@ -22,9 +22,9 @@ from harness.api.system import NodeStatus, Role, System, SystemConfig
 from harness.api.workload import Element, Workload
 from harness.errors import NodeError, OperationFailed
 from harness.history.history import Invocation, Operation, Reply
-from harness.history.record.recording import Recording
 from harness.history.recorder import Spool
 from harness.randomness import Draws
+from harness.record.recording import Recording
 from harness.run.context import RunContext
 from harness.run.interrupts import Interrupts
 from harness.scenario.scenario import Scenario

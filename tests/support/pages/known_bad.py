@@ -14,7 +14,7 @@ from pathlib import Path
 
 import msgspec
 
-from harness.history.record.batch_result import BATCH_FILE
+from harness.record.batch_result import BATCH_FILE
 from harness.scenario.builtin import fault_scenarios
 from tests.support.campaigns.known_bad import KnownBadOutcome, KnownBadResult
 from tests.support.campaigns.known_bad_configurations import BY_SYSTEM

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import msgspec
 
-from harness.history.record.batch_result import Omission, TestCaseState
+from harness.record.batch_result import Omission, TestCaseState
 from harness.text import plural
 from tests.support.campaigns.planted_bugs import CANARY, CORRECT, SelfTest
 from tests.support.pages.marked_parts import replace_part

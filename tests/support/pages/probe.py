@@ -18,7 +18,7 @@ from typing import NamedTuple
 import msgspec
 
 from harness.api import Mode
-from harness.history.record.batch_result import BATCH_FILE, BatchResult
+from harness.record.batch_result import BATCH_FILE, BatchResult
 from harness.verdict import Verdict
 
 HEAD = ("system", "settings", "the primary's disk", "a replica's memory", "a replica's disk", "result")

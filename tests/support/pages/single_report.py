@@ -4,8 +4,8 @@ import sys
 from pathlib import Path
 
 from harness.history import json_lines
-from harness.history.record import run_directory
-from harness.history.record.batch_result import BATCH_FILE, BatchResult
+from harness.record import run_directory
+from harness.record.batch_result import BATCH_FILE, BatchResult
 from harness.report import batch_report
 
 if __name__ == "__main__":

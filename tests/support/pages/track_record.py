@@ -12,7 +12,7 @@ from pathlib import Path
 
 import msgspec
 
-from harness.history.record.batch_result import Omission
+from harness.record.batch_result import Omission
 from harness.scenario.builtin import known_issues
 from harness.text import escape_invisible
 from tests.support.campaigns.track_record import COLUMNS, TrackRecord

@@ -13,7 +13,7 @@ from urllib.parse import unquote
 import pytest
 from playwright.sync_api import Page, expect
 
-from harness.history.record.recording import Recording
+from harness.record.recording import Recording
 from harness.report import run_page
 from tests.support.command import acked
 

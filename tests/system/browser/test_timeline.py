@@ -13,7 +13,7 @@ from playwright.sync_api import expect
 from harness.api import Evidence
 from harness.api.injection import Injection
 from harness.history.history import History, Operation, Origin, Outcome
-from harness.history.record.result import RootCause, RunResult
+from harness.record.result import RootCause, RunResult
 from harness.report import run_page
 from harness.report.timeline import operations
 from harness.verdict import Verdict

@@ -13,8 +13,8 @@ from playwright.sync_api import expect
 
 from harness.cli.catalog import RECORDS
 from harness.cli.command_line import main
-from harness.history.record.batch_result import MeasuredValue, Omission, TestCaseState
-from harness.history.record.summary import FirstAttempt
+from harness.record.batch_result import MeasuredValue, Omission, TestCaseState
+from harness.record.summary import FirstAttempt
 from harness.report import batch_report, junit, markdown
 from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS, usual
 from harness.verdict import Verdict

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.history.record.recording import Recording
+from harness.record.recording import Recording
 from tests.support.effort import sample
 
 pytestmark = pytest.mark.needs("redis-server", "power cuts", "PostgreSQL", "mariadbd")

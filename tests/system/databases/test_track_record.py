@@ -13,7 +13,7 @@ from harness.api import Mode, UsageError
 from harness.batch import attempts
 from harness.batch.records import Batch, BatchRecord
 from harness.batch.simulation import unchecked_result
-from harness.history.record.summary import CheckLine, summarize
+from harness.record.summary import CheckLine, summarize
 from harness.scenario.builtin.known_issues import KnownIssue
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict

@@ -14,7 +14,7 @@ from harness.api.machine import UnexpectedExit
 from harness.api.observer import StatusSample
 from harness.api.system import Role
 from harness.history.history import History, Operation, Origin, Outcome
-from harness.history.record.result import RootCause
+from harness.record.result import RootCause
 from harness.report import pages
 from harness.report.timeline import build, lanes, operations
 from harness.verdict import Verdict

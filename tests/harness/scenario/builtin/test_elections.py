@@ -10,7 +10,7 @@ from harness.api import Mode
 from harness.api.events import Elected, Truncated
 from harness.api.injection import Injection
 from harness.api.steps import FaultStep, Precondition, PreconditionKind
-from harness.history.record.recording import Recording
+from harness.record.recording import Recording
 from harness.run import lifecycle
 from harness.scenario import scenario_file
 from harness.scenario.builtin import matrix

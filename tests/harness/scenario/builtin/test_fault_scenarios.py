@@ -13,8 +13,8 @@ from harness.api.events import Elected
 from harness.api.injection import Injection
 from harness.api.steps import FaultStep, PreconditionKind
 from harness.history.history import Outcome
-from harness.history.record.recording import Recording
-from harness.history.record.result import RunResult
+from harness.record.recording import Recording
+from harness.record.result import RunResult
 from harness.run import lifecycle
 from harness.scenario import scenario_file
 from harness.scenario.builtin import matrix

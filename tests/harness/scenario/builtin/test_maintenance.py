@@ -12,9 +12,9 @@ from harness.api import Mode, Role
 from harness.api.injection import Injection
 from harness.api.observer import StatusSample
 from harness.api.steps import Precondition, PreconditionKind
-from harness.history.record.recording import Recording
-from harness.history.record.result import RunResult
-from harness.history.record.summary import summarize
+from harness.record.recording import Recording
+from harness.record.result import RunResult
+from harness.record.summary import summarize
 from harness.report import summary_text
 from harness.run import lifecycle
 from harness.scenario.builtin import matrix

@@ -11,8 +11,8 @@ from harness.api.contract import Contract, Failover, Mode, contract_for
 from harness.api.injection import Injection
 from harness.api.steps import FaultStep
 from harness.history.history import Outcome
-from harness.history.record.recording import Recording
-from harness.history.record.result import RunResult
+from harness.record.recording import Recording
+from harness.record.result import RunResult
 from harness.run import lifecycle
 from harness.scenario import scenario_file
 from harness.scenario.builtin import matrix, storage

@@ -13,8 +13,8 @@ from harness.api.fault import Fault
 from harness.api.options import OptionSurvey
 from harness.api.steps import Condition
 from harness.batch.shrinker import as_script
-from harness.history.record.recording import Recording
 from harness.randomness import Draws
+from harness.record.recording import Recording
 from harness.run import lifecycle
 from harness.scenario import scenario_file
 from harness.scenario.assembly import in_fuzzing

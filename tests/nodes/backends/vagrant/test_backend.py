@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness.cli import batches, command_line, steps
-from harness.history.record.recording import Recording
+from harness.record.recording import Recording
 from harness.run.lifecycle import perform
 from harness.scenario import scenario_file
 from harness.scenario.scenario import Scenario

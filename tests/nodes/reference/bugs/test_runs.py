@@ -9,9 +9,9 @@ from harness.api.contract import Mode
 from harness.api.planning import Bug
 from harness.api.steps import FaultStep
 from harness.batch.simulation import digest
-from harness.history.record import summary
-from harness.history.record.recording import Recording
-from harness.history.record.result import RunResult
+from harness.record import summary
+from harness.record.recording import Recording
+from harness.record.result import RunResult
 from harness.report import run_page, summary_text
 from harness.run import lifecycle
 from harness.scenario.scenario import Scenario

@@ -23,17 +23,17 @@ from harness.errors import DamagedError, DirectoryError, SettingError, UsageErro
 from harness.history import json_lines
 from harness.history.history import History
 from harness.history.reader import read_recorded
-from harness.history.record import node_events, run_state
-from harness.history.record.run_directory import (
+from harness.history.recorder import LineFile
+from harness.masking import Mask
+from harness.record import node_events, run_state
+from harness.record.run_directory import (
     FLUSHED_FILE,
     HISTORY_FILE,
     INJECTIONS_FILE,
     SCENARIO_FILE,
     STATUS_FILE,
 )
-from harness.history.record.run_state import RunState
-from harness.history.recorder import LineFile
-from harness.masking import Mask
+from harness.record.run_state import RunState
 from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
 from harness.scenario.trust import ONLY_HARMLESS, Trust

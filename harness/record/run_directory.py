@@ -287,7 +287,7 @@ def checkout_commit(directory: Path) -> str:
 @functools.cache
 def acked_commit() -> str:
     """Return the commit that Acked runs from or was installed from, or "" for a release."""
-    top = Path(__file__).parents[3]
+    top = Path(__file__).parents[2]
     if (top / ".git").exists():
         return checkout_commit(top)
     origin = json.loads(metadata.distribution("acked").read_text("direct_url.json") or "{}")

@@ -4,7 +4,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.api.machine import ClockSample
-from harness.history.record.node_events import Alignment, Alignments
+from harness.record.node_events import Alignment, Alignments
 
 SECOND = 1_000_000_000
 

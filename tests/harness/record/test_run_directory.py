@@ -13,7 +13,7 @@ import pytest
 
 from harness import files
 from harness.errors import DamagedError, DirectoryError, UsageError
-from harness.history.record import run_directory
+from harness.record import run_directory
 
 NOW = datetime(2026, 1, 31, 10, 15, 0, tzinfo=UTC)
 
@@ -38,7 +38,7 @@ import sys
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import IO, Any
-from harness.history.record import run_directory as results
+from harness.record import run_directory as results
 root = Path(sys.argv[1])
 for _ in range(20):
     print(results.create(root, "race", 1, datetime(2026, 1, 31, tzinfo=UTC)))

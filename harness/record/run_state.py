@@ -20,7 +20,7 @@ from harness.api.observer import StatusSample
 from harness.api.server_failures import Absence
 from harness.api.system import Repair
 from harness.history import json_lines
-from harness.history.record.result import Latency, Saturation
+from harness.record.result import Latency, Saturation
 
 STATE_FILE = "course.json"
 
@@ -29,7 +29,7 @@ class RunState(Struct, kw_only=True):
     """How far a run got. Times are nanoseconds since the run began, or None if it never reached that point.
 
     The clients ran from `started_ns` to `stopped_ns`. Fields without a docstring are described in
-    `harness.api.checker.RecordedRun` or `harness.history.record.result.RunResult`.
+    `harness.api.checker.RecordedRun` or `harness.record.result.RunResult`.
     """
 
     started_ns: int | None = None

@@ -16,7 +16,7 @@ from harness.api.interfaces import ServerOrigin
 from harness.api.machine import UnexpectedExit
 from harness.api.runbook import affected_nodes
 from harness.api.system import Repair
-from harness.history.record.result import (
+from harness.record.result import (
     FaultTally,
     InjectionStatistics,
     Latency,

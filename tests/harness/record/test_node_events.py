@@ -7,9 +7,9 @@ from harness.api.events import NodeEvent, Waiting
 from harness.api.machine import ClockSample
 from harness.errors import DamagedError
 from harness.history.history import Origin
-from harness.history.record import node_events
-from harness.history.record.node_events import EvidenceRecorder
 from harness.history.recorder import Spool
+from harness.record import node_events
+from harness.record.node_events import EvidenceRecorder
 from tests.support.fakes.small_disk import SmallDisk
 from tests.support.fakes.store import FakeSystem, ReportingSystem
 

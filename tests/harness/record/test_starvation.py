@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from harness.history.history import Clock, Origin
-from harness.history.record import starvation
-from harness.history.record.starvation import CpuPressure
 from harness.history.recorder import Spool
+from harness.record import starvation
+from harness.record.starvation import CpuPressure
 
 
 @pytest.fixture

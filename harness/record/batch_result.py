@@ -12,7 +12,7 @@ from msgspec import Meta, Struct
 
 from harness.api.configuration import Measurement, ServerSetting
 from harness.history.json_lines import FORMAT
-from harness.history.record.summary import Confidence, RunSummary
+from harness.record.summary import Confidence, RunSummary
 from harness.verdict import Verdict
 
 BATCH_FILE = "batch.json"

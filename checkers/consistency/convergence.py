@@ -21,12 +21,12 @@ from checkers.consistency.node_differences import (
 from checkers.consistency.set_differences import Gap, GapCause, find_gaps
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import unless_corrupted
-from checkers.evidence.text import NO_RECOVERY, last_fault, listed, names, with_explanation, write_steps
+from checkers.evidence.text import NO_RECOVERY, last_fault, listed, names, with_explanation, write_lines
 from harness.api.checker import (
     Checker,
     CheckResult,
     Diagnosis,
-    ExplanationStep,
+    ExplanationLine,
     Finding,
     RecordedRun,
     Uncertainty,
@@ -190,7 +190,7 @@ def _diagnose_writes(facts: RunFacts, title: str, divergence: Divergence) -> Dia
     )
     faults = last_fault(facts.run.injections, [first.node], facts.run.stopped_ns)
     read = decisive(facts.read_ns(write.key), wrong, str(divergence.kind))
-    return with_explanation(diagnosis, *write_steps(facts, write), *faults, read)
+    return with_explanation(diagnosis, *write_lines(facts, write), *faults, read)
 
 
 def _diagnose_values(facts: RunFacts, title: str, divergence: Divergence) -> Diagnosis:
@@ -200,12 +200,12 @@ def _diagnose_values(facts: RunFacts, title: str, divergence: Divergence) -> Dia
     reordered = Counter(map(repr, first)) == Counter(map(repr, second))
     wrong = f"a different order of the elements of {key}" if reordered else f"a different value of {key}"
     kind = "other-order" if reordered else "other-value"
-    steps = (
-        ExplanationStep(facts.run.stopped_ns, "the clients have stopped, and the nodes get time to catch up"),
+    lines = (
+        ExplanationLine(facts.run.stopped_ns, "the clients have stopped, and the nodes get time to catch up"),
         decisive(facts.read_ns(key), f"{other} shows {wrong} than {one}", kind),
     )
     sentence = _sentence(facts.run, f"{other} holds {wrong} than {one}")
-    return Diagnosis(clause="same-data", title=title, sentence=sentence, steps=steps)
+    return Diagnosis(clause="same-data", title=title, sentence=sentence, lines=lines)
 
 
 def _describe_gap(gap: Gap) -> str:
@@ -235,6 +235,6 @@ def _gap_finding(facts: RunFacts, gap: Gap) -> Finding:
     )
     faults = last_fault(run.injections, [gap.node], run.stopped_ns)
     read = decisive(gap.read.return_ns, evidence, str(Kind.LACKS))
-    diagnosis = with_explanation(diagnosis, *write_steps(facts, write), *faults, read)
+    diagnosis = with_explanation(diagnosis, *write_lines(facts, write), *faults, read)
     missing = _abridged([write.value for write in gap.writes])
     return violation(title, f"{gap.node} lacks {missing}", diagnosis=diagnosis)

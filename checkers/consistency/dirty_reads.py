@@ -36,13 +36,13 @@ from checkers.evidence.keys import NODE_READS
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.primaries import SAMPLE_NS, Terms
 from checkers.evidence.surviving_writes import unless_unread
-from checkers.evidence.text import NO_FINAL_STATE, NO_RECOVERY, at, last_fault, with_explanation, write_steps
+from checkers.evidence.text import NO_FINAL_STATE, NO_RECOVERY, at, last_fault, with_explanation, write_lines
 from harness.api.checker import (
     Checker,
     CheckResult,
     Diagnosis,
     Element,
-    ExplanationStep,
+    ExplanationLine,
     Finding,
     Guarantee,
     Operation,
@@ -260,10 +260,10 @@ def _diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagn
         consequence=(reads, f"read {what}", f"reads {what}"),
     )
     shown = decisive(first_read.return_ns, f"{first_read.read} shows the write", first.kind)
-    missing = ExplanationStep(
+    missing = ExplanationLine(
         facts.read_ns(write.key), f"the final read of {facts.run.final_primary} lacks the write"
     )
-    return with_explanation(diagnosis, *write_steps(facts, write), shown, *faults, missing)
+    return with_explanation(diagnosis, *write_lines(facts, write), shown, *faults, missing)
 
 
 def _with_predecessors(facts: RunFacts, writes: Sequence[LedgerRow]) -> list[tuple[int, ...]]:

@@ -35,7 +35,7 @@ from harness.api.checker import (
     Checker,
     CheckResult,
     Diagnosis,
-    ExplanationStep,
+    ExplanationLine,
     Finding,
     Outcome,
     RecordedRun,
@@ -69,7 +69,7 @@ MAX_LISTED = 8
 """A finding lists at most this many operations, and this many elements of a value."""
 
 IMPOSSIBLE: Final = object()
-"""Returned by `Model.step` for an action that contradicts the state."""
+"""Returned by `Model.apply` for an action that contradicts the state."""
 
 
 class Call(Struct, frozen=True, kw_only=True):
@@ -106,7 +106,7 @@ class Model(ABC):
     def __init__(self, calls: Sequence[Call]) -> None: ...
 
     @abstractmethod
-    def step(self, state: Any, action: KeyAction, *, answered: bool) -> Hashable:
+    def apply(self, state: Any, action: KeyAction, *, answered: bool) -> Hashable:
         """Return the state after an action, or IMPOSSIBLE if the action cannot come next."""
 
     @abstractmethod
@@ -131,7 +131,7 @@ class RegisterModel(Model):
         answered = (call for call in calls if call.return_ns is not None)
         self._has_refusal = any(not action.answer for action in _actions(answered, "cas"))
 
-    def step(self, state: Any, action: KeyAction, *, answered: bool) -> Hashable:
+    def apply(self, state: Any, action: KeyAction, *, answered: bool) -> Hashable:
         if action.f == "read":
             return state if action.answer == state else IMPOSSIBLE
         matches = action.f == "write" or action.args[0] == state
@@ -176,7 +176,7 @@ class ListModel(CollectionModel):
         super().__init__(calls)
         self._appends = Counter(action.args[0] for action in _actions(calls, "append"))
 
-    def step(self, state: Any, action: KeyAction, *, answered: bool) -> Hashable:
+    def apply(self, state: Any, action: KeyAction, *, answered: bool) -> Hashable:
         reads, length = state
         if reads == len(self._reads):
             return reads, length
@@ -210,7 +210,7 @@ class SetModel(CollectionModel):
         self._order = list(shown)
         self._numbers = {element: number for number, element in enumerate(shown)}
 
-    def step(self, state: Any, action: KeyAction, *, answered: bool) -> Hashable:
+    def apply(self, state: Any, action: KeyAction, *, answered: bool) -> Hashable:
         reads, bits = state
         if reads == len(self._reads):
             return reads, bits
@@ -311,7 +311,7 @@ class _Search:
         state = current.state
         answered = call.return_ns is not None
         for action in call.actions:
-            state = self._model.step(state, action, answered=answered)
+            state = self._model.apply(state, action, answered=answered)
             if state is IMPOSSIBLE:
                 return None
         # A call with an unknown outcome need not take effect, so applying it is useless if it changes nothing.
@@ -504,17 +504,17 @@ def _finding(violations: Sequence[_Violation], index: int, checked: int) -> Find
     else:
         why = "is impossible: no order of the other operations explains its result"
     listed = reported.proof[-MAX_LISTED:]
-    steps = [
-        ExplanationStep(call.return_ns, f"process {call.process}: {_describe(call)}") for call in listed[:-1]
+    explanation = [
+        ExplanationLine(call.return_ns, f"process {call.process}: {_describe(call)}") for call in listed[:-1]
     ]
-    last_step = "; ".join((f"process {last.process}: {_describe(last)}", *reported.remarks))
+    last_line = "; ".join((f"process {last.process}: {_describe(last)}", *reported.remarks))
     therefore = "therefore not linearizable"
     proof_ids = [[call.id for call in other.proof] for other in covered]
     diagnosis = Diagnosis(
         clause="one-order",
         title=f"{share} {'is' if count == 1 else 'are'} not linearizable",
         sentence=f"Operation {last.id} on {quoted(reported.key)} ({_describe(last)}) {why}.",
-        steps=in_order((*steps, decisive(last.return_ns, last_step))),
+        lines=in_order((*explanation, decisive(last.return_ns, last_line))),
         operations=[last.id, *chain.from_iterable(proof_ids)],
         involved_ids=proof_ids,
         consequence=(len(covered), f"{noun} is {therefore}", f"{noun}s are {therefore}"),

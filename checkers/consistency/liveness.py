@@ -38,7 +38,7 @@ After the last heal, the harness waits for up to `run.recovery_s` seconds, and r
 from collections.abc import Sequence
 
 from checkers.evidence.restarts import exits_ns, restarts_of
-from checkers.evidence.text import at, fault_step, names
+from checkers.evidence.text import at, fault_line, names
 from harness.api import runbook, server_failures
 from harness.api.checker import (
     Applied,
@@ -49,7 +49,7 @@ from harness.api.checker import (
     Diagnosis,
     Effect,
     Elected,
-    ExplanationStep,
+    ExplanationLine,
     Failover,
     Injection,
     LossSite,
@@ -281,15 +281,15 @@ def _diagnosis(run: RecordedRun, clause: str, title: str, faults: Sequence[Injec
     for absence in run.absences:
         if absence.reason:
             sentence += f" {absence.node} reported: {absence.reason}"
-    steps = [ExplanationStep(healed_ns, "the last fault is healed")] if faults else []
-    steps.append(decisive(None, title))
+    lines = [ExplanationLine(healed_ns, "the last fault is healed")] if faults else []
+    lines.append(decisive(None, title))
     until_ns = healed_ns + round(run.recovery_s * 1e9)
     site = LossSite(nodes=run.contract.nodes, from_ns=healed_ns, until_ns=until_ns, cause_ns=healed_ns)
     return Diagnosis(
         clause=clause,
         title=title,
         sentence=sentence,
-        steps=in_order((*map(fault_step, faults[-3:]), *steps)),
+        lines=in_order((*map(fault_line, faults[-3:]), *lines)),
         injections=tuple(injection.id for injection in reversed(faults[-3:])),
         site=None if run.reports else site,
         possible_causes=("retention/readable-disk",) if refusing else (server_failures.CHECK,),

@@ -45,7 +45,7 @@ from harness.api.checker import (
     Checker,
     CheckResult,
     Diagnosis,
-    ExplanationStep,
+    ExplanationLine,
     Finding,
     Operation,
     RecordedRun,
@@ -346,9 +346,9 @@ def _late_finding(write: LedgerRow, newer: LedgerRow) -> Finding:
         title="an old primary acknowledged writes after its successor had taken over",
         sentence=f"At {at(write.end_ns)} {old} acknowledged {write.element} in epoch {write.epoch}, although "
         f"epoch {newer.epoch} had acknowledged writes since {at(newer.end_ns)}.",
-        steps=(
-            ExplanationStep(newer.end_ns, f"{new} acknowledges {newer.element} in epoch {newer.epoch}"),
-            ExplanationStep(write.call_ns, f"a client writes {write.element}"),
+        lines=(
+            ExplanationLine(newer.end_ns, f"{new} acknowledges {newer.element} in epoch {newer.epoch}"),
+            ExplanationLine(write.call_ns, f"a client writes {write.element}"),
             decisive(write.end_ns, f"{old} acknowledges the write in epoch {write.epoch}"),
         ),
         operations=(write.id,),

@@ -41,7 +41,7 @@ from harness.api.checker import (
     Checker,
     CheckResult,
     Diagnosis,
-    ExplanationStep,
+    ExplanationLine,
     Finding,
     Options,
     Outcome,
@@ -91,7 +91,7 @@ _TRIES = 10
 """The search for a short cycle tries this many starting edges in each strongly connected component."""
 
 
-class Step(Struct, frozen=True):
+class MicroOp(Struct, frozen=True):
     """An append of `value` to the list `key`, or a read that returned `value`, which is a tuple."""
 
     is_append: bool
@@ -112,10 +112,10 @@ class Transaction(Struct, frozen=True, kw_only=True):
     call_ns: int
     return_ns: int
     outcome: Outcome
-    steps: tuple[Step, ...]
+    micro_ops: tuple[MicroOp, ...]
 
     def __str__(self) -> str:
-        return f"T{self.id} ({self.outcome}, process {self.process}): {', '.join(map(str, self.steps))}"
+        return f"T{self.id} ({self.outcome}, process {self.process}): {', '.join(map(str, self.micro_ops))}"
 
 
 class Anomaly(Struct, frozen=True):
@@ -184,7 +184,7 @@ class RunTransactions(Checker):
             lost = lost_branches(run)
         transactions = _list_transactions(run, lost.ids)
         unanswered = list(unanswered_transactions(run))
-        has_reads = any(not step.is_append for txn in transactions.values() for step in txn.steps)
+        has_reads = any(not micro_op.is_append for txn in transactions.values() for micro_op in txn.micro_ops)
         if not (has_reads or lost.orphans or unanswered):
             why = "no list was read in the surviving history" if lost.ids else "no list was read"
             return not_applicable(self.name, why)
@@ -262,12 +262,12 @@ def _list_transactions(run: RecordedRun, unanswered: Collection[int]) -> dict[in
     for operation in run.history:
         outcome = Outcome.INFO if operation.id in unanswered else operation.outcome
         actions = [(key, part) for key, part in parts(operation) if key not in other_keys]
-        steps = []
+        micro_ops = []
         for key, part in actions:
             if part.f == "append":
-                steps.append(Step(True, key, part.args[0]))
+                micro_ops.append(MicroOp(True, key, part.args[0]))
             elif outcome is Outcome.OK:
-                steps.append(Step(False, key, _elements(part.answer)))
+                micro_ops.append(MicroOp(False, key, _elements(part.answer)))
         if actions:
             transactions[operation.id] = Transaction(
                 id=operation.id,
@@ -275,7 +275,7 @@ def _list_transactions(run: RecordedRun, unanswered: Collection[int]) -> dict[in
                 call_ns=operation.call_ns,
                 return_ns=operation.return_ns or operation.call_ns,
                 outcome=outcome,
-                steps=tuple(steps),
+                micro_ops=tuple(micro_ops),
             )
     return transactions
 
@@ -288,21 +288,25 @@ def _elements(answer: Any) -> tuple[Any, ...]:
 
 
 def _internal_anomalies(transaction: Transaction) -> Iterator[Anomaly]:
-    """Yield the reads that contradict an earlier step of their transaction, or show one of its later appends."""
+    """Yield the reads that contradict an earlier part of their transaction, or show one of its later appends."""
     last_read: dict[str, tuple[Any, ...]] = {}
     appended: dict[str, tuple[Any, ...]] = {}
-    for index, step in enumerate(transaction.steps):
-        key = step.key
-        own_appends = appended.pop(step.key, ())
-        if step.is_append:
-            appended[key] = (*own_appends, step.value)
+    for index, micro_op in enumerate(transaction.micro_ops):
+        key = micro_op.key
+        own_appends = appended.pop(micro_op.key, ())
+        if micro_op.is_append:
+            appended[key] = (*own_appends, micro_op.value)
             continue
-        before = last_read.get(key, step.value[: len(step.value) - len(own_appends)])
-        later = (after.value for after in transaction.steps[index:] if after.is_append and after.key == key)
-        if step.value != before + own_appends or any(value in step.value for value in later):
-            sentence = f"{_format_read(transaction.id, key, step.value)}, which contradicts its other steps"
+        before = last_read.get(key, micro_op.value[: len(micro_op.value) - len(own_appends)])
+        later = (
+            after.value for after in transaction.micro_ops[index:] if after.is_append and after.key == key
+        )
+        if micro_op.value != before + own_appends or any(value in micro_op.value for value in later):
+            sentence = (
+                f"{_format_read(transaction.id, key, micro_op.value)}, which contradicts its other steps"
+            )
             yield Anomaly("internal", (transaction.id,), sentence)
-        last_read[key] = step.value
+        last_read[key] = micro_op.value
 
 
 class _List:
@@ -322,24 +326,24 @@ class _List:
         self.problem = ""
         """The reason why the list cannot be checked, if there is one."""
 
-    def add(self, transaction: Transaction, step: Step) -> None:
-        """Add a step. The steps of one transaction must be added together, in order."""
-        if not step.is_append:
-            self.reads.append((transaction.id, step.value))
-            if len(step.value) > len(self.longest):
+    def add(self, transaction: Transaction, micro_op: MicroOp) -> None:
+        """Add a micro-operation. The micro-operations of one transaction must be added together, in order."""
+        if not micro_op.is_append:
+            self.reads.append((transaction.id, micro_op.value))
+            if len(micro_op.value) > len(self.longest):
                 self.longest_reader = transaction.id
-                self.longest = step.value
+                self.longest = micro_op.value
         elif transaction.outcome is Outcome.FAIL:
-            self.writer.setdefault(step.value, transaction)
+            self.writer.setdefault(micro_op.value, transaction)
         else:
-            if step.value in self.writer and self.writer[step.value].outcome is not Outcome.FAIL:
+            if micro_op.value in self.writer and self.writer[micro_op.value].outcome is not Outcome.FAIL:
                 self.problem = (
-                    f"{step.value!r} was appended to {self.key} twice, so that list cannot be checked"
+                    f"{micro_op.value!r} was appended to {self.key} twice, so that list cannot be checked"
                 )
             if transaction.id not in self.appends and self.reads and self.reads[-1][0] == transaction.id:
                 self.updates[len(self.reads[-1][1])].append(transaction.id)
-            self.writer[step.value] = transaction
-            self.appends[transaction.id].append(step.value)
+            self.writer[micro_op.value] = transaction
+            self.appends[transaction.id].append(micro_op.value)
 
     def contradictions(self) -> Iterator[Anomaly]:
         """Yield the anomalies that make it impossible to order the appends. All isolation levels forbid them."""
@@ -397,10 +401,10 @@ class _List:
 def _index_lists(transactions: Iterable[Transaction]) -> list[_List]:
     lists: dict[str, _List] = {}
     for transaction in transactions:
-        for step in transaction.steps:
-            if step.key not in lists:
-                lists[step.key] = _List(step.key)
-            lists[step.key].add(transaction, step)
+        for micro_op in transaction.micro_ops:
+            if micro_op.key not in lists:
+                lists[micro_op.key] = _List(micro_op.key)
+            lists[micro_op.key].add(transaction, micro_op)
     return list(lists.values())
 
 
@@ -671,14 +675,14 @@ def _finding(cases: Sequence[Anomaly], level: str, transactions: Mapping[int, Tr
         return Finding(
             verdict=Verdict.PASSED, title=f"{name}: {count}, which {level} allows", lines=tuple(lines)
         )
-    *steps, last = in_order(ExplanationStep(txn.call_ns, str(txn)) for txn in involved[0][:_SHOWN])
+    *earlier, last = in_order(ExplanationLine(txn.call_ns, str(txn)) for txn in involved[0][:_SHOWN])
     more_severe = ANOMALIES[: ANOMALIES.index(name)]
     involved_ids = [case.ids for case in cases[:_SHOWN]]
     diagnosis = Diagnosis(
         clause=name,
         title=f"the transactions are not {level}: {count} of {name}",
         sentence=f"{cases[0].sentence}.",
-        steps=(*steps, replace(last, decisive=True)),
+        lines=(*earlier, replace(last, decisive=True)),
         operations=[id_ for ids in involved_ids for id_ in ids],
         possible_causes=tuple(f"{RunTransactions.name}/{kind}" for kind in more_severe),
         involved_ids=involved_ids,

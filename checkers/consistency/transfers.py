@@ -18,7 +18,7 @@ from harness.api.checker import (
     Checker,
     CheckResult,
     Diagnosis,
-    ExplanationStep,
+    ExplanationLine,
     Finding,
     Operation,
     Outcome,
@@ -85,12 +85,12 @@ def _wrong_totals(wrong: Sequence[Operation], audits: int) -> Iterator[Finding]:
         return
     first = wrong[0]
     examples = [_describe_audit(audit) for audit in wrong]
-    call = ExplanationStep(first.call_ns, f"process {first.process} invokes operation {first.id}, an audit")
+    call = ExplanationLine(first.call_ns, f"process {first.process} invokes operation {first.id}, an audit")
     diagnosis = Diagnosis(
         clause="wrong-total",
         title=f"{share_of(len(wrong), audits, 'audit')} showed a total other than 0",
         sentence=f"At {at(first.return_ns or first.call_ns)} {examples[0]}.",
-        steps=(call, decisive(first.return_ns, examples[0])),
+        lines=(call, decisive(first.return_ns, examples[0])),
         operations=[audit.id for audit in wrong],
     )
     title = f"{plural(len(wrong), 'audit')} with a total other than 0"
@@ -100,7 +100,7 @@ def _wrong_totals(wrong: Sequence[Operation], audits: int) -> Iterator[Finding]:
 def _describe_audit(audit: Operation) -> str:
     total = _total(audit)
     problem = "are not all integers" if total is None else f"add up to {total}"
-    balances = [step[2] for step in audit.value]
+    balances = [micro_op[2] for micro_op in audit.value]
     return f"operation {audit.id} read the balances {balances!r:.200}, which {problem}"
 
 

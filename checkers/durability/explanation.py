@@ -4,7 +4,7 @@
 everything that happened to one write. Copies and elections appear only if the nodes report them in node events.
 
 An `Attribution` (named `loss` here) contains an example write and the faults and failovers that explain its loss.
-The *decisive* step of a timeline is the one at which the write's loss was decided, and it carries the `kind` by
+The *decisive* line of a timeline is the one at which the write's loss was decided, and it carries the `kind` by
 which findings are told apart. `onsets_ns` contains each crash that was still being injected when the write was
 acknowledged. Such a crash is shown at the time by which it took effect, so that it follows the acknowledgement.
 """
@@ -35,20 +35,20 @@ from checkers.evidence.positions import position_at
 from checkers.evidence.text import (
     at,
     becomes_primary,
+    fault_line,
     fault_name,
-    fault_step,
     listed,
     names,
     seconds,
     with_explanation,
-    write_steps,
+    write_lines,
 )
 from harness.api.checker import (
     Cause,
     Diagnosis,
     Effect,
     Elected,
-    ExplanationStep,
+    ExplanationLine,
     Finding,
     Injection,
     LossSite,
@@ -103,10 +103,10 @@ def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> D
     destroyer = loss.destroyer
     if classification.election:
         sentence = _describe_election(facts, loss, classification.election, ids)
-        steps, decisive = _election_steps(facts, loss, classification.election)
+        lines, decisive = _election_lines(facts, loss, classification.election)
     else:
         sentence = _describe_loss_without_election(facts, loss, ids)
-        steps, decisive = _steps_without_election(facts, loss)
+        lines, decisive = _lines_without_election(facts, loss)
     if destroyer and classification.copies:
         onset_ns = loss.onsets_ns.get(destroyer.id)
         when = f"By {at(onset_ns)}" if onset_ns else f"At {at(destroyer.from_ns)}"
@@ -127,11 +127,11 @@ def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> D
         consequence=(len(ids), "acknowledged write was lost", "acknowledged writes were lost"),
     )
     faults = filter(None, (destroyer, *loss.faults, *loss.destroying))
-    by_id = {fault.id: fault_step(fault) for fault in faults}
+    by_id = {fault.id: fault_line(fault) for fault in faults}
     late = [_moved(by_id[id_], at_ns) for id_, at_ns in loss.onsets_ns.items() if id_ in by_id]
-    steps[steps.index(decisive)] = replace(decisive, kind=loss.kind, decisive=True)
-    on_time = (step for id_, step in by_id.items() if id_ not in loss.onsets_ns)
-    return replace(diagnosis, steps=in_order((*on_time, *steps, *late)), injections=tuple(by_id))
+    lines[lines.index(decisive)] = replace(decisive, kind=loss.kind, decisive=True)
+    on_time = (line for id_, line in by_id.items() if id_ not in loss.onsets_ns)
+    return replace(diagnosis, lines=in_order((*on_time, *lines, *late)), injections=tuple(by_id))
 
 
 def loss_explanation(facts: RunFacts, lost: LostElement) -> Finding:
@@ -169,7 +169,7 @@ def _diagnosis_without_primary(facts: RunFacts, first: LostElement, ids: Sequenc
     write = first.write
     classification = first.classification
     faults = [fault for fault in facts.run.injections if fault.id in classification.injections[:FAULTS]]
-    read = replace(_final_read_step(facts, write), kind=first.kind, decisive=True)
+    read = replace(_final_read_line(facts, write), kind=first.kind, decisive=True)
     cause_ns = faults[0].from_ns if faults else write.end_ns
     site = LossSite(
         nodes=facts.contract.nodes, from_ns=write.call_ns, until_ns=read.at_ns or 0, cause_ns=cause_ns
@@ -184,7 +184,7 @@ def _diagnosis_without_primary(facts: RunFacts, first: LostElement, ids: Sequenc
         lost_ns=read.at_ns,
         site=site,
     )
-    return with_explanation(diagnosis, *write_steps(facts, write), *faults, read)
+    return with_explanation(diagnosis, *write_lines(facts, write), *faults, read)
 
 
 def _title(facts: RunFacts, status: LossStatus, lost: int) -> str:
@@ -300,10 +300,10 @@ def _describe_required_copy(facts: RunFacts, loss: Attribution) -> str:
     return f"{text}."
 
 
-def _moved(step: ExplanationStep, onset_ns: int) -> ExplanationStep:
-    """Move the step of a fault from the start of its injection to the time by which it took effect."""
-    text = step.text.removesuffix(f", by {at(onset_ns)}")
-    return replace(step, at_ns=onset_ns, text=f"{text}; the injection began at {at(step.at_ns or 0)}")
+def _moved(line: ExplanationLine, onset_ns: int) -> ExplanationLine:
+    """Move the line of a fault from the start of its injection to the time by which it took effect."""
+    text = line.text.removesuffix(f", by {at(onset_ns)}")
+    return replace(line, at_ns=onset_ns, text=f"{text}; the injection began at {at(line.at_ns or 0)}")
 
 
 def _describe_aftermath(facts: RunFacts, faults: Sequence[Injection], loss: Attribution) -> str:
@@ -330,40 +330,40 @@ def _describe_aftermath(facts: RunFacts, faults: Sequence[Injection], loss: Attr
     return f"{successor.node} had taken over by {at(successor.end_ns)}, and the write was lost"
 
 
-def _election_steps(
+def _election_lines(
     facts: RunFacts, loss: Attribution, election: Elected
-) -> tuple[list[ExplanationStep], ExplanationStep]:
-    """Return the timeline of a write that an election dropped, and the step that decided its loss."""
+) -> tuple[list[ExplanationLine], ExplanationLine]:
+    """Return the timeline of a write that an election dropped, and the line that decided its loss."""
     write = loss.write
-    steps = [ExplanationStep(election.at_ns, f"{becomes_primary(election)}; its log lacks the write")]
+    lines = [ExplanationLine(election.at_ns, f"{becomes_primary(election)}; its log lacks the write")]
     if loss.classification.cause is ViolationKind.STALE_PRIMARY:
-        accepts = ExplanationStep(write.call_ns, f"the old primary still accepts {write.element}")
-        steps = [ExplanationStep(election.at_ns, becomes_primary(election)), accepts]
+        accepts = ExplanationLine(write.call_ns, f"the old primary still accepts {write.element}")
+        lines = [ExplanationLine(election.at_ns, becomes_primary(election)), accepts]
     truncated_ns, node = _first_truncation(loss.classification.copies)
     end = (
-        ExplanationStep(truncated_ns, f"{node} deletes the write") if node else _final_read_step(facts, write)
+        ExplanationLine(truncated_ns, f"{node} deletes the write") if node else _final_read_line(facts, write)
     )
-    return [*steps, _acknowledgement_step(facts, loss), end], steps[-1]
+    return [*lines, _acknowledgement_line(facts, loss), end], lines[-1]
 
 
-def _steps_without_election(
+def _lines_without_election(
     facts: RunFacts, loss: Attribution
-) -> tuple[list[ExplanationStep], ExplanationStep]:
-    """Return the timeline of a write that no reported election dropped, and the step that decided its loss."""
-    steps = [_acknowledgement_step(facts, loss), _final_read_step(facts, loss.write)]
+) -> tuple[list[ExplanationLine], ExplanationLine]:
+    """Return the timeline of a write that no reported election dropped, and the line that decided its loss."""
+    lines = [_acknowledgement_line(facts, loss), _final_read_line(facts, loss.write)]
     if successor := loss.successor:
         text = f"{successor.node} acknowledges writes in place of {facts.primary_of(loss.write)}"
-        steps.append(ExplanationStep(successor.end_ns, text))
+        lines.append(ExplanationLine(successor.end_ns, text))
     too_few_copies = loss.alone and loss.classification.cause is ViolationKind.COPY_REMAINED
-    decisive = steps[0] if too_few_copies or loss.deposed else steps[-1]
+    decisive = lines[0] if too_few_copies or loss.deposed else lines[-1]
     for term in loss.failovers:
         if loss.deposed or not successor or term.node != successor.node:
             epoch = f" of epoch {term.epoch}" if term.epoch else ""
-            steps.append(ExplanationStep(term.first_ns, f"{term.node} reports that it is the primary{epoch}"))
-    return steps, decisive
+            lines.append(ExplanationLine(term.first_ns, f"{term.node} reports that it is the primary{epoch}"))
+    return lines, decisive
 
 
-def _acknowledgement_step(facts: RunFacts, loss: Attribution) -> ExplanationStep:
+def _acknowledgement_line(facts: RunFacts, loss: Attribution) -> ExplanationLine:
     write = loss.write
     by_ns = loss.write.end_ns + facts.tolerance_ns
     primary = facts.primary_of(write) or "the system"
@@ -371,15 +371,15 @@ def _acknowledgement_step(facts: RunFacts, loss: Attribution) -> ExplanationStep
     copies = loss.classification.copies
     disks = {copy.node for copy in copies if copy.disk_ns is not None and copy.disk_ns <= by_ns}
     if not disks:
-        return ExplanationStep(write.end_ns, f"{primary} acknowledges {write.element}{degraded}")
+        return ExplanationLine(write.end_ns, f"{primary} acknowledges {write.element}{degraded}")
     where = f"on the {'disks' if len(disks) > 1 else 'disk'} of {listed(disks)}"
-    return ExplanationStep(write.end_ns, f"{write.element} is {where}; {primary} acknowledges it{degraded}")
+    return ExplanationLine(write.end_ns, f"{write.element} is {where}; {primary} acknowledges it{degraded}")
 
 
-def _final_read_step(facts: RunFacts, write: LedgerRow) -> ExplanationStep:
+def _final_read_line(facts: RunFacts, write: LedgerRow) -> ExplanationLine:
     error = f": {facts.ledger.key_errors[write.key]}" if write.key in facts.ledger.key_errors else ""
     text = f"the final read of {facts.final_source} lacks the write{error}"
-    return ExplanationStep(facts.read_ns(write.key), text)
+    return ExplanationLine(facts.read_ns(write.key), text)
 
 
 def _first_truncation(copies: Iterable[Copy]) -> tuple[int, str]:

@@ -48,7 +48,7 @@ from checkers.evidence.text import at, last_restart, with_explanation
 from harness.api.checker import (
     Diagnosis,
     Effect,
-    ExplanationStep,
+    ExplanationLine,
     Finding,
     Injection,
     RecordedRun,
@@ -58,7 +58,7 @@ from harness.api.checker import (
     violation,
 )
 from harness.api.injection import UNRELIABLE_DISK
-from harness.api.observer import FlushedSample
+from harness.api.progress import FlushedSample
 
 _INCREASES = 3
 """A replica whose offset has grown this often in an epoch has stored entries from that epoch's primary."""
@@ -95,7 +95,7 @@ class OffsetPair(Struct, frozen=True):
         sentence = f"At {at(self.before.at_ns)} {earlier}. At {at(self.after.at_ns)} {later}."
         diagnosis = with_explanation(
             Diagnosis(clause="flushed-offset", title=title, sentence=sentence),
-            ExplanationStep(self.before.at_ns, earlier),
+            ExplanationLine(self.before.at_ns, earlier),
             *last_restart([self.restart], self.after.at_ns),
             decisive(self.after.at_ns, later),
         )

@@ -23,14 +23,14 @@ from checkers.evidence.anomalous_reads import AnomalousReads, ReadSummary
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import active_injections
 from checkers.evidence.ledger import LedgerRow
-from checkers.evidence.text import at, last_fault, names, with_explanation, write_steps
+from checkers.evidence.text import at, last_fault, names, with_explanation, write_lines
 from harness.api import checker, runbook
 from harness.api.checker import (
     Checker,
     CheckResult,
     Diagnosis,
     Element,
-    ExplanationStep,
+    ExplanationLine,
     Finding,
     Operation,
     Outcome,
@@ -102,7 +102,7 @@ def _diagnosis(facts: RunFacts, clause: str, title: str, damages: Sequence[_Dama
         possible_causes=("convergence", "durability/exactly-once") if clause == "list-order" else (),
         involved_ids=list(zip(ids)),
     )
-    written = write_steps(facts, first.write) if first.write else ()
+    written = write_lines(facts, first.write) if first.write else ()
     return with_explanation(diagnosis, *written, *faults, decisive(read_ns, f"{read} shows {first.what}"))
 
 
@@ -271,8 +271,8 @@ def _diagnose_counter(facts: RunFacts, key: str, final: int, possible: range, fa
         clause=clause,
         title=title,
         sentence=f"In the end {key} was {final:,} on {facts.run.final_primary}, although {bound}.",
-        steps=(
-            ExplanationStep(facts.run.stopped_ns, f"the clients have stopped; {bound}"),
+        lines=(
+            ExplanationLine(facts.run.stopped_ns, f"the clients have stopped; {bound}"),
             decisive(facts.read_ns(key), final_read),
         ),
         possible_causes=possible_causes,

@@ -17,7 +17,7 @@ from checkers.durability.classification import Match
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import FOREVER, Destruction, active_injections
 from checkers.evidence.ledger import LedgerRow
-from checkers.evidence.text import listed, with_explanation, write_steps
+from checkers.evidence.text import listed, with_explanation, write_lines
 from harness.api.checker import Diagnosis, Finding, Medium, RecordedRun, decisive, is_final_read, violation
 from harness.text import plural
 
@@ -111,8 +111,8 @@ def find_missing_copies(facts: RunFacts) -> Iterator[Finding]:
         sentence=f"A write must be {run.contract.guarantee}, but {evidence}, and no fault permits that.",
         operations=[write.id for write in shortages],
     )
-    steps = (*write_steps(facts, write), decisive(facts.read_ns(write.key), evidence))
-    yield violation(diagnosis.title, evidence, diagnosis=with_explanation(diagnosis, *steps))
+    lines = (*write_lines(facts, write), decisive(facts.read_ns(write.key), evidence))
+    yield violation(diagnosis.title, evidence, diagnosis=with_explanation(diagnosis, *lines))
 
 
 def _destructions(run: RecordedRun) -> list[tuple[Destruction, int]]:

@@ -44,7 +44,7 @@ from harness.api.checker import (
     Diagnosis,
     Effect,
     Elected,
-    ExplanationStep,
+    ExplanationLine,
     Finding,
     Injection,
     RecordedRun,
@@ -148,7 +148,7 @@ def _diagnose_reused_epoch(
         f"{first.node} had begun epoch {first.epoch} at {at(first.at_ns)}; epoch numbers must grow.",
         operations=ledger.id[np.isin(ledger.epoch, (first.epoch, second.epoch)) | unanswered].tolist(),
     )
-    began = ExplanationStep(first.at_ns, f"{becomes_primary(first)}, in epoch {first.epoch}")
+    began = ExplanationLine(first.at_ns, f"{becomes_primary(first)}, in epoch {first.epoch}")
     again = decisive(second.at_ns, f"{becomes_primary(second)}, in epoch {second.epoch}", kind)
     return with_explanation(diagnosis, began, *faults, again)
 

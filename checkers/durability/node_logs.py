@@ -32,7 +32,7 @@ from checkers.evidence.epochs import Lineage
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.missing_copies import DISK_ERROR
 from checkers.evidence.restarts import exits_ns, restarts_of
-from checkers.evidence.text import at, last_fault, names, with_explanation, write_steps
+from checkers.evidence.text import at, last_fault, names, with_explanation, write_lines
 from harness.api.checker import (
     Applied,
     Checker,
@@ -41,7 +41,7 @@ from harness.api.checker import (
     Diagnosis,
     Effect,
     Elected,
-    ExplanationStep,
+    ExplanationLine,
     Finding,
     Injection,
     Medium,
@@ -221,7 +221,7 @@ class _DurableLog:
 
     def _with_explanation(self, diagnosis: Diagnosis, at_ns: int, action: str, kind: str) -> Diagnosis:
         reports = (
-            ExplanationStep(reported_ns, f"{self._node} reports entry {last} of epoch {epoch} on its disk")
+            ExplanationLine(reported_ns, f"{self._node} reports entry {last} of epoch {epoch} on its disk")
             for epoch, _, last, reported_ns in self._ranges[-1:]
         )
         faults = last_fault(self._injections, [self._node], at_ns)
@@ -335,7 +335,7 @@ def _wrong_truncation(facts: RunFacts, truncation: Truncated, primary: Elected, 
         operations=facts.ledger.id[removed].tolist(),
     )
     diagnosis = with_explanation(
-        diagnosis, *write_steps(facts, write), *faults, decisive(truncation.at_ns, deletes)
+        diagnosis, *write_lines(facts, write), *faults, decisive(truncation.at_ns, deletes)
     )
     return violation(
         title, *(f"{at(at_ns)}: {what}" for at_ns, what in sorted(explanation)), diagnosis=diagnosis

@@ -62,7 +62,7 @@ from checkers.evidence.text import at, last_restart, with_explanation
 from harness.api.checker import (
     Diagnosis,
     Effect,
-    ExplanationStep,
+    ExplanationLine,
     Finding,
     Injection,
     Medium,
@@ -245,16 +245,16 @@ class SampledEpochs:
         later = second.describe()
         sentence = f"At {at(first.first_ns)} {earlier}, but at {at(second.first_ns)} {later}. {cause}"
         nodes = (first.node,) if first.node == second.node else self._contract.nodes
-        causes: list[Injection | ExplanationStep] = []
+        causes: list[Injection | ExplanationLine] = []
         for node in nodes:
             causes += [
-                step
-                for step in last_restart(restarts_of(self._run, node), second.first_ns)
-                if step not in causes
+                line
+                for line in last_restart(restarts_of(self._run, node), second.first_ns)
+                if line not in causes
             ]
         diagnosis = with_explanation(
             Diagnosis(clause=CLAUSE, title=title, sentence=sentence),
-            ExplanationStep(first.first_ns, earlier),
+            ExplanationLine(first.first_ns, earlier),
             *causes,
             decisive(second.first_ns, later, kind),
         )

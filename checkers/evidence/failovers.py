@@ -22,7 +22,7 @@ from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import FOREVER, active_injections
 from checkers.evidence.restarts import exits_ns
 from harness.api.checker import CLIENTS, Cause, Effect, Elected, Injection, RecordedRun, Role
-from harness.api.observer import StatusSample
+from harness.api.progress import StatusSample
 
 RECENT_ACK_NS = 1_000_000_000
 """A failover counts as a test only if a write was acknowledged at most this long before the fault."""

@@ -123,8 +123,8 @@ def _part(f: str, args: Sequence[Any], answer: Any) -> KeyAction:
 
 def increments(operation: Operation) -> list[tuple[str, int]]:
     """Return the key and the amount of each increment that an operation attempts."""
-    steps: Any = operation.args[0] if operation.f == "txn" else [(operation.f, *operation.args)]
-    return [(step[1], step[2]) for step in steps if step[0] == "increment"]
+    micro_ops: Any = operation.args[0] if operation.f == "txn" else [(operation.f, *operation.args)]
+    return [(micro_op[1], micro_op[2]) for micro_op in micro_ops if micro_op[0] == "increment"]
 
 
 def why_not_ordered(run: RecordedRun) -> str:

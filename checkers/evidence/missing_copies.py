@@ -20,12 +20,12 @@ from checkers.evidence.copy_holders import Copies, Holders
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import FOREVER, active_injections
 from checkers.evidence.ledger import LedgerRow
-from checkers.evidence.text import at, fault_step, listed
+from checkers.evidence.text import at, fault_line, listed
 from harness.api.checker import (
     Degraded,
     Diagnosis,
     Effect,
-    ExplanationStep,
+    ExplanationLine,
     Medium,
     Restored,
     SteppedDown,
@@ -47,16 +47,16 @@ def group_missing_copies(facts: RunFacts, copies: Copies) -> Iterator[tuple[Mask
         return
     example_row = _example(facts, copies.too_few)
     rows_by_kind = dict[str, Mask]()
-    step_by_kind = dict[str, ExplanationStep]()
+    line_by_kind = dict[str, ExplanationLine]()
     if facts.run.reports:
-        for step, rows in _situations(facts, copies):
-            rows_by_kind[step.kind] = rows | rows_by_kind.get(step.kind, rows)
+        for line, rows in _situations(facts, copies):
+            rows_by_kind[line.kind] = rows | rows_by_kind.get(line.kind, rows)
             if rows[example_row]:
-                step_by_kind[step.kind] = step
-    # Only a situation that includes the example can include all writes. Its step then describes the group.
-    for kind, step in step_by_kind.items():
+                line_by_kind[line.kind] = line
+    # Only a situation that includes the example can include all writes. Its line then describes the group.
+    for kind, line in line_by_kind.items():
         if rows_by_kind[kind][copies.too_few].all():
-            yield copies.too_few, _diagnosis(facts, copies, copies.too_few, step)
+            yield copies.too_few, _diagnosis(facts, copies, copies.too_few, line)
             return
     on_primary = _where(copies, [holders.primary not in holders.perhaps_disk for holders in copies.patterns])
     on_primary &= facts.contract.has_primary
@@ -91,20 +91,20 @@ def describe_stall(facts: RunFacts, write: LedgerRow, holders: Holders) -> str:
     return f"only a flush that began before the write could finish on {nodes}"
 
 
-def _situations(facts: RunFacts, copies: Copies) -> Iterator[tuple[ExplanationStep, Mask]]:
-    """Yield an explanation step for each situation, with a mask of the writes acknowledged during it."""
+def _situations(facts: RunFacts, copies: Copies) -> Iterator[tuple[ExplanationLine, Mask]]:
+    """Yield an explanation line for each situation, with a mask of the writes acknowledged during it."""
     ledger = facts.ledger
     for injection in facts.run.injections:
         if injection.has_effect(Effect.DISK_FAILED):
             lacking = [not holders.perhaps_disk.issuperset(injection.targets) for holders in copies.patterns]
             text = f"the disk of {listed(injection.targets)} begins to report errors"
-            step = ExplanationStep(injection.from_ns, text, DISK_ERROR)
-            yield step, _where(copies, lacking) & (ledger.return_ns >= injection.from_ns)
+            line = ExplanationLine(injection.from_ns, text, DISK_ERROR)
+            yield line, _where(copies, lacking) & (ledger.return_ns >= injection.from_ns)
     changes = [event for event in facts.run.events if isinstance(event, SteppedDown | Degraded | Restored)]
     for index, event in enumerate(changes):
         since = (ledger.epoch == event.epoch) & (ledger.return_ns >= event.at_ns - facts.tolerance_ns)
         if isinstance(event, SteppedDown):
-            yield ExplanationStep(event.at_ns, f"{event.node} steps down", "after-stepping-down"), since
+            yield ExplanationLine(event.at_ns, f"{event.node} steps down", "after-stepping-down"), since
         elif isinstance(event, Degraded):
             end_ns = next(
                 (later.at_ns for later in changes[index + 1 :] if later.node == event.node), FOREVER
@@ -112,10 +112,10 @@ def _situations(facts: RunFacts, copies: Copies) -> Iterator[tuple[ExplanationSt
             rows = since & (ledger.call_ns <= end_ns)
             text = f"{event.node} continues with fewer copies"
             if facts.contract.copies.degrades:
-                yield ExplanationStep(event.at_ns, text, "degraded-but-not-marked"), rows & ~ledger.degraded
+                yield ExplanationLine(event.at_ns, text, "degraded-but-not-marked"), rows & ~ledger.degraded
             else:
                 text += ", although its settings forbid that"
-                yield ExplanationStep(event.at_ns, text, "degraded-but-not-allowed"), rows
+                yield ExplanationLine(event.at_ns, text, "degraded-but-not-allowed"), rows
 
 
 def _is_shown_by_stall(facts: RunFacts, holders: Holders) -> bool:
@@ -161,7 +161,7 @@ def _describe_shortage(facts: RunFacts, write: LedgerRow, holders: Holders) -> t
     return "replica-copy-missing", f"when only {listed(certain)} had it{where}"
 
 
-def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: ExplanationStep | None) -> Diagnosis:
+def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: ExplanationLine | None) -> Diagnosis:
     ledger = facts.ledger
     contract = facts.contract
     write = ledger.write(_example(facts, mask))
@@ -171,19 +171,19 @@ def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: Explanati
     degraded = " as degraded" if write.degraded else ""
     what = f"{write.element}{degraded} {shortage}"
     late_flushes = [
-        ExplanationStep(at_ns, f"{node} flushes the write")
+        ExplanationLine(at_ns, f"{node} flushes the write")
         for at_ns, node, medium in late_copies(facts, write, holders)
         if medium is Medium.DISK
     ]
     proven = (injection for injection in facts.run.injections if injection.injection_proven)
     faults = active_injections(proven, since_ns=write.call_ns, until_ns=write.end_ns)[-2:]
     # If `situation` already describes a fault, do not list that fault again.
-    steps = [step for step in map(fault_step, faults) if not situation or step.at_ns != situation.at_ns]
+    lines = [line for line in map(fault_line, faults) if not situation or line.at_ns != situation.at_ns]
     if situation:
-        steps.append(situation)
+        lines.append(situation)
     primary = holders.primary or "the system"
-    steps += [
-        ExplanationStep(write.call_ns, f"a client writes {write.element}"),
+    lines += [
+        ExplanationLine(write.call_ns, f"a client writes {write.element}"),
         decisive(write.end_ns, f"{primary} acknowledges {what}", "" if situation else kind),
         *late_flushes[:2],
     ]
@@ -193,7 +193,7 @@ def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: Explanati
         title=f"{count} had fewer copies than {contract.mode} guarantees",
         sentence=f"At {at(write.end_ns)} {primary} acknowledged {what}; {contract.mode} guarantees that "
         f"the write is {guarantee}.",
-        steps=in_order(steps),
+        lines=in_order(lines),
         injections=tuple(fault.id for fault in faults),
         operations=[write.id, *ledger.id[mask].tolist()],
     )

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import FOREVER, crashed_nodes
 from harness.api.checker import Cause, RecordedRun, Role
-from harness.api.observer import StatusSample
+from harness.api.progress import StatusSample
 
 SAMPLE_NS = 250_000_000
 """The interval between two status samples of a node. The node may answer this long after a sample's timestamp."""

@@ -27,7 +27,7 @@ from checkers.evidence.text import (
 from harness.api.checker import (
     CheckResult,
     Diagnosis,
-    ExplanationStep,
+    ExplanationLine,
     Operation,
     Permit,
     RecordedRun,
@@ -187,10 +187,10 @@ def miss_diagnosis(
     early = ("copies",) if same_node else ()
     acknowledger = write.node or "the system"
     since = ""
-    written = ExplanationStep(write.call_ns, f"a client writes {write}")
+    written = ExplanationLine(write.call_ns, f"a client writes {write}")
     if write.return_ns <= read.call_ns:
         since = f", which {acknowledger} had acknowledged {seconds(read.call_ns - write.return_ns)} earlier"
-        written = ExplanationStep(write.return_ns, f"{acknowledger} acknowledges {write}")
+        written = ExplanationLine(write.return_ns, f"{acknowledger} acknowledges {write}")
     diagnosis = Diagnosis(
         clause=clause,
         title=f"{plural(len(ids), 'read')} {what}",
@@ -199,7 +199,7 @@ def miss_diagnosis(
         possible_causes=("convergence", "durability/list-order", "durability/atomicity", "recency", *early),
         involved_ids=[(stale_read.id, missed.id) for stale_read, missed in misses],
     )
-    elected = (ExplanationStep(election.at_ns, becomes_primary(election)) for election in elections[-1:])
-    asked = ExplanationStep(read.call_ns, f"a client reads {write.key}")
+    elected = (ExplanationLine(election.at_ns, becomes_primary(election)) for election in elections[-1:])
+    asked = ExplanationLine(read.call_ns, f"a client reads {write.key}")
     answer = decisive(answered_ns, f"{node} answers {role} without the write", kind)
     return with_explanation(diagnosis, *faults, *elected, written, asked, answer)

@@ -13,7 +13,7 @@ from harness.api.checker import (
     Diagnosis,
     Effect,
     Elected,
-    ExplanationStep,
+    ExplanationLine,
     Finding,
     Injection,
     Outcome,
@@ -113,21 +113,21 @@ LINKS = 3
 """A description of a partition lists at most this many groups of blocked links."""
 
 
-def with_explanation(diagnosis: Diagnosis, *explanation: Injection | ExplanationStep) -> Diagnosis:
-    """Return the diagnosis with a timeline that consists of the given faults and steps, sorted by time."""
-    steps = (fault_step(step) if isinstance(step, Injection) else step for step in explanation)
-    injections = tuple(step.id for step in explanation if isinstance(step, Injection))
-    return replace(diagnosis, steps=in_order(steps), injections=injections)
+def with_explanation(diagnosis: Diagnosis, *explanation: Injection | ExplanationLine) -> Diagnosis:
+    """Return the diagnosis with a timeline that consists of the given faults and lines, sorted by time."""
+    lines = (fault_line(line) if isinstance(line, Injection) else line for line in explanation)
+    injections = tuple(line.id for line in explanation if isinstance(line, Injection))
+    return replace(diagnosis, lines=in_order(lines), injections=injections)
 
 
-def fault_step(injection: Injection) -> ExplanationStep:
-    """Return the timeline step for the start of a fault. The step mentions only effects that were observed."""
+def fault_line(injection: Injection) -> ExplanationLine:
+    """Return the explanation line for the start of a fault. The line mentions only effects that were observed."""
     distinct = dict.fromkeys(evidence.remark for evidence in injection.injected)
     remarks = ", ".join(filter(None, (*distinct, injection.detail)))
     detail = f" ({textwrap.shorten(remarks, 90, placeholder=' …')})" if remarks else ""
     if not injection.injection_proven:
         seen = "has no effect" if injection.idle else "is attempted, but no evidence shows an effect"
-        return ExplanationStep(injection.from_ns, f"{fault_name(injection)}{detail} {seen}")
+        return ExplanationLine(injection.from_ns, f"{fault_name(injection)}{detail} {seen}")
     if what := _describe_blocked_links(injection) or _describe_effects(injection):
         name = "" if injection.has_effect(*_SELF_EXPLANATORY) else f": {injection.fault}"
         text = what + name + detail
@@ -136,7 +136,7 @@ def fault_step(injection: Injection) -> ExplanationStep:
     if detail and injection.has_effect(Effect.KILLED) and injection.injected_ns is not None:
         # A kill may wait for the node to reach a given state, so also show when the node was killed.
         text += f", by {at(injection.injected_ns)}"
-    return ExplanationStep(injection.from_ns, text)
+    return ExplanationLine(injection.from_ns, text)
 
 
 def _describe_effects(injection: Injection) -> str:
@@ -193,14 +193,14 @@ def last_fault(injections: Iterable[Injection], nodes: Collection[str | None], b
     return sorted(injected, key=lambda injection: injection.from_ns)[-1:]
 
 
-def last_restart(restarts: Sequence[Restart], by_ns: int) -> list[Injection | ExplanationStep]:
+def last_restart(restarts: Sequence[Restart], by_ns: int) -> list[Injection | ExplanationLine]:
     """Return a list with the cause of the last of these restarts that took place by `by_ns`, or an empty list."""
-    causes: list[Injection | ExplanationStep] = []
+    causes: list[Injection | ExplanationLine] = []
     for restart in restarts:
         if restart.from_ns > by_ns:
             break
         if not isinstance(restart.cause, Injection):
-            causes.append(ExplanationStep(restart.from_ns, restart.cause.description))
+            causes.append(ExplanationLine(restart.from_ns, restart.cause.description))
         elif restart.cause.injection_proven:
             causes.append(restart.cause)
     return causes[-1:]
@@ -215,8 +215,8 @@ def becomes_primary(election: Elected) -> str:
     return f"{election.node} becomes primary"
 
 
-def write_steps(facts: "RunFacts", write: "LedgerRow") -> tuple[ExplanationStep, ExplanationStep]:
-    """Return the timeline steps for the invocation of a write and for its outcome."""
+def write_lines(facts: "RunFacts", write: "LedgerRow") -> tuple[ExplanationLine, ExplanationLine]:
+    """Return the explanation lines for the invocation of a write and for its outcome."""
     (operation, *_) = facts.run.history.with_ids([write.id])
     error = f" ({operation.error})" if operation.error else ""
     outcome = {
@@ -224,5 +224,5 @@ def write_steps(facts: "RunFacts", write: "LedgerRow") -> tuple[ExplanationStep,
         Outcome.FAIL: f"the client reports that the write failed{error}",
         Outcome.INFO: f"the client does not learn the outcome{error}",
     }[operation.outcome]
-    call = ExplanationStep(write.call_ns, f"a client writes {write.element}")
-    return call, ExplanationStep(write.end_ns, outcome)
+    call = ExplanationLine(write.call_ns, f"a client writes {write.element}")
+    return call, ExplanationLine(write.end_ns, outcome)

@@ -2,7 +2,7 @@
 
 A finding is a problem that a checker reports. It may have a diagnosis, which names the violated rule and explains
 the violation step by step. Findings form one group if they have the same verdict, checker and rule, and the same
-kinds of explanation steps. A diagnosis may also list possible causes of the finding. If a checker found one of
+kinds of explanation lines. A diagnosis may also list possible causes of the finding. If a checker found one of
 those causes and it affects the same operations, the finding is listed as a consequence of that cause.
 
 The grouping has three steps:
@@ -25,12 +25,12 @@ import msgspec
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from harness.api.checker import CheckResult, Diagnosis, ExplanationStep, Finding, Uncertainty
+from harness.api.checker import CheckResult, Diagnosis, ExplanationLine, Finding, Uncertainty
 from harness.record.result import RootCause, format_ids, ranges
 from harness.text import brief, plural
 from harness.verdict import Verdict
 
-STEPS = 7
+MOST_LINES = 7
 """If a finding has no diagnosis, up to this many of its lines are used as the explanation."""
 
 _MOST_SEVERE_FIRST = (Verdict.FAILED, Verdict.ERROR, Verdict.INCONCLUSIVE, Verdict.PASSED)
@@ -86,7 +86,7 @@ class _Symptom:
 
     @cached_property
     def key(self) -> str:
-        shape = "+".join(sorted({step.kind for step in self.diagnosis.steps if step.kind}))
+        shape = "+".join(sorted({line.kind for line in self.diagnosis.lines if line.kind}))
         return "/".join(filter(None, (self.checker, self.diagnosis.clause or self.label, shape)))
 
     @property
@@ -138,9 +138,9 @@ def _kind(finding: Finding) -> tuple[Verdict, str, Uncertainty]:
     return finding.verdict, finding.label, finding.uncertainty
 
 
-def steps_of(lines: Sequence[str]) -> tuple[ExplanationStep, ...]:
+def explanation_lines(lines: Sequence[str]) -> tuple[ExplanationLine, ...]:
     """Return the first lines of a finding as an explanation."""
-    return tuple(ExplanationStep(None, str(line)) for line in lines[:STEPS])
+    return tuple(ExplanationLine(None, str(line)) for line in lines[:MOST_LINES])
 
 
 def _default_diagnosis(check: CheckResult, first: Finding) -> Diagnosis:
@@ -150,8 +150,8 @@ def _default_diagnosis(check: CheckResult, first: Finding) -> Diagnosis:
     if more:
         sentence += f", and {plural(len(more), 'more finding')}"
         sentence += f", such as: {more[0]}" if len(more) > 1 else f": {more[0]}"
-    steps = () if first.verdict is Verdict.ERROR else steps_of(first.lines)
-    return Diagnosis(clause="", title=str(first.title), sentence=f"{sentence}.", steps=steps)
+    lines = () if first.verdict is Verdict.ERROR else explanation_lines(first.lines)
+    return Diagnosis(clause="", title=str(first.title), sentence=f"{sentence}.", lines=lines)
 
 
 def _find_parent(symptom: _Symptom, symptoms: Sequence[_Symptom]) -> _Symptom | None:
@@ -202,7 +202,7 @@ def _cause(symptoms: Sequence[_Symptom]) -> RootCause:
     losses = [symptom for symptom in symptoms if symptom.diagnosis.lost]
     first_loss = next((symptom.diagnosis for symptom in (root, *losses) if symptom.diagnosis.lost), None)
     abbreviate = str if root.verdict is Verdict.ERROR else brief
-    steps = tuple(replace(step, text=abbreviate(step.text)) for step in diagnosis.steps)
+    lines = tuple(replace(line, text=abbreviate(line.text)) for line in diagnosis.lines)
     consequences = (symptom.diagnosis for symptom in followers if symptom.diagnosis.title != diagnosis.title)
     findings = tuple(indexes for symptom in (*roots, *followers) for indexes in symptom.findings)
     injections = dict.fromkeys(id_ for symptom in (root, *losses) for id_ in symptom.diagnosis.injections)
@@ -219,7 +219,7 @@ def _cause(symptoms: Sequence[_Symptom]) -> RootCause:
         uncertainty=root.uncertainty,
         title=abbreviate(diagnosis.title),
         sentence=abbreviate(diagnosis.sentence),
-        steps=steps,
+        lines=lines,
         consequences=_consequences(consequences),
         findings=findings,
         injections=tuple(injections),

@@ -39,7 +39,7 @@ from harness.analysis import (
     step_preconditions,
 )
 from harness.analysis.checking import detect_damaged_history, out_of_memory, run_catching_errors
-from harness.analysis.grouping import steps_of
+from harness.analysis.grouping import explanation_lines
 from harness.api import checker, server_failures
 from harness.api.builtin_interfaces import UnknownReplication
 from harness.api.checker import (
@@ -402,7 +402,9 @@ def _finding(name: str, answer: Answer) -> Finding:
         return finding
     outcome = "contradicts" if answer.verdict is Verdict.FAILED else "does not confirm"
     sentence = f"The run {outcome} what the scenario expects under '{name}'."
-    plain = Diagnosis(clause=name, title=answer.seen, sentence=sentence, steps=steps_of(answer.lines))
+    plain = Diagnosis(
+        clause=name, title=answer.seen, sentence=sentence, lines=explanation_lines(answer.lines)
+    )
     if answer.verdict is Verdict.INCONCLUSIVE:
         finding = replace(finding, uncertainty=Uncertainty.UNTESTED)
     return replace(finding, diagnosis=answer.diagnosis or plain)

@@ -30,7 +30,7 @@ from harness.api import server_failures
 from harness.api.checker import (
     CheckResult,
     Diagnosis,
-    ExplanationStep,
+    ExplanationLine,
     Finding,
     RecordedRun,
     decisive,
@@ -202,7 +202,7 @@ def _exit_findings(run: RecordedRun) -> Iterator[Finding]:
             clause=clause,
             title=title,
             sentence=sentence,
-            steps=in_order((*(_fault_step(fault, first.node) for fault in faults), outcome)),
+            lines=in_order((*(_fault_line(fault, first.node) for fault in faults), outcome)),
             injections=tuple(fault.id for fault in reversed(faults)),
             possible_causes=("retention/readable-disk",),
         )
@@ -281,7 +281,7 @@ def _absence_finding(run: RecordedRun, absences: Sequence[Absence], acknowledged
         clause=clause,
         title=title,
         sentence=sentence,
-        steps=in_order((*(_fault_step(fault, first.node) for fault in faults), outcome)),
+        lines=in_order((*(_fault_line(fault, first.node) for fault in faults), outcome)),
         injections=tuple(fault.id for fault in reversed(faults)),
     )
     return Finding(
@@ -345,12 +345,12 @@ def _faults_to_show(faults: Sequence[Injection], node: str) -> list[Injection]:
     return (own or list(faults))[-_FAULTS_SHOWN:]
 
 
-def _fault_step(fault: Injection, node: str) -> ExplanationStep:
+def _fault_line(fault: Injection, node: str) -> ExplanationLine:
     text = f"{fault.fault} of {_names(fault.targets)}" if fault.targets else fault.fault
     for evidence in fault.injected:
         if evidence.node == node and evidence.remark:
             text += f" ({evidence.remark})"
-    return ExplanationStep(fault.from_ns, text)
+    return ExplanationLine(fault.from_ns, text)
 
 
 def _names(nodes: Sequence[str]) -> str:

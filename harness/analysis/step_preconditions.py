@@ -25,7 +25,7 @@ from msgspec import Struct
 
 from harness.api.checker import RecordedRun
 from harness.api.injection import Effect, Injection
-from harness.api.observer import StatusSample
+from harness.api.progress import StatusSample
 from harness.api.runbook import PROMOTE, erasures
 from harness.api.steps import Precondition, PreconditionKind
 from harness.api.system import Role

@@ -79,7 +79,7 @@ class Pausable(Protocol):
 
 
 class Point(enum.StrEnum):
-    """The moment just before or just after an externally visible step of a process."""
+    """The moment just before or just after an externally visible action of a process."""
 
     WRITE = "write"
     """Before the process writes to a file."""
@@ -121,7 +121,7 @@ FILE_OPERATIONS = {
 
 @runtime_checkable
 class CrashPoints(Protocol):
-    """A machine that can crash its processes at a chosen step."""
+    """A machine that can crash its processes at a chosen action."""
 
     async def crash_at(
         self,
@@ -212,7 +212,7 @@ class Trigger(Struct, frozen=True):
 
 @runtime_checkable
 class StopsAtTriggers(Protocol):
-    """A cluster that can stop a server right before or after a step of its protocol."""
+    """A cluster that can stop a server right before or after a transition of its protocol."""
 
     async def run_until(self, trigger: Trigger, nodes: Collection[str]) -> str | None:
         """Wait until one of `nodes` reaches the trigger, and return its name. Return None if none does in time.

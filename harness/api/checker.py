@@ -40,8 +40,8 @@ from harness.api.events import (
 from harness.api.injection import Effect, Injection
 from harness.api.interfaces import Inspection
 from harness.api.machine import CLIENTS, Link, UnexpectedExit
-from harness.api.observer import FlushedSample, StatusSample
 from harness.api.options import Options
+from harness.api.progress import FlushedSample, StatusSample
 from harness.api.server_failures import Absence
 from harness.api.system import Repair, Role
 from harness.api.workload import Element, Workload, is_final_read
@@ -65,7 +65,7 @@ __all__ = [
     "Elected",
     "Element",
     "Expectation",
-    "ExplanationStep",
+    "ExplanationLine",
     "Failover",
     "Finding",
     "Guarantee",
@@ -108,17 +108,17 @@ __all__ = [
 ]
 
 
-class ExplanationStep(Struct, frozen=True):
-    """One step in the short explanation of a finding."""
+class ExplanationLine(Struct, frozen=True):
+    """One line in the short explanation of a finding."""
 
     at_ns: Int64 | None
-    """The time of the step. None if the step has no time, or if `text` includes the time."""
+    """The time of the line. None if the line has no time, or if `text` includes the time."""
     text: str
     kind: str = ""
-    """A label of a few hyphenated words, without node names, keys or times. Set it only if the step helps to tell
+    """A label of a few hyphenated words, without node names, keys or times. Set it only if the line helps to tell
     different defects apart. The set of all these labels is called the *shape* of the explanation."""
     decisive: bool = False
-    """The guarantee was violated at this step."""
+    """The guarantee was violated at this line."""
 
 
 class LossSite(Struct, frozen=True, kw_only=True):
@@ -141,10 +141,10 @@ class Diagnosis(Struct, frozen=True, kw_only=True):
     """A headline for all findings that have this diagnosis."""
     sentence: str = ""
     """The cause, as far as the evidence shows it."""
-    steps: tuple[ExplanationStep, ...] = ()
+    lines: tuple[ExplanationLine, ...] = ()
     injections: tuple[int, ...] = ()
     operations: Sequence[int] = ()
-    """The ids of the affected operations. The `steps` describe the first of them."""
+    """The ids of the affected operations. The `lines` describe the first of them."""
     lost: bool = False
     """Whether the `operations` are acknowledged writes that were lost."""
     lost_ns: int | None = None
@@ -163,14 +163,14 @@ class Diagnosis(Struct, frozen=True, kw_only=True):
     """Replaces `title` if another cause explains these findings. Example: (3, "stale read", "stale reads")."""
 
 
-def decisive(at_ns: int | None, text: str, kind: str = "") -> ExplanationStep:
-    """Return the step at which the guarantee was violated."""
-    return ExplanationStep(at_ns, text, kind, decisive=True)
+def decisive(at_ns: int | None, text: str, kind: str = "") -> ExplanationLine:
+    """Return the line at which the guarantee was violated."""
+    return ExplanationLine(at_ns, text, kind, decisive=True)
 
 
-def in_order(steps: Iterable[ExplanationStep]) -> tuple[ExplanationStep, ...]:
-    """Sort steps by time. Steps without a time come last."""
-    return tuple(sorted(steps, key=lambda step: (step.at_ns is None, step.at_ns or 0)))
+def in_order(lines: Iterable[ExplanationLine]) -> tuple[ExplanationLine, ...]:
+    """Sort lines by time. Lines without a time come last."""
+    return tuple(sorted(lines, key=lambda line: (line.at_ns is None, line.at_ns or 0)))
 
 
 T = TypeVar("T")
@@ -246,7 +246,7 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
     restarted: tuple[str, ...] = ()
     """The nodes whose server Acked restarted during recovery, because it had exited."""
     repairs: tuple[Repair, ...] = ()
-    """The operator's steps that the adapter performed so that nodes could start or rejoin, in time order."""
+    """The operator's actions that the adapter performed so that nodes could start or rejoin, in time order."""
     external_kills_possible: bool = True
     """Something outside the run may have killed a process. False in a simulation."""
     sealed: bool = False

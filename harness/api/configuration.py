@@ -194,15 +194,15 @@ class Risk(Struct, frozen=True, kw_only=True):
 class Procedure(Struct, frozen=True, kw_only=True):
     """The instructions with which an operator applies a fix to running servers that already have data.
 
-    Acked generates a file that contains `text`, preceded by `steps` and `afterwards` as `#` comments. A user may
-    apply the file without reading the comments. Any command that can erase data or stop a replica therefore
-    belongs in `steps`, never in `text`.
+    Acked generates a file that contains `text`, preceded by `instructions` and `afterwards` as `#` comments. A
+    user may apply the file without reading the comments. Any command that can erase data or stop a replica
+    therefore belongs in `instructions`, never in `text`.
     """
 
     suffix: str
     """The suffix of the name of the generated file."""
     text: str
-    steps: Sequence[tuple[str, ...]]
-    """Each step is a sentence that says which nodes it applies to, followed by the commands to run on them."""
+    instructions: Sequence[tuple[str, ...]]
+    """Each is a sentence that says which nodes it applies to, followed by the commands to run on them."""
     afterwards: Sequence[str]
     """What will block or fail once the fix is in place."""

@@ -1,8 +1,8 @@
 """Generators decide what the clients do next. They are pure, seeded, immutable values.
 
-Each client is driven by a worker. The workers call `next` one at a time. Each call returns a `Step` (such as an
-operation to perform) and the generator to use for the following call. The same generator and context always give
-the same result, so a run can be replayed. The design comes from Jepsen.
+Each client is driven by a worker. The workers call `next` one at a time. Each call returns a `Decision` (such as
+an operation to perform) and the generator to use for the following call. The same generator and context always
+give the same result, so a run can be replayed. The design comes from Jepsen.
 
 `lift` converts plain values to generators. An `Invocation` is performed once, the items of a list run in order,
 and None yields nothing. A function is called with the `Context` to get each operation, until it returns None.
@@ -19,7 +19,7 @@ from harness.randomness import Draws, advance
 
 
 class Context(Struct, frozen=True, kw_only=True):
-    """Tells a generator which worker is asking for a step, and when. `now_ns` counts from the start of the run.
+    """Tells a generator which worker asks for a decision, and when. `now_ns` counts from the start of the run.
 
     In the mask `busy`, bit w is set while worker w has an operation in progress. The asking worker's bit is clear.
     """
@@ -44,23 +44,23 @@ class Blocked(Struct, frozen=True):
 
 BLOCKED = Blocked()
 
-Step: TypeAlias = Invocation | Wait | Blocked | None
+Decision: TypeAlias = Invocation | Wait | Blocked | None
 """An operation, a reason to ask again later, or None if the generator is exhausted."""
 
 
 @runtime_checkable
 class Generator(Protocol):
-    """A source of steps.
+    """A source of decisions.
 
     An exhausted generator must stay exhausted. A worker that is told to wait will ask again, and the number of
     such repeated calls must not affect which operation it finally gets.
     """
 
-    def next(self, context: Context) -> "tuple[Step, Generator]":
-        """Return the worker's step and the generator for the next call."""
+    def next(self, context: Context) -> "tuple[Decision, Generator]":
+        """Return the worker's decision and the generator for the next call."""
 
 
-Source: TypeAlias = "Generator | Invocation | Sequence[Source] | Callable[[Context], Step] | None"
+Source: TypeAlias = "Generator | Invocation | Sequence[Source] | Callable[[Context], Decision] | None"
 
 
 def lift(source: Source) -> Generator:
@@ -77,17 +77,17 @@ def lift(source: Source) -> Generator:
 
 
 def stateful(
-    step: "Callable[[Context, Any, Draws], tuple[Step, Any]]", state: Any, *, seed: int
+    advance: "Callable[[Context, Any, Draws], tuple[Decision, Any]]", state: Any, *, seed: int
 ) -> Generator:
-    """Return a generator that calls `step(context, state, draws)`, which returns a `Step` and the new state.
+    """Return a generator that calls `advance(context, state, draws)` for a `Decision` and the new state.
 
-    `step` must be pure: it must not modify its state, and must take all randomness from `draws`.
+    `advance` must be pure: it must not modify its state, and must take all randomness from `draws`.
     """
-    return _Stateful(step=step, state=state, seed=seed)
+    return _Stateful(advance=advance, state=state, seed=seed)
 
 
 class _Empty(Struct, frozen=True):
-    def next(self, context: Context) -> tuple[Step, Generator]:
+    def next(self, context: Context) -> tuple[Decision, Generator]:
         return None, self
 
 
@@ -97,30 +97,30 @@ EMPTY: Generator = _Empty()
 class _Once(Struct, frozen=True):
     invocation: Invocation
 
-    def next(self, context: Context) -> tuple[Step, Generator]:
+    def next(self, context: Context) -> tuple[Decision, Generator]:
         return self.invocation, EMPTY
 
 
 class _Calls(Struct, frozen=True):
-    function: Callable[[Context], Step]
+    function: Callable[[Context], Decision]
 
-    def next(self, context: Context) -> tuple[Step, Generator]:
-        step = self.function(context)
-        return step, EMPTY if step is None else self
+    def next(self, context: Context) -> tuple[Decision, Generator]:
+        decision = self.function(context)
+        return decision, EMPTY if decision is None else self
 
 
 class _Stateful(Struct, frozen=True, kw_only=True):
-    step: Callable[[Context, Any, Draws], tuple[Step, Any]]
+    advance: Callable[[Context, Any, Draws], tuple[Decision, Any]]
     state: Any
     seed: int
 
-    def next(self, context: Context) -> tuple[Step, Generator]:
+    def next(self, context: Context) -> tuple[Decision, Generator]:
         bits, next_seed = advance(self.seed)
-        step, state = self.step(context, self.state, Draws(bits))
-        if step is None:
+        decision, state = self.advance(context, self.state, Draws(bits))
+        if decision is None:
             return None, EMPTY
-        seed = next_seed if isinstance(step, Invocation) else self.seed
-        return step, _Stateful(step=self.step, state=state, seed=seed)
+        seed = next_seed if isinstance(decision, Invocation) else self.seed
+        return decision, _Stateful(advance=self.advance, state=state, seed=seed)
 
 
 def in_order(sources: Sequence[Source]) -> Generator:
@@ -133,13 +133,13 @@ class _InOrder(Struct, frozen=True, kw_only=True):
     index: int
     current: Generator
 
-    def next(self, context: Context) -> tuple[Step, Generator]:
+    def next(self, context: Context) -> tuple[Decision, Generator]:
         current = self.current
         index = self.index
         while True:
-            step, current = current.next(context)
-            if step is not None:
-                return step, _InOrder(items=self.items, index=index, current=current)
+            decision, current = current.next(context)
+            if decision is not None:
+                return decision, _InOrder(items=self.items, index=index, current=current)
             if index == len(self.items):
                 return None, EMPTY
             current = lift(self.items[index])
@@ -178,18 +178,18 @@ class _TimeLimit(Struct, frozen=True, kw_only=True):
     span_ns: int
     end_ns: int | None
 
-    def next(self, context: Context) -> tuple[Step, Generator]:
+    def next(self, context: Context) -> tuple[Decision, Generator]:
         end_ns = context.now_ns + self.span_ns if self.end_ns is None else self.end_ns
         if context.now_ns >= end_ns:
             return None, EMPTY
-        step, child = self.child.next(context)
-        if step is None:
+        decision, child = self.child.next(context)
+        if decision is None:
             return None, EMPTY
-        if isinstance(step, Wait):
-            step = Wait(min(step.until_ns, end_ns))
-        elif isinstance(step, Blocked):
-            step = Blocked(end_ns if step.until_ns is None else min(step.until_ns, end_ns))
-        return step, _TimeLimit(child=child, span_ns=self.span_ns, end_ns=end_ns)
+        if isinstance(decision, Wait):
+            decision = Wait(min(decision.until_ns, end_ns))
+        elif isinstance(decision, Blocked):
+            decision = Blocked(end_ns if decision.until_ns is None else min(decision.until_ns, end_ns))
+        return decision, _TimeLimit(child=child, span_ns=self.span_ns, end_ns=end_ns)
 
 
 class _Pace(Struct, frozen=True, kw_only=True):
@@ -200,7 +200,7 @@ class _Pace(Struct, frozen=True, kw_only=True):
     next_ns: float | None
     turns: Mapping[int, int]  # the time assigned to each waiting worker
 
-    def next(self, context: Context) -> tuple[Step, Generator]:
+    def next(self, context: Context) -> tuple[Decision, Generator]:
         next_ns = self.next_ns
         turn = self.turns.get(context.worker)
         if turn is None:
@@ -210,15 +210,15 @@ class _Pace(Struct, frozen=True, kw_only=True):
             next_ns = start + self.interval_ns
         if turn > context.now_ns:
             return Wait(turn), replace(self, next_ns=next_ns, turns={**self.turns, context.worker: turn})
-        step, child = self.child.next(context)
-        if step is None:
+        decision, child = self.child.next(context)
+        if decision is None:
             return None, EMPTY
         turns = dict(self.turns)
-        if isinstance(step, Invocation):
+        if isinstance(decision, Invocation):
             turns.pop(context.worker, None)
         else:
             turns[context.worker] = turn
-        return step, replace(self, child=child, next_ns=next_ns, turns=turns)
+        return decision, replace(self, child=child, next_ns=next_ns, turns=turns)
 
 
 class _ByTurns(Struct, frozen=True, kw_only=True):
@@ -226,12 +226,12 @@ class _ByTurns(Struct, frozen=True, kw_only=True):
     span_ns: int
     start_ns: int | None
 
-    def next(self, context: Context) -> tuple[Step, Generator]:
+    def next(self, context: Context) -> tuple[Decision, Generator]:
         start_ns = context.now_ns if self.start_ns is None else self.start_ns
         turns = (context.now_ns - start_ns) // self.span_ns
         if turns % 2:  # every second span is a pause
             return Wait(start_ns + (turns + 1) * self.span_ns), self
-        step, child = self.child.next(context)
-        if step is None:
+        decision, child = self.child.next(context)
+        if decision is None:
             return None, EMPTY
-        return step, _ByTurns(child=child, span_ns=self.span_ns, start_ns=start_ns)
+        return decision, _ByTurns(child=child, span_ns=self.span_ns, start_ns=start_ns)

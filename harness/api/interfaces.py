@@ -207,4 +207,4 @@ class ServerConfiguration(Diagnostics):
 
     @abstractmethod
     def procedure(self, fix: Fix) -> Procedure:
-        """Return the steps that change the current settings to the settings in `fix`."""
+        """Return the instructions that change the current settings to the settings in `fix`."""

@@ -33,7 +33,7 @@ class ProtocolViolation(Struct, frozen=True, kw_only=True):
 
     invariant: str
     title: str
-    steps: tuple[tuple[int, str], ...]
+    lines: tuple[tuple[int, str], ...]
     """What led to the violation, and then the violation itself, as (simulated time in ns, sentence)."""
     schedule: Mapping[str, Any]
 
@@ -55,7 +55,7 @@ class ProtocolSimulator(ABC):
     @property
     @abstractmethod
     def states(self) -> tuple[str, ...]:
-        """The states that a search tries to reach, each as "step: circumstances"."""
+        """The states that a search tries to reach, each as "transition: circumstances"."""
 
     @abstractmethod
     def search(self, request: ProtocolSearch) -> ProtocolOutcome:

@@ -1,4 +1,4 @@
-"""Decides when a cluster needs an operator, and lists the operator's steps (the runbook).
+"""Decides when a cluster needs an operator, and lists the operator's instructions (the runbook).
 
 The contract (the guarantees of the replication mode) says which nodes an election needs. If those nodes still
 have their data, the cluster must elect a primary without help. After a disk fault, a node is assumed to have lost
@@ -14,7 +14,7 @@ from harness.api.contract import Contract, Failover
 from harness.api.events import Elected, NodeEvent, Stored
 from harness.api.injection import UNRELIABLE_DISK, Effect, Injection
 
-STEPS = (
+INSTRUCTIONS = (
     "wait until the time allowed for recovery has passed",
     "read the log of every node that can be reached",
     "force the promotion of the most advanced node",

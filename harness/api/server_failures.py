@@ -69,7 +69,7 @@ ROUTINE_LINE = re.compile(
 )
 """Matches a log line whose level is below that of a warning."""
 
-OPERATOR_STEP = re.compile(
+OPERATOR_ACTION = re.compile(
     r"-check-aof|safe.to.bootstrap|heuristic-recover"
     r"|\ban (operator|administrator)\b|(operator|manual) (action|intervention|recovery|repair|step)"
     r"|\b(run|use) .*(repair|--fix|--recover)|start (\w+ ){0,2}with --|\bmanually\b|\bby hand\b"
@@ -170,7 +170,7 @@ def explain_exit(ending: UnexpectedExit) -> str:
         return "a signal from outside the server"
     if ending.status in _NOT_EXECUTED:
         return "a program or a library that is missing on the host"
-    if OPERATOR_STEP.search(ending.last_line) and not ROUTINE_LINE.search(ending.last_line):
+    if OPERATOR_ACTION.search(ending.last_line) and not ROUTINE_LINE.search(ending.last_line):
         return "a step that an operator must take"
     return ""
 

@@ -123,7 +123,7 @@ class Timeout(Struct, frozen=True):
 
 
 class Repair(Struct, frozen=True, kw_only=True):
-    """An operator's step that the adapter performed so that a node could start or rejoin."""
+    """An operator's action that the adapter performed so that a node could start or rejoin."""
 
     node: str
     at_ns: int
@@ -344,10 +344,10 @@ class System(Plugin):
         return primary
 
     def report_repair(self, node: str, what: str) -> None:
-        """Call this after an operator's step without which `node` could not start or rejoin. Do not override it.
+        """Call this after an operator's action without which `node` could not start or rejoin. Do not override it.
 
         `what` is a phrase such as "deleted the empty lock file". Reports show it as a note next to the verdict.
-        Perform only steps that the system's manual documents, and only when they are needed.
+        Perform only actions that the system's manual documents, and only when they are needed.
         """
         if self._on_repair:
             self._on_repair(node, what)

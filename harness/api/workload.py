@@ -99,9 +99,9 @@ def reserve(workload: Workload, generator: Generator, count: int) -> tuple[tuple
     for _ in range(100 * count):
         if len(writes) == count:
             break
-        step, generator = generator.next(context)
-        if isinstance(step, Invocation) and workload.writes(step):
-            writes.append(step)
+        decision, generator = generator.next(context)
+        if isinstance(decision, Invocation) and workload.writes(decision):
+            writes.append(decision)
     if not writes:
         raise UsageError("the workload does not write: there is nothing that could be lost")
     return tuple(writes), generator
@@ -136,7 +136,7 @@ def _are_keys(value: Any) -> bool:
     return isinstance(value, list | tuple) and all(map(_is_key, value))
 
 
-def _is_step(value: Any) -> bool:
+def _is_micro_op(value: Any) -> bool:
     match value:
         case ["append" | "add" | "put" | "increment", key, written]:
             return _is_key(key) and _is_whole(written)
@@ -145,8 +145,8 @@ def _is_step(value: Any) -> bool:
     return False
 
 
-def _are_steps(value: Any) -> bool:
-    return isinstance(value, list | tuple) and all(map(_is_step, value))
+def _are_micro_ops(value: Any) -> bool:
+    return isinstance(value, list | tuple) and all(map(_is_micro_op, value))
 
 
 _WRITE = ("a key and a whole number", (_is_key, _is_whole))
@@ -159,7 +159,7 @@ ARGUMENTS: Mapping[str, tuple[str, tuple[Callable[[Any], bool], ...]]] = {
     "get": ("a key", (_is_key,)),
     "get_within": ("a key and a whole number of milliseconds", (_is_key, _is_whole)),
     "peek": ("a list of keys", (_are_keys,)),
-    "txn": ("a list of steps such as [append, k, 1] or [get, k, null]", (_are_steps,)),
+    "txn": ("a list of steps such as [append, k, 1] or [get, k, null]", (_are_micro_ops,)),
 }
 """For each standard operation (see `Client`), a description of its arguments and one test for each argument."""
 

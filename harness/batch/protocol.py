@@ -195,7 +195,7 @@ class ProtocolOutline(Struct, frozen=True, kw_only=True):
     required: tuple[str, ...]
     """The test cases without which the batch cannot pass."""
     states: tuple[str, ...]
-    """All states of the simulator. Each has the form "step: circumstances"."""
+    """All states of the simulator. Each has the form "transition: circumstances"."""
 
     def conclude(self, batch: Batch, conclude_suite: Callable[[Batch], BatchResult]) -> BatchResult:
         """Conclude the other runs with `conclude_suite`, and add the results of the protocol runs."""
@@ -254,8 +254,8 @@ class ProtocolOutline(Struct, frozen=True, kw_only=True):
         missing = defaultdict(list)
         for state in self.states:
             if state not in reached:
-                step, _, circumstances = state.partition(": ")
-                missing[step].append(circumstances)
+                transition, _, circumstances = state.partition(": ")
+                missing[transition].append(circumstances)
         title = "States that the protocol simulation never reached (some are impossible)"
-        lines = tuple(f"{step}: {'; '.join(problems)}" for step, problems in missing.items())
+        lines = tuple(f"{transition}: {'; '.join(problems)}" for transition, problems in missing.items())
         return Section(title, lines, detail=True)

@@ -18,7 +18,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness import files
-from harness.api.checker import ExplanationStep
+from harness.api.checker import ExplanationLine
 from harness.api.protocol import ProtocolSearch
 from harness.errors import HarnessError
 from harness.files import Scratch, in_memory
@@ -168,8 +168,8 @@ def _search_protocol(scenario: Scenario, search: ProtocolSearch) -> SimulationRe
         clause=violation.invariant,
         key=f"{PROTOCOL}/{violation.invariant}",
         title=violation.title,
-        sentence=violation.steps[-1][1],
-        steps=tuple(ExplanationStep(*step) for step in violation.steps),
+        sentence=violation.lines[-1][1],
+        lines=tuple(ExplanationLine(*line) for line in violation.lines),
     )
     replay = replace(search, schedules=1, shrink=False, replay=violation.schedule)
     return SimulationReply(

@@ -21,7 +21,7 @@ from pathlib import Path
 
 from harness.batch.conclusion import UNSUCCESSFUL
 from harness.batch.records import NIGHTLY
-from harness.cli import steps
+from harness.cli import common
 from harness.cli.display import Colored, Display, short_path
 from harness.errors import AckedError
 from harness.nightly.outcome import NightlyFinding
@@ -102,7 +102,7 @@ def show(
         display.paragraph("", overview.describe_quick_run(result))
     if result.complete_command:
         display.say(f"  {result.complete_command}")
-    for line in filter(None, (result.protocol, *links, steps.report_line(directory))):
+    for line in filter(None, (result.protocol, *links, common.report_line(directory))):
         display.say(line)
     display.say(Colored(summary_line(result), result.verdict))
 
@@ -207,7 +207,7 @@ def _failures(
         groups = [*own_block, *(group for group in groups if group[0] not in failing)]
     for finding in result.findings:
         if finding.schedule:
-            fields = [*_finding(finding), *(("step", line) for line in batch_text.schedule_steps(finding))]
+            fields = [*_finding(finding), *(("step", line) for line in batch_text.schedule_lines(finding))]
             repeat = batch_text.rerun_command(directory / finding.schedule)
             yield Verdict.FAILED, finding.example.name, [*fields, ("repeat", repeat)]
         elif not (is_matrix or _is_known(finding, result)):
@@ -300,7 +300,7 @@ def _commands(
         file = shortest.file
         home = shortest.run or home
     if (directory / file).is_file():
-        yield "repeat", steps.repeat_command(directory / file, run.backend, hosts)
+        yield "repeat", common.repeat_command(directory / file, run.backend, hosts)
     if home:
         page = directory / home / REPORT_FILE
         if page.is_file():
@@ -327,7 +327,7 @@ def _charts(result: BatchResult, width: int, planned: Sequence[Scenario]) -> Ite
         shortest = finding.shortest
         if shortest and shortest.run and shortest.operations is not None:
             try:
-                run = steps.open_run(Path(result.directory, shortest.run), trust=False, planned=planned)
+                run = common.open_run(Path(result.directory, shortest.run), trust=False, planned=planned)
                 chart = sequence.format_chart(sequence.chart_of(run), width - 2)
             except AckedError as error:
                 chart = f"The chart cannot be shown: {error}"

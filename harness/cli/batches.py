@@ -42,7 +42,7 @@ from harness.batch.shards import Shard
 from harness.batch.suite import ListedRuns, Suite
 from harness.batch.verdict import exit_code_of, with_failure
 from harness.batch.workers import DaskWorkers
-from harness.cli import batch_output, steps
+from harness.cli import batch_output, common
 from harness.cli.batch_options import BatchOptions
 from harness.cli.display import Display, print_json, say, short_path
 from harness.cli.progress import BatchProgress
@@ -98,18 +98,18 @@ def execute(suite: Suite, options: BatchOptions, defaults: SuiteDefaults) -> int
     )
     display = Display(stderr=options.as_json)
     subject = (defaults.subject or _subject(suite.scenarios), f"seed {defaults.seed}", record.shard)
-    display.wrap(steps.header(", ".join(map(str, filter(None, subject)))))
+    display.wrap(common.header(", ".join(map(str, filter(None, subject)))))
     for line in defaults.outline:
         display.wrap(line)
     resumed = _resume(options.resume, record) if options.resume else None
     runs = plural(defaults.runs, "run") if defaults.runs is not None else "the runs"
     most = jobs.fixed or f"up to {jobs.most(suite.scenarios)}"
     say(f"Starting {runs}." if defaults.runs == 1 else f"Starting {runs}, {most} at a time.", err=True)
-    steps.provision((scenario.backend, scenario.nodes) for scenario in suite.scenarios)
+    common.provision((scenario.backend, scenario.nodes) for scenario in suite.scenarios)
     if resumed:
         directory, record = resumed
     else:
-        directory = steps.new_directory(
+        directory = common.new_directory(
             options.results, defaults.name, defaults.seed, exactly=exactly and files.resolve(exactly)
         )
     batch_directory.save_record(directory, replace(record, finished=False))
@@ -175,14 +175,14 @@ def write_bundle(
     """For a shard, write the final bundle. Return the result with any error, and a line that names the bundle."""
     if not bundle:
         return result, ()
-    if failure := steps.try_saving(partial(bundle.write, batch)):
+    if failure := common.try_saving(partial(bundle.write, batch)):
         return save_failure(result, failure), ()
     line = f"This result of {bundle.shard} is provisional. Give {short_path(bundle.path)} to `acked merge`."
     return result, (line,)
 
 
 def _subject(scenarios: Sequence[Scenario]) -> str:
-    systems = list(dict.fromkeys(steps.system_title(scenario.system) for scenario in scenarios))
+    systems = list(dict.fromkeys(common.system_title(scenario.system) for scenario in scenarios))
     sizes = {plural(scenario.nodes, "node") for scenario in scenarios}
     backends = dict.fromkeys(f"{scenario.backend} backend" for scenario in scenarios)
     return ", ".join((first_few(systems, 2), *(sizes if len(sizes) == 1 else ()), *backends))
@@ -226,7 +226,7 @@ def ask_server(scenario: Scenario, options: BatchOptions) -> tuple[Override, ...
         return ()
     hosts = _hosts_for(scenario, options)
     assembly.backend(scenario, hosts).refuse_directory(options.results)
-    steps.provision([(scenario.backend, scenario.nodes)])
+    common.provision([(scenario.backend, scenario.nodes)])
     click.get_current_context().with_resource(sharing.share())
     with trial_directory(options.results) as directory:
         return (overrides.of_value("--config", "config", server_settings.ask(scenario, hosts, directory)),)
@@ -296,7 +296,7 @@ def work(
 ) -> Batch:
     """Run the suite while showing its progress, and return the recorded batch."""
     hosts = options.hosts.arguments if options.hosts else ()
-    executor = Attempts(steps.catch_signals(), hosts=hosts, remote=remote)
+    executor = Attempts(common.catch_signals(), hosts=hosts, remote=remote)
     settings = replace(settings, fail_fast=options.fail_fast)
     with progress.show(), sharing.share():
         runner = Runner(
@@ -316,18 +316,18 @@ def save(result: BatchResult, *, ends_now: bool = True) -> BatchResult:
     def write() -> None:
         nonlocal saved
         if ends_now:
-            steps.record_end(directory)
+            common.record_end(directory)
         saved = replace(result, failed_scenarios_directory=conclusion.save(result))
         _write_reports(saved)
 
-    failure = steps.try_saving(write)
+    failure = common.try_saving(write)
     return with_failure(saved, failure) if failure else saved
 
 
 def save_failure(result: BatchResult, failure: str) -> BatchResult:
     """Add a later error to a result that was already saved, so that its reports agree with the exit code."""
     failed = with_failure(result, failure)
-    second_failure = steps.try_saving(partial(_write_reports, failed))
+    second_failure = common.try_saving(partial(_write_reports, failed))
     return with_failure(failed, second_failure) if second_failure else failed
 
 
@@ -342,7 +342,7 @@ def show(
 ) -> None:
     """Print the result of the scenarios `planned`. `links` are lines that name further reports."""
     if result.interrupted:
-        resume = steps.command_words()
+        resume = common.command_words()
         if result.command != NIGHTLY and not options.resume:
             resume += ["--resume", result.directory]
         links = (f"The command was interrupted; to resume: {shlex.join(Mask().record(resume))}", *links)

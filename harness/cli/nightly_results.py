@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from harness.batch.retention import Pruner
-from harness.cli import batches, steps
+from harness.cli import batches, common
 from harness.cli.display import Display, short_path
 from harness.errors import AckedError
 from harness.nightly import directories, history_cache, history_page
@@ -22,7 +22,7 @@ from harness.report import batch_report
 def give_up_on_busy(root: Path, *, as_json: bool) -> int:
     """Report that another command has locked `root`, and return the exit code."""
     error = f"a nightly run is already running in {root}, so this command does nothing"
-    return steps.give_up(error, as_json=as_json)
+    return common.give_up(error, as_json=as_json)
 
 
 def recall(directory: Path, plan: NightlyPlan, display: Display) -> tuple[NightlyHistory, Pruner]:
@@ -46,7 +46,7 @@ def unlink_pruned_runs(pruner: Pruner, current: Path) -> None:
 def write_history(root: Path, plan: NightlyPlan, *, link_runs: bool) -> str | None:
     """Write index.html for all nightly runs in `root`. Return an error message if that fails."""
     nightly_runs = history_cache.recall_all(root, plan)
-    return steps.try_saving(lambda: history_page.write(root, plan.name, nightly_runs, link_runs=link_runs))
+    return common.try_saving(lambda: history_page.write(root, plan.name, nightly_runs, link_runs=link_runs))
 
 
 def with_history(result: BatchResult, root: Path, failure: str | None) -> tuple[BatchResult, Sequence[str]]:

@@ -14,7 +14,7 @@ from pathlib import Path
 from harness.analysis import log_patterns
 from harness.api.capabilities import SETUP, STARTING, Point
 from harness.api.injection import Injection
-from harness.api.observer import StatusSample
+from harness.api.progress import StatusSample
 from harness.batch.records import JournalEntry
 from harness.errors import DamagedError
 from harness.record.batch_result import Section

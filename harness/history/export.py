@@ -96,7 +96,7 @@ def _call_value(operation: Operation) -> Any:
     if not args:
         return None
     if operation.f == _TRANSACTION and len(args) == 1 and isinstance(args[0], list):
-        return [_micro(step) for step in args[0]]
+        return [_micro(micro_op) for micro_op in args[0]]
     if not _is_keyed(operation):
         return args[0] if len(args) == 1 else list(args)
     key, *rest = args
@@ -107,7 +107,7 @@ def _call_value(operation: Operation) -> Any:
 
 def _return_value(operation: Operation) -> Any:
     if operation.f == _TRANSACTION and isinstance(operation.value, list):
-        return [_micro(step) for step in operation.value]
+        return [_micro(micro_op) for micro_op in operation.value]
     if not _is_keyed(operation):
         return operation.value
     return [operation.args[0], operation.value] if operation.f == "get" else _call_value(operation)

@@ -39,7 +39,7 @@ from harness.scenario import assembly, fields, overrides, scenario, scenario_fil
 from harness.scenario.assembly import in_fuzzing
 from harness.scenario.builtin import fault_scenarios, known_issues, latency, matrix, timeouts
 from harness.scenario.builtin.latency import LATENCY
-from harness.scenario.builtin.matrix import MatrixColumn
+from harness.scenario.builtin.matrix import FaultScenarioId
 from harness.scenario.fields import Reader, Readers, Validator
 from harness.scenario.generated import scenarios, target
 from harness.scenario.generated.scenarios import FuzzTarget
@@ -233,36 +233,38 @@ _ATTRIBUTES = {
 class _MatrixTestCase(NamedTuple):
     """A built-in fault scenario or a single fault, selected by the YAML key `scenarios` or `faults`."""
 
-    column: MatrixColumn
+    scenario_id: FaultScenarioId
     base: Path
 
     def load(self, changes: Sequence[Override], *, optional: bool = False) -> Scenario:
         """Raise UsageError if the system cannot run the test case, unless it is `optional`."""
-        cluster = self._cluster(matrix.Plan(), changes)
-        inapplicable = matrix.lacks(cluster, self.column)
-        if why := inapplicable or matrix.why_unsupported(cluster, self.column):
+        base_scenario = self._base_scenario(matrix.Plan(), changes)
+        inapplicable = matrix.lacks(base_scenario, self.scenario_id)
+        if why := inapplicable or matrix.why_unsupported(base_scenario, self.scenario_id):
             if optional:
-                return replace(cluster, does_not_apply=inapplicable or "")
-            raise UsageError(f"{self.column.title} cannot run: {why}")
-        usual = matrix.Plan(system=cluster.system, backends=(cluster.backend,))
+                return replace(base_scenario, does_not_apply=inapplicable or "")
+            raise UsageError(f"{self.scenario_id.title} cannot run: {why}")
+        usual = matrix.Plan(system=base_scenario.system, backends=(base_scenario.backend,))
         plan = usual
         with contextlib.suppress(MissingError):  # `--list` must work even on a host that cannot run the plan
             plan, _ = matrix.fit_to_backends(usual)
         # The backend's defaults may include a longer run, longer client timeouts or a lower rate.
         if plan != usual:
-            cluster = self._cluster(plan, changes)
-        if plan.least_timeout_s and not self.column.fault_scenario(cluster.system).verbatim:
-            cluster = timeouts.change(cluster, timeouts.to_lengthen(cluster, plan.least_timeout_s))
-        return matrix.scenario(cluster, self.column, plan.seed)
+            base_scenario = self._base_scenario(plan, changes)
+        if plan.least_timeout_s and not self.scenario_id.fault_scenario(base_scenario.system).verbatim:
+            base_scenario = timeouts.change(
+                base_scenario, timeouts.to_lengthen(base_scenario, plan.least_timeout_s)
+            )
+        return matrix.scenario(base_scenario, self.scenario_id, plan.seed)
 
-    def _cluster(self, plan: matrix.Plan, changes: Sequence[Override]) -> Scenario:
+    def _base_scenario(self, plan: matrix.Plan, changes: Sequence[Override]) -> Scenario:
         blank = {
-            "name": self.column.title,
+            "name": self.scenario_id.title,
             "time_limit_s": plan.time_limit_s,
             "operation_timeout_s": plan.operation_timeout_s,
             "workload": {"rate": plan.rate},
         }
-        return scenario_file.parse(blank, self.column.title, changes, base=self.base)
+        return scenario_file.parse(blank, self.scenario_id.title, changes, base=self.base)
 
 
 class _FuzzingTestCase(NamedTuple):
@@ -277,15 +279,15 @@ class _FuzzingTestCase(NamedTuple):
         blank = {"name": "generated"}
         if "config" not in named:
             blank["mode"] = _supported_modes(changes, self.base)[0].value
-        cluster = scenario_file.parse(blank, self.bug or "generated", changes, base=self.base)
+        base_scenario = scenario_file.parse(blank, self.bug or "generated", changes, base=self.base)
         own = ("system", "backend", "mode", "nodes", "name")
         return target.fuzz_target(
-            system=cluster.system,
-            backend=cluster.backend,
+            system=base_scenario.system,
+            backend=base_scenario.backend,
             changes=[change for change in changes if change.path[0] not in own],
-            modes=[cluster.mode] if "mode" in named else [],
+            modes=[base_scenario.mode] if "mode" in named else [],
             faults=self.faults,
-            nodes=cluster.nodes if "nodes" in named else None,
+            nodes=base_scenario.nodes if "nodes" in named else None,
             bug=self.bug,
         )
 
@@ -401,12 +403,14 @@ def _test_cases(
                 planned, fuzz_target=source.fuzz_target(changes), expects_violation=source.bug is not None
             )
         elif isinstance(source, _MatrixTestCase):
-            column = source.column
+            scenario_id = source.scenario_id
             planned = replace(
                 planned,
-                known_bad_for=matrix.known_bad_scenario(scenario, column),
-                optional=not column.label and column.name not in named,
-                unsupported=None if scenario.does_not_apply else matrix.why_unsupported(scenario, column),
+                known_bad_for=matrix.known_bad_scenario(scenario, scenario_id),
+                optional=not scenario_id.label and scenario_id.name not in named,
+                unsupported=None
+                if scenario.does_not_apply
+                else matrix.why_unsupported(scenario, scenario_id),
             )
         yield planned
 
@@ -436,7 +440,7 @@ def _combinations(
             if _belongs_to_another_system(source, offer):
                 continue
             mode_nodes = _modes(entry, source, (*shared, *system.changes, *last), validator.base)
-            is_latency = isinstance(source, _MatrixTestCase) and source.column.name == LATENCY
+            is_latency = isinstance(source, _MatrixTestCase) and source.scenario_id.name == LATENCY
             if is_latency and LATENCY not in named and len(mode_nodes) < latency.LEAST_MODES:
                 continue
             modes = [[_change("mode", node)] for node in mode_nodes] or [[]]
@@ -449,9 +453,9 @@ def _combinations(
 
 def _belongs_to_another_system(source: _Source, offer: _AvailableScenarios) -> bool:
     """Return whether the source is a fault scenario that only another system of the same entry has."""
-    if not isinstance(source, _MatrixTestCase) or source.column.label:
+    if not isinstance(source, _MatrixTestCase) or source.scenario_id.label:
         return False
-    return source.column.name not in offer.fault_scenarios
+    return source.scenario_id.name not in offer.fault_scenarios
 
 
 def _modes(entry: YamlNode, source: _Source, changes: Sequence[Override], base: Path) -> Sequence[YamlNode]:
@@ -467,7 +471,7 @@ def _modes(entry: YamlNode, source: _Source, changes: Sequence[Override], base: 
 def _build(source: _Source, changes: Sequence[Override], named: Collection[object]) -> Scenario:
     """Return a source's scenario. A fault scenario is optional unless it is among the `named` scenarios."""
     if isinstance(source, _MatrixTestCase):
-        return source.load(changes, optional=source.column.name not in named)
+        return source.load(changes, optional=source.scenario_id.name not in named)
     return scenario_file.load(source, changes) if isinstance(source, Path) else source.load(changes)
 
 
@@ -540,7 +544,7 @@ def _sources(entry: YamlNode, offered: _AvailableScenarios, validator: Validator
         yield from _scenarios(node, offered, validator)
     for node in faults:
         variants = validator.read(node, lambda value: matrix.every_variant(fields.text(value)))
-        yield from (_MatrixTestCase(column, validator.base) for column in variants or ())
+        yield from (_MatrixTestCase(scenario_id, validator.base) for scenario_id in variants or ())
 
 
 def _scenarios(node: YamlNode, offered: _AvailableScenarios, validator: Validator) -> Sequence[_Source]:
@@ -552,10 +556,10 @@ def _scenarios(node: YamlNode, offered: _AvailableScenarios, validator: Validato
         return ()
     if name in ("matrix", "all"):
         usual = fault_scenarios.usual(offered.fault_scenarios)
-        columns = [_MatrixTestCase(MatrixColumn(title), validator.base) for title in usual]
-        return (*columns, *offered.examples) if name == "all" else columns
+        test_cases = [_MatrixTestCase(FaultScenarioId(title), validator.base) for title in usual]
+        return (*test_cases, *offered.examples) if name == "all" else test_cases
     if name in offered.fault_scenarios:
-        return [_MatrixTestCase(MatrixColumn(name), validator.base)]
+        return [_MatrixTestCase(FaultScenarioId(name), validator.base)]
     return _files(node, name, ("matrix", "all", "examples", *offered.fault_scenarios), validator)
 
 
@@ -565,7 +569,7 @@ def _identity(source: _Source, changes: Sequence[Override], system: str) -> Nigh
         title = source.stem
         document = yaml_document.read(yaml_document.read_text(source), str(source))
     else:
-        title = source.column.title if isinstance(source, _MatrixTestCase) else source.bug or "generated"
+        title = source.scenario_id.title if isinstance(source, _MatrixTestCase) else source.bug or "generated"
         document = YamlNode({}, title)
     root = overrides.applied(document, changes)
 
@@ -581,7 +585,7 @@ def _identity(source: _Source, changes: Sequence[Override], system: str) -> Nigh
         "mode": part("mode", "any"),
         "backend": part("backend", implied.get("backend", scenario.DEFAULT_BACKEND)),
     }
-    in_matrix = isinstance(source, _MatrixTestCase) and source.column.name in fault_scenarios.BUILT_IN
+    in_matrix = isinstance(source, _MatrixTestCase) and source.scenario_id.name in fault_scenarios.BUILT_IN
     return NightlyTestCase(name=".".join(parts.values()), in_matrix=in_matrix, rotation=None, **parts)
 
 

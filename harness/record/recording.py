@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from harness import plugins
 from harness.api.injection import Injection
-from harness.api.observer import FlushedSample, Observer, StatusSample
+from harness.api.progress import FlushedSample, ProgressHooks, StatusSample
 from harness.api.steps import FaultStep
 from harness.api.system import System
 from harness.api.workload import Workload
@@ -191,9 +191,9 @@ class InjectionLog:
     in `error`.
     """
 
-    def __init__(self, file: LineFile, observer: Observer, mask: Mask) -> None:
+    def __init__(self, file: LineFile, hooks: ProgressHooks, mask: Mask) -> None:
         self._file = file
-        self._observer = observer
+        self._hooks = hooks
         self._mask = mask
         self._newest: dict[int, Injection] = {}
         self.error: DirectoryError | None = None
@@ -220,7 +220,7 @@ class InjectionLog:
             self._file.append(msgspec.json.encode(injection))
         except DirectoryError as error:
             self.error = self.error or error
-        self._observer.on_injection(injection)
+        self._hooks.on_injection(injection)
 
 
 def read_injections(path: Path) -> tuple[Injection, ...]:

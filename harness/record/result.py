@@ -6,12 +6,12 @@ A *check* is the result of one checker, and a *finding* is a problem that the ch
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Annotated, Self
 
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, field
 from msgspec.structs import replace
 
 from harness.api import server_failures
 from harness.api.capabilities import CrashPoint
-from harness.api.checker import CheckResult, ExplanationStep, LossSite, Uncertainty
+from harness.api.checker import CheckResult, ExplanationLine, LossSite, Uncertainty
 from harness.api.configuration import Copy, Measurement, ServerSetting
 from harness.api.contract import Guarantee, StorageRules
 from harness.api.injection import Injection
@@ -47,15 +47,15 @@ class RootCause(Struct, frozen=True, kw_only=True):
     clause: str = ""
     key: str
     """Identifies the cause, so that findings of different runs can be grouped. It has up to three parts, joined by
-    slashes: the checker, the violated rule, and the kinds of the explanation steps in `steps`. If the verdict is
-    `inconclusive` or `error`, the verdict precedes these parts."""
+    slashes: the checker, the violated rule, and the kinds of the `lines`. If the verdict is `inconclusive` or
+    `error`, the verdict precedes these parts."""
     uncertainty: Uncertainty = Uncertainty.UNEXPLAINED
     """Why the cause is inconclusive. It has no meaning if the verdict is `passed` or `failed`."""
     title: str
     """What went wrong."""
     sentence: str = ""
     """Why it went wrong, if that is known."""
-    steps: tuple[ExplanationStep, ...] = ()
+    lines: tuple[ExplanationLine, ...] = field(default=(), name="steps")
     consequences: tuple[str, ...] = ()
     """What followed from the cause, such as "194 reads had seen the lost writes"."""
     findings: tuple[tuple[int, int], ...] = ()
@@ -63,7 +63,7 @@ class RootCause(Struct, frozen=True, kw_only=True):
     injections: tuple[int, ...] = ()
     """The ids of the relevant injections, the most important first."""
     operation: int | None = None
-    """The id of the operation that the explanation in `steps` describes."""
+    """The id of the operation that the explanation in `lines` describes."""
     operations: Ids = ""
     lost: Ids = ""
     """The acknowledged writes that were lost through this cause."""
@@ -271,7 +271,7 @@ class RunResult(Struct, frozen=True, kw_only=True):
     caveats: tuple[str, ...] = ()
     """Those `warnings` that say what Acked ignored or changed in the user's configuration."""
     repairs: tuple[Repair, ...] = ()
-    """The operator's steps that the adapter performed so that nodes could start or rejoin."""
+    """The operator's actions that the adapter performed so that nodes could start or rejoin."""
     unexpected_exits: tuple[UnexpectedExit, ...] = ()
     crash_points: tuple[CrashPoint, ...] = ()
     """The file operations of the servers. Empty unless `trace_files` or a fault made Acked trace them."""

@@ -16,7 +16,7 @@ from harness.api.capabilities import CrashPoint
 from harness.api.configuration import ServerSetting
 from harness.api.interfaces import Inspection, ServerOrigin
 from harness.api.machine import UnexpectedExit
-from harness.api.observer import StatusSample
+from harness.api.progress import StatusSample
 from harness.api.server_failures import Absence
 from harness.api.system import Repair
 from harness.history import json_lines

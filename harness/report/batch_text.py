@@ -235,8 +235,8 @@ def describe_occurrences(finding: BatchFinding) -> str:
     return f"{text}. {example.name} ran in {example.made_on}" if example.made_on else text
 
 
-def schedule_steps(finding: BatchFinding) -> list[str]:
-    """Return the steps that lead to a finding of the protocol simulator."""
+def schedule_lines(finding: BatchFinding) -> list[str]:
+    """Return the lines that lead to a finding of the protocol simulator."""
     return [line for cause in finding.example.causes for line in overview.explanation(cause)]
 
 

@@ -219,8 +219,8 @@ def headline(result: RunSummary) -> str:
 
 def explanation(cause: RootCause) -> Iterator[str]:
     """Yield the timed events that led to a violation, followed by its consequences."""
-    for step in cause.steps:
-        yield brief(step.text) if step.at_ns is None else f"{step.at_ns / 1e9:.3f} s: {brief(step.text)}"
+    for line in cause.lines:
+        yield brief(line.text) if line.at_ns is None else f"{line.at_ns / 1e9:.3f} s: {brief(line.text)}"
     yield from (f"as a result, {brief(consequence)}" for consequence in cause.consequences)
     yield from map(str, cause.logged)
 

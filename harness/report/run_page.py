@@ -128,7 +128,7 @@ def render_run(page: RunPage) -> str:
         result=page.result,
         confidence=estimate,
         texts=TEXTS,
-        runbook=runbook.STEPS,
+        runbook=runbook.INSTRUCTIONS,
     )
 
 

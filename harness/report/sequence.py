@@ -4,8 +4,8 @@ In the chart, time runs downward, with one column for the clients and one for ea
 operations, faults and node events (records that a node emits, such as "elected" or "stored entry 7"). For a long
 run, the chart shows only the rows near the faults and near the events that led to the most severe violation.
 
-A violation is a `RootCause`. Its `steps` are the timed events that led to it, and the guarantee was violated at
-the `decisive` step. It *cites* up to two operations: the one that shows the violation, and a lost write.
+A violation is a `RootCause`. Its `lines` are the timed events that led to it, and the guarantee was violated at
+the `decisive` line. It *cites* up to two operations: the one that shows the violation, and a lost write.
 `build_chart` creates the rows, marks those of the first violation (`mark_cause`), and selects the rows to show
 (`excerpt`). These functions also use `Row.kind` to recognize rows: `wrong` is the last row of a cited operation,
 and `read` is a node's final state.
@@ -27,7 +27,7 @@ from msgspec.structs import replace
 from harness.analysis import run_analysis
 from harness.api.events import NodeEvent, Stored
 from harness.api.injection import Injection
-from harness.api.observer import StatusSample
+from harness.api.progress import StatusSample
 from harness.api.system import Role
 from harness.api.workload import Workload, is_final_read
 from harness.history.history import Operation, Outcome
@@ -123,9 +123,9 @@ def _value(operation: Operation, *, is_write: bool) -> str:
     if value is None and is_write:
         return ""
     if _is_transaction(asked) and _is_transaction(value) and len(asked) == len(value):
-        # A step is a read if its last element, the value, was None in the request.
-        read = [step for step, before in zip(value, asked, strict=True) if before[-1] is None]
-        return "; ".join(" ".join((*map(str, step[:-1]), _short(step[-1]))) for step in read)
+        # A micro-operation is a read if its last element, the value, was None in the request.
+        read = [micro_op for micro_op, before in zip(value, asked, strict=True) if before[-1] is None]
+        return "; ".join(" ".join((*map(str, micro_op[:-1]), _short(micro_op[-1]))) for micro_op in read)
     if _is_key_list(asked) and isinstance(value, list | tuple) and len(asked) == len(value):
         return "; ".join(f"{key} {_short(item)}" for key, item in zip(asked, value, strict=True))
     return _short(value)
@@ -141,7 +141,9 @@ def _short(value: Any) -> str:
 
 def _argument(argument: Any) -> str:
     if _is_transaction(argument):
-        return "; ".join(" ".join(str(part) for part in step if part is not None) for step in argument)
+        return "; ".join(
+            " ".join(str(part) for part in micro_op if part is not None) for micro_op in argument
+        )
     return ", ".join(argument) if _is_key_list(argument) else _short(argument)
 
 
@@ -153,7 +155,7 @@ def _is_transaction(value: Any) -> TypeGuard[Sequence[Sequence[Any]]]:
     return (
         isinstance(value, list | tuple)
         and bool(value)
-        and all(isinstance(step, list | tuple) and bool(step) for step in value)
+        and all(isinstance(micro_op, list | tuple) and bool(micro_op) for micro_op in value)
     )
 
 
@@ -223,7 +225,7 @@ def build_chart(recording: Recording, causes: Iterable[RootCause]) -> Chart:
     """Return the chart of a checked run. Raises DamagedError or UsageError if the recording cannot be read."""
     violations = tuple(cause for cause in causes if cause.verdict is Verdict.FAILED)
     # The times around which a long run shows its rows.
-    moments_ns = [step.at_ns for cause in violations[:1] for step in cause.steps if step.at_ns is not None]
+    moments_ns = [line.at_ns for cause in violations[:1] for line in cause.lines if line.at_ns is not None]
     moments_ns += [cause.lost_ns for cause in violations[:1] if cause.lost_ns is not None]
     operations = recording.history.operations
     events = recording.reports.events
@@ -286,10 +288,10 @@ def mark_cause(rows: Sequence[Row], cause: RootCause) -> list[Row]:
     def mark(index: int, text: str) -> None:
         rows[index] = replace(rows[index], marks=(*rows[index].marks, text))
 
-    for step in cause.steps:
-        if step.decisive and step.at_ns is not None:
-            broken_ns = step.at_ns
-            row = Row(at_ns=broken_ns, who=None, kind="decisive", text=brief(step.text))
+    for line in cause.lines:
+        if line.decisive and line.at_ns is not None:
+            broken_ns = line.at_ns
+            row = Row(at_ns=broken_ns, who=None, kind="decisive", text=brief(line.text))
             insort(rows, row, key=lambda row: row.at_ns)
     faults = dict.fromkeys(cause.injections[1:MOST_FAULTS], "a fault that contributes")
     faults |= dict.fromkeys(cause.injections[:1], "the fault that caused the violation")

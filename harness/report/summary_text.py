@@ -94,9 +94,9 @@ def finding(result: RunResult) -> Iterator[str]:
         if cause.sentence not in ("", *(earlier.sentence for earlier in result.causes[:number])):
             yield f"  {cause.sentence}"
         if not permitted:
-            for step in cause.steps:
-                time = "" if step.at_ns is None else f"{step.at_ns / 1e9:6.3f} s  "
-                yield f"  {'>' if step.decisive else ' '} {time}{step.text}"
+            for line in cause.lines:
+                time = "" if line.at_ns is None else f"{line.at_ns / 1e9:6.3f} s  "
+                yield f"  {'>' if line.decisive else ' '} {time}{line.text}"
             yield from (f"  log: {quote}" for quote in cause.logged)
         if cause.consequences:
             yield f"  Other effects of this cause: {'; '.join(cause.consequences)}."

@@ -3,7 +3,7 @@
 All clients share one thread, so the harness itself can become the bottleneck. `watch` detects this saturation
 and records it, so that the measured throughput is not attributed to the system under test.
 
-A worker asks the shared generator for its next step, which is an invocation, a time to wait for, `Blocked`, or
+A worker asks the shared generator for its next decision, which is an invocation, a time to wait for, `Blocked`, or
 None at the end. A *blocked* worker has nothing to do until another worker starts or finishes a call, or otherwise
 changes the generator. Each of these events wakes all blocked workers, which then ask again.
 """
@@ -196,21 +196,21 @@ class ClientRunner:
         now_ns = self._run.clock.now_ns
         while not (self._stopped or self._run.loop_watchdog.error):
             context = Context(now_ns=now_ns(), worker=worker, process=process, busy=self._busy)
-            step, following = self._generator.next(context)
-            if isinstance(step, Invocation):
+            decision, following = self._generator.next(context)
+            if isinstance(decision, Invocation):
                 self._generator = following
                 self._busy |= 1 << worker
                 self.calls += 1
                 self._schedule_wake()
-                return step
-            if step is None:
+                return decision
+            if decision is None:
                 self.stop()
                 break
             if self._blocked and following != self._generator:
                 self._schedule_wake()
             self._generator = following
-            until_ns = step.until_ns
-            if isinstance(step, Blocked):
+            until_ns = decision.until_ns
+            if isinstance(decision, Blocked):
                 self._blocked.add(worker)
             await self._sleep(worker, None if until_ns is None else max(0, until_ns - now_ns()) / 1e9)
         return None

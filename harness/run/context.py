@@ -2,10 +2,6 @@
 
 A *step* is one entry in the scenario's list of faults, and an *injection* is the record of one execution of a
 step. A *plan* pairs each step with the `Fault` that implements it, and a `FaultSchedule` executes a plan.
-
-The word *observer* has two meanings here. `RunContext.observer` receives the progress of the run for display. In
-`fail_observer` and `stop_observers`, an observer is a part of Acked that collects evidence or acts in the
-background, such as the status sampling.
 """
 
 import asyncio
@@ -37,7 +33,7 @@ from harness.api.machine import (
     LogTime,
     UnexpectedExit,
 )
-from harness.api.observer import Observer, StatusSample
+from harness.api.progress import ProgressHooks, StatusSample
 from harness.api.server_failures import with_exit
 from harness.api.steps import FaultStep
 from harness.api.system import NodeStatus, Repair
@@ -93,7 +89,7 @@ class RunContext:
         make_cluster: Callable[[ClusterConfig], Cluster],
         faults: Sequence[Fault],
         interrupts: Interrupts,
-        observer: Observer,
+        hooks: ProgressHooks,
         *,
         steering: socket.socket | None = None,
     ) -> None:
@@ -103,7 +99,7 @@ class RunContext:
         self.system = recording.system
         self.workload = recording.workload
         self.interrupts = interrupts
-        self.observer = observer
+        self.hooks = hooks
         self.mask = recording.mask
         """Removes secrets. Apply it to all text from the system before recording that text."""
         self.plan = tuple(zip(self.scenario.faults, faults, strict=True))
@@ -132,7 +128,7 @@ class RunContext:
         # Detects calls to the adapter that do not end after they were canceled.
         self.watchdog = self._guard_system()
         self.clock = Clock(Origin.now(time), time)
-        observer.on_start(self.clock, simulated=self.simulated)
+        hooks.on_start(self.clock, simulated=self.simulated)
         self.written_keys: deque[str] = deque(maxlen=RECENT_WRITES)
         """The keys of the most recent acknowledged writes. They are recorded only if `records_keys` is true."""
         # The interface through which faults act on the cluster.
@@ -222,7 +218,7 @@ class RunContext:
             spool, self.directory, machines, origin, exact=self.simulated, limited=self.observed
         )
         self.history_file = spool.open(self.directory / HISTORY_FILE)
-        self.injections = InjectionLog(spool.open(self.directory / INJECTIONS_FILE), self.observer, self.mask)
+        self.injections = InjectionLog(spool.open(self.directory / INJECTIONS_FILE), self.hooks, self.mask)
         if not self.simulated:
             self._actions = spool.open(self.directory / ACTIONS_FILE)
             self._log_times = spool.open(self.directory / LOG_TIMES_FILE)
@@ -230,11 +226,11 @@ class RunContext:
 
     @contextlib.contextmanager
     def phase(self, name: str) -> Iterator[None]:
-        """Announce a phase to the observer, and measure its duration."""
+        """Announce a phase to the hooks, and measure its duration."""
         loop = asyncio.get_running_loop()
         state = self.state
         began = loop.time()
-        self.observer.on_phase(name)
+        self.hooks.on_phase(name)
         try:
             yield
         finally:
@@ -263,7 +259,7 @@ class RunContext:
         reason = str(error) if isinstance(error, AckedError) else f"{type(error).__name__}: {error}"
         text = self.mask.text(f"{message}: {reason}")
         self.state.failed_observers = {**self.state.failed_observers, name: text}
-        self.observer.on_warning(text)
+        self.hooks.on_warning(text)
         self.save_traceback(error)
 
     async def stop_observers(self, tasks: Mapping[str, asyncio.Task[None]]) -> None:
@@ -279,7 +275,7 @@ class RunContext:
         text = self.mask.text(f"{message}: {error}" if error else message)
         if text not in self.state.warnings:
             self.state.warnings += (text,)
-            self.observer.on_warning(text)
+            self.hooks.on_warning(text)
         if error is not None:
             self.save_traceback(error)
 
@@ -334,7 +330,7 @@ class RunContext:
 
     def _on_line(self, node: str, monotonic_ns: int, line: bytes) -> None:
         self.evidence.take(node, monotonic_ns, line)
-        self.observer.on_report(node, line)
+        self.hooks.on_report(node, line)
 
     def _on_action(self, node: str, action: str) -> None:
         if action == FLUSH_FILE_SYSTEM and self.scenario.unflushed_setup and not self.started.is_set():
@@ -365,7 +361,7 @@ class RunContext:
         self.process_exited.set()
         # An exit during startup is reported as an error, and a crash loop warns only once.
         if self.started.is_set() and not (self.simulated or unexpected_exit.node in self.state.restarted):
-            self.observer.on_warning(unexpected_exit.description)
+            self.hooks.on_warning(unexpected_exit.description)
 
     def _on_port_conflict(self, message: str) -> None:
         self.state.error = self.mask.text(message)

@@ -14,7 +14,7 @@ from typing import Any
 
 import msgspec
 
-from harness.api.observer import FlushedSample
+from harness.api.progress import FlushedSample
 from harness.api.system import NodeStatus, Role, System, status_of
 from harness.errors import DirectoryError, NodeError
 from harness.history.history import Clock

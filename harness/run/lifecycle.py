@@ -29,7 +29,7 @@ from harness.analysis.run_analysis import analyze, unchecked_result
 from harness.api.backend import Backend, Hosts
 from harness.api.capabilities import SealedDisk
 from harness.api.machine import DetectsUnreachableMachines
-from harness.api.observer import Observer
+from harness.api.progress import ProgressHooks
 from harness.errors import AckedError, DirectoryError, NodeError
 from harness.history.recorder import Spool
 from harness.record import run_state, starvation
@@ -50,7 +50,7 @@ def perform(
     *,
     hosts: Hosts | None = None,
     interrupts: Interrupts | None = None,
-    observer: Observer | None = None,
+    hooks: ProgressHooks | None = None,
     steering: socket.socket | None = None,
 ) -> RunResult:
     """Run `recording.scenario` on a new event loop, and record the run in `recording.directory`.
@@ -71,7 +71,7 @@ def perform(
             backend.cluster,
             faults,
             interrupts or Interrupts(),
-            observer or Observer(),
+            hooks or ProgressHooks(),
             steering=steering,
         )
         return await execute(run)

@@ -21,7 +21,7 @@ from typing_extensions import override
 from harness.api.events import Applied, Elected, Started, SteppedDown, Stored, Truncated
 from harness.api.injection import Effect, Injection
 from harness.api.interfaces import NodeEvents
-from harness.api.observer import Observer, StatusSample
+from harness.api.progress import ProgressHooks, StatusSample
 from harness.api.system import NodeStatus, Role, primary_of
 from harness.errors import DirectoryError
 from harness.history.history import Clock, Operation, Outcome
@@ -40,8 +40,8 @@ _MOST_LATENCIES = 2000
 
 
 @contextlib.contextmanager
-def record_progress(run: Recording, warn: Callable[[str], None]) -> Iterator[Observer]:
-    """Yield an observer that records the run's progress and sends warnings to `warn`. May raise DirectoryError."""
+def record_progress(run: Recording, warn: Callable[[str], None]) -> Iterator[ProgressHooks]:
+    """Yield hooks that record the run's progress and send warnings to `warn`. May raise DirectoryError."""
     with Spool() as spool:
         try:
             yield ProgressLog(run, spool.open(run.directory / run_state.PROGRESS_FILE), warn)
@@ -50,7 +50,7 @@ def record_progress(run: Recording, warn: Callable[[str], None]) -> Iterator[Obs
                 spool.close()
 
 
-class ProgressLog(Observer):
+class ProgressLog(ProgressHooks):
     """Appends a `RunProgress` to a file four times a second, and whenever a phase or a fault begins or ends."""
 
     def __init__(self, run: Recording, file: LineFile, warn: Callable[[str], None]) -> None:
@@ -273,7 +273,7 @@ async def sample(run: RunContext, file: LineFile, offsets: FlushedOffsets | None
             answers = {node: asked.pop(node).result() for node in run.cluster.machines if asked[node].done()}
             run.sampled |= answers
             samples = tuple(map(elections.put_in_order, meter.samples(began_ns, answers)))
-            run.observer.on_status(samples)
+            run.hooks.on_status(samples)
             for sample in samples:
                 _record(run, file, sample)
             elections.follow(answers)

@@ -51,8 +51,8 @@ class NodeProgress:
         """The highest applied offset that each node has reported."""
         self._advanced_s: dict[str, float] = {}
         """The last time at which each node exceeded its highest offset, or was joining."""
-        self._in_step_s: dict[str, float] = {}
-        """The last time at which each node was not `out_of_step`, or else the time of the first round."""
+        self._in_sync_s: dict[str, float] = {}
+        """The last time at which each node was not `out_of_sync`, or else the time of the first round."""
         self._quorum_since: tuple[str | None, float] = (None, 0.0)
         """The primary, if it has enough replicas to acknowledge a write, and the time when that became true."""
 
@@ -70,10 +70,10 @@ class NodeProgress:
             if applied is not None and applied > self._highest.setdefault(node, applied):
                 self._highest[node] = applied
                 self._advanced_s[node] = now_s
-        apart = self.out_of_step()
+        apart = self.out_of_sync()
         for node in self._contract.nodes:
-            if node not in apart or node not in self._in_step_s:
-                self._in_step_s[node] = now_s
+            if node not in apart or node not in self._in_sync_s:
+                self._in_sync_s[node] = now_s
         primary = primary_of(statuses)
         present = statuses.keys() & self._contract.nodes
         if primary is not None and not self._contract.enough(primary=primary, on_disk=present):
@@ -92,7 +92,7 @@ class NodeProgress:
         behind = (node for node in recent if node in self._joining or (self._applied(node) or 0) < self._goal)
         return {node: self._applied(node) for node in sorted(behind)}
 
-    def out_of_step(self) -> dict[str, int | None]:
+    def out_of_sync(self) -> dict[str, int | None]:
         """Return the offsets of the nodes that do not answer, or whose applied offset is not the primary's."""
         applied = {node: self._applied(node) for node in self._contract.nodes}
         head = applied.get(primary_of(self._statuses) or "", max(filter(None, applied.values()), default=0))
@@ -100,7 +100,7 @@ class NodeProgress:
 
     def standstill_s(self) -> float:
         """Return the longest time for which any node has differed from the primary without making progress."""
-        since = (max(at_s, self._advanced_s.get(node, at_s)) for node, at_s in self._in_step_s.items())
+        since = (max(at_s, self._advanced_s.get(node, at_s)) for node, at_s in self._in_sync_s.items())
         return self._now_s - min(since)
 
     def _applied(self, node: str | None) -> int | None:
@@ -361,7 +361,7 @@ async def settle(
         if progress.standstill_s() >= deadline_s + contract.reads.apply_delay_s:
             return Settling(complaint, settled=False)
         if now_s - began_s >= deadline_s + CATCH_UP_S:
-            return Settling(complaint, settled=None, catching_up=progress.out_of_step())
+            return Settling(complaint, settled=None, catching_up=progress.out_of_sync())
         await asyncio.sleep(PAUSE_S)
 
 

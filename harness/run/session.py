@@ -128,7 +128,7 @@ class Session:
             degraded=details.degraded,
             error=error,
         )
-        run.observer.on_return(operation)
+        run.hooks.on_return(operation)
         # Replace the pending write with the finished operation, unless the workload no longer counts it as a
         # write.
         is_tracked = run.writes.pop(id_, None)

@@ -2,9 +2,10 @@
 
 An *adapter* is the class through which Acked controls a database, and its *contract* declares what the database
 guarantees. A faulty adapter causes wrong verdicts. For example, a client that reports a timeout as a definite
-failure causes false positives. Each step in `_STEPS` returns a description of what worked, or raises an exception.
+failure causes false positives. Each check in `_CHECKS` returns a description of what worked, or raises an
+exception.
 
-The steps run in order on one cluster, and share a `SystemUnderTest`, called `subject`. For example, `_kill` sets
+The checks run in order on one cluster, and share a `SystemUnderTest`, called `subject`. For example, `_kill` sets
 `subject.killed`, and that node stays down until `_fail_over` or `_rejoin` restarts it. `subject.eventually`
 retries a call until a time limit. `subject.settle` waits until a new write has reached all nodes and exactly one
 node is the primary. All writes append to the list `KEY`. `get` is an ordinary read, and `peek` reads one node's
@@ -46,16 +47,17 @@ _FIRST_EPHEMERAL_PORT = 32768
 """The first port that the kernel assigns automatically. Such ports need not be declared."""
 
 
-class StepResult(NamedTuple):
-    """The result of one step. The state is `missing` if an optional feature is absent, and `wrong` for a bug."""
+class ConformanceResult(NamedTuple):
+    """The result of one check. The state is `missing` if an optional feature is absent, and `wrong` for a bug."""
 
     step: str
+    """The name of the check, under the key that `--json` prints."""
     state: Literal["ok", "missing", "wrong", "not tried"]
     detail: str
 
 
 class _Alarm(Exception):
-    """A server crashed, or another process took its port. The arguments are the step's state and detail."""
+    """A server crashed, or another process took its port. The arguments are the check's state and detail."""
 
 
 class _Missing(Exception):
@@ -64,8 +66,8 @@ class _Missing(Exception):
 
 async def check_adapter(
     scenario: Scenario, system: System, cluster: Cluster, alarms: asyncio.Queue[UnexpectedExit | str]
-) -> AsyncIterator[StepResult]:
-    """Yield the result of each step. The cluster must be up; the caller tears it down.
+) -> AsyncIterator[ConformanceResult]:
+    """Yield the result of each check. The cluster must be up; the caller tears it down.
 
     `alarms` receives an item when a server exits unexpectedly or another process uses its port. Either event ends
     the check.
@@ -78,40 +80,44 @@ async def check_adapter(
         raise _Alarm("wrong", cause.description)
 
     subject = SystemUnderTest(scenario, system, cluster)
-    blocking_step = None
-    for name, step, vital in _STEPS:
-        if (step in _NEED_PRIMARY and not subject.has_primary) or (step is _waiting and subject.set_workload):
+    blocking_check = None
+    for name, check, vital in _CHECKS:
+        if (check in _NEED_PRIMARY and not subject.has_primary) or (
+            check is _waiting and subject.set_workload
+        ):
             continue
-        if blocking_step:
-            yield StepResult(name, "not tried", f"not run, because the check {blocking_step} must work first")
+        if blocking_check:
+            yield ConformanceResult(
+                name, "not tried", f"not run, because the check {blocking_check} must work first"
+            )
             continue
         try:
             async with asyncio.timeout(scenario.ready_s + 4 * subject.recovery_s + 3 * ANSWER_S):
                 try:
-                    detail = await subject.unless_blocked(unless(alarm(), step(subject)))
-                    result = StepResult(name, "ok", detail)
+                    detail = await subject.unless_blocked(unless(alarm(), check(subject)))
+                    result = ConformanceResult(name, "ok", detail)
                 finally:
                     await subject.watchdog.require_ended()
         except PluginError as error:
-            result = StepResult(name, "wrong", str(error))
-            blocking_step = name
+            result = ConformanceResult(name, "wrong", str(error))
+            blocking_check = name
         except _Alarm as error:
-            result = StepResult(name, *error.args)
-            blocking_step = name
+            result = ConformanceResult(name, *error.args)
+            blocking_check = name
         except _Missing as error:
-            result = StepResult(name, "missing", str(error))
+            result = ConformanceResult(name, "missing", str(error))
         except api.MissingError as error:
-            result = StepResult(name, "not tried", str(error))
-            blocking_step = name if vital else None
+            result = ConformanceResult(name, "not tried", str(error))
+            blocking_check = name if vital else None
         except Exception as error:
             detail = describe(error) + _place(error, system)
-            result = StepResult(name, "wrong", detail)
-            blocking_step = name if vital else None
+            result = ConformanceResult(name, "wrong", detail)
+            blocking_check = name if vital else None
         yield result
     try:
         await subject.unless_blocked(phases.disconnect(system))
     except Exception as error:
-        yield StepResult("end", "wrong", f"`disconnect` failed: {describe(error)}")
+        yield ConformanceResult("end", "wrong", f"`disconnect` failed: {describe(error)}")
 
 
 def _place(error: Exception, system: System) -> str:
@@ -527,7 +533,7 @@ async def _version(subject: SystemUnderTest) -> str:
 
 _NEED_PRIMARY = (_lag, _compare, _fail_over, _switch_over, _timeouts, _order)
 
-_STEPS = (  # Each entry has a name, a function, and whether the later steps depend on this one.
+_CHECKS = (  # Each entry has a name, a function, and whether the later checks depend on this one.
     ("start", _start, True),
     ("ports", _ports, False),
     ("version", _version, False),

@@ -1,7 +1,7 @@
-"""Defines `SystemUnderTest`, through which the steps of `acked system check` call an adapter.
+"""Defines `SystemUnderTest`, through which the checks of `acked system check` call an adapter.
 
 An *adapter* is the class through which Acked controls a database. `SystemUnderTest` limits the duration of client
-calls, validates their results, and remembers the primary and the last write from one step to the next.
+calls, validates their results, and remembers the primary and the last write from one check to the next.
 """
 
 import asyncio

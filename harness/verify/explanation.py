@@ -49,16 +49,16 @@ _ALL = "fix-all"
 
 
 class Explainer:
-    """Explains the runs of one configuration. `cluster` is a fault-free scenario with the effective settings."""
+    """Explains the runs of one configuration. `base_scenario` has the effective settings."""
 
-    def __init__(self, cluster: Scenario) -> None:
-        system = _system(cluster)
-        assert cluster.config is not None, "only a configuration can be explained"
-        self._cluster = cluster
+    def __init__(self, base_scenario: Scenario) -> None:
+        system = _system(base_scenario)
+        assert base_scenario.config is not None, "only a configuration can be explained"
+        self._base_scenario = base_scenario
         self._system = system
-        self._contract = assembly.system(cluster).contract()
-        self._config: Configuration = cluster.config
-        self._with_hidden = tuple(find_risks(cluster))
+        self._contract = assembly.system(base_scenario).contract()
+        self._config: Configuration = base_scenario.config
+        self._with_hidden = tuple(find_risks(base_scenario))
         self._deployment = system.deployment()
         self._risks = tuple(risk for risk, _ in self._with_hidden)
         self._settings = {setting.name: str(setting) for setting in self._config.answers}
@@ -70,7 +70,7 @@ class Explainer:
     def apply_fix(self, fix: Fix) -> Scenario | None:
         """Return the cluster's scenario with the fix applied, or None if the resulting scenario is invalid."""
         try:
-            return apply_fix(self._cluster, fix)
+            return apply_fix(self._base_scenario, fix)
         except ScenarioError:
             return None
 
@@ -129,9 +129,9 @@ class Explainer:
         everything = merge(self._risks)
         full = None
         if more := describe({path: value for path, value in everything.items() if path not in fix}):
-            full = snippet(self._cluster, everything, _ALL, (*caveats, f"No run has tested {more}."))
+            full = snippet(self._base_scenario, everything, _ALL, (*caveats, f"No run has tested {more}."))
             caveats.append(f"Other settings can still lose writes. {full.file} also sets {more}.")
-        observed = snippet(self._cluster, fix, _TRIED, caveats) if fix else None
+        observed = snippet(self._base_scenario, fix, _TRIED, caveats) if fix else None
         return observed, full
 
     def _describe_change(self, risk: Risk, tried: Fix) -> str:
@@ -146,7 +146,7 @@ class Explainer:
         return LossCause(
             setting=self._settings.get(risk.setting, risk.setting),
             effect=risk.effect,
-            log=Mask(self._cluster).text(quote)[:_LONGEST_QUOTE],
+            log=Mask(self._base_scenario).text(quote)[:_LONGEST_QUOTE],
             change=change,
             source=risk.source,
         )
@@ -191,7 +191,7 @@ class Explainer:
         )
 
     def _failover_by(self) -> str:
-        if self._cluster.nodes == 1:
+        if self._base_scenario.nodes == 1:
             return ""
         if self._contract.failover.kind is Failover.MANUAL:
             return "Acked, acting as an operator"
@@ -212,10 +212,10 @@ class Explainer:
         return text
 
     def _assumptions(self) -> Iterator[str]:
-        if self._cluster.nodes == 1:
+        if self._base_scenario.nodes == 1:
             yield "Acked ran a single server (--nodes 1), so it did not test the loss of that server's disk."
             return
-        yield f"Acked assumed {self._cluster.nodes} nodes (--nodes), all with the same configuration."
+        yield f"Acked assumed {self._base_scenario.nodes} nodes (--nodes), all with the same configuration."
         if self._contract.failover.kind is Failover.MANUAL or not self._system.failover_by:
             yield (
                 "Acked detached all replicas and promoted the most advanced one. "
@@ -283,24 +283,24 @@ def _log_lines(run: Path) -> Iterator[str]:
 _WIDTH = 76
 
 
-def apply_fix(cluster: Scenario, fix: Fix) -> Scenario:
+def apply_fix(base_scenario: Scenario, fix: Fix) -> Scenario:
     """Return the scenario with the fix applied and its mode recomputed. Raises ScenarioError if it is invalid."""
     changes = [overrides.of_value("the fix", f"settings.{path}", value) for path, value in fix.items()]
-    return scenario_file.change(cluster, changes, mode=False)
+    return scenario_file.change(base_scenario, changes, mode=False)
 
 
-def find_risks(cluster: Scenario) -> Iterator[tuple[Risk, list[Risk]]]:
+def find_risks(base_scenario: Scenario) -> Iterator[tuple[Risk, list[Risk]]]:
     """Yield each risk with the hidden risks that fixing it reveals. Its `fix` covers the hidden risks too.
 
     If the fix would make the scenario invalid, the risk's `fix` is empty.
     """
-    risks = list(_applicable_risks(cluster))
+    risks = list(_applicable_risks(base_scenario))
     for risk in risks:
         hidden: list[Risk] = []
         try:
             while fix := merge((risk, *hidden)):
                 known = {(risk.setting, risk.effect) for risk in (*risks, *hidden)}
-                left = _applicable_risks(apply_fix(cluster, fix))
+                left = _applicable_risks(apply_fix(base_scenario, fix))
                 new = [other for other in left if (other.setting, other.effect) not in known]
                 if not new:
                     break
@@ -312,13 +312,13 @@ def find_risks(cluster: Scenario) -> Iterator[tuple[Risk, list[Risk]]]:
             yield replace(risk, fix=fix), hidden
 
 
-def _applicable_risks(cluster: Scenario) -> Iterator[Risk]:
+def _applicable_risks(base_scenario: Scenario) -> Iterator[Risk]:
     """Yield the adapter's risks. For a single node, omit the risks and the scenarios that need replicas."""
-    offered = fault_scenarios.of_system(cluster.system)
+    offered = fault_scenarios.of_system(base_scenario.system)
     need_replicas = {name for name, fault_scenario in offered.items() if fault_scenario.nodes > 1}
-    for risk in _system(cluster).risks():
+    for risk in _system(base_scenario).risks():
         possible = tuple(name for name in risk.fault_scenarios if name not in need_replicas)
-        if cluster.nodes > 1:
+        if base_scenario.nodes > 1:
             yield risk
         elif not risk.replicas and (possible or not risk.fault_scenarios):
             yield replace(risk, fault_scenarios=possible)
@@ -337,12 +337,12 @@ def describe(fix: Fix) -> str:
     )
 
 
-def snippet(cluster: Scenario, fix: Fix, stem: str, caveats: Iterable[str]) -> Snippet:
+def snippet(base_scenario: Scenario, fix: Fix, stem: str, caveats: Iterable[str]) -> Snippet:
     """Return a configuration file with the fix. Its comments list the `caveats` and say how to apply the fix."""
-    procedure = _system(cluster).procedure(fix)
+    procedure = _system(base_scenario).procedure(fix)
     comments = [line for caveat in caveats for line in _wrap(caveat)]
     comments.append("Follow these steps in order, and stop if one fails. Do not just append this file.")
-    for number, (sentence, *typed) in enumerate(procedure.steps, 1):
+    for number, (sentence, *typed) in enumerate(procedure.instructions, 1):
         comments += (*_wrap(f"{number}. {sentence}"), *(f"       {line}" for line in typed))
     comments += (line for sentence in procedure.afterwards for line in _wrap(f"Afterwards: {sentence}"))
     # Start with a line break, because this text may be appended to a file that does not end with one.
@@ -354,7 +354,7 @@ def _wrap(sentences: str) -> list[str]:
     return textwrap.wrap(sentences, _WIDTH, subsequent_indent="   ", break_on_hyphens=False)
 
 
-def _system(cluster: Scenario) -> ServerConfiguration:
-    system = assembly.system(cluster)
+def _system(base_scenario: Scenario) -> ServerConfiguration:
+    system = assembly.system(base_scenario)
     assert isinstance(system, ServerConfiguration), "only a configurable system has a configuration"
     return system

@@ -4,8 +4,7 @@ Most runs belong to the matrix, which tests each replication mode in each fault 
 example scenarios or the user's scenario files.
 
 `Verification` plans all runs in its constructor. Its base class, `ListedRuns`, keeps them in `runs`. The runner
-calls `next` to get a run, `take` with each result, and `conclude` at the end. While the runs are planned, a *row*
-is a mode and a *column* is a fault scenario, but reports show the transposed table.
+calls `next` to get a run, `take` with each result, and `conclude` at the end.
 
 `VerifyRun.fault` names a run's fault scenario, and is None outside the matrix. The *probe* is the scenario that
 measures which copies of a write an acknowledgement waits for. A *trial* repeats a test case with the suggested fix
@@ -36,7 +35,7 @@ from harness.scenario import assembly, scenario_file
 from harness.scenario.builtin import fault_scenarios, matrix, quick, timeouts
 from harness.scenario.builtin.fault_scenarios import CRASH_POINTS
 from harness.scenario.builtin.latency import LATENCY
-from harness.scenario.builtin.matrix import MatrixColumn, Plan
+from harness.scenario.builtin.matrix import FaultScenarioId, Plan
 from harness.scenario.builtin.probe import PROBE
 from harness.scenario.overrides import Override
 from harness.scenario.scenario import Scenario
@@ -88,9 +87,11 @@ class Verification(ListedRuns[VerifyRun]):
         self._timeout_notes: dict[str, None] = {}
         self._left_out: list[str] = []
         """What a quick run leaves out of the complete matrix."""
-        rows = self._rows() if plan.has_columns else {}
-        columns = matrix.columns(replace(plan, modes=tuple(rows) or plan.modes))
-        in_matrix = [run for row in rows.values() for run in self._test_cases(row, columns)]
+        base_runs = self._base_runs() if plan.has_fault_scenarios else {}
+        scenario_ids = matrix.scenario_ids(replace(plan, modes=tuple(base_runs) or plan.modes))
+        in_matrix = [
+            run for base_run in base_runs.values() for run in self._test_cases(base_run, scenario_ids)
+        ]
         test_cases = [
             *map(self._apply_changes, _scenario_file_runs(plan)),
             *in_matrix,
@@ -100,7 +101,7 @@ class Verification(ListedRuns[VerifyRun]):
             _on_backend(backend, test_case, plan) for test_case in test_cases for backend in plan.backends
         ]
         runs = self._divide_crash_points(tests)
-        self._require_runs(runs, columns)
+        self._require_runs(runs, scenario_ids)
         super().__init__(runs, rank=VerifyRun.rank_for_failure if fail_fast else VerifyRun.rank_for_speed)
         self.positions = {run.test_case: _position(run, plan) for run in tests if run.fault}
         """The row and the column of each test case in the matrix."""
@@ -257,9 +258,9 @@ class Verification(ListedRuns[VerifyRun]):
             if test_case in test_cases or test_case.fault == PROBE:
                 # The duration of a fault depends on the server's timeouts, and a fix may remove a timeout. Keep
                 # the original duration, so that the run cannot pass merely because the fault is shorter.
-                column = MatrixColumn(str(test_case.fault))
+                scenario_id = FaultScenarioId(str(test_case.fault))
                 before_s = timeouts.longest_s(test_case.scenario)
-                scenario = matrix.scenario(fixed, column, self._plan.seed, outlast_s=before_s)
+                scenario = matrix.scenario(fixed, scenario_id, self._plan.seed, outlast_s=before_s)
                 yield explanation.plan_trial(test_case, scenario)
 
     def _divide_crash_points(self, tests: list[VerifyRun]) -> list[VerifyRun]:
@@ -269,36 +270,37 @@ class Verification(ListedRuns[VerifyRun]):
         has_own_limit = any(change.path[0] == "crash_points_s" for change in self._changes)
         return [run for test in tests for run in crash_point_runs.divide(test, keep_limit=has_own_limit)]
 
-    def _require_runs(self, runs: Sequence[VerifyRun], columns: Sequence[MatrixColumn]) -> None:
+    def _require_runs(self, runs: Sequence[VerifyRun], scenario_ids: Sequence[FaultScenarioId]) -> None:
         """Raise UsageError if the cluster, its adapter or the user's changes rule out every run."""
         if not all(run.skipped for run in runs):
             return
         reasons = self._not_applicable | {str(run.fault): str(run.skipped) for run in runs if run.unsupported}
-        lacking = any(column.name in reasons for column in columns)
+        lacking = any(scenario_id.name in reasons for scenario_id in scenario_ids)
         if self._rejections and not lacking:
             raise self._rejections[0]
         if all(run.unsupported for run in runs):
             raise UsageError("; ".join(f"{name} cannot run: {why}" for name, why in reasons.items()))
 
-    def _rows(self) -> Mapping[Mode, VerifyRun]:
+    def _base_runs(self) -> Mapping[Mode, VerifyRun]:
         """Return a run without faults for each mode to test."""
         plan = self._plan
-        rows = {mode: row for mode in plan.modes or Mode if (row := self._row(mode))}
+        base_runs = {mode: base_run for mode in plan.modes or Mode if (base_run := self._base_run(mode))}
         if not plan.quick:
-            return rows
-        chosen = plan.modes or quick.modes(plan.system, tuple(rows), slow_backend=plan.slow_backend)
-        tested = matrix.columns(replace(plan, modes=tuple(chosen)))
-        clusters = [row.scenario for row in rows.values() if not row.skipped]
+            return base_runs
+        chosen = plan.modes or quick.modes(plan.system, tuple(base_runs), slow_backend=plan.slow_backend)
+        tested = matrix.scenario_ids(replace(plan, modes=tuple(chosen)))
+        base_scenarios = [base_run.scenario for base_run in base_runs.values() if not base_run.skipped]
         omitted = [
-            column.name
-            for column in matrix.columns(replace(plan, quick=False))
-            if column not in tested and any(matrix.applies(cluster, column) for cluster in clusters)
+            scenario_id.name
+            for scenario_id in matrix.scenario_ids(replace(plan, quick=False))
+            if scenario_id not in tested
+            and any(matrix.applies(base_scenario, scenario_id) for base_scenario in base_scenarios)
         ]
-        other_modes = [mode for mode in rows if mode not in chosen]
+        other_modes = [mode for mode in base_runs if mode not in chosen]
         self._left_out = quick.describe_omissions(plan.system, scenarios=omitted, modes=other_modes)
-        return {mode: rows[mode] for mode in chosen}
+        return {mode: base_runs[mode] for mode in chosen}
 
-    def _row(self, mode: Mode) -> VerifyRun | None:
+    def _base_run(self, mode: Mode) -> VerifyRun | None:
         """Return a mode's run without faults. Return None if it is unsupported, unless the user selected it."""
         plan = self._plan
         blank = Scenario(
@@ -311,58 +313,70 @@ class Verification(ListedRuns[VerifyRun]):
             **scenario_file.system_defaults(plan.system),
         )
         blank = replace(blank, operation_timeout_s=plan.operation_timeout_s, rate=plan.rate)
-        row = self._apply_changes(VerifyRun(name=mode, test_case=mode, scenario=blank))
+        base_run = self._apply_changes(VerifyRun(name=mode, test_case=mode, scenario=blank))
         # The mode is invalid even without the user's changes, so this cluster does not support it.
-        if row.skipped and not plan.modes and _is_refused(blank):
+        if base_run.skipped and not plan.modes and _is_refused(blank):
             if plan.nodes > 1:  # It is obvious that a single node has no replication modes.
                 why_not = "; ".join(problem.message for problem in self._rejections[-1].problems)
                 # Without the mode's name, all modes that the system lacks share one line of the report.
                 self._not_applicable[mode] = why_not.replace(f"no mode {mode}", "no such mode")
             return None
-        return row
+        return base_run
 
-    def _test_cases(self, row: VerifyRun, columns: Sequence[MatrixColumn]) -> Iterator[VerifyRun]:
+    def _test_cases(
+        self, base_run: VerifyRun, scenario_ids: Sequence[FaultScenarioId]
+    ) -> Iterator[VerifyRun]:
         """Yield the test cases of one mode."""
         plan = self._plan
-        mode = row.scenario.mode
-        if not row.skipped:
-            self._settings[mode] = row.scenario.settings
-        if row.scenario.config:
-            self._explainer = Explainer(row.scenario)
+        mode = base_run.scenario.mode
+        if not base_run.skipped:
+            self._settings[mode] = base_run.scenario.settings
+        if base_run.scenario.config:
+            self._explainer = Explainer(base_run.scenario)
         knows_mode = assembly.knows_mode(plan.system)
-        for column in columns:
-            name = f"{mode}-{column.title}" if knows_mode else column.title
+        for scenario_id in scenario_ids:
+            name = f"{mode}-{scenario_id.title}" if knows_mode else scenario_id.title
             test_case = replace(
-                row, name=name, fault=column.name, variant=column.label, optional=plan.by_default
+                base_run,
+                name=name,
+                fault=scenario_id.name,
+                variant=scenario_id.label,
+                optional=plan.by_default,
             )
-            if row.skipped:
+            if base_run.skipped:
                 yield test_case
-            elif why := matrix.lacks(row.scenario, column):
-                if why != matrix.NO_ELECTIONS or column.name in plan.named:  # that is not a gap in the test
-                    self._not_applicable[column.name] = why
-            elif why := matrix.why_unsupported(row.scenario, column):
+            elif why := matrix.lacks(base_run.scenario, scenario_id):
+                if (
+                    why != matrix.NO_ELECTIONS or scenario_id.name in plan.named
+                ):  # that is not a gap in the test
+                    self._not_applicable[scenario_id.name] = why
+            elif why := matrix.why_unsupported(base_run.scenario, scenario_id):
                 yield replace(test_case, skipped=why, unsupported=True)
             else:
                 # The faults of a verbatim scenario have fixed durations, and might not outlast longer timeouts.
-                verbatim = column.fault_scenario(plan.system).verbatim
-                cluster = row.scenario if verbatim else self._with_longer_timeouts(row.scenario)
-                scenario = matrix.scenario(cluster, column, plan.seed)
-                yield replace(
-                    test_case, scenario=scenario, known_bad_for=matrix.known_bad_scenario(scenario, column)
+                verbatim = scenario_id.fault_scenario(plan.system).verbatim
+                base_scenario = (
+                    base_run.scenario if verbatim else self._with_longer_timeouts(base_run.scenario)
                 )
-                self._notes |= dict.fromkeys(matrix.notes(cluster, column))
-                if not verbatim and column.name != PROBE:
-                    self._timeout_notes |= dict.fromkeys(timeouts.describe(cluster))
+                scenario = matrix.scenario(base_scenario, scenario_id, plan.seed)
+                yield replace(
+                    test_case,
+                    scenario=scenario,
+                    known_bad_for=matrix.known_bad_scenario(scenario, scenario_id),
+                )
+                self._notes |= dict.fromkeys(matrix.notes(base_scenario, scenario_id))
+                if not verbatim and scenario_id.name != PROBE:
+                    self._timeout_notes |= dict.fromkeys(timeouts.describe(base_scenario))
 
-    def _with_longer_timeouts(self, cluster: Scenario) -> Scenario:
+    def _with_longer_timeouts(self, base_scenario: Scenario) -> Scenario:
         if not self._plan.least_timeout_s:
-            return cluster
-        longer = timeouts.to_lengthen(cluster, self._plan.least_timeout_s)
+            return base_scenario
+        longer = timeouts.to_lengthen(base_scenario, self._plan.least_timeout_s)
         self._timeout_notes |= dict.fromkeys(
             f"{timeout.name} is {timeout.seconds:g} s. Acked used {to_s:g} s, because these machines are slow."
             for timeout, to_s in longer
         )
-        return timeouts.change(cluster, longer)
+        return timeouts.change(base_scenario, longer)
 
     def _apply_changes(self, run: VerifyRun) -> VerifyRun:
         """Apply the user's changes. If they make the scenario invalid, mark the run as skipped."""
@@ -456,10 +470,12 @@ def _modes_without_failover(runs: Sequence[VerifyRun]) -> Iterator[tuple[str, st
         if not any(run.fault in losing and run.scenario.mode is mode for run in runs if not run.unsupported):
             advice = f"no fault caused a failover: add --scenario {losing[0]}"
             try:
-                column = MatrixColumn(losing[0])
+                scenario_id = FaultScenarioId(losing[0])
                 yield (
                     mode,
-                    matrix.lacks(scenario, column) or matrix.why_unsupported(scenario, column) or advice,
+                    matrix.lacks(scenario, scenario_id)
+                    or matrix.why_unsupported(scenario, scenario_id)
+                    or advice,
                 )
             except AckedError:  # the system cannot be built, which its runs report
                 yield mode, advice

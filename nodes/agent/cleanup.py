@@ -70,23 +70,23 @@ def log(text: str) -> None:
 
 
 def _clean_once(directory: Path) -> Iterator[str]:
-    """Try each step of the cleanup, even if an earlier one fails, and yield the problems.
+    """Try each action of the cleanup, even if an earlier one fails, and yield the problems.
 
     `unblock` comes first, because processes that wait for a stalled disk cannot be killed. `remove` kills the
-    processes before `mapped_disk.clear`, which needs the devices to be closed. The `_check` steps change nothing,
-    and yield what is left.
+    processes before `mapped_disk.clear`, which needs the devices to be closed. The `_check` actions change
+    nothing, and yield what is left.
     """
-    steps: list[Callable[[], Iterator[str] | None]] = []
+    actions: list[Callable[[], Iterator[str] | None]] = []
     if os.geteuid() == 0:
-        steps += [mapped_disk.unblock]
-        steps += [firewall.clear, lambda: remove(directory), netem.clear, lambda: clock.restore(directory)]
-        steps += [mapped_disk.clear, Path(files.MOUNT_POINT).rmdir, Path(files.SOFTWARE_POINT).rmdir]
-    steps += [lambda: _remove_files(directory), lambda: _check_directory(directory)]
+        actions += [mapped_disk.unblock]
+        actions += [firewall.clear, lambda: remove(directory), netem.clear, lambda: clock.restore(directory)]
+        actions += [mapped_disk.clear, Path(files.MOUNT_POINT).rmdir, Path(files.SOFTWARE_POINT).rmdir]
+    actions += [lambda: _remove_files(directory), lambda: _check_directory(directory)]
     if os.geteuid() == 0:
-        steps += [_check_kernel, lambda: _check_images(directory)]
-    for step in steps:
+        actions += [_check_kernel, lambda: _check_images(directory)]
+    for action in actions:
         try:
-            yield from step() or ()
+            yield from action() or ()
         except FileNotFoundError:
             pass  # the object is already gone, or the tool that would have created it is not installed
         except (AckedError, OSError, RuntimeError) as error:

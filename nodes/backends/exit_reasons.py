@@ -11,7 +11,7 @@ import re
 import signal
 from collections.abc import Sequence
 
-from harness.api.server_failures import OPERATOR_STEP, ROUTINE_LINE
+from harness.api.server_failures import OPERATOR_ACTION, ROUTINE_LINE
 
 PANIC = "panic"
 ASSERTION = "assertion"
@@ -245,7 +245,7 @@ def _find_error(candidates: Sequence[str]) -> str:
             setting = _find_last(candidates, _REFUSED_SETTING)
             if setting in errors or (setting and _ABOUT_CONFIGURATION.search(errors[0])):
                 return setting
-            return next(filter(OPERATOR_STEP.search, errors), errors[0])
+            return next(filter(OPERATOR_ACTION.search, errors), errors[0])
     return ""
 
 

@@ -42,7 +42,7 @@ BATCH_BYTES = 1 << 18
 """Queued changes are sent at the next flush or heartbeat, or as soon as they reach this size."""
 
 _GIVE_WAY_S = 1e-4
-"""A pause between repair steps. Without it, repairs could starve the application, as Python's locks are unfair."""
+"""A pause between batches. Without it, repairs could starve the application, as Python's locks are unfair."""
 
 
 class _Link:
@@ -209,7 +209,7 @@ class MirrorPrimary:
                 link.connection.send(batch)
 
     def _repair(self, link: _Link, entries: dict[str, Entry], hashes: dict[str, bytes]) -> None:
-        """Queue `begin`, the repairs and `repaired`. The application can make changes between the steps."""
+        """Queue `begin`, the repairs and `repaired`. The application can make changes between the batches."""
         lock = self._node.lock
         try:
             with self._order:
@@ -226,7 +226,7 @@ class MirrorPrimary:
                 with self._order:
                     if repairs.done:
                         break
-                    self._add_repairs(link, repairs.step())
+                    self._add_repairs(link, repairs.next_batch())
                 time.sleep(_GIVE_WAY_S)
             with lock:
                 if self._link is link:
@@ -277,8 +277,8 @@ class MirrorPrimary:
             self._drained.notify_all()
 
 
-_STEP = 16
-"""The number of blocks that are compared in one step, during which the application is blocked."""
+_BATCH_BLOCKS = 16
+"""The number of blocks that are compared in one batch, during which the application is blocked."""
 
 
 @dataclass
@@ -315,17 +315,19 @@ class Repairs:
         """Whether all blocks are compared."""
         return not self._pending
 
-    def step(self) -> list[Change]:
+    def next_batch(self) -> list[Change]:
         """Compare the next few blocks, and return a write for each block that differs."""
         path, file = next(iter(self._pending.items()))
         writes = []
-        for number, block in enumerate(islice(self._directory.blocks(path, file.block), _STEP), file.block):
+        for number, block in enumerate(
+            islice(self._directory.blocks(path, file.block), _BATCH_BLOCKS), file.block
+        ):
             theirs = file.hashes[number * HASH_BYTES : (number + 1) * HASH_BYTES]
             # If the peer sent no hash, its file was too short, and `self.first` has padded the file with zeros.
             differs = block_hash(block) != theirs if theirs else block.strip(b"\0")
             if differs:
                 writes.append(Change("write", path, (number * BLOCK,), block))
-        file.block += _STEP
+        file.block += _BATCH_BLOCKS
         if file.block >= file.end:
             del self._pending[path]
         return writes

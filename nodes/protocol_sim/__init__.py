@@ -1,7 +1,8 @@
 """The protocol simulator, which searches for bugs in the reference store by running many short failovers.
 
 It runs the store's real server, state machine and storage on simulated disks. Unlike the backend `sim`, it has no
-sockets, client library, history or checkers. It checks invariants after every step instead. Read it in this order:
+sockets, client library, history or checkers. It checks invariants after every transition instead. Read it in this
+order:
 
 - `cluster`: nodes, connections and virtual time.
 - `invariants` and `clients`: what is checked.

@@ -8,9 +8,9 @@ the disk and the clocks of one node. A `Process` is one start of the store's rea
 replaces several private members of the server, and reports what the node does to `Invariants`, which raises
 Violation if that is unsafe.
 
-A *step* is one action of a node, such as sending a message, writing the log or changing its role (see
-`nodes.reference.triggers`). `Cluster.on_step` is called before and after each step, and before each system call on
-the disk. It may inject a fault, so a process can be killed or paused in the middle of a callback.
+A *transition* is one action of a node, such as sending a message, writing the log or changing its role (see
+`nodes.reference.triggers`). `Cluster.on_transition` is called before and after each transition, and before each
+system call on the disk. It may inject a fault, so a process can be killed or paused in the middle of a callback.
 """
 
 import asyncio
@@ -32,7 +32,7 @@ from nodes.backends.sim.random_streams import RandomStreams
 from nodes.protocol_sim.invariants import DiskFacts, Invariants, Json, Violation
 from nodes.reference.requests import YEAR_2000_NS
 from nodes.reference.settings import MS, Member
-from nodes.reference.triggers import step_of
+from nodes.reference.triggers import transition_of
 from nodes.reference.wal import VALUE
 from nodes.reference.wire import FrameSplitter, from_json
 from nodes.source_code import OWN_CODE, load
@@ -105,8 +105,8 @@ class Cluster:
         )
         self.events: list[Json] = []
         """The node events, each with its `node` and with the true time as `at`."""
-        self.on_step: Callable[[Process, str, str, str | None], None] = lambda *_: None
-        """Called with a process, "before" or "after", the name of a step, and the peer that the step involves."""
+        self.on_transition: Callable[[Process, str, str, str | None], None] = lambda *_: None
+        """Called with a process, "before" or "after", the name of a transition, and the peer that it involves."""
         self._heap: list[tuple[int, int, list[Any]]] = []
         self._order = itertools.count()
         self._current: Process | None = None
@@ -327,7 +327,7 @@ class Process:
         self.name = machine.name
         self.rng = random.Random(machine.rng.random())
         self.markers = machine.markers
-        self.files = machine.disk.view(self.name, step=self._disk_call)
+        self.files = machine.disk.view(self.name, on_call=self._disk_call)
         self.server: Any = None
         self.node: Any = None
         self.exited = False
@@ -353,7 +353,7 @@ class Process:
         node = server._node
         self.server = server
         self.node = node
-        # Replace the server's event loop and connections, and wrap its actions so that each is a step.
+        # Replace the server's event loop and connections, and wrap its actions so that each is a transition.
         server._loop = cluster
         server._ended = self
         server.links.send = lambda *sent: self._outbox.append(sent)
@@ -367,24 +367,24 @@ class Process:
         server.wake()
         cluster.connect()
 
-    def _step(self, side: str, step: str, peer: str | None = None) -> None:
-        """Let the faults that wait for this step be injected. Raises ProcessExited if they kill this process."""
-        self._cluster.on_step(self, side, step, peer)
+    def _transition(self, side: str, transition: str, peer: str | None = None) -> None:
+        """Inject the faults that wait for this transition. Raises ProcessExited if they kill this process."""
+        self._cluster.on_transition(self, side, transition, peer)
         if self.exited:
             raise ProcessExited
 
-    def _perform(self, step: str, peer: str | None, action: Callable[..., Any], *args: Any) -> None:
-        self._step("before", step, peer)
+    def _perform(self, transition: str, peer: str | None, action: Callable[..., Any], *args: Any) -> None:
+        self._transition("before", transition, peer)
         action(*args)
-        self._step("after", step, peer)
+        self._transition("after", transition, peer)
 
     def _perform_for(self, action: Callable[..., None], subject: Any, *args: Any) -> None:
         if subject is not None:
-            self._perform(step_of(subject), None, action, subject, *args)
+            self._perform(transition_of(subject), None, action, subject, *args)
 
     def _disk_call(self, call: str, path: Path | None) -> None:
         if not self.exited:
-            self._step("before", _disk_step(call, path.name if path else ""))
+            self._transition("before", _disk_transition(call, path.name if path else ""))
 
     def _batch(self, carry_out: Callable[[list[Any]], None], effects: list[Any]) -> None:
         """Carry out the effects (the I/O requests) of one iteration, and check the invariants before and after."""
@@ -410,26 +410,26 @@ class Process:
         self._outbox = []
         for peer, message, blob in outbox:
             if connection := self._links.get(peer):
-                step = step_of(message).replace("receive", "send")
-                self._step("before", step, peer)
+                transition = transition_of(message).replace("receive", "send")
+                self._transition("before", transition, peer)
                 cluster.invariants.sent(self.machine.facts, self.node.core, peer, message)
                 self.emit(cluster.transmit, connection, self.name, peer, Process._receive, message, blob)
-                self._step("after", step, peer)
+                self._transition("after", transition, peer)
 
     def _receive(self, peer: str, connection: _Connection, message: Any, blob: bytes) -> None:
         if self._links.get(peer) is connection:
-            step = step_of(message)
-            self._step("before", step, peer)
-            self.emit(self._handle, step, peer, message, blob)
+            transition = transition_of(message)
+            self._transition("before", transition, peer)
+            self.emit(self._handle, transition, peer, message, blob)
 
-    def _handle(self, step: str, peer: str, message: Any, blob: bytes) -> None:
+    def _handle(self, transition: str, peer: str, message: Any, blob: bytes) -> None:
         cluster = self._cluster
         try:
             self.server.peer_message(peer, message, blob, self.now_ns())
         except (cluster.load("wire").ProtocolError, cluster.load("log").DamageError):
             self.closed(peer, self._links[peer])
             cluster.disconnect([self.name], [peer], 0)
-        self._step("after", step, peer)
+        self._transition("after", transition, peer)
 
     def opened(self, peer: str, connection: _Connection, hello: Any) -> None:
         """Accept a connection, which replaces any earlier one."""
@@ -526,6 +526,6 @@ class _Caller:
 
 
 @cache
-def _disk_step(call: str, file: str) -> str:
-    """Return the name of the step for a system call, such as `disk-rename-snapshot-new`."""
+def _disk_transition(call: str, file: str) -> str:
+    """Return the name of the transition for a system call, such as `disk-rename-snapshot-new`."""
     return "-".join(re.findall("[a-z]+", f"disk {call} {file}"))

@@ -1,8 +1,8 @@
 """Runs one schedule: injects its faults, records the states that the nodes reach, and checks the recovery.
 
-A *schedule* lists the settings and the faults of one simulated run. A *step* is one action of a node, such as
-`send-append`. A fault with a *trigger*, such as `before-send-append`, is armed at its time and injected at the
-next such step. The *states* (see `State`) measure coverage for the module `search`.
+A *schedule* lists the settings and the faults of one simulated run. A *transition* is one action of a node, such
+as `send-append`. A fault with a *trigger*, such as `before-send-append`, is armed at its time and injected at the
+next such transition. The *states* (see `State`) measure coverage for the module `search`.
 
 A run has four phases:
 
@@ -53,7 +53,7 @@ _EVENTS = {
 }
 
 State = tuple[str, str, tuple[bool, ...]]
-"""A step, the role of the node that performs it, and flags that start with "degraded" and "flush pending"."""
+"""A transition, the role of its node, and flags that start with "degraded" and "flush pending"."""
 
 RECOVERY_NS = 30 * S
 OPERATOR_NS = 2 * S
@@ -81,7 +81,7 @@ class Execution:
         self.injected: list[Fault] = []
         self._rng = self.cluster.streams.stream("load")
         self._armed: dict[str, list[Fault]] = {}
-        """The faults that wait for their trigger, by the name of its step."""
+        """The faults that wait for their trigger, by the name of its transition."""
         self._notes: list[tuple[int, str]] = []
         self._last_triggered = "n1"
         self._quiet_until = self._healed_ns = 0
@@ -101,7 +101,7 @@ class Execution:
             name = f"{fault.action} {fault.trigger}".strip()
             yield f"the fault {name} at {fault.at_ms} ms was never injected"
 
-    def steps(self) -> tuple[tuple[int, str], ...]:
+    def lines(self) -> tuple[tuple[int, str], ...]:
         """Describe the cluster, the injected faults, the important node events and the violation."""
         events = [event for event in self.cluster.events if event["event"] in _EVENTS]
         lines = [(event["at"], _EVENTS[event["event"]].format_map(event)) for event in events]
@@ -119,7 +119,7 @@ class Execution:
     def _run(self) -> None:
         cluster = self.cluster
         cluster.bootstrap()
-        cluster.on_step = self._on_step
+        cluster.on_transition = self._on_transition
         cluster.slow_messages = self.schedule.slow_messages
         cluster.slow_flushes = self.schedule.slow_flushes
         for fault in self.schedule.faults:
@@ -130,7 +130,7 @@ class Execution:
         cluster.slow_messages = cluster.slow_flushes = 0
         cluster.run(max(0, self._healed_ns - cluster.now))
         self._check_recovery()
-        cluster.on_step = lambda *_: None
+        cluster.on_transition = lambda *_: None
         self._inject(Fault(at_ms=0, action=Action.POWER_CUT, target="all", for_ms=0))
         cluster.run(0)
 
@@ -215,13 +215,13 @@ class Execution:
         else:
             self._inject(fault)
 
-    def _on_step(self, process: Process, side: str, step: str, peer: str | None) -> None:
-        """Record the node's state, and inject the faults armed for this step. `side` is "before" or "after"."""
+    def _on_transition(self, process: Process, side: str, transition: str, peer: str | None) -> None:
+        """Record the node's state, and inject the faults that are armed for this side of the transition."""
         if side == "before":
-            state = _state(process, step)
+            state = _state(process, transition)
             if state not in self.states:
                 self.states[state] = Visit(self.cluster.now // MS, process.name)
-        if armed := self._armed.get(step):
+        if armed := self._armed.get(transition):
             for fault in tuple(armed):
                 if fault.trigger.startswith(side) and fault.on in ("", process.name):
                     armed.remove(fault)
@@ -314,9 +314,9 @@ class Execution:
                 self._quiet_until = until
 
 
-def _state(process: Process, step: str) -> State:
+def _state(process: Process, transition: str) -> State:
     if process.node is None:
-        return step, "Recovering", ()
+        return transition, "Recovering", ()
     core = process.node.core
     record = core.meta.record
     conditions = (
@@ -328,4 +328,4 @@ def _state(process: Process, step: str) -> State:
         not core.vouches,
         record is not None and record.epoch != core.meta.current_epoch,
     )
-    return step, type(process.node.role).__name__, conditions
+    return transition, type(process.node.role).__name__, conditions

@@ -3,9 +3,10 @@
 Each schedule uses only a random subset of the actions and settings. This reaches deeper states than using all of
 them at once (Groce and others 2012, "Swarm testing").
 
-A *step* is one action of a node, such as `send-append`, and a *trigger* is the moment before or after a step, such
-as `before-send-append` (see `nodes.reference.triggers`). `Draws` is a seeded source of randomness. A value that is
-repeated in a table of this module is chosen more often. The *given* settings are those that the user chose.
+A *transition* is one action of a node, such as `send-append`, and a *trigger* is the moment before or after a
+transition, such as `before-send-append` (see `nodes.reference.triggers`). `Draws` is a seeded source of
+randomness. A value that is repeated in a table of this module is chosen more often. The *given* settings are those
+that the user chose.
 """
 
 import enum
@@ -51,7 +52,7 @@ class Action(enum.StrEnum):
 
 
 class Fault(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
-    """An action that begins at `at_ms`. With a `trigger`, it begins at the first such step from then on."""
+    """An action that begins at `at_ms`. With a `trigger`, it begins at the first such transition from then on."""
 
     at_ms: Milliseconds
     action: Action
@@ -61,7 +62,7 @@ class Fault(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknow
     for_ms: Milliseconds
     trigger: str = ""
     on: str = ""
-    """If set, only this node's steps match the trigger."""
+    """If set, only this node's transitions match the trigger."""
 
 
 class Schedule(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -169,12 +170,12 @@ def generate(draws: Draws, nodes: int | None, given: Mapping[str, Any]) -> Sched
     return _with_faults(blank, *_faults(draws, blank, START_MS, 4 + draws.below(12)))
 
 
-def branch(draws: Draws, parent: Schedule, at_ms: int, node: str, step: str) -> Schedule:
-    """Return a schedule that repeats `parent` until `node` performs `step` at `at_ms`, and adds faults there."""
+def branch(draws: Draws, parent: Schedule, at_ms: int, node: str, transition: str) -> Schedule:
+    """Repeat `parent` until `node` performs `transition` at `at_ms`, and add faults there."""
     # A system call on the disk has a trigger only before it.
-    side = "before" if step.startswith("disk-") else draws.choice(("before", "after"))
+    side = "before" if transition.startswith("disk-") else draws.choice(("before", "after"))
     targeted = [
-        replace(_fault(draws, parent.nodes, at_ms, _ACTIONS, f"{side}-{step}"), on=node)
+        replace(_fault(draws, parent.nodes, at_ms, _ACTIONS, f"{side}-{transition}"), on=node)
         for _ in range(1 + draws.below(3))
     ]
     earlier = [fault for fault in parent.faults if fault.at_ms <= at_ms]

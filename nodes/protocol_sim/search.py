@@ -1,12 +1,12 @@
 """Searches for a schedule that violates an invariant, and shrinks it.
 
 The search counts how many runs reach each state. It often *branches* from a rare state: it repeats the run that
-reached the state, which is exact because runs are deterministic, and injects new faults at that very step.
+reached the state, which is exact because runs are deterministic, and injects new faults at that very transition.
 
 A *schedule* lists the settings and the faults of one simulated run, and an `Execution` is the finished run. A
-*step* is one action of a node, such as `receive-append`. A `State` is a step, the role of the node that performs
-it, and some flags. A `Visit` says when and on which node a run first reached a state. Reports use fewer states
-than the search does, because `_describe` drops most of the flags.
+*transition* is one action of a node, such as `receive-append`. A `State` is a transition, the role of the node
+that performs it, and some flags. A `Visit` says when and on which node a run first reached a state. Reports use
+fewer states than the search does, because `_describe` drops most of the flags.
 """
 
 from collections import Counter
@@ -29,7 +29,7 @@ from nodes.protocol_sim.schedule import (
     generate,
     kept_settings,
 )
-from nodes.reference.triggers import STEPS
+from nodes.reference.triggers import TRANSITIONS
 from nodes.systems.planting import store_code
 
 BRANCHING = 0.5
@@ -45,9 +45,9 @@ class StoreSimulator(ProtocolSimulator):
 
     @property
     def states(self) -> tuple[str, ...]:
-        """Every step. For a message, every role with and without degraded mode and a pending flush."""
+        """Every transition. For a message, every role with and without degraded mode and a pending flush."""
         flags = product((False, True), repeat=2)
-        combinations = product(STEPS, ("Primary", "Replica", "Candidate"), flags)
+        combinations = product(TRANSITIONS, ("Primary", "Replica", "Candidate"), flags)
         return tuple(dict.fromkeys(map(_describe, combinations)))
 
     def search(self, request: ProtocolSearch) -> ProtocolOutcome:
@@ -69,7 +69,7 @@ class StoreSimulator(ProtocolSimulator):
                 violation = ProtocolViolation(
                     invariant=invariant,
                     title=TITLES[invariant],
-                    steps=shortest.steps(),
+                    lines=shortest.lines(),
                     schedule=msgspec.to_builtins(shortest.schedule),
                 )
                 break
@@ -100,10 +100,10 @@ def _runs(request: ProtocolSearch) -> Iterable[Execution]:
 
 def _describe(state: State) -> str:
     """Return the name under which reports list a state. Only a received message has a role and flags."""
-    step, role, flags = state
-    if not step.startswith("receive-"):
-        return f"{step}: any role"
-    return ", ".join((f"{step}: {role.lower()}", *compress(("degraded", "flush pending"), flags)))
+    transition, role, flags = state
+    if not transition.startswith("receive-"):
+        return f"{transition}: any role"
+    return ", ".join((f"{transition}: {role.lower()}", *compress(("degraded", "flush pending"), flags)))
 
 
 def explore(
@@ -116,9 +116,9 @@ def explore(
     examples: dict[str, dict[State, tuple[Schedule, Visit]]] = {}
     for number in count():
         if number >= WARM_UP and examples and draws.chance(BRANCHING):
-            # Choose the step first, so that steps which occur in many states do not crowd out the others.
-            steps = list(examples.values())
-            candidates = [draws.choice(list(draws.choice(steps))) for _ in range(3)]
+            # Choose the transition first, so that those which occur in many states do not crowd out the others.
+            transitions = list(examples.values())
+            candidates = [draws.choice(list(draws.choice(transitions))) for _ in range(3)]
             state = min(candidates, key=counts.__getitem__)
             parent, visit = examples[_group(state)][state]
             schedule = branch(draws, parent, visit.at_ms, visit.node, state[0])
@@ -133,8 +133,8 @@ def explore(
 
 
 def _group(state: State) -> str:
-    """Return the step of a state. System calls are grouped regardless of their file, because there are many."""
-    return state[0] if state[0] in STEPS else state[0].split("-")[1]
+    """Return the transition of a state. System calls are grouped regardless of their many files."""
+    return state[0] if state[0] in TRANSITIONS else state[0].split("-")[1]
 
 
 def shrink(run: Execution, given: Mapping[str, Any], limit: int = SHRINK_RUNS) -> Execution:

@@ -51,7 +51,7 @@ POWER_CUTS: tuple[str, ...] = ("all-lose-power", "early-power-cut", "flush-fails
 RESTARTS = ("primary-restarts", "disk-fills", *POWER_CUTS)
 """The scenarios in which the primary restarts without the data that was only in the memory of its process."""
 
-FLUSH_STEP = ("On every node, run in a shell, to flush what the server wrote earlier:", "sync")
+FLUSH_INSTRUCTION = ("On every node, run in a shell, to flush what the server wrote earlier:", "sync")
 """The last step of a fix that turns flushing on: an instruction and its shell command."""
 
 WORD = r"[\w.+-]{1,40}"

@@ -24,7 +24,7 @@ import psycopg
 from redis.asyncio import Connection
 
 from harness.api import Cluster, Mode, Reply
-from harness.api.generator import Context, Generator, Step
+from harness.api.generator import Context, Decision, Generator
 from harness.history.recorder import Recorder, Spool
 from harness.record.recording import Recording
 from harness.run.clients import ClientRunner
@@ -54,7 +54,7 @@ class Limited(NamedTuple):
     child: Generator
     left: int
 
-    def next(self, context: Context) -> tuple[Step, Generator]:
+    def next(self, context: Context) -> tuple[Decision, Generator]:
         if not self.left:
             return None, self
         step, child = self.child.next(context)

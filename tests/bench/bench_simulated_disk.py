@@ -57,7 +57,7 @@ def main() -> None:
     print(f"write and sync_data: {appends(disk.view('a'), count, DiskView.sync_data) / count:.2f} µs")
     print(f"write, begin, end:   {appends(disk.view('a'), count, stepwise) / count:.2f} µs")
     disk.watcher = lambda path, ranges: None
-    watched = disk.view("a", step=lambda name, path: None)
+    watched = disk.view("a", on_call=lambda name, path: None)
     print(f"hook and watcher:    {appends(watched, count, DiskView.sync_data) / count:.2f} µs")
     descriptor = segment(watched)
     for place in range(8):

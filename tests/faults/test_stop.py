@@ -7,7 +7,7 @@ from unittest import mock
 
 import pytest
 
-from checkers.evidence.text import fault_step
+from checkers.evidence.text import fault_line
 from faults.base import ensure_running
 from faults.power import PowerCut
 from faults.process import Kill, Pause, Stop
@@ -68,7 +68,7 @@ async def hangs(cluster: LocalCluster) -> None:
     injection = Injection(
         id=0, fault="stop", targets=("n1",), effects=stop.effects, from_ns=0, injected=evidence_items
     )
-    assert fault_step(injection).text == "n1 is killed (n1 had not shut down after 0.2 s)"
+    assert fault_line(injection).text == "n1 is killed (n1 had not shut down after 0.2 s)"
 
 
 def test_a_server_that_does_not_stop_is_killed_and_the_explanation_says_so(tmp_path: Path) -> None:

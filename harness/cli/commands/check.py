@@ -20,7 +20,7 @@ from harness.api.checker import Limits
 from harness.batch import batch_directory
 from harness.batch.suite import conclude_killed
 from harness.batch.verdict import exit_code_of, with_failure
-from harness.cli import batch_output, options, steps
+from harness.cli import batch_output, common, options
 from harness.cli.display import Display, print_json
 from harness.errors import DamagedError, UsageError
 from harness.fuzz.search import summarize_seeds
@@ -67,7 +67,7 @@ def command(
     verbose: bool,
 ) -> int:
     patterns = log_patterns.compile_patterns(log_pattern)
-    run = steps.open_run(path, trust=trust)
+    run = common.open_run(path, trust=trust)
     if (run.directory / BATCH_FILE).is_file() or (run.directory / PROGRESS_FILE).is_file():
         if time_limit_s or memory_limit_mb or patterns:
             raise UsageError(
@@ -90,13 +90,13 @@ def command(
         result = _with_warning(result, warning)
     elif not os.access(run.directory, os.W_OK):
         result = _with_warning(result, _READ_ONLY)
-    elif failure := steps.try_saving(partial(run_page.write_run, run, result)):
+    elif failure := common.try_saving(partial(run_page.write_run, run, result)):
         result = result.with_error(failure)
     # Name the directory instead of its scenario file, so that `acked run` also treats it as untrusted.
-    repeat = steps.repeat_command(run.directory, result.backend, ())
+    repeat = common.repeat_command(run.directory, result.backend, ())
     if trust:
         repeat += " --trust"
-    return steps.print_run(result, run, as_json=as_json, verbose=verbose, repeat=repeat)
+    return common.print_run(result, run, as_json=as_json, verbose=verbose, repeat=repeat)
 
 
 def _check_batch(directory: Path, *, as_json: bool, verbose: bool) -> int:
@@ -104,13 +104,13 @@ def _check_batch(directory: Path, *, as_json: bool, verbose: bool) -> int:
     files.resume(directory)
     if not os.access(directory, os.W_OK):
         result = replace(result, warnings=(_READ_ONLY, *result.warnings))
-    elif failure := steps.try_saving(partial(batch_report.write, directory, result)):
+    elif failure := common.try_saving(partial(batch_report.write, directory, result)):
         result = with_failure(result, failure)
     if as_json:
         print_json(result)
     else:
         display = Display(stderr=False)
-        display.say(steps.header(f"the recorded result of `acked {result.command}`"))
+        display.say(common.header(f"the recorded result of `acked {result.command}`"))
         batch_output.show(replace(result, directory=str(directory)), display, verbose=verbose)
     return exit_code_of(result)
 

@@ -5,7 +5,7 @@ from pathlib import Path
 import click
 
 from harness import files
-from harness.cli import options, steps
+from harness.cli import common, options
 from harness.cli.display import print_result
 from harness.errors import UsageError
 from harness.history.export import FORMATS, export
@@ -21,7 +21,7 @@ from harness.verdict import ExitCode
 @options.trust
 @options.as_json
 def command(*, path: Path, target: str, out: Path | None, trust: bool, as_json: bool) -> int:
-    run = steps.open_run(path, trust=trust)
+    run = common.open_run(path, trust=trust)
     source = run.directory / run_directory.HISTORY_FILE
     file = out or source.with_suffix(f".{target}")
     if not run.has_history:

@@ -17,7 +17,7 @@ from harness.api.planning import BUG
 from harness.batch import availability, batch_directory, bundles, protocol
 from harness.batch.shards import WHOLE, Shard
 from harness.batch.suite import Suite
-from harness.cli import batch_options, batches, options, steps
+from harness.cli import batch_options, batches, common, options
 from harness.cli.batch_options import BatchOptions
 from harness.cli.batches import SuiteDefaults
 from harness.errors import UsageError
@@ -72,7 +72,7 @@ def command(
         raise UsageError("--shard: give all shards the same --seed, so that they can divide the seeds")
     if first is None:
         first = _choose_first_seed(batch.resume)
-        steps.add_to_command("--seed", str(first))
+        common.add_to_command("--seed", str(first))
     system = batch.system or scenario.DEFAULT_SYSTEM
     backend = batch.backend or scenario.DEFAULT_BACKEND
     nodes = selection["nodes"] or NODES
@@ -80,14 +80,14 @@ def command(
     # The target says what to fuzz: the system, the backend, and the modes, settings and faults to choose from.
     fuzz_target = target.fuzz_target(system=system, backend=batch.backend, changes=batch.changes, **selection)
     batches.check_backend(fuzz_target.backend, batch)
-    steps.provision([(fuzz_target.backend, fuzz_target.nodes or NODES)])
+    common.provision([(fuzz_target.backend, fuzz_target.nodes or NODES)])
     requested = fuzz_target
     fuzz_target = availability.fit(fuzz_target, selection["faults"])
     simulated = assembly.is_simulator(fuzz_target.backend)
     if seeds is None and batch.budget_s is None:
         seeds = DEFAULT_SEEDS if simulated else REAL_SEEDS
     bug = f" with the planted bug {fuzz_target.settings[BUG]}" if BUG in fuzz_target.settings else ""
-    subject = f"fuzzing {steps.system_title(fuzz_target.system)}{bug}, {fuzz_target.backend} backend"
+    subject = f"fuzzing {common.system_title(fuzz_target.system)}{bug}, {fuzz_target.backend} backend"
     modes = tuple(dict.fromkeys(selection["modes"]))
     # The protocol simulator has its own faults, so it cannot honor a selection of faults.
     with_protocol = simulated and assembly.protocol_simulator(system) and not fuzz_target.faults

@@ -20,7 +20,7 @@ from harness.batch.merging import Shards
 from harness.batch.protocol import ProtocolOutline
 from harness.batch.records import NIGHTLY, Batch
 from harness.batch.verdict import exit_code_of
-from harness.cli import batch_output, batches, nightly_results, options, steps
+from harness.cli import batch_output, batches, common, nightly_results, options
 from harness.cli.display import Display, print_json
 from harness.errors import AckedError, DamagedError, UsageError
 from harness.fuzz.search import FuzzOutline
@@ -51,7 +51,7 @@ def command(
 ) -> int:
     shards = Shards(paths)
     if not shards.bundles:
-        return steps.give_up(f"there is no shard to merge: {'; '.join(shards.unusable)}", as_json=as_json)
+        return common.give_up(f"there is no shard to merge: {'; '.join(shards.unusable)}", as_json=as_json)
     is_nightly = shards.whole.record.command == NIGHTLY
     root = files.resolve(results or Path("nightly" if is_nightly else "runs")).absolute()
     if any(files.resolve(path).absolute() == root for path in paths):
@@ -63,11 +63,11 @@ def command(
         with batch_directory.lock(root) as is_locked:
             if not is_locked:
                 return nightly_results.give_up_on_busy(root, as_json=as_json)
-            display.say(steps.header(subject))
+            display.say(common.header(subject))
             with _withdrawing_reports_on_error(shards, root):
                 result, links = _merge_nightly_run(shards, root, display)
     else:
-        display.say(steps.header(subject))
+        display.say(common.header(subject))
         result = _merge_batch(shards, root)
     batch_output.show(result, display, verbose=verbose, links=links)
     if as_json:
@@ -86,7 +86,7 @@ def _merge_batch(shards: Shards, root: Path) -> BatchResult:
     else:
         raise DamagedError(f"{shards.bundles[0].path}: `acked {record.command}` has no shards")
     protocol = _protocol_of_all(shards)
-    batch = merge.save(steps.new_directory(root, record.command, record.seed), record)
+    batch = merge.save(common.new_directory(root, record.command, record.seed), record)
     result = protocol.conclude(batch, outline.conclude) if protocol else outline.conclude(batch)
     return batches.save(merging.with_shards(result, batch))
 
@@ -136,7 +136,7 @@ def _merge_nightly_run(shards: Shards, root: Path, display: Display) -> tuple[Ba
     record = directories.open_merged_run(directory, record)
     files.hold(directory)
     batches.remove_reports(directory)
-    steps.record_start(directory, 0, record.started)
+    common.record_start(directory, 0, record.started)
     batch = merge.save(directory, record)
     earlier, pruner = nightly_results.recall(directory, plan, display)
     nightly_results.unlink_pruned_runs(pruner, directory)

@@ -20,7 +20,7 @@ from harness.batch.runner import RunnerSettings
 from harness.batch.shards import Shard
 from harness.batch.verdict import exit_code_of
 from harness.batch.workers import DaskWorkers
-from harness.cli import batch_options, batches, nightly_results, options, steps
+from harness.cli import batch_options, batches, common, nightly_results, options
 from harness.cli.batch_options import BatchOptions
 from harness.cli.display import Display, print_result, say
 from harness.cli.progress import BatchProgress
@@ -96,7 +96,7 @@ def command(
         history_page.refuse_foreign_page(root)
         remote = batches.check([test_case.scenario for test_case in plan.test_cases], batch, root)
         fuzzed = (case.scenario for case in plan.test_cases if case.fuzz_target)
-        steps.provision((scenario.backend, scenario.nodes) for scenario in fuzzed)
+        common.provision((scenario.backend, scenario.nodes) for scenario in fuzzed)
         plan = plan.fit_to_host()
         try:
             result, bundle_links = _run(
@@ -189,7 +189,7 @@ def _run(
     display = Display(stderr=batch.as_json)
     size = f"{plural(len(plan.test_cases), 'test case')}, budget {duration(plan.budget_s)}"
     subject = ", ".join(map(str, filter(None, (directory.name, plan.shard, size))))
-    display.say(steps.header(f"nightly run {subject}"))
+    display.say(common.header(f"nightly run {subject}"))
     earlier, pruner = nightly_results.recall(directory, plan, display)
     nightly_runs = directories.nightly_runs_in(root)
     _name_refused_records(nightly_runs[: nightly_runs.index(directory)], plan, display)
@@ -201,7 +201,7 @@ def _run(
     nightly_run = batch_directory.read(directory)
     suite = NightlySuite(plan, nightly_run, earlier)
     if not record.finished:
-        steps.record_start(directory, 0, record.started)  # only the runs have seeds
+        common.record_start(directory, 0, record.started)  # only the runs have seeds
         batches.remove_reports(directory)
         # Write index.html now, in case this process is killed. Omit links to runs, which may soon be pruned.
         nightly_results.write_history(root, plan, link_runs=False)
@@ -238,6 +238,6 @@ def _name_refused_records(nightly_runs: Sequence[Path], plan: NightlyPlan, displ
 def _provision(suite: NightlySuite) -> None:
     """Create the machines that the runs share. If that fails, print the error and continue."""
     try:
-        steps.provision((scenario.backend, scenario.nodes) for scenario in suite.scenarios)
+        common.provision((scenario.backend, scenario.nodes) for scenario in suite.scenarios)
     except NodeError as error:
         say(f"acked: {error}; each run will try to create its own machines", err=True)

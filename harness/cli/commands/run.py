@@ -23,7 +23,7 @@ from harness.api.system import System
 from harness.api.workload import Workload
 from harness.batch import attempts, protocol
 from harness.batch.suite import ListedRuns, PlannedRun
-from harness.cli import batch_options, batches, options, progress, steps
+from harness.cli import batch_options, batches, common, options, progress
 from harness.cli.batch_options import BatchOptions
 from harness.cli.batches import SuiteDefaults
 from harness.cli.display import Display
@@ -104,8 +104,8 @@ def command(
     try:
         built = [_build(source, changes, batch) for source in sources]
     except PluginError as error:
-        raise steps.with_traceback(
-            error, steps.new_directory(batch.results, "run", 0, exactly=directory)
+        raise common.with_traceback(
+            error, common.new_directory(batch.results, "run", 0, exactly=directory)
         ) from error
     if len(sources) == repeat == times == 1 and not needs_batch:
         return _run_here(sources[0], built[0], changes, batch, directory=directory, steered=steered)
@@ -129,7 +129,7 @@ def _source(path: Path, *, trust: bool) -> _Source:
     """Read a scenario file, a built-in scenario, or the scenario of a recorded run, which may need `trust`."""
     # The name also decides, because another user can replace a run's directory with a scenario file.
     if run_directory.is_name_of_run(path) or (path / SCENARIO_FILE).is_file():
-        run = steps.open_run(path, trust=trust)
+        run = common.open_run(path, trust=trust)
         run.refuse_code()  # `open_run` checks nothing if the scenario is missing at that moment
         return _Source(scenario_file.plain(run.scenario), path)
     file = _scenario_path(path)
@@ -186,8 +186,8 @@ def _run_here(
     on_hosts = batch.hosts.hosts if batch.hosts else None
     backend = assembly.backend(scenario, on_hosts)
     backend.refuse_directory(directory or batch.results)
-    steps.provision([(scenario.backend, scenario.nodes)])
-    directory = steps.new_directory(batch.results, scenario.name, scenario.seed, exactly=directory)
+    common.provision([(scenario.backend, scenario.nodes)])
+    directory = common.new_directory(batch.results, scenario.name, scenario.seed, exactly=directory)
     changed = changes or scenario.supplied
     if changed or not isinstance(text, str) or any(name not in text for name in plugin_files(scenario)):
         text = scenario_file.dump(scenario)  # This includes the overrides and uses absolute paths.
@@ -197,25 +197,23 @@ def _run_here(
     try:
         backend.enter()
     except KilledError as error:
-        raise KilledError(f"{error}; {steps.check_hint(run)}") from error
-    interrupts = steps.catch_signals()
+        raise KilledError(f"{error}; {common.check_hint(run)}") from error
+    interrupts = common.catch_signals()
     # With `--steered`, the pytest plugin controls the run through this socket.
     steering = None if steered is None else socket.socket(fileno=steered)
     display = Display(stderr=True, quiet=as_json)
-    with display, record_progress(run, lambda warning: display.say(f"acked: {warning}")) as observer:
+    with display, record_progress(run, lambda warning: display.say(f"acked: {warning}")) as hooks:
         display.follow(lambda: progress.run_view(run.directory))
-        result = lifecycle.perform(
-            run, hosts=on_hosts, interrupts=interrupts, steering=steering, observer=observer
-        )
+        result = lifecycle.perform(run, hosts=on_hosts, interrupts=interrupts, steering=steering, hooks=hooks)
 
     def save() -> None:
-        steps.record_end(directory)
+        common.record_end(directory)
         run_page.write_run(run)
 
-    if failure := steps.try_saving(save):
+    if failure := common.try_saving(save):
         result = result.with_error(failure)
-    repeat = steps.repeat_command(directory / "scenario.yaml", scenario.backend, batch.host_arguments)
-    return steps.print_run(result, run, as_json=as_json, verbose=batch.verbose, repeat=repeat)
+    repeat = common.repeat_command(directory / "scenario.yaml", scenario.backend, batch.host_arguments)
+    return common.print_run(result, run, as_json=as_json, verbose=batch.verbose, repeat=repeat)
 
 
 def _scenario_path(path: Path) -> Path:

@@ -21,7 +21,7 @@ from harness.api import System
 from harness.api.backend import Backend
 from harness.api.machine import ClusterConfig, UnexpectedExit
 from harness.batch import workers
-from harness.cli import batch_options, options, steps
+from harness.cli import batch_options, common, options
 from harness.cli.display import Colored, Display, print_result, say
 from harness.errors import KilledError, UsageError
 from harness.record.batch_result import TestCaseResult
@@ -32,7 +32,7 @@ from harness.scenario.yaml_document import ScenarioError
 from harness.text import plural
 from harness.verdict import Verdict, exit_code, merge
 from harness.verify import conformance
-from harness.verify.conformance import StepResult
+from harness.verify.conformance import ConformanceResult
 
 _VERDICTS = {"wrong": Verdict.FAILED, "not tried": Verdict.INCONCLUSIVE}
 
@@ -118,12 +118,12 @@ def check(
     display = Display(stderr=as_json)
     backend = assembly.backend(scenario, hosts.hosts if hosts else None)
     backend.refuse_directory(results)
-    steps.provision([(scenario.backend, scenario.nodes)])
+    common.provision([(scenario.backend, scenario.nodes)])
     if in_process:
-        directory = steps.new_directory(results, scenario.name, scenario.seed)
+        directory = common.new_directory(results, scenario.name, scenario.seed)
         backend.enter()
-        checked = backend.run_event_loop(_run_steps(scenario, system, backend, directory, display))
-        steps.record_end(directory)
+        checked = backend.run_event_loop(_run_checks(scenario, system, backend, directory, display))
+        common.record_end(directory)
     else:
         display.say(f"{system.name} in mode {scenario.mode}, on {plural(scenario.nodes, 'node')}")
         if warning := host.find_ignored_code():
@@ -136,18 +136,22 @@ def check(
             print_result(methods, [], as_json=as_json)
             return int(methods["exit_code"])
         directory = Path(methods["directory"])
-        last = StepResult("run", "not tried", "not run, because the other checks must work first")
+        last = ConformanceResult("run", "not tried", "not run, because the other checks must work first")
         if methods["verdict"] != Verdict.FAILED and methods["steps"][0]["state"] == "ok":
             last = _verify(scenario, shared, assignments)
         _show(last, display)
-        checked = [*(StepResult(**step) for step in methods["steps"]), last]
-    verdict = merge(_VERDICTS.get(step.state, Verdict.PASSED) for step in checked)
-    result = {"verdict": verdict, "steps": [step._asdict() for step in checked], "directory": str(directory)}
+        checked = [*(ConformanceResult(**outcome) for outcome in methods["steps"]), last]
+    verdict = merge(_VERDICTS.get(outcome.state, Verdict.PASSED) for outcome in checked)
+    result = {
+        "verdict": verdict,
+        "steps": [outcome._asdict() for outcome in checked],
+        "directory": str(directory),
+    }
     print_result(result, [f"The servers' logs are in {directory / 'logs'}"], as_json=as_json)
     return exit_code(verdict)
 
 
-def _verify(scenario: Scenario, shared: Sequence[str], assignments: Sequence[str]) -> StepResult:
+def _verify(scenario: Scenario, shared: Sequence[str], assignments: Sequence[str]) -> ConformanceResult:
     """Run the matrix's scenario without faults. `shared` has further options for `acked verify`."""
     cluster = [f"--{field}={getattr(scenario, field)}" for field in ("system", "backend", "nodes")]
     allowed = [text for text in assignments if overrides.of_set(text).path[0] not in matrix.OWN_FIELDS]
@@ -155,14 +159,14 @@ def _verify(scenario: Scenario, shared: Sequence[str], assignments: Sequence[str
         ["verify", "--scenario=none", *cluster, *shared], allowed, progress=subprocess.DEVNULL
     )
     if "error" in result:
-        return StepResult("run", "not tried", result["error"])
+        return ConformanceResult("run", "not tried", result["error"])
     test_case = msgspec.convert(result["test_cases"][0], TestCaseResult)
     if test_case.state.verdict is Verdict.PASSED:
-        return StepResult("run", "ok", "a run without faults passed in `acked verify`")
+        return ConformanceResult("run", "ok", "a run without faults passed in `acked verify`")
     run = test_case.example
     is_wrong = run and (run.error or problems.shows_problem(run))
     detail = f"{test_case.headline}; the run is in {result['directory']}"
-    return StepResult("run", "wrong" if is_wrong else "not tried", detail)
+    return ConformanceResult("run", "wrong" if is_wrong else "not tried", detail)
 
 
 def _call_acked(command: Sequence[str], assignments: Sequence[str], *, progress: int | None) -> Any:
@@ -184,9 +188,9 @@ def _call_acked(command: Sequence[str], assignments: Sequence[str], *, progress:
         raise KilledError(f"the check ended with exit status {child.returncode} and no result") from error
 
 
-def _show(step: StepResult, display: Display) -> None:
-    state = Colored(f"{step.state:<10}", _VERDICTS.get(step.state, Verdict.PASSED))
-    display.say(state, f"{step.step:<10} {step.detail}")
+def _show(outcome: ConformanceResult, display: Display) -> None:
+    state = Colored(f"{outcome.state:<10}", _VERDICTS.get(outcome.state, Verdict.PASSED))
+    display.say(state, f"{outcome.step:<10} {outcome.detail}")
 
 
 def _first_accepted(modes: Sequence[str], changes: Sequence[overrides.Override]) -> tuple[Scenario, System]:
@@ -202,9 +206,9 @@ def _first_accepted(modes: Sequence[str], changes: Sequence[overrides.Override])
     raise min(refusals, key=lambda error: any(issue.field in ("mode", "nodes") for issue in error.problems))
 
 
-async def _run_steps(
+async def _run_checks(
     scenario: Scenario, system: System, backend: Backend, directory: Path, display: Display
-) -> list[StepResult]:
+) -> list[ConformanceResult]:
     alarms = asyncio.Queue[UnexpectedExit | str]()
     config = ClusterConfig(
         names=scenario.machine_names,
@@ -222,7 +226,7 @@ async def _run_steps(
         await cluster.up()
         if not plugins.load_installed(Backend, scenario.backend).needs_environment:
             teardown.enter_context(masking.withhold())
-        async for step in conformance.check_adapter(scenario, system, cluster, alarms):
-            checked.append(step)
-            _show(step, display)
+        async for outcome in conformance.check_adapter(scenario, system, cluster, alarms):
+            checked.append(outcome)
+            _show(outcome, display)
     return checked

@@ -17,7 +17,7 @@ from harness.api.contract import Mode
 from harness.batch import bundles, protocol
 from harness.batch.protocol import WithProtocol
 from harness.batch.shards import Shard
-from harness.cli import batch_options, batches, options, steps
+from harness.cli import batch_options, batches, common, options
 from harness.cli.batch_options import BatchOptions
 from harness.cli.batches import SuiteDefaults
 from harness.errors import PluginError, UsageError
@@ -131,14 +131,16 @@ def command(
         outline.append(f"{too_slow} This is therefore a quick run.")
     plan = replace(plan, quick=bool(quick), time_limit_s=time_limit_s or plan.time_limit_s)
     try:
-        batch, cluster = batches.with_server_settings(
+        batch, configured = batches.with_server_settings(
             batch, system=plan.system, backend=plan.backends[0], nodes=plan.nodes
         )
-        # `cluster` is a scenario with the user's own configuration or deployment, if there is one. It determines
+        # `configured` is a scenario with the user's own configuration or deployment, if any. It determines
         # the default mode. With a configuration, any lost write fails a test case.
-        if cluster:
-            own = requested.modes or (cluster.mode,)
-            plan = replace(plan, modes=own if plan.has_columns else (), expect_no_loss=bool(cluster.config))
+        if configured:
+            own = requested.modes or (configured.mode,)
+            plan = replace(
+                plan, modes=own if plan.has_fault_scenarios else (), expect_no_loss=bool(configured.config)
+            )
         suite = Verification(
             plan,
             batch.changes,
@@ -147,7 +149,9 @@ def command(
             complete_command=_complete_command(plan),
         )
     except PluginError as error:
-        raise steps.with_traceback(error, steps.new_directory(batch.results, "verify", plan.seed)) from error
+        raise common.with_traceback(
+            error, common.new_directory(batch.results, "verify", plan.seed)
+        ) from error
     # A search is one run of the protocol simulator. Without `--nodes`, it chooses the size of each cluster.
     any_size = click.get_current_context().get_parameter_source("nodes") is ParameterSource.DEFAULT
     searches = []
@@ -183,7 +187,7 @@ def command(
 
 def _complete_command(plan: Plan) -> str:
     """Return the current command, changed so that it runs the complete matrix in a new directory."""
-    words = iter(steps.command_words()[1:])
+    words = iter(common.command_words()[1:])
     arguments = []
     for word in words:
         if word in _ONLY_FOR_THIS_RUN:

@@ -24,7 +24,7 @@ from msgspec.structs import replace
 
 from harness.api import events
 from harness.api.injection import Injection
-from harness.api.observer import StatusSample
+from harness.api.progress import StatusSample
 from harness.api.system import Role, System
 from harness.history.history import History, Operation
 from harness.record.recording import Recording
@@ -127,7 +127,7 @@ def _axis(
     times_ns = [started_ns, max(op.return_ns or op.call_ns for op in history)]
     times_ns += (op.call_ns for op in _lost_writes(history, causes))
     times_ns += (injection.until_ns or injection.from_ns for injection in injections)
-    times_ns += (step.at_ns for cause in causes for step in cause.steps if step.at_ns is not None)
+    times_ns += (line.at_ns for cause in causes for line in cause.lines if line.at_ns is not None)
     start_ns = min(times_ns)
     end_ns = max(times_ns)
     if not 0 <= start_ns <= end_ns < _LATEST_NS:
@@ -193,15 +193,15 @@ def _explanation(history: History, causes: Sequence[RootCause]) -> list[Track]:
     pins = []
     for index, cause in enumerate(causes[:MOST_PINS]):
         timed = [
-            (number, step.at_ns, step) for number, step in enumerate(cause.steps, 1) if step.at_ns is not None
+            (number, line.at_ns, line) for number, line in enumerate(cause.lines, 1) if line.at_ns is not None
         ]
         decisive = "tl-pin tl-decisive" if cause.verdict is Verdict.FAILED else "tl-pin"
         if timed and index == 0:
-            for number, at_ns, step in timed[:MOST_PINS]:
-                look = decisive if step.decisive else "tl-pin"
-                pins.append(TrackSpan(at_ns, at_ns, look, str(number), safe_label(brief(step.text))))
+            for number, at_ns, line in timed[:MOST_PINS]:
+                look = decisive if line.decisive else "tl-pin"
+                pins.append(TrackSpan(at_ns, at_ns, look, str(number), safe_label(brief(line.text))))
         else:
-            times_ns = [at_ns for _, at_ns, step in timed if step.decisive]
+            times_ns = [at_ns for _, at_ns, line in timed if line.decisive]
             cited = () if cause.operation is None else (cause.operation,)
             times_ns += [op.return_ns or op.call_ns for op in history.with_ids(cited)]
             label = safe_label(brief(cause.title))

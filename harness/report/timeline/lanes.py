@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from harness.api import events
 from harness.api.injection import Effect, Injection
 from harness.api.machine import CLIENTS, UnexpectedExit
-from harness.api.observer import StatusSample
+from harness.api.progress import StatusSample
 from harness.api.system import Role
 from harness.report import summary_text
 from harness.text import escape_invisible, plural

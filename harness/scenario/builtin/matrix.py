@@ -1,14 +1,14 @@
 """Builds the test cases of the matrix, which runs each replication mode against each fault scenario.
 
-Each row of the matrix is a mode. Each column is a `FaultScenario`, which Acked, an adapter or a fault defines. A
-column uses the same faults and the same seed in every mode, so that the modes can be compared. In this module, an
-argument named `cluster` is a `Scenario` that describes the cluster under test and has no faults yet.
+Acked, an adapter or a fault defines each `FaultScenario`. It uses the same faults and the same seed in every mode,
+so that the modes can be compared. Its faults are added to a base scenario, which has none.
 
-Reports transpose the matrix, and show the modes as columns. A *verbatim* fault scenario, such as a single fault
-from `--fault`, runs with its steps and the cluster unchanged. For any other, `scenario` adjusts the system's
-timeouts, the clients and the times of the steps. A test case can be ruled out in three ways. If `lacks` gives a
-reason, the column makes no sense for the cluster. If `scenario` sets `does_not_apply`, the test case is reported
-as not applicable. If `why_unsupported` gives a reason, it applies, but is reported as not run.
+A *verbatim* fault scenario, such as a single fault from `--fault`, runs with its steps and the base scenario
+unchanged. For any other, `scenario` adjusts the system's timeouts, the clients and the times of the steps.
+
+A test case can be ruled out in three ways. If `lacks` gives a reason, the fault scenario makes no sense for the
+cluster. If `scenario` sets `does_not_apply`, the test case is reported as not applicable. If `why_unsupported`
+gives a reason, it applies, but is reported as not run.
 """
 
 import hashlib
@@ -102,7 +102,7 @@ class Plan(Struct, frozen=True, kw_only=True):
 
     @property
     def by_default(self) -> bool:
-        """Whether the default columns run.
+        """Whether the default fault scenarios run.
 
         They do not run if the user names fault scenarios or faults. They also do not run if the user names
         examples or scenario files without naming a mode.
@@ -112,19 +112,19 @@ class Plan(Struct, frozen=True, kw_only=True):
         return bool(self.modes) or not (self.examples or self.scenarios)
 
     @property
-    def has_columns(self) -> bool:
-        """Whether the plan runs any column of the matrix."""
+    def has_fault_scenarios(self) -> bool:
+        """Whether the plan runs any fault scenario of the matrix."""
         return bool(self.by_default or self.fault_scenarios or self.faults)
 
 
-class MatrixColumn(Struct, frozen=True):
+class FaultScenarioId(Struct, frozen=True):
     """Identifies a fault scenario. One that a fault declares has the fault's name and a `label`."""
 
     name: str
     label: str = ""
 
     def fault_scenario(self, system: str) -> FaultScenario:
-        """Return the definition of the column, which may depend on the system."""
+        """Return the definition of the fault scenario, which may depend on the system."""
         if self.label:
             variants = in_matrix()[self.name]
             renamed = (variants[label] for label in variants if leaderless.without_roles(label) == self.label)
@@ -133,7 +133,7 @@ class MatrixColumn(Struct, frozen=True):
 
     @property
     def title(self) -> str:
-        """The text that identifies this column in the name of a test case."""
+        """The text that identifies this fault scenario in the name of a test case."""
         return "-".join(filter(None, (self.name, self.label)))
 
 
@@ -183,7 +183,7 @@ def fit_to_backends(plan: Plan) -> tuple[Plan, str]:
         rate=declared.get("rate", plan.rate),
     )
     choices = list(filter(None, (backend.default_matrix() for backend in backends)))
-    if not choices or not plan.has_columns:
+    if not choices or not plan.has_fault_scenarios:
         return plan, ""
     default = choices[0]
     plan = replace(
@@ -211,8 +211,8 @@ def refuse_changes(changes: Sequence[Override]) -> None:
             )
 
 
-def columns(plan: Plan) -> list[MatrixColumn]:
-    """Return the columns of a plan; raises UsageError for unknown names."""
+def scenario_ids(plan: Plan) -> list[FaultScenarioId]:
+    """Return the fault scenarios of a plan; raises UsageError for unknown names."""
     offered = tuple(fault_scenarios.of_system(plan.system))
     refuse_unknown("scenario", plan.fault_scenarios, offered)
     names = plan.fault_scenarios
@@ -221,19 +221,22 @@ def columns(plan: Plan) -> list[MatrixColumn]:
         names = quick.scenarios(offered, modes) if plan.quick else fault_scenarios.usual(offered)
         names = tuple(name for name in names if name != LATENCY or len(modes) >= latency.LEAST_MODES)
     faults = FULL_MATRIX_FAULTS if plan.by_default and plan.full else plan.faults
-    columns = [MatrixColumn(name) for name in names]
+    scenario_ids = [FaultScenarioId(name) for name in names]
     for fault in faults:
         try:
-            columns += every_variant(fault)
+            scenario_ids += every_variant(fault)
         except InvalidValue as error:
             raise UsageError(f"--fault {fault}: {error}") from None
     if not assembly.has_primary(plan.system):
-        columns = [replace(column, label=leaderless.without_roles(column.label)) for column in columns]
-    return list({column.title: column for column in columns}.values())
+        scenario_ids = [
+            replace(scenario_id, label=leaderless.without_roles(scenario_id.label))
+            for scenario_id in scenario_ids
+        ]
+    return list({scenario_id.title: scenario_id for scenario_id in scenario_ids}.values())
 
 
-def every_variant(fault: str) -> list[MatrixColumn]:
-    """Return the columns that `NAME` or `NAME:VARIANT` stands for. Raises InvalidValue."""
+def every_variant(fault: str) -> list[FaultScenarioId]:
+    """Return the fault scenarios that `NAME` or `NAME:VARIANT` stands for. Raises InvalidValue."""
     name, colon, label = fault.partition(":")
     if name in fault_scenarios.BUILT_IN:
         raise InvalidValue("that is a fault scenario, not a single fault")
@@ -241,18 +244,18 @@ def every_variant(fault: str) -> list[MatrixColumn]:
         raise InvalidValue(f"unknown fault{hint(name, in_matrix())}")
     labels = in_matrix()[name]
     if not colon:
-        return [MatrixColumn(name, label) for label in labels]
+        return [FaultScenarioId(name, label) for label in labels]
     if label not in labels:
         raise InvalidValue(f"unknown variant of {name}{hint(label, labels)}")
-    return [MatrixColumn(name, label)]
+    return [FaultScenarioId(name, label)]
 
 
-def lacks(cluster: Scenario, column: MatrixColumn) -> str | None:
-    """Return why a column makes no sense for a cluster, or None if it does."""
-    fault_scenario = column.fault_scenario(cluster.system)
+def lacks(base_scenario: Scenario, scenario_id: FaultScenarioId) -> str | None:
+    """Return why a fault scenario makes no sense for a cluster, or None if it does."""
+    fault_scenario = scenario_id.fault_scenario(base_scenario.system)
     if fault_scenario.verbatim:
         return None
-    system = assembly.system(cluster)
+    system = assembly.system(base_scenario)
     contract = system.contract()
     operated = _is_operated(system)
     elects = Mode.QUORUM in system.modes and contract.failover.kind is Failover.AUTOMATIC and not operated
@@ -264,23 +267,23 @@ def lacks(cluster: Scenario, column: MatrixColumn) -> str | None:
     return None
 
 
-def applies(cluster: Scenario, column: MatrixColumn) -> bool:
-    """Return whether a column makes sense for a cluster and its mode."""
-    contract = assembly.system(cluster).contract()
-    ruled_out = _why_ruled_out(cluster, contract, column.fault_scenario(cluster.system))
-    return not ruled_out and not lacks(cluster, column)
+def applies(base_scenario: Scenario, scenario_id: FaultScenarioId) -> bool:
+    """Return whether a fault scenario makes sense for a cluster and its mode."""
+    contract = assembly.system(base_scenario).contract()
+    ruled_out = _why_ruled_out(base_scenario, contract, scenario_id.fault_scenario(base_scenario.system))
+    return not ruled_out and not lacks(base_scenario, scenario_id)
 
 
-def why_unsupported(cluster: Scenario, column: MatrixColumn) -> str | None:
-    """Return why the adapter can never run a column that applies to the cluster, or None if it can."""
-    fault_scenario = column.fault_scenario(cluster.system)
+def why_unsupported(base_scenario: Scenario, scenario_id: FaultScenarioId) -> str | None:
+    """Return why the adapter can never run a fault scenario that applies to the cluster, or None if it can."""
+    fault_scenario = scenario_id.fault_scenario(base_scenario.system)
     if fault_scenario.verbatim:
         return None
-    system = assembly.system(cluster)
+    system = assembly.system(base_scenario)
     contract = system.contract()
-    if _why_ruled_out(cluster, contract, fault_scenario):
+    if _why_ruled_out(base_scenario, contract, fault_scenario):
         return None
-    if isinstance(system, UnknownReplication) and (why := system.why_unsupported(column.name)):
+    if isinstance(system, UnknownReplication) and (why := system.why_unsupported(scenario_id.name)):
         return why
     needs_operator = fault_scenario.failover and contract.failover.kind is Failover.MANUAL
     if needs_operator and not isinstance(system, ManualFailover):
@@ -290,142 +293,159 @@ def why_unsupported(cluster: Scenario, column: MatrixColumn) -> str | None:
     return None
 
 
-def known_bad_scenario(cluster: Scenario, column: MatrixColumn) -> str:
-    """Return the column's name if the cluster's mode is known to lose writes in that column, or else ""."""
-    known_bad_configurations = plugins.load(System, cluster.system).traits.known_bad_configurations
-    return column.name if KnownBadConfiguration(column.name, cluster.mode) in known_bad_configurations else ""
+def known_bad_scenario(base_scenario: Scenario, scenario_id: FaultScenarioId) -> str:
+    """Return the fault scenario's name if the cluster's mode is known to lose writes in it, or else ""."""
+    known_bad_configurations = plugins.load(System, base_scenario.system).traits.known_bad_configurations
+    return (
+        scenario_id.name
+        if KnownBadConfiguration(scenario_id.name, base_scenario.mode) in known_bad_configurations
+        else ""
+    )
 
 
-def notes(cluster: Scenario, column: MatrixColumn) -> Iterator[str]:
+def notes(base_scenario: Scenario, scenario_id: FaultScenarioId) -> Iterator[str]:
     """Yield notes for a test case's report: which settings Acked changed, and who replaces the primary."""
-    fault_scenario = column.fault_scenario(cluster.system)
-    if fault_scenario.verbatim or assembly.is_deployment(cluster.system):
+    fault_scenario = scenario_id.fault_scenario(base_scenario.system)
+    if fault_scenario.verbatim or assembly.is_deployment(base_scenario.system):
         return
-    if column.name == probe.PROBE:
-        yield from probe.notes(cluster)
+    if scenario_id.name == probe.PROBE:
+        yield from probe.notes(base_scenario)
         return
     if fault_scenario.switchover:
-        system = assembly.system(cluster)
+        system = assembly.system(base_scenario)
         if isinstance(system, Switchover):
             yield f"The switchover was done by {system.switchover_by}."
-    if small := {**_small_files(cluster, fault_scenario), **_large_writes(cluster, fault_scenario)}:
+    if small := {
+        **_small_files(base_scenario, fault_scenario),
+        **_large_writes(base_scenario, fault_scenario),
+    }:
         named = ", ".join(f"{name} = {value}" for name, value in small.items())
-        yield f"{column.name} ran with {named}, so that the system soon needs new files or more disk space."
-    for name, value in _client_timeouts(cluster, fault_scenario).items():
-        yield f"{column.name} ran with {name} = {value}, so that clients wait during a failover."
-    if fault_scenario.failover and assembly.system(cluster).contract().failover.kind is Failover.MANUAL:
+        yield f"{scenario_id.name} ran with {named}, so that the system soon needs new files or more disk space."
+    for name, value in _client_timeouts(base_scenario, fault_scenario).items():
+        yield f"{scenario_id.name} ran with {name} = {value}, so that clients wait during a failover."
+    if fault_scenario.failover and assembly.system(base_scenario).contract().failover.kind is Failover.MANUAL:
         yield (
             "This system has no automatic failover, so Acked promotes the most advanced replica. "
             "If the old primary is still running, Acked lets clients attempt writes on it before stopping it."
         )
 
 
-def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: float = 0) -> Scenario:
-    """Return the scenario of a test case, which is `cluster` with the column's faults added.
+def scenario(
+    base_scenario: Scenario, scenario_id: FaultScenarioId, seed: int, *, outlast_s: float = 0
+) -> Scenario:
+    """Return the scenario of a test case, which is `base_scenario` with the fault scenario's faults added.
 
     The times of the faults scale with the cluster's time limit. Unless the fault scenario is verbatim, it lasts
     longer than the cluster's timeouts, and longer than `outlast_s`.
     """
-    seed = seed_of(seed, column.title)
-    fault_scenario = column.fault_scenario(cluster.system)
+    seed = seed_of(seed, scenario_id.title)
+    fault_scenario = scenario_id.fault_scenario(base_scenario.system)
     if fault_scenario.verbatim:
-        steps = _steps(column, cluster, _timing(cluster, seed, outlast_s))
-        if not assembly.has_primary(cluster.system):
+        steps = _steps(scenario_id, base_scenario, _timing(base_scenario, seed, outlast_s))
+        if not assembly.has_primary(base_scenario.system):
             steps = tuple(map(leaderless.by_count, steps))
-        description = f"Mode {cluster.mode_name} under {column.title}."
-        return replace(cluster, seed=seed, faults=steps, description=description)
-    cluster = timeouts.shorten(cluster)
-    if column.name == probe.PROBE:
-        cluster = probe.prepare(cluster)
-    timing = _timing(cluster, seed, outlast_s)
-    if why := _why_ruled_out(cluster, timing.contract, fault_scenario):
-        return replace(cluster, seed=seed, does_not_apply=why)
-    placed = _with_steps(cluster, _steps(column, cluster, timing), timing)
+        description = f"Mode {base_scenario.mode_name} under {scenario_id.title}."
+        return replace(base_scenario, seed=seed, faults=steps, description=description)
+    base_scenario = timeouts.shorten(base_scenario)
+    if scenario_id.name == probe.PROBE:
+        base_scenario = probe.prepare(base_scenario)
+    timing = _timing(base_scenario, seed, outlast_s)
+    if why := _why_ruled_out(base_scenario, timing.contract, fault_scenario):
+        return replace(base_scenario, seed=seed, does_not_apply=why)
+    placed = _with_steps(base_scenario, _steps(scenario_id, base_scenario, timing), timing)
     crash_points_s = 0.0
     # Only a scenario that cuts the power at crash points after its steps has a `search_s`.
     if search_s := round(fault_scenario.search_s(timing), 1):
-        crash_points_s = cluster.crash_points_s or search_s
-        if timing.real and cluster.rate == RATE:
-            cluster = replace(cluster, rate=2 * RATE)  # more writes cause more snapshots
+        crash_points_s = base_scenario.crash_points_s or search_s
+        if timing.real and base_scenario.rate == RATE:
+            base_scenario = replace(base_scenario, rate=2 * RATE)  # more writes cause more snapshots
     reconnect_s = timing.contract.failover.reconnect_s or 0
     return replace(
-        _with_load(cluster, fault_scenario, timing),
-        description=f"Mode {cluster.mode_name}: {fault_scenario.what} ({fault_scenario.asks})",
+        _with_load(base_scenario, fault_scenario, timing),
+        description=f"Mode {base_scenario.mode_name}: {fault_scenario.what} ({fault_scenario.asks})",
         seed=seed,
         faults=placed.faults,
         crash_points_s=crash_points_s,
-        unflushed_setup=cluster.unflushed_setup or fault_scenario.unflushed_setup,
+        unflushed_setup=base_scenario.unflushed_setup or fault_scenario.unflushed_setup,
         time_limit_s=placed.time_limit_s,
         settings={
-            **cluster.settings,
-            **_small_files(cluster, fault_scenario),
-            **_client_timeouts(cluster, fault_scenario),
+            **base_scenario.settings,
+            **_small_files(base_scenario, fault_scenario),
+            **_client_timeouts(base_scenario, fault_scenario),
         },
-        recovery_s=max(cluster.recovery_s, 1.5 * reconnect_s),
+        recovery_s=max(base_scenario.recovery_s, 1.5 * reconnect_s),
     )
 
 
-def with_steps(cluster: Scenario, steps: Callable[[ScenarioTiming], Iterator[FaultStep]]) -> Scenario:
-    """Return `cluster` with these steps, timed as in a fault scenario. Its settings and its load are unchanged."""
-    timing = _timing(cluster, cluster.seed, 0)
-    return _with_steps(cluster, sorted(steps(timing), key=lambda step: step.at_s), timing)
+def with_steps(base_scenario: Scenario, steps: Callable[[ScenarioTiming], Iterator[FaultStep]]) -> Scenario:
+    """Return `base_scenario` with these steps, timed as in a fault scenario. It keeps its settings and load."""
+    timing = _timing(base_scenario, base_scenario.seed, 0)
+    return _with_steps(base_scenario, sorted(steps(timing), key=lambda step: step.at_s), timing)
 
 
-def _with_steps(cluster: Scenario, steps: Sequence[FaultStep], timing: ScenarioTiming) -> Scenario:
-    placed = tuple(_place(steps, timing, cluster))
+def _with_steps(base_scenario: Scenario, steps: Sequence[FaultStep], timing: ScenarioTiming) -> Scenario:
+    placed = tuple(_place(steps, timing, base_scenario))
     end_s = max((step.at_s + (step.for_s or 0) for step in placed), default=timing.calm_s)
-    return replace(cluster, faults=placed, time_limit_s=round(end_s + 1.5 * timing.calm_s, 3))
+    return replace(base_scenario, faults=placed, time_limit_s=round(end_s + 1.5 * timing.calm_s, 3))
 
 
-def _with_load(cluster: Scenario, fault_scenario: FaultScenario, timing: ScenarioTiming) -> Scenario:
+def _with_load(base_scenario: Scenario, fault_scenario: FaultScenario, timing: ScenarioTiming) -> Scenario:
     """Return the cluster with its clients adjusted to the limits of a fault scenario."""
-    clients = min(cluster.clients, fault_scenario.most_clients or cluster.clients)
-    if fault_scenario.full_load and cluster.rate == RATE:
-        simulated = assembly.is_simulator(cluster.backend)
-        cluster = replace(cluster, rate=_FULL_SIMULATED_RATE if simulated else _FULL_RATE)
-    rate_limits = [rate for rate in (cluster.rate, fault_scenario.most_rate) if rate]  # 0 means no limit
+    clients = min(base_scenario.clients, fault_scenario.most_clients or base_scenario.clients)
+    if fault_scenario.full_load and base_scenario.rate == RATE:
+        simulated = assembly.is_simulator(base_scenario.backend)
+        base_scenario = replace(base_scenario, rate=_FULL_SIMULATED_RATE if simulated else _FULL_RATE)
+    rate_limits = [
+        rate for rate in (base_scenario.rate, fault_scenario.most_rate) if rate
+    ]  # 0 means no limit
     patient_s = timing.patient_s if fault_scenario.patient_clients else 0.0
     return replace(
-        cluster,
+        base_scenario,
         clients=max(clients, fault_scenario.least_clients),
-        rate=min(rate_limits, default=cluster.rate),
-        operation_timeout_s=max(cluster.operation_timeout_s, fault_scenario.operation_timeout_s, patient_s),
-        workload_options={**cluster.workload_options, **_large_writes(cluster, fault_scenario)},
+        rate=min(rate_limits, default=base_scenario.rate),
+        operation_timeout_s=max(
+            base_scenario.operation_timeout_s, fault_scenario.operation_timeout_s, patient_s
+        ),
+        workload_options={**base_scenario.workload_options, **_large_writes(base_scenario, fault_scenario)},
     )
 
 
-def _timing(cluster: Scenario, seed: int, outlast_s: float) -> ScenarioTiming:
-    system = assembly.system(cluster)
-    patience_s = assembly.patience_s(cluster)
+def _timing(base_scenario: Scenario, seed: int, outlast_s: float) -> ScenarioTiming:
+    system = assembly.system(base_scenario)
+    patience_s = assembly.patience_s(base_scenario)
     return ScenarioTiming(
         contract=system.contract(),
         seed=seed,
-        time_limit_s=cluster.time_limit_s,
-        longest_timeout_s=max(timeouts.longest_s(cluster), outlast_s),
+        time_limit_s=base_scenario.time_limit_s,
+        longest_timeout_s=max(timeouts.longest_s(base_scenario), outlast_s),
         shortest_timeout_s=shortest_timeout_s(system),
         slow_backend=bool(patience_s),
         operated=_is_operated(system),
-        start_s=cluster.ready_s + patience_s,
-        real=not assembly.can_simulate(cluster.system),
+        start_s=base_scenario.ready_s + patience_s,
+        real=not assembly.can_simulate(base_scenario.system),
         failover_timeout_s=system.failover_deadline_s if isinstance(system, UnknownReplication) else 0.0,
     )
 
 
-def _steps(column: MatrixColumn, cluster: Scenario, timing: ScenarioTiming) -> tuple[FaultStep, ...]:
-    """Return the column's steps in the order of their times, with `THIS_FAULT` replaced by the fault's name."""
-    steps = sorted(column.fault_scenario(cluster.system).steps(timing), key=lambda step: step.at_s)
-    return tuple(replace(step, fault=column.name) if step.fault == THIS_FAULT else step for step in steps)
+def _steps(
+    scenario_id: FaultScenarioId, base_scenario: Scenario, timing: ScenarioTiming
+) -> tuple[FaultStep, ...]:
+    """Return the fault scenario's steps in time order, with `THIS_FAULT` replaced by the fault's name."""
+    steps = sorted(scenario_id.fault_scenario(base_scenario.system).steps(timing), key=lambda step: step.at_s)
+    return tuple(
+        replace(step, fault=scenario_id.name) if step.fault == THIS_FAULT else step for step in steps
+    )
 
 
-def _large_writes(cluster: Scenario, fault_scenario: FaultScenario) -> Mapping[str, Any]:
+def _large_writes(base_scenario: Scenario, fault_scenario: FaultScenario) -> Mapping[str, Any]:
     """Return workload options that use up disk space quickly, by creating many long keys."""
-    if not fault_scenario.small_files or cluster.workload not in ("append", "mixed", "set"):
+    if not fault_scenario.small_files or base_scenario.workload not in ("append", "mixed", "set"):
         return {}
-    key_bytes = assembly.system(cluster).key_bytes
+    key_bytes = assembly.system(base_scenario).key_bytes
     large = {"key_bytes": key_bytes, "length": 5} if key_bytes else {}
-    if cluster.workload == "set":
+    if base_scenario.workload == "set":
         large.pop("length", None)
-    return {name: value for name, value in large.items() if name not in cluster.workload_options}
+    return {name: value for name, value in large.items() if name not in base_scenario.workload_options}
 
 
 def _is_operated(system: System) -> bool:
@@ -433,9 +453,9 @@ def _is_operated(system: System) -> bool:
     return isinstance(system, Switchover) and system.switchover_by == ReplicaGroup.OPERATOR
 
 
-def _why_ruled_out(cluster: Scenario, contract: Contract, fault_scenario: FaultScenario) -> str:
+def _why_ruled_out(base_scenario: Scenario, contract: Contract, fault_scenario: FaultScenario) -> str:
     """Return why a fault scenario is not applicable to the cluster's mode, or "" if it is."""
-    if assembly.knows_mode(cluster.system):
+    if assembly.knows_mode(base_scenario.system):
         return fault_scenario.ruled_out(contract)
     return (
         f"it needs {fault_scenario.nodes} database nodes"
@@ -444,21 +464,23 @@ def _why_ruled_out(cluster: Scenario, contract: Contract, fault_scenario: FaultS
     )
 
 
-def _small_files(cluster: Scenario, fault_scenario: FaultScenario) -> Mapping[str, Any]:
+def _small_files(base_scenario: Scenario, fault_scenario: FaultScenario) -> Mapping[str, Any]:
     """Return settings that make the system create new files or snapshots soon, unless the user has set them."""
-    small = assembly.system(cluster).traits.crash_settings if fault_scenario.small_files else {}
+    small = assembly.system(base_scenario).traits.crash_settings if fault_scenario.small_files else {}
     if fault_scenario is FAULT_SCENARIOS[fault_scenarios.CRASH_POINTS]:
-        small = assembly.system(cluster).traits.snapshot_settings
-    return {name: value for name, value in small.items() if name not in cluster.settings}
+        small = assembly.system(base_scenario).traits.snapshot_settings
+    return {name: value for name, value in small.items() if name not in base_scenario.settings}
 
 
-def _client_timeouts(cluster: Scenario, fault_scenario: FaultScenario) -> Mapping[str, Any]:
+def _client_timeouts(base_scenario: Scenario, fault_scenario: FaultScenario) -> Mapping[str, Any]:
     """Return settings that keep the adapter's clients from giving up early, unless the user has set them."""
-    longer = assembly.system(cluster).traits.probe_settings if fault_scenario.patient_clients else {}
-    return {name: value for name, value in longer.items() if name not in cluster.settings}
+    longer = assembly.system(base_scenario).traits.probe_settings if fault_scenario.patient_clients else {}
+    return {name: value for name, value in longer.items() if name not in base_scenario.settings}
 
 
-def _place(steps: Sequence[FaultStep], timing: ScenarioTiming, cluster: Scenario) -> Iterator[FaultStep]:
+def _place(
+    steps: Sequence[FaultStep], timing: ScenarioTiming, base_scenario: Scenario
+) -> Iterator[FaultStep]:
     """Delay the steps so that the run starts without faults. Add wait limits and the common preconditions.
 
     `steps` must be sorted by time. The first fault has the time 0, and a step with a negative time prepares for
@@ -467,7 +489,7 @@ def _place(steps: Sequence[FaultStep], timing: ScenarioTiming, cluster: Scenario
     are being acknowledged, and by default is injected right after an acknowledgement.
     """
     # Require a quarter of the writes that fit into `calm_s`, up to `ENOUGH_WRITES`. A rate of 0 means no limit.
-    least_writes = min(ENOUGH_WRITES, math.ceil(cluster.rate * timing.calm_s / 4) or ENOUGH_WRITES)
+    least_writes = min(ENOUGH_WRITES, math.ceil(base_scenario.rate * timing.calm_s / 4) or ENOUGH_WRITES)
     first_fault_s = min((step.at_s for step in steps if step.at_s >= 0), default=0)
     for step in steps:
         before = step.before
@@ -475,7 +497,7 @@ def _place(steps: Sequence[FaultStep], timing: ScenarioTiming, cluster: Scenario
         extra_wait_s = 0.0 if timing.failover_timeout_s else timing.start_s / 4
         if step.at_s == first_fault_s:
             writing = Precondition(
-                PreconditionKind.WRITING, seconds=max(timing.calm_s, cluster.operation_timeout_s)
+                PreconditionKind.WRITING, seconds=max(timing.calm_s, base_scenario.operation_timeout_s)
             )
             before = (writing, *before)
             when = when or Condition.ACKNOWLEDGED

@@ -68,22 +68,24 @@ _RESEND_S = 0.2
 """The time that TCP gets to retransmit after a partition."""
 
 
-def prepare(cluster: Scenario) -> Scenario:
+def prepare(base_scenario: Scenario) -> Scenario:
     """Return the scenario with the `waits` checker, a light load, and timeouts that are longer than a stall."""
-    cluster = timeouts.change(cluster, timeouts.to_lengthen(cluster, LEAST_TIMEOUT_S))
-    settings = {**assembly.system(cluster).traits.probe_settings, **cluster.settings}
+    base_scenario = timeouts.change(base_scenario, timeouts.to_lengthen(base_scenario, LEAST_TIMEOUT_S))
+    settings = {**assembly.system(base_scenario).traits.probe_settings, **base_scenario.settings}
     return replace(
-        cluster,
-        rate=min(cluster.rate or _RATE, _RATE),
+        base_scenario,
+        rate=min(base_scenario.rate or _RATE, _RATE),
         settings=settings,
-        checkers=(*cluster.checkers, CheckerSpec(name="waits")),
+        checkers=(*base_scenario.checkers, CheckerSpec(name="waits")),
     )
 
 
-def notes(cluster: Scenario) -> Iterator[str]:
+def notes(base_scenario: Scenario) -> Iterator[str]:
     """Yield a note that lists the settings changed by `prepare`, if there are any."""
-    settings = prepare(cluster).settings.items()
-    if changed := [f"{name} = {value}" for name, value in settings if cluster.settings.get(name) != value]:
+    settings = prepare(base_scenario).settings.items()
+    if changed := [
+        f"{name} = {value}" for name, value in settings if base_scenario.settings.get(name) != value
+    ]:
         yield f"The probe ran with {', '.join(changed)}, so that these timeouts outlast a stall."
 
 

@@ -18,24 +18,26 @@ SHORT_S = 20.0
 """The minimum value of a shortened timeout. Some servers silently lengthen a lease that is shorter than this."""
 
 
-def shorten(cluster: Scenario) -> Scenario:
+def shorten(base_scenario: Scenario) -> Scenario:
     """Return the scenario with its long timeouts shortened. Raises ScenarioError if the system refuses that."""
-    return change(cluster, _to_shorten(_timeouts(cluster)))
+    return change(base_scenario, _to_shorten(_timeouts(base_scenario)))
 
 
-def to_lengthen(cluster: Scenario, least_s: float) -> Sequence[tuple[Timeout, float]]:
+def to_lengthen(base_scenario: Scenario, least_s: float) -> Sequence[tuple[Timeout, float]]:
     """Return new, longer values for the timeouts if all are below `least_s` and the user has not set any."""
-    timeouts = [timeout for timeout in _timeouts(cluster) if timeout.unit_s and timeout.seconds <= NEVER_S]
-    set_by_user = cluster.config or any(
-        timeout.name.partition(".")[0] in cluster.settings for timeout in timeouts
+    timeouts = [
+        timeout for timeout in _timeouts(base_scenario) if timeout.unit_s and timeout.seconds <= NEVER_S
+    ]
+    set_by_user = base_scenario.config or any(
+        timeout.name.partition(".")[0] in base_scenario.settings for timeout in timeouts
     )
-    now_s = longest_s(cluster)
+    now_s = longest_s(base_scenario)
     if set_by_user or not 0 < now_s < least_s:
         return ()
     return [(timeout, timeout.seconds * math.ceil(least_s / now_s)) for timeout in timeouts]
 
 
-def change(cluster: Scenario, timeouts: Sequence[tuple[Timeout, float]]) -> Scenario:
+def change(base_scenario: Scenario, timeouts: Sequence[tuple[Timeout, float]]) -> Scenario:
     """Return the scenario with these timeouts set, in seconds. Raises ScenarioError if the system rejects them."""
     changes = [
         overrides.of_option(
@@ -44,31 +46,33 @@ def change(cluster: Scenario, timeouts: Sequence[tuple[Timeout, float]]) -> Scen
         for timeout, to_s in timeouts
         if timeout.unit_s
     ]
-    return scenario_file.change(cluster, changes) if changes else cluster
+    return scenario_file.change(base_scenario, changes) if changes else base_scenario
 
 
-def longest_s(cluster: Scenario) -> float:
+def longest_s(base_scenario: Scenario) -> float:
     """Return the longest timeout that is not treated as infinite."""
-    return max((timeout.seconds for timeout in _timeouts(cluster) if timeout.seconds <= NEVER_S), default=0.0)
+    return max(
+        (timeout.seconds for timeout in _timeouts(base_scenario) if timeout.seconds <= NEVER_S), default=0.0
+    )
 
 
-def describe(cluster: Scenario) -> Iterator[str]:
+def describe(base_scenario: Scenario) -> Iterator[str]:
     """Yield a note for each timeout that is shortened, cannot be shortened, or is treated as infinite."""
-    timeouts = _timeouts(cluster)
+    timeouts = _timeouts(base_scenario)
     shortened = dict(_to_shorten(timeouts))
     for timeout in timeouts:
         named = f"{timeout.name} is {timeout.seconds:g} s."
         if timeout in shortened:
             yield f"{named} Acked shortened it to {shortened[timeout]:g} s for the fault scenarios."
-        elif LONGEST_S < timeout.seconds <= NEVER_S and timeout in _timeouts(shorten(cluster)):
+        elif LONGEST_S < timeout.seconds <= NEVER_S and timeout in _timeouts(shorten(base_scenario)):
             yield f"{named} Acked cannot shorten it, so the fault scenarios waited for it."
         elif timeout.seconds > NEVER_S:
             days = plural(round(timeout.seconds / NEVER_S), "day")
             yield f"{timeout.name} is {days}, which is treated as infinite. No fault scenario waited for it."
 
 
-def _timeouts(cluster: Scenario) -> Sequence[Timeout]:
-    return assembly.system(cluster).timeouts
+def _timeouts(base_scenario: Scenario) -> Sequence[Timeout]:
+    return assembly.system(base_scenario).timeouts
 
 
 def _to_shorten(timeouts: Sequence[Timeout]) -> list[tuple[Timeout, float]]:

@@ -35,10 +35,10 @@ def with_storage_faults(draws: Draws, scenario: Scenario, lacking: Collection[st
     chosen_faults = [draws.choice(faults) for _ in range(2 + draws.below(2))]
     chosen = [draws.choice([entry for entry in entries if entry.fault is fault]) for fault in chosen_faults]
     # The plan ends with its own power cut. It has no crash points, so the servers need not be traced.
-    cluster = replace(
+    base_scenario = replace(
         scenario, time_limit_s=_TIME_LIMIT_S, final_power_cut=False, trace_files=False, quiet_s=0.0
     )
-    return matrix.with_steps(cluster, partial(storage.plan, chosen))
+    return matrix.with_steps(base_scenario, partial(storage.plan, chosen))
 
 
 def _possible_entries(scenario: Scenario, lacking: Collection[str]) -> Sequence[storage.Entry]:

@@ -10,7 +10,7 @@ import msgspec
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from harness.api.generator import BLOCKED, Context, Generator, Step, Wait, in_order
+from harness.api.generator import BLOCKED, Context, Decision, Generator, Wait, in_order
 from harness.api.options import HARMLESS, Options
 from harness.api.workload import ARGUMENTS, RESERVED, Element, Workload, reserve, takes
 from harness.errors import SettingError, UsageError
@@ -138,9 +138,9 @@ def _written(invocation: Invocation) -> Iterator[tuple[str, str]]:
 class _Listed(Struct, frozen=True, kw_only=True):
     """The calls of each worker, and the index of each worker's next call.
 
-    This is an immutable generator: `next` returns a step and the generator's next state. `left` counts the calls
-    that no worker has invoked yet. `start_ns` is the time of the first call of `next`, and all other times are
-    relative to it. The generator is exhausted when `left` is 0 and `span_ns` has passed.
+    This is an immutable generator: `next` returns a decision and the generator's next state. `left` counts the
+    calls that no worker has invoked yet. `start_ns` is the time of the first call of `next`, and all other times
+    are relative to it. The generator is exhausted when `left` is 0 and `span_ns` has passed.
     """
 
     calls_by_worker: Mapping[int, Sequence[_Call]]
@@ -149,7 +149,7 @@ class _Listed(Struct, frozen=True, kw_only=True):
     span_ns: int
     start_ns: int | None = None
 
-    def next(self, context: Context) -> tuple[Step, Generator]:
+    def next(self, context: Context) -> tuple[Decision, Generator]:
         start_ns = context.now_ns if self.start_ns is None else self.start_ns
         begun = self if self.start_ns is not None else replace(self, start_ns=start_ns)
         calls = self.calls_by_worker.get(context.worker, ())

@@ -12,7 +12,7 @@ from typing import Annotated, Any, Generic, TypeVar
 import msgspec
 from msgspec import Meta, Struct
 
-from harness.api.generator import Context, Generator, Step, stateful
+from harness.api.generator import Context, Decision, Generator, stateful
 from harness.api.options import Options
 from harness.api.workload import ARGUMENTS, COUNTER, Element, SetWorkload, Workload, takes
 from harness.errors import SettingError
@@ -137,12 +137,12 @@ class _RandomWorkload(StandardWorkload, Generic[_Options]):
     _options: _Options
 
     def generator(self, nodes: tuple[str, ...], *, seed: int) -> Generator:
-        def step(_: Context, state: WriteState, draws: Draws) -> tuple[Step, WriteState]:
+        def advance(_: Context, state: WriteState, draws: Draws) -> tuple[Decision, WriteState]:
             if state.recent and draws.chance(self._options.reads):
                 return self._options.draw_read(draws.choice(state.recent), draws, nodes), state
             return self._draw(state, draws)
 
-        return stateful(step, WriteState(), seed=seed)
+        return stateful(advance, WriteState(), seed=seed)
 
     @abstractmethod
     def _draw(self, state: WriteState, draws: Draws) -> tuple[Invocation, WriteState]:
@@ -195,12 +195,12 @@ class add_to_set(StandardWorkload, SetWorkload):  # noqa: N801 - named like the 
     def generator(self, nodes: tuple[str, ...], *, seed: int) -> Generator:
         """Return a generator that adds 0, 1, 2 and so on."""
 
-        def step(_: Context, element: int, draws: Draws) -> tuple[Step, int]:
+        def advance(_: Context, element: int, draws: Draws) -> tuple[Decision, int]:
             if draws.chance(self._reads):
                 return Invocation(f="get", args=(self.key,)), element
             return Invocation(f="add", args=(self.key, element)), element + 1
 
-        return stateful(step, 0, seed=seed)
+        return stateful(advance, 0, seed=seed)
 
     def final_reads(self, keys: Iterable[str], node: str) -> Iterator[Invocation]:
         """Yield nothing, because `harness.run.set_reads` chooses the reads as their results arrive."""
@@ -262,18 +262,18 @@ def _transaction(
 ) -> tuple[Invocation, WriteState]:
     first = draws.below(3)
     lists = [padded(f"list-{generation}-{(first + place) % 3}", key_bytes) for place in range(3)]
-    steps: list[tuple[str, str, int | None]] = [
+    micro_ops: list[tuple[str, str, int | None]] = [
         ("append", lists[0], state.value),
         ("append", lists[1], state.value + 1),
     ]
     if draws.chance(0.5):
         third = (("append", lists[2]), ("add", padded(f"set-{generation}", key_bytes)))
         f, key = draws.choice((*third, ("put", padded(f"put-{state.value + 2}", key_bytes))))
-        steps.append((f, key, state.value + 2))
-    written = tuple(key for _, key, _ in steps)
+        micro_ops.append((f, key, state.value + 2))
+    written = tuple(key for _, key, _ in micro_ops)
     if state.recent and draws.chance(0.3):
-        steps.append(("get", draws.choice(state.recent), None))
-    return Invocation(f="txn", args=(tuple(steps),)), state.after(*written)
+        micro_ops.append(("get", draws.choice(state.recent), None))
+    return Invocation(f="txn", args=(tuple(micro_ops),)), state.after(*written)
 
 
 def _refused(operation: Operation | Invocation) -> bool:
@@ -315,16 +315,16 @@ class list_append(_RandomWorkload[_ListAppendOptions]):  # noqa: N801 - named as
 
     def _draw(self, state: WriteState, draws: Draws) -> tuple[Invocation, WriteState]:
         options = self._options
-        steps: list[tuple[str, str, int | None]] = []
+        micro_ops: list[tuple[str, str, int | None]] = []
         for _ in range(1 + draws.below(options.steps)):
             number = state.value // options.length + draws.below(options.lists)
             key = padded(f"list-{number}", options.key_bytes)
             if draws.chance(0.5):
-                steps.append(("get", key, None))
+                micro_ops.append(("get", key, None))
             else:
-                steps.append(("append", key, state.value))
+                micro_ops.append(("append", key, state.value))
                 state = state.after(key)
-        return Invocation(f="txn", args=(tuple(steps),)), state
+        return Invocation(f="txn", args=(tuple(micro_ops),)), state
 
 
 class _BankOptions(StandardOptions, frozen=True):
@@ -356,8 +356,8 @@ class bank(_RandomWorkload[_BankOptions]):  # noqa: N801 - named as in scenarios
         # All transactions lock the accounts in the same order, which avoids deadlocks.
         transfer = sorted(((payer, -amount), (payee, amount)))
         changes = (("increment", accounts[at], by) for at, by in transfer)
-        steps = (*changes, ("append", ids[payer], state.value))
-        return Invocation(f="txn", args=(steps,)), state.after(ids[payer])
+        micro_ops = (*changes, ("append", ids[payer], state.value))
+        return Invocation(f="txn", args=(micro_ops,)), state.after(ids[payer])
 
     def final_reads(self, keys: Iterable[str], node: str) -> Iterator[Invocation]:
         """Yield one read for each bank, which returns its balances and its transfer ids atomically."""
@@ -365,13 +365,15 @@ class bank(_RandomWorkload[_BankOptions]):  # noqa: N801 - named as in scenarios
             accounts, ids = self._keys(number)
             yield Invocation(f="peek", args=((*accounts, *ids),), node=node)
 
-    def knows(self, steps: Sequence[Sequence[Any]]) -> bool:
+    def knows(self, micro_ops: Sequence[Sequence[Any]]) -> bool:
         """Return whether a transaction is an audit or a transfer, the only kinds that the checker supports."""
-        accounts, ids = self._keys(steps[0][1].removeprefix(COUNTER).partition("-")[0] if steps else 0)
-        match steps:
+        accounts, ids = self._keys(
+            micro_ops[0][1].removeprefix(COUNTER).partition("-")[0] if micro_ops else 0
+        )
+        match micro_ops:
             case [["increment", one, paid], ["increment", other, received], ["append", key, _]]:
                 return paid == -received and {one, other} <= set(accounts) and key in ids
-        return [(f, key) for f, key, _ in steps] == [("get", key) for key in accounts]
+        return [(f, key) for f, key, _ in micro_ops] == [("get", key) for key in accounts]
 
     def _keys(self, bank: int | str) -> tuple[list[str], list[str]]:
         """Return the keys of a bank's balances, and the keys of its lists of transfer ids."""

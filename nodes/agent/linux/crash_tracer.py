@@ -172,7 +172,7 @@ def file_filter() -> bytes:
     return b"".join(struct.pack("=HBBI", *instruction) for instruction in (*program, allow))
 
 
-class _Step(NamedTuple):
+class _Syscall(NamedTuple):
     """What a system call is about to do. `FileOperations.add` describes the fields."""
 
     operation: str
@@ -266,7 +266,7 @@ class CrashTracer:
         needs_sockets = names & {"send", "sent", "reply", "any"}
         self._sockets: dict[int, str | None] | None = {} if needs_sockets else None
         """The results of `_peer`, by the socket's inode. None if the trap does not concern sockets."""
-        self._entered: dict[int, _Step | None] = {}
+        self._entered: dict[int, _Syscall | None] = {}
         """The threads that will stop again when their current call returns."""
         self._frozen = False
         self._hit: _Hit | None = None
@@ -329,36 +329,40 @@ class CrashTracer:
             return
         stop, number, *arguments = _INFO.unpack(info.raw)
         if stop == _EXIT:
-            step = self._entered.pop(thread, None)
+            syscall = self._entered.pop(thread, None)
             failed = number < 0  # at the end of a call, this is its result
-            if step and step.operation in _AFTER and (not failed or step.operation == "flush"):
-                self._reach(thread, _AFTER[step.operation], step)
+            if syscall and syscall.operation in _AFTER and (not failed or syscall.operation == "flush"):
+                self._reach(thread, _AFTER[syscall.operation], syscall)
             return
-        step = None
+        syscall = None
         if number in _CALLS and is_system_process(thread, self._init):
             with suppress(OSError):  # the call will fail, or its file is on another file system
-                step = self._step(thread, *_CALLS[number], arguments)
-        if step and stop == _SECCOMP:
-            key = (step.operation, pattern_of(step.name), self._role)
-            self._operations.add(key, step.name, time.monotonic(), source=step.source, flags=step.flags)
-        if step and self._points and thread not in self._entered:  # a call can stop twice before it begins
-            self._reach(thread, step.operation, step)
-            if self._every_call or self._matches(_AFTER[step.operation], step, *self._points, self._after):
-                self._entered[thread] = step
+                syscall = self._syscall(thread, *_CALLS[number], arguments)
+        if syscall and stop == _SECCOMP:
+            key = (syscall.operation, pattern_of(syscall.name), self._role)
+            self._operations.add(
+                key, syscall.name, time.monotonic(), source=syscall.source, flags=syscall.flags
+            )
+        if syscall and self._points and thread not in self._entered:  # a call can stop twice before it begins
+            self._reach(thread, syscall.operation, syscall)
+            if self._every_call or self._matches(
+                _AFTER[syscall.operation], syscall, *self._points, self._after
+            ):
+                self._entered[thread] = syscall
 
-    def _reach(self, thread: int, point: str, step: _Step) -> None:
+    def _reach(self, thread: int, point: str, syscall: _Syscall) -> None:
         """Count a point that a thread has reached, and freeze the machine if that completes the trap's count."""
-        if self._enabled and self._matches(point, step, *self._points):
+        if self._enabled and self._matches(point, syscall, *self._points):
             self._remaining -= 1
             self._enabled = not self._after
             if not self._remaining:
-                file = pattern_of(step.name)
-                self._hit = _Hit(thread, point, (step.operation, file, self._role))
+                file = pattern_of(syscall.name)
+                self._hit = _Hit(thread, point, (syscall.operation, file, self._role))
                 self.freeze()
                 if point in _AFTER_CHANGES:
                     self._commit_journal()
                 _print(trap=self._trap, frozen=(point, file, self._role))
-        elif self._matches(point, step, self._after):
+        elif self._matches(point, syscall, self._after):
             self._enabled = True
 
     @property
@@ -381,38 +385,42 @@ class CrashTracer:
             os.utime(directory)
             os.fsync(directory)
 
-    def _matches(self, point: str, step: _Step, *wanted: Key | None) -> bool:
+    def _matches(self, point: str, syscall: _Syscall, *wanted: Key | None) -> bool:
         return any(
             (point == at or (at == "any" and point in _ANY))
-            and (not step.name or fnmatchcase(step.name, file) or fnmatchcase(pattern_of(step.name), file))
+            and (
+                not syscall.name
+                or fnmatchcase(syscall.name, file)
+                or fnmatchcase(pattern_of(syscall.name), file)
+            )
             and fnmatchcase(self._role, role)
             for at, file, role in filter(None, wanted)
         )
 
-    def _step(self, thread: int, action: str, form: str, arguments: list[int]) -> _Step | None:
+    def _syscall(self, thread: int, action: str, form: str, arguments: list[int]) -> _Syscall | None:
         """Describe a system call, or return None if it is not a crash point. Raises OSError."""
         if form == "address":
-            return _Step(action, self._relative(_mapped_file(thread, arguments[0])))
+            return _Syscall(action, self._relative(_mapped_file(thread, arguments[0])))
         if form == "fd":
-            return self._descriptor_step(thread, action, ctypes.c_int(arguments[0]).value)
+            return self._descriptor_syscall(thread, action, ctypes.c_int(arguments[0]).value)
         if form == "path":  # insert the directories that the corresponding *at call would take
             arguments = [_AT_FDCWD, *arguments]
             if action in ("rename", "link"):
                 arguments.insert(2, _AT_FDCWD)
-        return self._path_step(thread, action, arguments)
+        return self._path_syscall(thread, action, arguments)
 
-    def _descriptor_step(self, thread: int, action: str, fd: int) -> _Step | None:
+    def _descriptor_syscall(self, thread: int, action: str, fd: int) -> _Syscall | None:
         link = f"/proc/{thread}/fd/{fd}"
         mode, inode = _mode_and_inode(link)
         if stat.S_ISSOCK(mode):
             operation = self._peer(thread, inode)
-            return _Step(operation) if operation else None
+            return _Syscall(operation) if operation else None
         name = self._relative(os.readlink(link).removesuffix(" (deleted)"))  # noqa: PTH115 - this is faster
         if stat.S_ISDIR(mode):
             name += "/"
-        return _Step("write" if action == "output" else action, name)
+        return _Syscall("write" if action == "output" else action, name)
 
-    def _path_step(self, thread: int, action: str, arguments: list[int]) -> _Step | None:
+    def _path_syscall(self, thread: int, action: str, arguments: list[int]) -> _Syscall | None:
         """Describe a call whose arguments begin with one or two pairs of a directory and a path."""
         first_path = arguments[:2]
         second_path = arguments[2:4]
@@ -422,15 +430,15 @@ class CrashTracer:
         slash = "/" if (status and stat.S_ISDIR(status.st_mode)) or action == "mkdir" else ""
         if action == "rename" and exists:
             new_name = self._relative(_path(thread, *second_path))
-            return _Step(action, new_name + slash, source=name + slash)
+            return _Syscall(action, new_name + slash, source=name + slash)
         if action in ("rename", "delete", "truncate"):
-            return _Step(action, name + slash) if exists else None
+            return _Syscall(action, name + slash) if exists else None
         # The other calls are treated as open(2). A new directory or link has no content that needs a flush.
         flags = {"open": arguments[2], "creat": os.O_CREAT | os.O_TRUNC}.get(action, os.O_CREAT | os.O_DSYNC)
         if exists:
-            return _Step("truncate", name, flags="empty") if flags & os.O_TRUNC else None
+            return _Syscall("truncate", name, flags="empty") if flags & os.O_TRUNC else None
         if flags & os.O_CREAT:
-            return _Step("create", name + slash, flags="sync" if flags & os.O_DSYNC else "")
+            return _Syscall("create", name + slash, flags="sync" if flags & os.O_DSYNC else "")
         return None
 
     def _relative(self, path: str) -> str:

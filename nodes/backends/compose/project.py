@@ -240,7 +240,7 @@ def _unsafe_options(service: Document) -> Iterator[tuple[str, str]]:
         if value.startswith("systempaths"):
             yield f"security_opt: {value}", "the container could change the host's kernel settings"
     for hook in ("pre_start", "post_start", "pre_stop"):
-        if any(step.get("privileged") for step in service.get(hook, ())):
+        if any(command.get("privileged") for command in service.get(hook, ())):
             yield f"{hook}.privileged", _REFUSED["privileged"]
     if service.get("deploy", {}).get("resources", {}).get("reservations", {}).get("devices"):
         yield "deploy.resources.reservations.devices", _REFUSED["devices"]

@@ -135,12 +135,12 @@ def export_images(
                 f"--images. Docker says: {last_line(answer.stderr)}\n{exclusion}"
             )
         archive = directory / f"image-{len(exported)}.tar"
-        steps = [partial(_call, docker, "save", f"--output={archive}", "--", _with_tag(image))]
+        commands = [partial(_call, docker, "save", f"--output={archive}", "--", _with_tag(image))]
         if _call(docker, "image", "inspect", "--", image).returncode != 0:
             action = "build" if "build" in service else "pull"
-            steps.insert(0, partial(_compose, program, deployment, action, name))
-        for step in steps:
-            answer = step()
+            commands.insert(0, partial(_compose, program, deployment, action, name))
+        for command in commands:
+            answer = command()
             if answer.returncode != 0:
                 reason = Mask(config).text(last_line(answer.stderr))
                 raise MissingError(f"{missing}: {reason}\n{exclusion}")

@@ -118,7 +118,7 @@ class SimulatedCluster(PacketNetwork):
         shared = Breakpoint((trigger.at,), trigger.count, notify)
         with contextlib.ExitStack() as watching, contextlib.suppress(TimeoutError):
             for name in nodes:
-                self._kernels[name].trace_steps()
+                self._kernels[name].trace_transitions()
                 watching.enter_context(self._kernels[name].watch(shared))
             async with asyncio.timeout(trigger.within_s):
                 return await stopped.get()

@@ -24,7 +24,7 @@ DurabilityWatcher = Callable[[str, Ranges], None]
 all its durable content is reported as one range. An empty list means that the file's deletion became durable."""
 
 
-Step = Callable[[str, Path | None], None]
+CallHook = Callable[[str, Path | None], None]
 """A hook that runs before each `DiskView` method that changes the disk. It receives the method's name and the
 path. An exception aborts the method, as if the process had crashed there."""
 
@@ -60,9 +60,9 @@ class SimulatedDisk:
         self.watcher: DurabilityWatcher | None = None
         self._descriptors = 2
 
-    def view(self, owner: str, *, step: Step | None = None) -> "DiskView":
+    def view(self, owner: str, *, on_call: CallHook | None = None) -> "DiskView":
         """Return a view for the process `owner`, valid until `release`."""
-        view = DiskView(self, step)
+        view = DiskView(self, on_call)
         self._views.setdefault(owner, []).append(view)
         return view
 
@@ -208,9 +208,9 @@ class RunningFlush(Struct, frozen=True):
 class DiskView:
     """One process's access to the disk. After `release`, `close` does nothing and other calls fail with EBADF."""
 
-    def __init__(self, disk: SimulatedDisk, step: Step | None) -> None:
+    def __init__(self, disk: SimulatedDisk, on_call: CallHook | None) -> None:
         self._disk = disk
-        self._step = step
+        self._on_call = on_call
         self._files: dict[int, File] = {}
         self._alive = True
 
@@ -320,21 +320,21 @@ class DiskView:
         self._files.clear()
 
     def _begin(self, name: str, path: Path, *, quiet: bool = False) -> None:
-        """Check that the process is alive, and call the hook `step`, unless the call is `quiet` (read-only)."""
+        """Check that the process is alive, and call the hook `on_call`, unless the call is `quiet` (read-only)."""
         if not self._alive:
             raise failure(errno.EBADF, path)
-        if self._step is not None and not quiet:
-            self._step(name, path)
+        if self._on_call is not None and not quiet:
+            self._on_call(name, path)
 
     def _descriptor(self, file: File) -> int:
         descriptor = self._disk.opened(file)
         self._files[descriptor] = file
         return descriptor
 
-    def _file(self, descriptor: int, step: str | None = None) -> File:
+    def _file(self, descriptor: int, call: str | None = None) -> File:
         file = self._files.get(descriptor)
         if file is None:
             raise OSError(errno.EBADF, os.strerror(errno.EBADF))
-        if step is not None and self._step is not None:
-            self._step(step, file.path)
+        if call is not None and self._on_call is not None:
+            self._on_call(call, file.path)
         return file

@@ -8,7 +8,7 @@ A callback runs in one instant. To model slow work, it adds to `spent_ns` (inher
 scheduler then keeps the process busy for that long. Within a callback, the true time is `now_ns + spent_ns` of the
 scheduler and the process.
 
-A *trigger* is the moment before or after a step of the store's protocol (see `nodes.reference.triggers`). A
+A *trigger* is the moment before or after a transition of the store's protocol (see `nodes.reference.triggers`). A
 `Breakpoint` counts crash points or triggers. During a *flush stall*, background flushes and jobs do not finish.
 """
 
@@ -65,13 +65,13 @@ class SimulatedProcess(Owner):
         self.markers = kernel.markers
         self.rng = rng
         self.key = f"{name} {pid}"
-        self.files = kernel.disk.view(self.key, step=self._step)
+        self.files = kernel.disk.view(self.key, on_call=self._disk_call)
         self.last_line = ""
         self.awaited = False
         """Whether the harness has requested or waited for the exit, which is then not reported as unexpected."""
         self.suppress: Callable[[bytes], bool] | None = None
         """A filter that returns True for each output line that `report` must not print."""
-        self.trace_steps: Callable[[], object] = lambda: None
+        self.trace_transitions: Callable[[], object] = lambda: None
         """Makes the program announce its triggers to the kernel from now on."""
         self.name = name
         self._on_line = tuple(on_line)
@@ -218,7 +218,7 @@ class SimulatedProcess(Owner):
     def close(self) -> None:
         """Do nothing: there are no threads."""
 
-    def _step(self, call: str, path: Path | None) -> None:
+    def _disk_call(self, call: str, path: Path | None) -> None:
         """Run before each disk call: add the time that a flush takes, and crash the process if a crash is due."""
         if self.dead:
             raise ProcessExited
@@ -276,7 +276,7 @@ class SimulatedKernel:
         """Flags of the store that survive a crash, but not a power cut or a wipe (see `nodes.reference.host`)."""
         self.running: dict[int, SimulatedProcess] = {}
         self.breakpoints: list[Breakpoint] = []
-        self.traces_steps = False
+        self.traces_transitions = False
         self.last_exit_ns = 0
         """The latest true time up to which an exited process was busy. It may be in the future."""
         self.stalls = StallTimes(lambda: self.loop.scheduler.now_ns)
@@ -346,12 +346,12 @@ class SimulatedKernel:
                     return True
         return False
 
-    def trace_steps(self) -> None:
+    def trace_transitions(self) -> None:
         """Make all present and future processes announce their triggers, which slows down the simulation."""
-        if not self.traces_steps:
-            self.traces_steps = True
+        if not self.traces_transitions:
+            self.traces_transitions = True
             for process in self.running.values():
-                process.trace_steps()
+                process.trace_transitions()
 
     def log(self, name: str, line: str) -> None:
         with files.open_to_append(self._logs / f"{name}.err") as file:

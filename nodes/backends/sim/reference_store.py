@@ -21,7 +21,7 @@ from typing import Any
 from nodes.backends.sim.disk import SimulatedDisk
 from nodes.backends.sim.disk_files import Ranges
 from nodes.backends.sim.process import SimulatedProcess
-from nodes.backends.sim.store_steps import StepTracer
+from nodes.backends.sim.store_transitions import TransitionTracer
 from nodes.reference.log import FRAME, HEAD, Range, position
 from nodes.reference.wal import BASE, CUT, HEADER, VALUE, intact_frame
 from nodes.source_code import OWN_CODE, load
@@ -37,9 +37,9 @@ async def run(process: SimulatedProcess, argv: Sequence[str]) -> int:
 
 
 def _attach(process: SimulatedProcess, server: object) -> None:
-    process.trace_steps = partial(StepTracer, process, server)
-    if process.kernel.traces_steps:
-        process.trace_steps()
+    process.trace_transitions = partial(TransitionTracer, process, server)
+    if process.kernel.traces_transitions:
+        process.trace_transitions()
 
 
 def _watch_log(process: SimulatedProcess) -> None:

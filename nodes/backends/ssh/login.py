@@ -38,7 +38,7 @@ PASSPHRASE = "ACKED_SSH_PASSPHRASE"  # noqa: S105
 SUDO_PASSWORD = "ACKED_SUDO_PASSWORD"  # noqa: S105
 
 _CONNECT_S = 15
-_STEP_S = 30.0
+_STAGE_TIMEOUT_S = 30.0
 """The timeout for each phase of the SSH handshake. A phase can take seconds on an emulated machine."""
 _KEEPALIVE_S = 15
 _MAX_JUMPS = 8
@@ -131,10 +131,17 @@ class Login:
         argv = [find("ssh"), "-G", "-T", "-oIdentityFile=none", *flags, "--", destination]
         try:
             result = subprocess.run(
-                argv, input=b"", capture_output=True, check=True, timeout=_STEP_S, env=masking.read_original()
+                argv,
+                input=b"",
+                capture_output=True,
+                check=True,
+                timeout=_STAGE_TIMEOUT_S,
+                env=masking.read_original(),
             )
         except subprocess.TimeoutExpired as error:
-            raise UsageError(f"{self.label}: `ssh -G` did not finish within {_STEP_S:g} s") from error
+            raise UsageError(
+                f"{self.label}: `ssh -G` did not finish within {_STAGE_TIMEOUT_S:g} s"
+            ) from error
         except subprocess.CalledProcessError as error:
             reason = "; ".join(os.fsdecode(error.stderr).splitlines())
             raise UsageError(f"{self.label}: `ssh -G` rejected the SSH configuration: {reason}") from error
@@ -153,9 +160,9 @@ def _auth_options(configured: paramiko.SSHConfigDict) -> dict[str, Any]:
         "key_filename": [name for name in configured["identityfile"] if Path(name).is_file()],
         "allow_agent": not only,
         "look_for_keys": not only,
-        "banner_timeout": _STEP_S,
-        "auth_timeout": _STEP_S,
-        "channel_timeout": _STEP_S,
+        "banner_timeout": _STAGE_TIMEOUT_S,
+        "auth_timeout": _STAGE_TIMEOUT_S,
+        "channel_timeout": _STAGE_TIMEOUT_S,
         "passphrase": os.environ.get(PASSPHRASE),
     }
 

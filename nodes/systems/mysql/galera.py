@@ -135,12 +135,12 @@ class GaleraSettings(BaseSettings):
             return general
         off = join_options(dict.fromkeys(self._no_quorum, "false"))
         # Acked copies only some provider options, so it cannot print a complete new value for the option file.
-        steps = (
+        instructions = (
             ("On every node, run in SQL:", f"SET GLOBAL {PROVIDER_OPTIONS} = '{off}';"),
             (f"On every node, delete these from {PROVIDER_OPTIONS} in the option files:", *self._no_quorum),
         )
         afterwards = (*general.afterwards, "A node without a quorum refuses queries.")
-        return replace(general, steps=(*steps, *general.steps), afterwards=afterwards)
+        return replace(general, instructions=(*instructions, *general.instructions), afterwards=afterwards)
 
     def _timeout(self, name: str) -> api.Timeout:
         match = _PERIOD.fullmatch(self.provider.get(name, _TIMEOUTS[name]))

@@ -1,4 +1,4 @@
-"""The settings with which MySQL and MariaDB can lose writes (risks), and the steps that fix them on live servers.
+"""The settings with which MySQL and MariaDB can lose writes (risks), and how to fix them on live servers.
 
 Semi-sync has two sides that are enabled separately: the source side, for the primary, and the replica side. If a
 replica also has the source side enabled, it waits for replicas of its own after each transaction that it logs.
@@ -24,7 +24,7 @@ from harness.api.configuration import Copy, Fix, Procedure, Risk
 from harness.api.servers import timeout_s
 from nodes.systems.configuration import (
     FAILOVERS,
-    FLUSH_STEP,
+    FLUSH_INSTRUCTION,
     POWER_CUTS,
     PRIMARY_WITHOUT_REPLICAS,
     RESTARTS,
@@ -243,31 +243,33 @@ _MARIADB_DEADLOCK = (
 
 
 def procedure(settings: BaseSettings, fix: Fix) -> Procedure:
-    """Return the steps that apply `fix`, a set of safer settings, to running servers."""
+    """Return the instructions that apply `fix`, a set of safer settings, to running servers."""
     values = parameters_of(fix)
     shared = {name: value for name, value in values.items() if not name.startswith("rpl_semi_sync_")}
     by_role = shared != values
     restarts = values.keys() & _NEED_RESTART
     commands = _set({name: value for name, value in shared.items() if name not in _ONLY_IN_FILE})
-    steps: list[tuple[str, ...]] = [("On every node, run in SQL:", *commands)] if commands else []
+    instructions: list[tuple[str, ...]] = [("On every node, run in SQL:", *commands)] if commands else []
     if by_role and isinstance(settings, BinlogSettings):
-        steps += _semi_sync_steps(settings, values)
+        instructions += _semi_sync_instructions(settings, values)
         sides = [f"{side}_enabled" for side in (settings.source, settings.replica)]
     else:
-        steps.append((f"On every node, {_APPEND}.",))
+        instructions.append((f"On every node, {_APPEND}.",))
         sides = []
     if settings.flavor is MYSQL:
         resets = (f"RESET PERSIST IF EXISTS {name};" for name in dict.fromkeys((*sides, *values)))
-        steps.append(("On every node, run in SQL, because SET PERSIST overrides the files:", *resets))
+        instructions.append(("On every node, run in SQL, because SET PERSIST overrides the files:", *resets))
     if restarts and settings.flavor is GALERA:
-        steps.append(("On every node in turn, restart the server, and wait until it takes queries again.",))
+        instructions.append(
+            ("On every node in turn, restart the server, and wait until it takes queries again.",)
+        )
     elif restarts:
-        steps += (
+        instructions += (
             ("On each replica in turn, restart the server, and run in SQL:", "START REPLICA;"),
             ("On the primary only, restart the server, and run in SQL:", "SET GLOBAL read_only = OFF;"),
         )
     if values.keys() & _SKIP_FLUSHES:
-        steps.append(FLUSH_STEP)
+        instructions.append(FLUSH_INSTRUCTION)
     afterwards = [] if restarts else ["No restart is needed."]
     afterwards += dict.fromkeys(filter(None, map(_AFTERWARDS.get, values)))
     if by_role:
@@ -275,11 +277,13 @@ def procedure(settings: BaseSettings, fix: Fix) -> Procedure:
         if settings.flavor is not MYSQL:
             afterwards.append(_MARIADB_DEADLOCK)
     text = "\n".join(("[mysqld]", *_lines(shared), ""))
-    return Procedure(suffix=".cnf", text=text, steps=steps, afterwards=afterwards)
+    return Procedure(suffix=".cnf", text=text, instructions=instructions, afterwards=afterwards)
 
 
-def _semi_sync_steps(settings: BinlogSettings, values: Mapping[str, object]) -> Iterator[tuple[str, ...]]:
-    """Yield the steps that enable semi-sync. Replicas are changed first, so that they can confirm commits."""
+def _semi_sync_instructions(
+    settings: BinlogSettings, values: Mapping[str, object]
+) -> Iterator[tuple[str, ...]]:
+    """Yield the instructions that enable semi-sync. Replicas come first, so that they can confirm commits."""
     source = settings.source
     replica = settings.replica
     enabled = f"{source}_enabled"

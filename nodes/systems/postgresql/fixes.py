@@ -1,4 +1,4 @@
-"""Generates the steps that an operator follows to apply a fix to live PostgreSQL servers, with or without Patroni.
+"""Generates the instructions that apply a fix to live PostgreSQL servers, with or without Patroni.
 
 A fix is a set of safer settings. It applies to all nodes, because any of them may become the primary.
 """
@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator
 import yaml
 
 from harness.api.configuration import Fix, Procedure
-from nodes.systems.configuration import FLUSH_STEP, parameters_of
+from nodes.systems.configuration import FLUSH_INSTRUCTION, parameters_of
 from nodes.systems.postgresql.configuration import LEVEL, NAMES, line
 from nodes.systems.postgresql.settings import PostgresSettings
 
@@ -30,7 +30,7 @@ _AFTERWARDS = {
 
 
 def postgresql_procedure(settings: PostgresSettings, fix: Fix) -> Procedure:
-    """Return the steps that apply `fix` by adding lines to `postgresql.conf`."""
+    """Return the instructions that apply `fix` by adding lines to `postgresql.conf`."""
     values = parameters_of(fix)
     checks = list(_check_standbys(settings, values, any_standby=NAMES in values))
     append = "On every node, append this file to postgresql.conf."
@@ -39,26 +39,26 @@ def postgresql_procedure(settings: PostgresSettings, fix: Fix) -> Procedure:
             f" If a WAL archiver or a logical subscriber also streams from the primary, replace the * in {NAMES}"
             " with a comma-separated list of the application_name of each node."
         )
-    steps = [*checks, (append,), _reload(values)]
+    instructions = [*checks, (append,), _reload(values)]
     if values.keys() & _NEED_RESTART:
-        steps.append(("On every node in turn, restart the server. Restart the primary last.",))
+        instructions.append(("On every node in turn, restart the server. Restart the primary last.",))
     if "fsync" in values:
-        steps.append(FLUSH_STEP)
+        instructions.append(FLUSH_INSTRUCTION)
     return Procedure(
         suffix=".conf",
         text="".join(line(name, value) for name, value in values.items()),
-        steps=steps,
+        instructions=instructions,
         afterwards=_afterwards(values, blocks=bool(checks)),
     )
 
 
 def patroni_procedure(settings: PostgresSettings, fix: Fix, *, chooses: bool) -> Procedure:
-    """Return the steps that apply `fix` through Patroni. `chooses` means that `synchronous_mode` is on."""
+    """Return the instructions that apply `fix` through Patroni. `chooses` means that `synchronous_mode` is on."""
     values = parameters_of(fix)
     own = {path.partition(".")[2]: value for path, value in fix.items() if path.startswith("patroni.")}
     strict = "synchronous_mode_strict" in own
     checks = list(_check_standbys(settings, values, any_standby=strict or (chooses and LEVEL in values)))
-    steps = [
+    instructions = [
         *checks,
         (
             "On one node, run in a shell. Replace FILE with the path of this file, and CLUSTER with the scope in"
@@ -71,7 +71,7 @@ def patroni_procedure(settings: PostgresSettings, fix: Fix, *, chooses: bool) ->
         changed = " OR ".join(
             f"name = '{name}' AND (setting = '{value}' OR pending_restart)" for name, value in values.items()
         )
-        steps += (
+        instructions += (
             (
                 "On every node, delete these from postgresql.parameters in patroni.yml, if they are there."
                 " A setting in a node's patroni.yml overrides the same setting in the DCS:",
@@ -85,19 +85,21 @@ def patroni_procedure(settings: PostgresSettings, fix: Fix, *, chooses: bool) ->
             ),
         )
     if values.keys() & _NEED_RESTART:
-        steps.append(("On one node, run in a shell:", "patronictl -c patroni.yml restart --force CLUSTER"))
+        instructions.append(
+            ("On one node, run in a shell:", "patronictl -c patroni.yml restart --force CLUSTER")
+        )
     if strict:
         instruction = (
             "On the primary only, repeat this until it shows at least 1. Patroni never chooses a standby"
             " that has the nosync tag as a synchronous standby:"
         )
-        steps.append((instruction, _COUNT + _CONFIRMS))
+        instructions.append((instruction, _COUNT + _CONFIRMS))
     if "fsync" in values:
-        steps.append(FLUSH_STEP)
+        instructions.append(FLUSH_INSTRUCTION)
     return Procedure(
         suffix=".yml",
         text=yaml.safe_dump({**own, "postgresql": {"parameters": values}} if values else own),
-        steps=steps,
+        instructions=instructions,
         afterwards=_afterwards({**own, **values}, blocks=bool(checks)),
     )
 
@@ -105,7 +107,7 @@ def patroni_procedure(settings: PostgresSettings, fix: Fix, *, chooses: bool) ->
 def _check_standbys(
     settings: PostgresSettings, names: Collection[str], *, any_standby: bool
 ) -> Iterator[tuple[str, ...]]:
-    """Yield a step that checks for enough standbys, if the fix makes commits wait for standbys.
+    """Yield an instruction that checks for enough standbys, if the fix makes commits wait for standbys.
 
     `names` are the parameters that the fix changes. `any_standby` means that the fix, or Patroni, chooses the
     synchronous standbys, so one streaming standby is enough. Otherwise, the number of standbys that

@@ -276,23 +276,23 @@ _AFTERWARDS = {
 
 
 def procedure(system: str, fix: Fix, *, renames: bool) -> Procedure:
-    """Return the steps that apply a fix to running servers. Set `renames` if the user's file renames commands."""
+    """Return the instructions for a fix of running servers. Set `renames` if the user's file renames commands."""
     values = parameters_of(fix)
     commands = (f"CONFIG SET {name} {value}" for name, value in values.items())
     advice = _WITHOUT_CONFIG if renames else ""
-    steps: list[tuple[str, ...]] = [(f"On every node, run in {system}-cli{advice}:", *commands)]
+    instructions: list[tuple[str, ...]] = [(f"On every node, run in {system}-cli{advice}:", *commands)]
     append = f"On every node, append this file to {system}.conf"
     if values.pop("appendonly", None):
         warning = "If a server restarts with the line below before step 2 is complete, it loses all its data"
-        steps.append(("On every node, repeat INFO persistence until it shows:", *_WRITTEN))
-        steps.append((f"{append}, and then append the line below. {warning}:", "appendonly yes"))
+        instructions.append(("On every node, repeat INFO persistence until it shows:", *_WRITTEN))
+        instructions.append((f"{append}, and then append the line below. {warning}:", "appendonly yes"))
     else:
-        steps.append((f"{append}.",))
+        instructions.append((f"{append}.",))
     afterwards = [] if renames else ["No restart is needed."]
     afterwards += filter(None, map(_AFTERWARDS.get, values))
     return Procedure(
         suffix=".conf",
         text="".join(line(name, value) for name, value in values.items()),
-        steps=steps,
+        instructions=instructions,
         afterwards=afterwards,
     )

@@ -1,8 +1,8 @@
 """Connections to SQL servers for administrative commands (`AdminPool`) and for workloads (`WorkloadClient`).
 
-Each step of a transaction is one SQL statement. If an error occurs before COMMIT, the transaction has definitely
-failed, because the client rolls back or disconnects. An error during COMMIT leaves the outcome unknown, unless the
-server reports a rollback.
+Each micro-operation of a transaction is one SQL statement. If an error occurs before COMMIT, the transaction has
+definitely failed, because the client rolls back or disconnects. An error during COMMIT leaves the outcome unknown,
+unless the server reports a rollback.
 
 A counter is stored as a list with one element, so that one statement can read counters and lists together.
 """
@@ -52,10 +52,10 @@ class SqlClient(Protocol):
         """Drop the connection."""
 
 
-async def transact(client: SqlClient, level: IsolationLevel, steps: Sequence[Sequence[Any]]) -> Reply:
-    """Run appends, increments and gets in one transaction. The reply lists each step with its result."""
+async def transact(client: SqlClient, level: IsolationLevel, micro_ops: Sequence[Sequence[Any]]) -> Reply:
+    """Run appends, increments and gets in one transaction. The reply lists each of them with its result."""
     try:
-        answers = await _before_commit(client, level, steps)
+        answers = await _before_commit(client, level, micro_ops)
         return replace(await client.commit(), value=answers)
     except Conflict:
         with contextlib.suppress(Exception):
@@ -68,10 +68,10 @@ def value_of(key: str, elements: list[int]) -> list[int] | int | None:
     return next(iter(elements), None) if key.startswith(COUNTER) else elements
 
 
-async def _before_commit(client: SqlClient, level: str, steps: Sequence[Sequence[Any]]) -> list[Any]:
+async def _before_commit(client: SqlClient, level: str, micro_ops: Sequence[Sequence[Any]]) -> list[Any]:
     try:
         await client.begin(level.replace("-", " "))
-        return [[f, key, await _perform(client, f, key, value)] for f, key, value in steps]
+        return [[f, key, await _perform(client, f, key, value)] for f, key, value in micro_ops]
     except OperationFailed:
         raise
     except Exception as error:
@@ -148,8 +148,8 @@ class WorkloadClient:
         reply = await self._client.peek(keys)
         return replace(reply, value=list(map(value_of, keys, reply.value)))
 
-    async def txn(self, steps: Sequence[Sequence[Any]]) -> Reply:
-        return await transact(self._client, self._isolation, steps)
+    async def txn(self, micro_ops: Sequence[Sequence[Any]]) -> Reply:
+        return await transact(self._client, self._isolation, micro_ops)
 
     async def get_within(self, key: str, max_lag_ms: int) -> Reply:
         """Read a list, or fail if this node lags behind the primary at all. This satisfies any `max_lag_ms`."""

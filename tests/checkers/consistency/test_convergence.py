@@ -1,7 +1,7 @@
 import pytest
 
 from checkers.consistency.convergence import EXPLANATIONS, Convergence
-from harness.api.observer import StatusSample
+from harness.api.progress import StatusSample
 from harness.api.system import Role
 from harness.history.history import Outcome
 from harness.verdict import Verdict

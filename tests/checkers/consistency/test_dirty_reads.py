@@ -4,7 +4,7 @@ from checkers.consistency.dirty_reads import DirtyReads
 from checkers.durability.lost_writes import EXPLANATIONS
 from harness.api.contract import Failover, Guarantee, Mode, Visibility
 from harness.api.events import Cause
-from harness.api.observer import StatusSample
+from harness.api.progress import StatusSample
 from harness.api.system import Role
 from harness.history.history import Outcome
 from harness.verdict import Verdict

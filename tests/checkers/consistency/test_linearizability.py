@@ -231,7 +231,7 @@ def test_a_key_that_exhausts_the_memory_hides_no_violation(monkeypatch):
     def step(*_, **__):
         raise MemoryError
 
-    monkeypatch.setattr(RegisterModel, "step", step)
+    monkeypatch.setattr(RegisterModel, "apply", step)
     failed, inconclusive_result = check_linearizable(add_hard_register(stale())).findings
     assert (failed.verdict, inconclusive_result.title) == (
         Verdict.FAILED,

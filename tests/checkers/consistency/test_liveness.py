@@ -11,7 +11,7 @@ from harness.api.contract import Failover, Mode
 from harness.api.events import Cause, Damaged, Elected, Started, SteppedDown, Waiting
 from harness.api.injection import Injection
 from harness.api.machine import UnexpectedExit
-from harness.api.observer import StatusSample
+from harness.api.progress import StatusSample
 from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import NODES, SHOWN, STOPPED, Script, effects, ms, set_script
 

@@ -35,8 +35,10 @@ def few_stalls(monkeypatch):
 
 
 def probe(mode, nodes=3, **settings):
-    cluster = Scenario(name="x", mode=Mode(mode), nodes=nodes, backend="sim", rate=30, settings=settings)
-    return matrix.scenario(cluster, matrix.MatrixColumn("probe"), seed=1)
+    base_scenario = Scenario(
+        name="x", mode=Mode(mode), nodes=nodes, backend="sim", rate=30, settings=settings
+    )
+    return matrix.scenario(base_scenario, matrix.FaultScenarioId("probe"), seed=1)
 
 
 CLUSTERS = [

@@ -33,5 +33,5 @@ def test_the_findings_of_a_bug_fall_into_its_own_group(bug, tmp_path):
     assert share >= GOAL
     for cause in (cause for causes in runs for cause in causes):
         assert cause.sentence.endswith(".")
-        assert 2 <= len(cause.steps) <= 7
-        assert sum(step.decisive for step in cause.steps) == 1
+        assert 2 <= len(cause.lines) <= 7
+        assert sum(line.decisive for line in cause.lines) == 1

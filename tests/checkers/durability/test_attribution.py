@@ -115,7 +115,7 @@ def test_a_power_cut_is_listed_after_an_acknowledgement_that_arrived_during_its_
     run = replace(run, injections=(replace(run.injections[0], injected_ns=ms(injected)),))
     loss, diagnosis = attribution_of(run), diagnosis_of(run)
     assert (loss.onsets_ns, loss.kind) == ({1: ms(onset)}, "guaranteed-copy-not-destroyed+power-cut")
-    acknowledgement, power_cut = diagnosis.steps[:2]
+    acknowledgement, power_cut = diagnosis.lines[:2]
     assert "acknowledges" in acknowledgement.text and "lose power" in power_cut.text
     assert f"which took effect by 0.{onset} s" in diagnosis.sentence
     lines = Durability().check(run).findings[0].lines
@@ -147,10 +147,10 @@ def test_a_loss_is_explained_by_the_partition_that_the_write_outlasted_and_not_b
 def test_a_write_of_a_deposed_primary_is_explained_by_the_failover_and_not_by_other_faults(writes_go_on):
     diagnosis = diagnosis_of(stale_acknowledgement(writes_go_on=writes_go_on))
     assert "'partition' on n1; n2 had already become the primary at about 1.000 s" in diagnosis.sentence
-    steps = [step.text for step in diagnosis.steps]
+    steps = [line.text for line in diagnosis.lines]
     assert "n2 reports that it is the primary of epoch 2" in steps
     assert not any("power" in text or "pinned" in text for text in (diagnosis.sentence, *steps))
-    assert [step.kind for step in diagnosis.steps if step.kind] == ["guaranteed-copy-not-destroyed"]
+    assert [line.kind for line in diagnosis.lines if line.kind] == ["guaranteed-copy-not-destroyed"]
     assert diagnosis.without_power == ()
     assert diagnosis.site.nodes == ("n1", "n2")
 
@@ -166,4 +166,4 @@ def test_a_failover_is_named_although_no_reply_shows_it():
 def test_disk_damage_is_listed_only_on_a_node_that_was_a_primary(damaged, is_listed):
     diagnosis = diagnosis_of(lossy_run(("bit-rot", [damaged], 300, 310), ("kill", ["n1"], 400, 1000)))
     assert diagnosis.clause == "forbidden-loss"
-    assert any("bit-rot" in step.text for step in diagnosis.steps) == is_listed
+    assert any("bit-rot" in line.text for line in diagnosis.lines) == is_listed

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from faults.process import Kill
 from harness.api import Failover, Mode, Role
-from harness.api.observer import StatusSample
+from harness.api.progress import StatusSample
 from harness.scenario.scenario import Scenario
 from tests.support.campaigns import black_box
 from tests.support.checkers.durability import classify_loss

@@ -7,7 +7,7 @@ from checkers.durability.lost_writes import Durability
 from checkers.evidence.copy_holders import count_copies
 from checkers.evidence.facts import RunFacts
 from harness.api import Mode, Role
-from harness.api.observer import StatusSample
+from harness.api.progress import StatusSample
 from tests.support.checkers.recorded_runs import NODES, Script, ms
 
 

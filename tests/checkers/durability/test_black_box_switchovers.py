@@ -55,7 +55,7 @@ def test_the_diagnosis_names_the_maintenance_and_says_if_no_machine_failed():
     switchover = diagnose(lost_run(Mode.SEMI_SYNC, ("flaky", "n2", 250), SWITCHOVER, lossy_switchover=True))
     assert "the switchover to n2 began at 0.300 s" in switchover.sentence
     shutdown = diagnose(lost_run(Mode.ASYNC, ("stop", "n1", 300)))
-    assert "n1 shuts down cleanly" in [step.text for step in shutdown.steps]
+    assert "n1 shuts down cleanly" in [line.text for line in shutdown.lines]
     for diagnosis in (switchover, shutdown):
         assert diagnosis.title.endswith("permits it, although no machine failed")
     assert diagnose(lost_run(Mode.ASYNC, SWITCHOVER, ("kill", "n1", 310))).title.endswith("async permits it")

@@ -7,7 +7,7 @@ from checkers.durability.node_logs import Retention
 from harness.analysis.grouping import group_findings
 from harness.api import Effect, Mode, Role, contract_for
 from harness.api.machine import UnexpectedExit
-from harness.api.observer import FlushedSample
+from harness.api.progress import FlushedSample
 from harness.api.system import Repair
 from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import NODES, Script, ms
@@ -109,7 +109,7 @@ def test_the_offset_must_also_survive_an_exit_of_the_server_itself(ending):
     result = check_without_kill([*GROWING, LOWER], ending)
     assert result.verdict is Verdict.FAILED
     (cause,) = group_findings([result])[1]
-    assert ending.description in [step.text for step in cause.steps]
+    assert ending.description in [line.text for line in cause.lines]
     result = check_without_kill([*GROWING, sample(1700, 200)], ending)
     assert (result.outcome, result.summary) == (Verdict.PASSED, "the `flushed` offsets survived 1 restart")
 

@@ -5,7 +5,7 @@ import pytest
 from checkers.durability.copies import CopiesAtAck
 from checkers.durability.lost_writes import Durability
 from harness.api.contract import Guarantee
-from harness.api.observer import StatusSample
+from harness.api.progress import StatusSample
 from harness.api.system import Role
 from harness.history.history import Outcome
 from tests.support.checkers.durability import classify_loss

@@ -6,7 +6,7 @@ from checkers.durability import sampled_epochs
 from harness.analysis.grouping import group_findings
 from harness.api import Failover, Mode, Role, contract_for
 from harness.api.events import Medium
-from harness.api.observer import StatusSample
+from harness.api.progress import StatusSample
 from tests.support.checkers.durability import check
 from tests.support.checkers.recorded_runs import NODES, Script, ms
 
@@ -59,7 +59,7 @@ def test_two_primaries_in_one_epoch_are_explained_with_the_preceding_crashes():
         "failed",
         "epoch 2 had two primaries, n2 and n1",
     )
-    assert [(step.at_ns, step.text) for step in cause.steps] == [
+    assert [(line.at_ns, line.text) for line in cause.lines] == [
         (ms(300), "n1 is killed"),
         (ms(750), "n2 reports epoch 2 as the primary"),
         (ms(800), "n3 loses power"),

@@ -7,7 +7,7 @@ from checkers.consistency.convergence import Convergence
 from checkers.durability.lost_writes import Durability
 from harness.api import Failover, Mode, Role, contract_for
 from harness.api.injection import BLANK_DISK, Evidence
-from harness.api.observer import StatusSample
+from harness.api.progress import StatusSample
 from tests.support.checkers.durability import classify_loss
 from tests.support.checkers.recorded_runs import NODES, Script
 
@@ -101,7 +101,7 @@ def test_a_damaged_primary_continues_without_a_write_that_a_replica_has(mode, to
 def test_each_kind_of_storage_fault_has_its_own_key():
     for fault, suffix in (("bit-rot", "damage"), ("disk-loss", "erasure"), ("flush-error", "disk-error")):
         diagnosis = diagnosis_of(lose(with_fault(script_with(), fault)))
-        assert [step.kind for step in diagnosis.steps if step.kind] == [
+        assert [line.kind for line in diagnosis.lines if line.kind] == [
             f"guaranteed-copy-not-destroyed+{suffix}"
         ]
 
@@ -109,7 +109,7 @@ def test_each_kind_of_storage_fault_has_its_own_key():
 def test_the_explanation_lists_the_damage_that_came_before_the_loss():
     script = with_fault(script_with(), "bit-rot")
     script.injection("bit-rot", "n3", at=1500, until=1520)
-    (step,) = (step for step in diagnosis_of(lose(script)).steps if "bit-rot" in step.text)
+    (step,) = (step for step in diagnosis_of(lose(script)).lines if "bit-rot" in step.text)
     assert "n2" in step.text
 
 

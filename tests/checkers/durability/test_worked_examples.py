@@ -8,7 +8,7 @@ from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import FOREVER
 from harness.api.contract import Mode
 from harness.api.events import Medium
-from harness.api.observer import StatusSample
+from harness.api.progress import StatusSample
 from harness.api.system import Role
 from tests.support.checkers.durability import classify_loss
 from tests.support.checkers.recorded_runs import Script, apart, ms, samples

@@ -8,7 +8,7 @@ from harness.api.contract import Mode
 from harness.api.events import Cause
 from harness.api.injection import Evidence
 from harness.api.machine import UnexpectedExit
-from harness.api.observer import StatusSample
+from harness.api.progress import StatusSample
 from harness.api.system import Role
 from harness.history.history import Outcome
 from tests.support.checkers.recorded_runs import NODES, Script, ms

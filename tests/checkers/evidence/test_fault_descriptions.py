@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from checkers.durability.lost_writes import Durability
-from checkers.evidence.text import fault_step
+from checkers.evidence.text import fault_line
 from faults.network import Direction, Shape, cut_links
 from harness.api import Effect, Evidence, Mode
 from harness.api.events import Medium
@@ -16,7 +16,7 @@ def step(fault, *targets, options=None, **fields):
     injection = Script().injection(fault, *targets, at=100, until=900)
     options = options or {}
     detail = ", ".join(f"{name}: {value}" for name, value in options.items())
-    return fault_step(replace(injection, effects=effects(fault, **options), detail=detail, **fields)).text
+    return fault_line(replace(injection, effects=effects(fault, **options), detail=detail, **fields)).text
 
 
 @pytest.mark.parametrize(
@@ -35,7 +35,7 @@ def test_a_fault_step_describes_the_effect_of_the_fault(fault, options, text):
 
 def test_an_operation_that_replaces_the_data_is_no_lost_disk():
     injection = replace(Script().injection("kill", "n2", at=1), fault="operate", effects=(Effect.DISK_LOST,))
-    assert fault_step(injection).text == "n2 loses its data: operate"
+    assert fault_line(injection).text == "n2 loses its data: operate"
 
 
 @pytest.mark.parametrize(
@@ -77,6 +77,6 @@ def test_the_explanation_of_a_loss_names_every_fault_that_destroyed_a_copy(repor
     script.final("n2", {"list-0": [0, 2]})
     result = Durability().check(script.run("n2"))
     (diagnosis,) = {id(f.diagnosis): f.diagnosis for f in result.findings if f.diagnosis}.values()
-    steps = [each.text for each in diagnosis.steps if each.at_ns >= ms(300) and " lose" in each.text]
+    steps = [each.text for each in diagnosis.lines if each.at_ns >= ms(300) and " lose" in each.text]
     assert steps == ["n1 loses its disk", *(f"{node} loses power" for node in nodes[1:])]
     assert all(f"power-cut of {node}" in result_text(result) for node in nodes[1:])

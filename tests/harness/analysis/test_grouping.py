@@ -13,7 +13,7 @@ from harness.api.checker import (
     Checker,
     CheckResult,
     Diagnosis,
-    ExplanationStep,
+    ExplanationLine,
     inconclusive_finding,
     inconclusive_result,
     result_of,
@@ -59,14 +59,14 @@ def test_lost_writes_the_reads_that_saw_them_and_the_broken_list_are_one_cause()
         "At 0.500 s n3 was elected although its log was 2 entries shorter than that of n2, which voted for it. "
         "n2 then deleted the writes."
     )
-    assert [(step.text, step.decisive) for step in cause.steps] == [
+    assert [(line.text, line.decisive) for line in cause.lines] == [
         ("list-0=1 is on the disks of n1 and n2; n1 acknowledges it", False),
         ("n1 is killed", False),
         ("n3 becomes primary with the votes of n2 and n3; its log lacks the write", True),
         ("n2 deletes the write", False),
     ]
     assert cause.consequences == ("2 reads had seen the lost writes", "1 list is therefore not linearizable")
-    assert (cause.operation, cause.lost, cause.injections, cause.steps[2].at_ns) == (1, "1-2", (1,), ms(500))
+    assert (cause.operation, cause.lost, cause.injections, cause.lines[2].at_ns) == (1, "1-2", (1,), ms(500))
 
 
 def test_independent_defects_stay_apart():
@@ -93,7 +93,7 @@ def test_missing_copies_do_not_explain_the_loss_of_a_write_that_a_voter_held():
 
 def test_without_reports_the_explanation_has_neither_holders_nor_votes():
     (cause,) = causes_of(failover(reports=False))
-    assert [step.text for step in cause.steps] == [
+    assert [line.text for line in cause.lines] == [
         "n1 acknowledges list-0=1",
         "n1 is killed",
         "n3 acknowledges writes in place of n1",
@@ -115,7 +115,7 @@ def test_a_primary_is_called_isolated_only_if_it_reached_no_replica(unreached, s
     script.injections[-1] = replace(partition, injected=(evidence,))
     (cause,) = causes_of(script)
     assert cause.key == f"durability/forbidden-loss/{shape}"
-    times = {step.text: step.at_ns for step in cause.steps}
+    times = {line.text: line.at_ns for line in cause.lines}
     assert f"n1 acknowledges list-0={cause.lost_write}" in times
     assert cause.lost_ns == times["n3 acknowledges writes in place of n1"]
     assert ("isolated from all replicas" in cause.sentence) is (len(unreached) == 2)
@@ -146,7 +146,7 @@ def test_a_permitted_loss_passes_and_shares_its_explanation_with_an_unmet_expect
     expected, permitted = causes_of(failover(Mode.ASYNC, holders=("n1",)), loss="none")
     assert (permitted.verdict, permitted.key) == (Verdict.PASSED, "durability/permitted-loss/failover-suffix")
     assert expected.title == "2 of 4 acknowledged writes were lost, and the scenario expects no loss"
-    assert (expected.verdict, expected.steps) == (Verdict.FAILED, permitted.steps)
+    assert (expected.verdict, expected.lines) == (Verdict.FAILED, permitted.lines)
     assert len(causes_of(failover(), loss="none")) == 1
 
 
@@ -191,7 +191,7 @@ def test_causes_fall_back_to_title_or_summary_and_never_mix_verdicts():
         ("inconclusive/mine/unexplained", "unsure", 1),
     ]
     assert causes[0].sentence == "The check 'mine' reports this, and 1 more finding: two."
-    assert [step.text for step in causes[0].steps] == ["a line"]
+    assert [line.text for line in causes[0].lines] == ["a line"]
 
 
 LOST = "3 of 1,200 acknowledged writes were lost, and "
@@ -235,8 +235,8 @@ def test_packed_operation_ids_round_trip(ids):
 @pytest.mark.parametrize(
     "fields",
     [
-        {"steps": ("a plain text",)},
-        {"steps": (ExplanationStep(1.5, "a time in seconds"),)},
+        {"lines": ("a plain text",)},
+        {"lines": (ExplanationLine(1.5, "a time in seconds"),)},
         {"operations": ["k"]},
         {"sentence": None},
         {"possible_causes": ("sound",), "involved_ids": [1]},

@@ -10,7 +10,7 @@ from harness.analysis.grouping import group_findings
 from harness.analysis.servers import check_servers
 from harness.api import Evidence, Failover, Mode, Role
 from harness.api.machine import MACHINE, UnexpectedExit
-from harness.api.observer import StatusSample
+from harness.api.progress import StatusSample
 from harness.api.server_failures import CONTAINER, Absence, AbsenceKind, crash_loops
 from harness.api.system import Repair
 from harness.verdict import Verdict

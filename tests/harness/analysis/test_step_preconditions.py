@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from harness.analysis.step_preconditions import Observed, evaluate
 from harness.api.injection import BLANK_DISK, Effect, Evidence, Injection, idle
-from harness.api.observer import StatusSample
+from harness.api.progress import StatusSample
 from harness.api.steps import Precondition, PreconditionKind
 from harness.api.system import Role
 from harness.history.history import Operation, Outcome

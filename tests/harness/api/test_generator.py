@@ -2,7 +2,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from harness.api.generator import BLOCKED, EMPTY, Context, Step, lift, stateful
+from harness.api.generator import BLOCKED, EMPTY, Context, Decision, lift, stateful
 from harness.history.history import Invocation
 from harness.randomness import Draws
 from tests.support.workers_in_virtual_time import drive
@@ -28,7 +28,7 @@ def test_plain_values_are_generators() -> None:
 
 
 def test_a_function_generator_gets_the_worker_and_ends_when_it_returns_none() -> None:
-    def step(ctx: Context) -> Step:
+    def step(ctx: Context) -> Decision:
         return Invocation(f="x", args=(ctx.worker,)) if ctx.now_ns < 25 else None
 
     done = drive(step)
@@ -49,7 +49,7 @@ def test_a_list_generator_yields_a_hundred_thousand_operations_and_ends() -> Non
     assert generator.next(context())[0] is None
 
 
-def counter(ctx: Context, count: int, draws: Draws) -> tuple[Step, int]:
+def counter(ctx: Context, count: int, draws: Draws) -> tuple[Decision, int]:
     if count == 20:
         return None, count
     return Invocation(f="add", args=(count, draws.below(1000))), count + 1
@@ -65,7 +65,7 @@ def test_a_stateful_generator_keeps_its_state_and_draws_by_its_seed(seed: int) -
 
 
 def test_a_blocked_poll_does_not_change_the_next_random_draw() -> None:
-    def patient(ctx: Context, _: None, draws: Draws) -> tuple[Step, None]:
+    def patient(ctx: Context, _: None, draws: Draws) -> tuple[Decision, None]:
         return (Invocation(f="x", args=(draws.below(10**9),)) if ctx.now_ns else BLOCKED), None
 
     eager = lazy = stateful(patient, None, seed=5)

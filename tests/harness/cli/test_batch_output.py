@@ -11,10 +11,10 @@ import click
 import pytest
 from msgspec.structs import replace
 
-from harness.api.checker import ExplanationStep
+from harness.api.checker import ExplanationLine
 from harness.api.configuration import Copy, MeasuredCopy, Measurement
 from harness.api.contract import Mode
-from harness.cli import batch_output, command_line, help_text, steps
+from harness.cli import batch_output, command_line, common, help_text
 from harness.cli.display import Display
 from harness.record.batch_result import BatchResult
 from harness.record.recording import Recording
@@ -138,8 +138,8 @@ def test_the_output_for_a_single_node_mentions_no_replication_and_no_other_mode(
 
 def test_the_repeat_command_names_the_hosts_only_for_a_backend_that_uses_them() -> None:
     hosts = ("--node", "a@b", "--ask-password")
-    assert " run s.yaml --node a@b --ask-password" in steps.repeat_command(Path("s.yaml"), "ssh", hosts)
-    assert steps.repeat_command(Path("s.yaml"), "sim", hosts).endswith(" run s.yaml")
+    assert " run s.yaml --node a@b --ask-password" in common.repeat_command(Path("s.yaml"), "ssh", hosts)
+    assert common.repeat_command(Path("s.yaml"), "sim", hosts).endswith(" run s.yaml")
 
 
 @pytest.mark.parametrize("name", sorted(command_line.cli.commands))
@@ -166,9 +166,9 @@ def test_a_wrapped_outline_is_indented(capsys: pytest.CaptureFixture[str]) -> No
 def test_the_summary_of_a_run_fits_80_columns(capsys: pytest.CaptureFixture[str]) -> None:
     long = "many words " * 10
     cause = RootCause(verdict=Verdict.FAILED, checker="", key="", title=long, sentence=long)
-    causes = (replace(cause, steps=(ExplanationStep(None, long), ExplanationStep(0, long))), cause)
+    causes = (replace(cause, lines=(ExplanationLine(None, long), ExplanationLine(0, long))), cause)
     result = RunResult(name="x", verdict=Verdict.FAILED, mode="sync", seed=1, causes=causes)
-    steps.print_run(result, Recording(Path("x")), as_json=False, verbose=False, repeat="acked run x")
+    common.print_run(result, Recording(Path("x")), as_json=False, verbose=False, repeat="acked run x")
     out = capsys.readouterr().out
     assert max(map(len, out.splitlines())) <= 80 and out.count("words") == 50
 

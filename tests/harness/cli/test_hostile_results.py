@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from harness.batch import attempts, batch_directory
-from harness.cli import steps
+from harness.cli import common
 from harness.cli.commands import run as run_command
 from harness.errors import UsageError
 from harness.record.recording import Recording
@@ -79,7 +79,7 @@ def test_a_scenario_that_is_missing_for_a_moment_is_still_refused(monkeypatch):
     acked("run", "s.yaml", "--directory", "shared", code=0)
     scenario = Path("shared/scenario.json")
     edit(scenario, settings={"code": "shared"})
-    open_run = steps.open_run
+    open_run = common.open_run
 
     def open_without_scenario(path, *, trust):
         hidden = scenario.rename("hidden")
@@ -87,7 +87,7 @@ def test_a_scenario_that_is_missing_for_a_moment_is_still_refused(monkeypatch):
         hidden.rename(scenario)
         return recording
 
-    monkeypatch.setattr(steps, "open_run", open_without_scenario)
+    monkeypatch.setattr(common, "open_run", open_without_scenario)
     with pytest.raises(UsageError, match="--trust"):
         run_command._source(Path("shared"), trust=False)
 

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from harness.api import Role
 from harness.api.capabilities import SETUP, STARTING, CrashPoint, Point
 from harness.api.injection import Injection
-from harness.api.observer import StatusSample
+from harness.api.progress import StatusSample
 from harness.batch import batch_directory
 from harness.batch.records import JournalEntry
 from harness.batch.suite import PlannedRun

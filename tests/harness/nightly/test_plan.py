@@ -313,6 +313,6 @@ def test_a_deployment_gets_the_scenarios_of_verify(tmp_path, fields):
         path.write_text(f"budget: 1h\nmatrix:\n- {{scenarios: [{name}], set: {fields}}}\n")
         return [planned.test_case.scenario for planned in plan.load_plan(path).test_cases]
 
-    columns = matrix.columns(matrix.Plan(system="compose", modes=(Mode.ASYNC,)))
+    columns = matrix.scenario_ids(matrix.Plan(system="compose", modes=(Mode.ASYNC,)))
     assert selected("matrix") == [column.name for column in columns]
     assert selected("containers-recreated") == ["containers-recreated"]

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from harness import files
 from harness.analysis.grouping import group_findings
 from harness.api import sharing
-from harness.api.checker import CheckResult, ExplanationStep, Finding
+from harness.api.checker import CheckResult, ExplanationLine, Finding
 from harness.api.contract import Mode, contract_for
 from harness.api.injection import Evidence, Injection
 from harness.errors import DamagedError
@@ -119,7 +119,7 @@ def page(text: str = "plain", verdict: Verdict = Verdict.FAILED) -> RunPage:
 def cause(text: str, number: int, check: CheckResult) -> RootCause:
     return RootCause(
         verdict=check.verdict, checker=check.checker, key=text, title=text, sentence=text, consequences=(text,),
-        steps=(ExplanationStep(S, text, decisive=True), ExplanationStep(None, text)), findings=((number, 0),),
+        lines=(ExplanationLine(S, text, decisive=True), ExplanationLine(None, text)), findings=((number, 0),),
     )  # fmt: skip
 
 

@@ -13,10 +13,10 @@ from msgspec.structs import replace
 
 from harness.analysis import run_analysis
 from harness.api import Role
-from harness.api.checker import ExplanationStep
+from harness.api.checker import ExplanationLine
 from harness.api.events import Waiting
 from harness.api.injection import Injection
-from harness.api.observer import StatusSample
+from harness.api.progress import StatusSample
 from harness.errors import UsageError
 from harness.history.history import History, Operation, Outcome
 from harness.record.recording import Recording
@@ -55,7 +55,7 @@ LOSS = RootCause(
     lost="7",
     lost_write=7,
     lost_ns=800 * S,
-    steps=(ExplanationStep(800 * S, "n3 is elected", decisive=True),),
+    lines=(ExplanationLine(800 * S, "n3 is elected", decisive=True),),
 )
 
 
@@ -378,7 +378,7 @@ def test_a_page_says_why_it_has_no_sequence_chart(recorded: Path, tmp_path: Path
 def test_a_very_long_run_has_the_same_marks(recorded: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def marks() -> set[Row]:
         cause = replace(
-            LOSS, injections=(0,), lost_ns=S, steps=(ExplanationStep(S, "n3 is elected", decisive=True),)
+            LOSS, injections=(0,), lost_ns=S, lines=(ExplanationLine(S, "n3 is elected", decisive=True),)
         )
         return {
             row

@@ -8,8 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from harness.api import Traits
-from harness.api.generator import BLOCKED, Context, Source, Step, rate
-from harness.api.observer import Observer
+from harness.api.generator import BLOCKED, Context, Decision, Source, rate
+from harness.api.progress import ProgressHooks
 from harness.errors import DirectoryError, OperationFailed, UsageError
 from harness.history.history import Invocation, Operation, Outcome, Reply
 from harness.history.reader import read_recorded
@@ -77,7 +77,7 @@ def drive(
     *,
     workers: int = 2,
     timeout_s: float = 5.0,
-    observer: Observer | None = None,
+    hooks: ProgressHooks | None = None,
     steer: Callable[[ClientRunner], Awaitable[None]] | None = None,
     keep_clients: bool = False,
 ) -> list[Operation]:
@@ -85,7 +85,7 @@ def drive(
 
     async def main() -> None:
         with Spool() as spool:
-            context = open_run(spool, path.parent, with_clients(factory), timeout_s, observer)
+            context = open_run(spool, path.parent, with_clients(factory), timeout_s, hooks)
             context.scenario = replace(context.scenario, keep_clients=keep_clients)
             runner = ClientRunner(source, run=context, workers=workers)
             async with asyncio.timeout(30):
@@ -158,8 +158,8 @@ def test_a_new_process_inherits_the_client_only_if_the_scenario_asks_and_the_sys
 
     factory, warnings = ClientFactory(behaviour), list[str]()
     monkeypatch.setattr(StubSystem, "traits", Traits(reusable_clients=allowed))
-    monkeypatch.setattr(observer := Observer(), "on_warning", warnings.append)
-    _, after = drive(numbered_calls(2), factory, path, workers=1, observer=observer, keep_clients=asked)
+    monkeypatch.setattr(hooks := ProgressHooks(), "on_warning", warnings.append)
+    _, after = drive(numbered_calls(2), factory, path, workers=1, hooks=hooks, keep_clients=asked)
     assert (after.process, list(after.value)) == (1, [False])
     assert len(factory.clients) == (1 if asked and allowed else 2)
     assert warnings == (
@@ -423,7 +423,7 @@ def test_a_success_resets_the_backoff(path: Path, monkeypatch: pytest.MonkeyPatc
 def test_blocked_workers_poll_the_generator_again_when_an_operation_returns(path: Path) -> None:
     calls = iter(numbered_calls(15))
 
-    def one_at_a_time(context: Context) -> Step:
+    def one_at_a_time(context: Context) -> Decision:
         return BLOCKED if context.busy else next(calls, None)
 
     async def slow(client: Client, number: int) -> Reply:
@@ -441,7 +441,7 @@ def test_the_context_names_the_asking_worker_and_the_busy_workers(path: Path) ->
         await asyncio.sleep(0.01)
         return Reply()
 
-    def step(context: Context) -> Step:
+    def step(context: Context) -> Decision:
         seen.append(context)
         return CALL if len(seen) <= 4 else None
 
@@ -451,8 +451,8 @@ def test_the_context_names_the_asking_worker_and_the_busy_workers(path: Path) ->
     assert all(not context.busy >> context.worker & 1 for context in seen)
 
 
-def test_observers_see_every_return(path: Path) -> None:
-    class Watch(Observer):
+def test_hooks_see_every_return(path: Path) -> None:
+    class Watch(ProgressHooks):
         def __init__(self) -> None:
             self.returns: list[tuple[int, Outcome]] = []
 
@@ -460,7 +460,7 @@ def test_observers_see_every_return(path: Path) -> None:
             self.returns.append((operation.call_ns, operation.outcome))
 
     watch = Watch()
-    done = drive(numbered_calls(5), ClientFactory(succeed), path, observer=watch)
+    done = drive(numbered_calls(5), ClientFactory(succeed), path, hooks=watch)
     assert sorted(watch.returns) == sorted((op.call_ns, Outcome.OK) for op in done)
 
 

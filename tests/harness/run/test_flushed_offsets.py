@@ -13,7 +13,7 @@ from checkers.durability.flushed_offsets import comparable_restarts
 from harness.analysis.run_analysis import build_recorded_run
 from harness.api import NodeError, NodeStatus, Role
 from harness.api.checker import Limits
-from harness.api.observer import FlushedSample
+from harness.api.progress import FlushedSample
 from harness.record.recording import Recording
 from harness.run.flushed_offsets import FlushedOffsets
 from harness.tasks import cancel_and_wait

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from harness.analysis.run_analysis import analyze
-from harness.api.observer import Observer
+from harness.api.progress import ProgressHooks
 from harness.record.recording import Recording
 from harness.run import lifecycle, recovery
 from harness.run.interrupts import Interrupts
@@ -27,7 +27,7 @@ expect: {recovered: no}
 """
 
 
-class Interrupter(Observer):
+class Interrupter(ProgressHooks):
     def __init__(self, phase, after_s, signals):
         self.phase, self.after_s, self.signals, self.interrupts = phase, after_s, signals, Interrupts()
 
@@ -43,7 +43,7 @@ def verdicts(directory, text, phase=None, after_s=0, signals=1):
     """Return the verdicts of the run and of a later `acked check`."""
     user = Interrupter(phase, after_s, signals)
     recording = Recording(directory, scenario_file.parse(COMMON + text, "s.yaml"))
-    result = lifecycle.perform(recording, interrupts=user.interrupts, observer=user)
+    result = lifecycle.perform(recording, interrupts=user.interrupts, hooks=user)
     assert user.interrupts.stop.is_set() is bool(phase)
     return {result.verdict, analyze(Recording(directory)).verdict}
 

@@ -16,7 +16,7 @@ from harness.analysis import run_analysis
 from harness.api import LogComparison, ManualFailover
 from harness.api.capabilities import Killable, PowerControl
 from harness.api.contract import Contract, Failover, contract_for
-from harness.api.observer import Observer
+from harness.api.progress import ProgressHooks
 from harness.api.steps import FaultStep
 from harness.api.system import NodeStatus, Role
 from harness.api.workload import RESERVED
@@ -38,7 +38,7 @@ from tests.support.fakes.store import Appends, FakeClient, FakeCluster, FakeSyst
 pytestmark = pytest.mark.slow
 
 
-class PhaseHook(Observer):
+class PhaseHook(ProgressHooks):
     """Does something when a phase begins."""
 
     def __init__(self, phase: str, action: Callable[[], None]) -> None:
@@ -56,7 +56,7 @@ def interrupt(number: signal.Signals = signal.SIGINT) -> None:
 
 def test_a_passing_run_goes_through_all_phases_and_saves_its_result(tmp_path: Path) -> None:
     fake = FakeRun(tmp_path, KILL)
-    fake.observer = watch = PhaseHook("", lambda: None)
+    fake.hooks = watch = PhaseHook("", lambda: None)
     result = fake.execute()
     assert result.verdict is Verdict.PASSED, fake.found(result)
     assert result.acknowledged > 10
@@ -210,7 +210,7 @@ def test_a_run_with_truncated_evidence_is_still_checked_and_warns(tmp_path: Path
     fake = FakeRun(tmp_path, log_limit_mb=1)
     fake.system = VerboseSystem()
     warnings: list[str] = []
-    fake.observer.on_warning = warnings.append  # type: ignore[method-assign]
+    fake.hooks.on_warning = warnings.append  # type: ignore[method-assign]
     result = fake.execute()
     assert warnings == [*result.warnings], "the observer gets each warning"
     assert (result.verdict, result.failovers) == (Verdict.PASSED, 0)
@@ -316,7 +316,7 @@ def test_a_run_without_an_acknowledged_write_is_inconclusive(tmp_path: Path) -> 
 
 def test_a_run_without_a_recovery_is_inconclusive(tmp_path: Path) -> None:
     fake = FakeRun(tmp_path, recovery_s=0.2)
-    fake.observer = PhaseHook("recover", lambda: setattr(fake.system, "primary_rules", False))
+    fake.hooks = PhaseHook("recover", lambda: setattr(fake.system, "primary_rules", False))
     result = fake.execute()
     assert result.verdict is Verdict.INCONCLUSIVE
     assert "the system did not recover" in fake.found(result)
@@ -325,7 +325,7 @@ def test_a_run_without_a_recovery_is_inconclusive(tmp_path: Path) -> None:
 
 def test_a_scenario_may_expect_that_the_system_does_not_recover(tmp_path: Path) -> None:
     fake = FakeRun(tmp_path, recovery_s=0.2, expect={"recovered": False})
-    fake.observer = PhaseHook("recover", lambda: setattr(fake.system, "primary_rules", False))
+    fake.hooks = PhaseHook("recover", lambda: setattr(fake.system, "primary_rules", False))
     verdicts = {check.checker: check.verdict for check in fake.execute().checks}
     assert (verdicts["preconditions"], verdicts["expectations"]) == (Verdict.PASSED, Verdict.PASSED)
     went = run_state.read(tmp_path)
@@ -342,7 +342,7 @@ def test_a_recovery_that_was_broken_off_is_unknown(tmp_path: Path, expected: boo
         interrupt()
         interrupt()
 
-    fake.observer = PhaseHook("recover", stop)
+    fake.hooks = PhaseHook("recover", stop)
     fake.execute()
     went = run_state.read(tmp_path)
     assert went is not None
@@ -357,7 +357,7 @@ def test_a_stray_cancellation_in_a_status_call_ends_the_run_as_an_error(tmp_path
         raise asyncio.CancelledError
 
     fake = FakeRun(tmp_path)
-    fake.observer = PhaseHook("recover", lambda: setattr(fake.system, "status", gives_up))
+    fake.hooks = PhaseHook("recover", lambda: setattr(fake.system, "status", gives_up))
     result = fake.execute()
     assert result.verdict is Verdict.ERROR
     assert result.error == "the status of n1 raised CancelledError although it was not canceled"
@@ -378,7 +378,7 @@ def test_an_error_during_an_interrupted_setup_is_reported(tmp_path: Path) -> Non
         cluster.up = up  # type: ignore[method-assign]
 
     fake.prepare = prepare
-    fake.observer = PhaseHook("up", lambda: asyncio.get_running_loop().call_later(0.05, interrupt))
+    fake.hooks = PhaseHook("up", lambda: asyncio.get_running_loop().call_later(0.05, interrupt))
     result = fake.execute()
     assert result.interrupted
     assert result.error == "n1 can't be switched off half-way"
@@ -498,7 +498,7 @@ def test_machines_are_torn_down_even_if_healing_breaks(
 def test_results_are_on_disk_before_the_teardown(tmp_path: Path) -> None:
     fake = FakeRun(tmp_path)
     seen: list[bool] = []
-    fake.observer = PhaseHook("down", lambda: seen.append((tmp_path / "results.json").exists()))
+    fake.hooks = PhaseHook("down", lambda: seen.append((tmp_path / "results.json").exists()))
     fake.execute()
     assert seen == [True]
 
@@ -524,7 +524,7 @@ def test_one_interrupt_in_any_phase_stops_the_run_cleanly(
     tmp_path: Path, phase: str, number: signal.Signals
 ) -> None:
     fake = FakeRun(tmp_path, KILL, time_limit_s=0.3)
-    fake.observer = watch = PhaseHook(
+    fake.hooks = watch = PhaseHook(
         phase, lambda: interrupt(number) if watch.phases.count(phase) == 1 else None
     )
     result = fake.execute()
@@ -647,7 +647,7 @@ def test_being_cancelled_heals_tears_down_and_keeps_the_record(tmp_path: Path, p
     fake = FakeRun(tmp_path, FaultStep(fault="kill", target="n2", at_s=0.0))
     fake.prepare = lambda cluster: setattr(cluster, "up_gate", asyncio.Event() if phase == "up" else None)
     reached = asyncio.Event()
-    fake.observer = PhaseHook(phase, reached.set)
+    fake.hooks = PhaseHook(phase, reached.set)
 
     async def beside(run: "asyncio.Task[RunResult]") -> None:
         await reached.wait()
@@ -697,7 +697,7 @@ def test_an_event_loop_exception_is_a_warning_and_prints_nothing(
             asyncio.get_running_loop().call_exception_handler(context)
 
     fake = FakeRun(tmp_path)
-    fake.observer = PhaseHook("run", complain)
+    fake.hooks = PhaseHook("run", complain)
     result = fake.execute()
     assert result.verdict is Verdict.PASSED
     assert result.warnings == ("store.log: the log ends here: No space left",)
@@ -851,7 +851,7 @@ class Incomparable(Promotable, LogComparison):
 def without_a_primary(directory: Path, system: FakeSystem, **changes: Any) -> tuple[FakeRun, RunResult]:
     fake = FakeRun(directory, KILL, **changes)
     fake.system = system
-    fake.observer = PhaseHook("recover", lambda: setattr(system, "primary_rules", False))
+    fake.hooks = PhaseHook("recover", lambda: setattr(system, "primary_rules", False))
     return fake, fake.execute()
 
 
@@ -973,7 +973,7 @@ class SlowToJoin(FakeSystem):
 def test_the_clients_begin_when_every_node_has_its_role_and_the_first_write(tmp_path: Path) -> None:
     run, left = FakeRun(tmp_path, ready_s=50), list[float]()
     system = run.system = SlowToJoin(statuses=3, reads=2)
-    run.observer = PhaseHook("run", lambda: left.extend((system.statuses, system.reads)))
+    run.hooks = PhaseHook("run", lambda: left.extend((system.statuses, system.reads)))
     assert run.execute().verdict is Verdict.PASSED
     assert max(left) < 0
 

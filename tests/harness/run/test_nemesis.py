@@ -9,7 +9,7 @@ import pytest
 from harness.api.fault import World
 from harness.api.injection import Effect, Evidence, Injection, idle
 from harness.api.machine import ClusterConfig
-from harness.api.observer import Observer
+from harness.api.progress import ProgressHooks
 from harness.api.steps import Condition, FaultStep, Precondition, PreconditionKind
 from harness.api.system import NodeStatus
 from harness.errors import DamagedError, NodeError
@@ -46,7 +46,7 @@ class FakeSchedule:
         for machine in self.cluster.machines.values():
             machine.running = True
         self.clock = Clock(Origin.now())
-        self.log = InjectionLog(spool.open(directory / "injections.jsonl"), Observer(), Mask())
+        self.log = InjectionLog(spool.open(directory / "injections.jsonl"), ProgressHooks(), Mask())
         self.targets = Targets(self.system, self.system.nodes, primary="n1")
         self.schedule = FaultSchedule(
             plan,

@@ -40,8 +40,8 @@ from harness.scenario.generated import fault_steps
 from harness.scenario.generated.scenarios import FuzzTarget, scenario
 from harness.scenario.builtin import matrix
 
-columns = matrix.columns(matrix.Plan(faults=("as-kill:all", "out-of-memory")))
-usual = [column.title for column in matrix.columns(matrix.Plan(full=True))]
+columns = matrix.scenario_ids(matrix.Plan(faults=("as-kill:all", "out-of-memory")))
+usual = [column.title for column in matrix.scenario_ids(matrix.Plan(full=True))]
 print(json.dumps({
     "in search": list(assembly.in_fuzzing()),
     "in matrix": list(assembly.in_matrix()),

@@ -62,14 +62,14 @@ def test_any_copy_becomes_equal_while_the_application_works(
         sent = list(repairs.first)
         for change in meanwhile:
             if change is None:
-                sent += [] if repairs.done else repairs.step()
+                sent += [] if repairs.done else repairs.next_batch()
                 continue
             with contextlib.suppress(OSError):
                 ours.apply(change)
                 repairs.follow(change)
                 sent.append(change)
         while not repairs.done:
-            sent += repairs.step()
+            sent += repairs.next_batch()
         for change in sent:
             theirs.apply(change)
         assert tree(Path(name, "b")) == tree(Path(name, "a"))
@@ -81,7 +81,7 @@ def test_only_the_blocks_that_differ_are_sent(tmp_path: Path) -> None:
     repairs = compare(ours, directory(tmp_path / "b", content))
     sent = list(repairs.first)
     while not repairs.done:
-        sent += repairs.step()
+        sent += repairs.next_batch()
     assert [(*change[:3], len(change.data)) for change in sent] == [("write", "/g", (33 * BLOCK,), BLOCK)]
 
 

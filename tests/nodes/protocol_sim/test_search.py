@@ -93,7 +93,7 @@ def test_a_finding_shrinks_and_replays_exactly() -> None:
     assert len(short.schedule.faults) <= 4 < len(run.schedule.faults)
     again = Execution(msgspec.json.decode(msgspec.json.encode(short.schedule), type=Schedule), code)
     assert again.violation and again.violation.invariant == "lost-write"
-    assert (again.steps(), again.cluster.events) == (short.steps(), short.cluster.events)
+    assert (again.lines(), again.cluster.events) == (short.lines(), short.cluster.events)
 
 
 @pytest.mark.parametrize("side", ["before", "after"])
@@ -125,7 +125,7 @@ def test_a_branch_injects_a_fault_at_the_step_that_it_branches_from() -> None:
     parent = run_faults(Fault(at_ms=500, action=Action.KILL, target="n1", for_ms=2000))
     visit = next(visit for state, visit in parent.states.items() if state[0] == "become-primary")
     child = Execution(branch(Draws(1), parent.schedule, *visit, "become-primary"), OWN_CODE)
-    assert next(at for at, text in child.steps() if "become-primary" in text) == visit.at_ms * MS
+    assert next(at for at, text in child.lines() if "become-primary" in text) == visit.at_ms * MS
 
 
 def test_generated_schedules_keep_the_given_settings() -> None:

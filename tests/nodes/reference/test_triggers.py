@@ -5,11 +5,11 @@ import pytest
 from nodes.reference import effects as fx
 from nodes.reference import messages as ms
 from nodes.reference.core import BecomeCandidate
-from nodes.reference.triggers import TRIGGERS, step_of
+from nodes.reference.triggers import TRIGGERS, transition_of
 
 
 @pytest.mark.parametrize(
-    ("subject", "step"),
+    ("subject", "transition"),
     [
         (ms.TakeOver(epoch=1), "receive-take-over"),
         (fx.Send("n2", ms.TakeOver(epoch=1)), "send-take-over"),
@@ -18,6 +18,6 @@ from nodes.reference.triggers import TRIGGERS, step_of
         (BecomeCandidate(), "become-candidate"),
     ],
 )
-def test_each_step_has_one_trigger_before_it_and_one_after_it(subject: object, step: str) -> None:
-    assert step_of(subject) == step
-    assert TRIGGERS.count(f"before-{step}") == TRIGGERS.count(f"after-{step}") == 1
+def test_each_step_has_one_trigger_before_it_and_one_after_it(subject: object, transition: str) -> None:
+    assert transition_of(subject) == transition
+    assert TRIGGERS.count(f"before-{transition}") == TRIGGERS.count(f"after-{transition}") == 1

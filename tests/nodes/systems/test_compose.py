@@ -15,7 +15,7 @@ from harness.api import Mode, Reply, Role, UsageError
 from harness.api.compose import Compose
 from harness.api.contract import Guarantee
 from harness.api.injection import Injection
-from harness.api.observer import StatusSample
+from harness.api.progress import StatusSample
 from harness.api.steps import Precondition, PreconditionKind
 from harness.batch.attempts import entry_of
 from harness.batch.records import state_of
@@ -192,7 +192,7 @@ def test_a_log_has_no_color_codes():
 
 
 def test_recreating_the_containers_needs_no_replica():
-    scenario = matrix.scenario(deployment("a"), matrix.MatrixColumn("containers-recreated"), 1)
+    scenario = matrix.scenario(deployment("a"), matrix.FaultScenarioId("containers-recreated"), 1)
     assert [step.options["method"] for step in scenario.faults] == [
         "recreate"
     ] and not scenario.does_not_apply
@@ -281,12 +281,12 @@ UNSUPPORTED = (
 @pytest.mark.parametrize("nodes", ["a", "ab", "abc"])
 def test_no_scenario_promotes_a_node_or_passes_without_the_failover_that_it_needs(name, nodes):
     cluster = deployment(nodes)
-    column = matrix.MatrixColumn(name)
+    scenario_id = matrix.FaultScenarioId(name)
     kind = FAULT_SCENARIOS[name]
-    scenario = matrix.scenario(cluster, column, 1)
+    scenario = matrix.scenario(cluster, scenario_id, 1)
     assert bool(scenario.does_not_apply) == (len(nodes) < kind.nodes)
     is_unsupported = name in UNSUPPORTED and not scenario.does_not_apply
-    assert bool(matrix.why_unsupported(cluster, column)) == is_unsupported
+    assert bool(matrix.why_unsupported(cluster, scenario_id)) == is_unsupported
     if is_unsupported or scenario.does_not_apply:
         return
     assert scenario_file.parse(scenario_file.dump(scenario), "saved") == scenario

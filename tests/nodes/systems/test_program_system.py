@@ -195,4 +195,4 @@ def test_own_settings_reach_the_commands(with_settings: Path) -> None:
 @pytest.mark.parametrize(("name", "every"), [("crash-points", 50), ("disk-fills", 60), ("probe", 70)])
 def test_the_matrix_uses_the_settings_for_a_scenario(with_settings: Path, name: str, every: int) -> None:
     cluster = scenario_file.parse(SCENARIO, "", base=with_settings)
-    assert matrix.scenario(cluster, matrix.MatrixColumn(name), 1).settings == {"every": every}
+    assert matrix.scenario(cluster, matrix.FaultScenarioId(name), 1).settings == {"every": every}

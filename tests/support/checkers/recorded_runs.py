@@ -11,7 +11,7 @@ from harness.api.events import Cause, Elected, Medium, NodeEvent, Stored, Trunca
 from harness.api.fault import effects_of
 from harness.api.injection import Effect, Evidence, Injection
 from harness.api.leaderless import LeaderlessSystem
-from harness.api.observer import StatusSample
+from harness.api.progress import StatusSample
 from harness.api.steps import MOST_ADVANCED, FaultStep
 from harness.api.system import Role, SystemConfig
 from harness.api.workload import Workload

@@ -9,7 +9,7 @@ import msgspec
 
 from harness.api.contract import Mode
 from harness.api.machine import ClusterConfig
-from harness.api.observer import Observer
+from harness.api.progress import ProgressHooks
 from harness.api.steps import FaultStep
 from harness.record.recording import Recording
 from harness.record.result import RunResult
@@ -43,7 +43,7 @@ class FakeRun:
         self.workload = Appends()
         self.faults = [KillFault() for _ in steps]
         self.clusters: list[FakeCluster] = []
-        self.observer = Observer()
+        self.hooks = ProgressHooks()
         self.prepare: Callable[[FakeCluster], None] = lambda cluster: None
         self.beside: Callable[[asyncio.Task[RunResult]], Any] | None = None
 
@@ -67,7 +67,7 @@ class FakeRun:
         async def within_a_minute(interrupts: Interrupts) -> RunResult:
             async with asyncio.timeout(60):
                 recording = Recording(self.directory, self.scenario, self.system, self.workload)
-                context = RunContext(recording, machines, self.faults, interrupts, self.observer)
+                context = RunContext(recording, machines, self.faults, interrupts, self.hooks)
                 run = asyncio.create_task(lifecycle.execute(context))
                 if self.beside is not None:
                     await self.beside(run)

@@ -14,10 +14,10 @@ from harness.api.checker import Checker, CheckResult, Finding, RecordedRun
 from harness.api.contract import Contract, Mode, contract_for
 from harness.api.events import Cause, Elected, NodeEvent
 from harness.api.fault import Fault, World
-from harness.api.generator import Context, Generator, Step, stateful
+from harness.api.generator import Context, Decision, Generator, stateful
 from harness.api.injection import Effect, Evidence
 from harness.api.machine import Cluster, ClusterConfig, CommandResult, Machine, OnLine, Process
-from harness.api.observer import Observer
+from harness.api.progress import ProgressHooks
 from harness.api.system import NodeStatus, Role, System, SystemConfig
 from harness.api.workload import Element, Workload
 from harness.errors import NodeError, OperationFailed
@@ -251,7 +251,7 @@ class Appends(Workload):
         self.checkers = tuple(f"{Path(__file__)}:{name}" for name in checkers or ("Survival",))
 
     def generator(self, nodes: tuple[str, ...], *, seed: int) -> Generator:
-        def step(_: Context, value: int, draws: Draws) -> tuple[Step, int]:
+        def step(_: Context, value: int, draws: Draws) -> tuple[Decision, int]:
             return Invocation(f="append", args=(f"k{value // 10}", value)), value + 1
 
         return stateful(step, 0, seed=seed)
@@ -372,12 +372,12 @@ def open_run(
     directory: Path,
     system: FakeSystem,
     timeout_s: float = 1.0,
-    observer: Observer | None = None,
+    hooks: ProgressHooks | None = None,
 ) -> RunContext:
     """Return the context of a run that records into `directory`, for tests of a single phase."""
     scenario = Scenario(name="part", mode=Mode.SYNC, operation_timeout_s=timeout_s)
     recording = Recording(directory, scenario, system, Appends())
-    run = RunContext(recording, FakeCluster, (), Interrupts(), observer or Observer())
+    run = RunContext(recording, FakeCluster, (), Interrupts(), hooks or ProgressHooks())
     run.open_files(spool)
     return run
 

@@ -90,7 +90,7 @@ class Life:
         self.moments: list[Moment] = []
         self._epoch = epoch
         self._doing = "start"
-        self.files = disk.view("store", step=self._step)
+        self.files = disk.view("store", on_call=self._step)
         self.storage = Storage(HOME, SETTINGS, files=self.files, identity=f"disk of {epoch}")
         found = self.storage.recovered
         self._last = found.log.last

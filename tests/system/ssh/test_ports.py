@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from harness.api import NodeError
 from harness.api.backend import Hosts
 from harness.api.machine import ClusterConfig
-from harness.api.observer import Observer
+from harness.api.progress import ProgressHooks
 from harness.record.recording import Recording
 from harness.record.result import RunResult
 from harness.run import lifecycle
@@ -66,7 +66,7 @@ async def run(lab: Lab, fields: str, hosts: Hosts) -> tuple[RunContext, RunResul
         return SshCluster(replace(config, names=config.names[: len(hosts.hosts)]), hosts)
 
     context = RunContext(
-        Recording(directory, scenario, system, workload), make_cluster, faults, Interrupts(), Observer()
+        Recording(directory, scenario, system, workload), make_cluster, faults, Interrupts(), ProgressHooks()
     )
     return context, await lifecycle.execute(context)
 

@@ -11,7 +11,7 @@ from faults.network import Shape, cut_links
 from harness.api.events import Applied, Cause, Elected, Medium, Started, Stored, Truncated, Waiting
 from harness.api.injection import Effect, Evidence, Injection
 from harness.api.machine import UnexpectedExit
-from harness.api.observer import StatusSample
+from harness.api.progress import StatusSample
 from harness.api.system import Role
 from harness.history.history import History, Operation, Origin, Outcome
 from harness.record.result import RootCause

@@ -15,7 +15,7 @@ from harness.run import lifecycle
 from harness.scenario import scenario_file
 from harness.scenario.builtin import matrix
 from harness.scenario.builtin.elections import ELECTIONS
-from harness.scenario.builtin.matrix import MatrixColumn
+from harness.scenario.builtin.matrix import FaultScenarioId
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
 from tests.support.effort import size
@@ -25,7 +25,7 @@ CLUSTER = Scenario(name="x", mode=Mode.QUORUM, backend="sim", rate=30, time_limi
 
 def simulate(directory: Path, name: str, nodes: int) -> tuple[dict[str | None, Injection], list[Any]]:
     """Run a scenario that must pass. Return its injections by name, and the events of the nodes."""
-    scenario = matrix.scenario(replace(CLUSTER, nodes=nodes), MatrixColumn(name), seed=1)
+    scenario = matrix.scenario(replace(CLUSTER, nodes=nodes), FaultScenarioId(name), seed=1)
     assert scenario_file.parse(scenario_file.dump(scenario), "saved") == scenario
     result = lifecycle.perform(recording := Recording(directory, scenario))
     assert result.verdict is Verdict.PASSED, result.headline
@@ -91,6 +91,6 @@ def test_one_attempt_must_create_the_situation(tmp_path: Path, attempts: list[st
 def test_only_a_quorum_that_elects_its_primary_is_tested(
     name: str, fields: dict[str, Any], offered: bool, applies: bool
 ) -> None:
-    cluster, column = replace(CLUSTER, backend="local", **fields), MatrixColumn(name)
-    assert (matrix.lacks(cluster, column) is None) is offered
-    assert (offered and not matrix.scenario(cluster, column, seed=1).does_not_apply) is applies
+    base_scenario, scenario_id = replace(CLUSTER, backend="local", **fields), FaultScenarioId(name)
+    assert (matrix.lacks(base_scenario, scenario_id) is None) is offered
+    assert (offered and not matrix.scenario(base_scenario, scenario_id, seed=1).does_not_apply) is applies

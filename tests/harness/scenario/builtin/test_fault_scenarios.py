@@ -20,7 +20,7 @@ from harness.scenario import scenario_file
 from harness.scenario.builtin import matrix
 from harness.scenario.builtin.elections import ELECTIONS
 from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
-from harness.scenario.builtin.matrix import MatrixColumn
+from harness.scenario.builtin.matrix import FaultScenarioId
 from harness.scenario.scenario import Scenario, node_names
 from harness.verdict import Verdict
 from tests.support.effort import sample, size
@@ -33,10 +33,10 @@ def make_test_case(mode: str, fault_scenario: str, nodes: int = 3, **settings: A
     rate = (
         200 if fault_scenario == "disk-fills" else 30
     )  # only at the matrix's own rate does the log need a new file
-    cluster = Scenario(
+    base_scenario = Scenario(
         name="x", mode=Mode(mode), nodes=nodes, backend="sim", rate=rate, time_limit_s=4, settings=settings
     )
-    return matrix.scenario(cluster, MatrixColumn(fault_scenario), seed=1)
+    return matrix.scenario(base_scenario, FaultScenarioId(fault_scenario), seed=1)
 
 
 def simulate(directory: Path, scenario: Scenario) -> RunResult:
@@ -194,12 +194,12 @@ ROLES = [
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("mode", "cluster", "spare", "needed"), sample(ROLES, ROLES[::3]))
+@pytest.mark.parametrize(("mode", "fields", "spare", "needed"), sample(ROLES, ROLES[::3]))
 def test_the_spare_replicas_are_isolated_and_the_others_lose_power_with_a_flush_pending(
-    tmp_path: Path, mode: str, cluster: dict[str, Any], spare: str, needed: str
+    tmp_path: Path, mode: str, fields: dict[str, Any], spare: str, needed: str
 ) -> None:
     by_aim = {
-        each.aim: each for each in steps(simulate(tmp_path, make_test_case(mode, "flush-pending", **cluster)))
+        each.aim: each for each in steps(simulate(tmp_path, make_test_case(mode, "flush-pending", **fields)))
     }
     targeted = {aim: " ".join(each.targets) for aim, each in by_aim.items()}
     assert [targeted.get(aim, "") for aim in ("spare", "needed", "$slow")] == [spare, needed, needed]
@@ -216,8 +216,8 @@ def test_the_replica_loses_power_just_after_an_acknowledgement_even_if_writes_ar
 
 
 def test_no_client_gives_up_on_a_server_that_flushes_for_each_in_turn() -> None:
-    cluster = Scenario(name="x", system="mirror", mode=Mode.SYNC, clients=8)
-    pending = matrix.scenario(cluster, MatrixColumn("flush-pending"), seed=1)
+    base_scenario = Scenario(name="x", system="mirror", mode=Mode.SYNC, clients=8)
+    pending = matrix.scenario(base_scenario, FaultScenarioId("flush-pending"), seed=1)
     (delay_ms,) = (step.options["delay_ms"] for step in pending.faults if step.fault == "slow-disk")
     assert pending.clients * delay_ms < pending.operation_timeout_s * 1000
 
@@ -237,7 +237,7 @@ def test_sync_acknowledges_writes_while_its_flushes_are_slow(tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize(
-    ("mode", "cluster", "ruled_out"),
+    ("mode", "fields", "ruled_out"),
     [
         ("sync", {}, "replica-lags primary-paused logs-diverge"),
         ("sync", {"degrade_after_ms": 500}, ""),
@@ -248,18 +248,18 @@ def test_sync_acknowledges_writes_while_its_flushes_are_slow(tmp_path: Path) -> 
     ],
 )
 def test_the_contract_decides_which_fault_scenarios_apply(
-    mode: str, cluster: dict[str, Any], ruled_out: str
+    mode: str, fields: dict[str, Any], ruled_out: str
 ) -> None:
     names = ("primary-destroyed", "primary-isolated", "replica-lags", "primary-paused", "logs-diverge")
     assert [
-        name for name in names if make_test_case(mode, name, **cluster).does_not_apply
+        name for name in names if make_test_case(mode, name, **fields).does_not_apply
     ] == ruled_out.split()
 
 
 @pytest.mark.parametrize("fault_scenario", ["primary-isolated", "replicas-down"])
 def test_a_real_database_without_a_timeout_is_tried_for_forty_seconds(fault_scenario: str) -> None:
-    cluster = Scenario(name="x", system="postgresql", mode=Mode.SEMI_SYNC, time_limit_s=4)
-    faults = matrix.scenario(cluster, MatrixColumn(fault_scenario), seed=1).faults
+    base_scenario = Scenario(name="x", system="postgresql", mode=Mode.SEMI_SYNC, time_limit_s=4)
+    faults = matrix.scenario(base_scenario, FaultScenarioId(fault_scenario), seed=1).faults
     (loss,) = (step for step in faults if step.bind == "lost")
     assert [(each.that, each.seconds) for each in loss.before] == [("tried", 40)]
 
@@ -354,8 +354,8 @@ def test_a_brief_failover_ends_before_the_clients_give_up(tmp_path: Path) -> Non
 
 
 def test_clients_outlast_a_brief_failover_even_if_the_system_declares_no_timeouts() -> None:
-    cluster = Scenario(name="x", system="postgresql", mode=Mode.SEMI_SYNC, time_limit_s=4)
-    scenario = matrix.scenario(cluster, MatrixColumn("brief-failovers"), seed=1)
+    base_scenario = Scenario(name="x", system="postgresql", mode=Mode.SEMI_SYNC, time_limit_s=4)
+    scenario = matrix.scenario(base_scenario, FaultScenarioId("brief-failovers"), seed=1)
     assert scenario.operation_timeout_s > 2 * max(step.for_s or 0 for step in scenario.faults)
 
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from harness.analysis import step_preconditions
 from harness.api import Mode, Role
 from harness.api.injection import Injection
-from harness.api.observer import StatusSample
+from harness.api.progress import StatusSample
 from harness.api.steps import Precondition, PreconditionKind
 from harness.record.recording import Recording
 from harness.record.result import RunResult
@@ -19,17 +19,17 @@ from harness.report import summary_text
 from harness.run import lifecycle
 from harness.scenario.builtin import matrix
 from harness.scenario.builtin.maintenance import MAINTENANCE
-from harness.scenario.builtin.matrix import MatrixColumn
+from harness.scenario.builtin.matrix import FaultScenarioId
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
 from tests.support.effort import sample
 
 
 def make_test_case(fault_scenario: str, mode: str = "quorum", nodes: int = 3, **settings: Any) -> Scenario:
-    cluster = Scenario(
+    base_scenario = Scenario(
         name="x", mode=Mode(mode), nodes=nodes, backend="sim", rate=30, time_limit_s=4, settings=settings
     )
-    return matrix.scenario(cluster, MatrixColumn(fault_scenario), seed=1)
+    return matrix.scenario(base_scenario, FaultScenarioId(fault_scenario), seed=1)
 
 
 def simulate(directory: Path, scenario: Scenario, verdict: Verdict = Verdict.PASSED) -> RunResult:
@@ -39,9 +39,9 @@ def simulate(directory: Path, scenario: Scenario, verdict: Verdict = Verdict.PAS
 
 
 CLUSTERS = [
-    (fault_scenario, *cluster)
+    (fault_scenario, *base_scenario)
     for fault_scenario in MAINTENANCE
-    for cluster in (
+    for base_scenario in (
         ("async", 2, "manual"),
         ("semi_sync", 3, "manual"),
         ("semi_sync", 2, "automatic"),
@@ -72,9 +72,9 @@ def test_the_lagging_replica_takes_over_and_that_is_no_failover(tmp_path: Path) 
 
 
 def test_a_system_without_a_way_is_offered_no_switchover() -> None:
-    cluster = Scenario(name="x", system="zookeeper", mode=Mode.QUORUM)
+    base_scenario = Scenario(name="x", system="zookeeper", mode=Mode.QUORUM)
     assert (
-        matrix.why_unsupported(cluster, MatrixColumn("switchover"))
+        matrix.why_unsupported(base_scenario, FaultScenarioId("switchover"))
         == "the system has no `switch_over` method"
     )
 
@@ -105,10 +105,10 @@ def test_the_report_says_that_the_operator_waited_for_the_old_primary(tmp_path: 
 
 @pytest.mark.parametrize("failover", ["manual", "automatic"])
 def test_mysql_gets_time_to_begin_its_copy(failover: str) -> None:
-    cluster = Scenario(
+    base_scenario = Scenario(
         name="x", system="mysql", mode=Mode.ASYNC, time_limit_s=4, settings={"failover": failover}
     )
-    kill = matrix.scenario(cluster, MatrixColumn("replica-rebuilt"), seed=1).faults[2]
+    kill = matrix.scenario(base_scenario, FaultScenarioId("replica-rebuilt"), seed=1).faults[2]
     assert kill.before[0].seconds == 20
 
 

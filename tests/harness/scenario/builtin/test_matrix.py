@@ -240,7 +240,7 @@ def test_a_system_without_elections_is_told_about_their_scenarios_only_on_reques
 def test_only_a_full_disk_gets_long_keys_and_only_if_the_system_takes_them() -> None:
     def options(system: str, fault_scenario: str, **own: int) -> Any:
         cluster = Scenario(name="x", system=system, mode=Mode.QUORUM, workload_options=own)
-        return matrix.scenario(cluster, matrix.MatrixColumn(name=fault_scenario), 0).workload_options
+        return matrix.scenario(cluster, matrix.FaultScenarioId(name=fault_scenario), 0).workload_options
 
     assert options("etcd", "disk-fills", length=9) == {"key_bytes": 1500, "length": 9}
     assert options("etcd", "flush-fails") == options("reference", "disk-fills") == {}
@@ -305,17 +305,17 @@ def test_a_fault_can_declare_a_scenario_of_several_steps(monkeypatch: pytest.Mon
 
     declared = FaultScenario(what="a replica is paused", asks="is it promoted?", steps=steps, nodes=3)
     monkeypatch.setattr(matrix, "in_matrix", lambda: {"pause": {"then-failover": declared}})
-    (column,) = matrix.every_variant("pause")
+    (scenario_id,) = matrix.every_variant("pause")
     cluster = Scenario(name="x", mode=Mode.QUORUM, backend="sim")
-    built = matrix.scenario(cluster, column, seed=1)
+    built = matrix.scenario(cluster, scenario_id, seed=1)
     assert [step.fault for step in built.faults] == ["pause", "power-cut", "disk-loss"]
     assert built.faults[0].before, "it waits for the clients, as a built-in scenario does"
     pair = Scenario(name="x", mode=Mode.SYNC, backend="sim", nodes=2)
-    assert matrix.lacks(pair, column) == "it needs 3 nodes with data"
+    assert matrix.lacks(pair, scenario_id) == "it needs 3 nodes with data"
 
 
 @pytest.mark.parametrize(("settings", "timeout_ms"), [({}, 10_000), ({"timeout_ms": 700}, 700)])
 def test_the_adapters_own_clients_outlast_a_brief_failover(settings: dict, timeout_ms: int) -> None:
     cluster = Scenario(name="cluster", mode=Mode.QUORUM, settings=settings)
-    scenario = matrix.scenario(cluster, matrix.MatrixColumn("brief-failovers"), 1)
+    scenario = matrix.scenario(cluster, matrix.FaultScenarioId("brief-failovers"), 1)
     assert scenario.settings["timeout_ms"] == timeout_ms

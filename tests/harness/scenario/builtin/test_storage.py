@@ -16,7 +16,7 @@ from harness.record.result import RunResult
 from harness.run import lifecycle
 from harness.scenario import scenario_file
 from harness.scenario.builtin import matrix, storage
-from harness.scenario.builtin.matrix import MatrixColumn, Plan
+from harness.scenario.builtin.matrix import FaultScenarioId, Plan
 from harness.scenario.builtin.storage import TABLE, Entry, Situation, StorageFault
 from harness.scenario.generated import scenarios
 from harness.scenario.generated.scenarios import FuzzTarget
@@ -35,10 +35,10 @@ FAILING_EVERYWHERE = Entry(StorageFault.FAILED_FLUSH, Situation.EVERY_NODE)
 
 
 def simulate(directory: Path, *entries: Entry, mode: Mode, nodes: int = 3, **settings: Any) -> RunResult:
-    cluster = Scenario(
+    base_scenario = Scenario(
         name="x", mode=mode, nodes=nodes, backend="sim", rate=60, time_limit_s=4, settings=settings
     )
-    scenario = scenario_file.change(matrix.with_steps(cluster, partial(storage.plan, entries)), ())
+    scenario = scenario_file.change(matrix.with_steps(base_scenario, partial(storage.plan, entries)), ())
     return lifecycle.perform(Recording(directory, scenario))
 
 
@@ -150,7 +150,7 @@ def test_all_nodes_lose_power_under_full_load_unless_the_rate_was_chosen(
     rate: float, expected: float
 ) -> None:
     scenario = matrix.scenario(
-        Scenario(name="x", mode=Mode.QUORUM, rate=rate), MatrixColumn("all-lose-power"), seed=1
+        Scenario(name="x", mode=Mode.QUORUM, rate=rate), FaultScenarioId("all-lose-power"), seed=1
     )
     assert (scenario.rate, scenario.clients, scenario.settings) == (expected, 32, {"segment_kb": 16})
 
@@ -177,8 +177,8 @@ def test_the_fuzzer_draws_no_fault_that_is_not_tolerated_or_not_named() -> None:
 
 
 def test_no_further_fault_hits_a_cluster_that_has_not_recovered(tmp_path: Path) -> None:
-    cluster = Scenario(name="x", mode=Mode.QUORUM, backend="sim", rate=20, time_limit_s=4)
-    scenario = matrix.with_steps(cluster, partial(storage.plan, (FAILING_EVERYWHERE, ERASED_PRIMARY)))
+    base_scenario = Scenario(name="x", mode=Mode.QUORUM, backend="sim", rate=20, time_limit_s=4)
+    scenario = matrix.with_steps(base_scenario, partial(storage.plan, (FAILING_EVERYWHERE, ERASED_PRIMARY)))
     isolation = FaultStep(fault="partition", options={"shape": "isolated"}, target="all", at_s=1.1)
     faults = (*(replace(step, wait_s=step.wait_s and 2) for step in scenario.faults), isolation)
     result = lifecycle.perform(Recording(tmp_path, replace(scenario, faults=faults)))

@@ -7,7 +7,7 @@ import pytest
 from harness.api.contract import Mode
 from harness.scenario import overrides
 from harness.scenario.builtin import matrix, timeouts
-from harness.scenario.builtin.matrix import MatrixColumn, Plan
+from harness.scenario.builtin.matrix import FaultScenarioId, Plan
 from harness.scenario.scenario import Scenario
 from harness.verify.verification import Verification
 from tests.support.fakes.batch import batch
@@ -15,42 +15,44 @@ from tests.support.fakes.batch import batch
 TIMEOUT = "rpl_semi_sync_master_timeout"
 
 
-def cluster(system: str, mode: Mode = Mode.SEMI_SYNC, **settings: Any) -> Scenario:
+def base_scenario(system: str, mode: Mode = Mode.SEMI_SYNC, **settings: Any) -> Scenario:
     return Scenario(name="x", system=system, mode=mode, time_limit_s=4, settings=settings)
 
 
 @pytest.mark.parametrize(
     ("given", "longest_s", "message"),
     [
-        (cluster("reference", degrade_after_ms=60_000), 60, None),
-        (cluster("reference", degrade_after_ms=60_001), 20, "degrade_after_ms is 60.001 s"),
-        (cluster("mariadb", parameters={TIMEOUT: 10_000}), 10, None),
-        (cluster("mariadb", parameters={TIMEOUT: 3_600_000}), 20, f"parameters.{TIMEOUT} is 3600 s"),
-        (cluster("mariadb", parameters={TIMEOUT.replace("_", "-"): 3_600_000}), 20, "is 3600 s"),
-        (cluster("mariadb"), 0, f"parameters.{TIMEOUT} is 50 days, which is treated as infinite"),
-        (cluster("mariadb", Mode.ASYNC, failover="automatic", failover_after_s=7), 7, None),
-        (cluster("postgresql", failover="manual", failover_after_s=7), 0, None),
-        (cluster("patroni"), 20, None),
-        (cluster("patroni", patroni={"ttl": 300, "retry_timeout": 10}), 30, "patroni.ttl is 300 s"),
-        (cluster("patroni", patroni={"ttl": 120, "loop_wait": 30}), 90, "patroni.ttl is 120 s"),
+        (base_scenario("reference", degrade_after_ms=60_000), 60, None),
+        (base_scenario("reference", degrade_after_ms=60_001), 20, "degrade_after_ms is 60.001 s"),
+        (base_scenario("mariadb", parameters={TIMEOUT: 10_000}), 10, None),
+        (base_scenario("mariadb", parameters={TIMEOUT: 3_600_000}), 20, f"parameters.{TIMEOUT} is 3600 s"),
+        (base_scenario("mariadb", parameters={TIMEOUT.replace("_", "-"): 3_600_000}), 20, "is 3600 s"),
+        (base_scenario("mariadb"), 0, f"parameters.{TIMEOUT} is 50 days, which is treated as infinite"),
+        (base_scenario("mariadb", Mode.ASYNC, failover="automatic", failover_after_s=7), 7, None),
+        (base_scenario("postgresql", failover="manual", failover_after_s=7), 0, None),
+        (base_scenario("patroni"), 20, None),
+        (base_scenario("patroni", patroni={"ttl": 300, "retry_timeout": 10}), 30, "patroni.ttl is 300 s"),
+        (base_scenario("patroni", patroni={"ttl": 120, "loop_wait": 30}), 90, "patroni.ttl is 120 s"),
         (
-            cluster("mariadb", parameters={TIMEOUT: 3_600_000}, failover="automatic", failover_after_s=90),
+            base_scenario(
+                "mariadb", parameters={TIMEOUT: 3_600_000}, failover="automatic", failover_after_s=90
+            ),
             40,
             "40 s",
         ),
         (
-            cluster("reference", lease_ms=60_000, election_ms=120_000),
+            base_scenario("reference", lease_ms=60_000, election_ms=120_000),
             180,
             "is 120 s. Acked cannot shorten it",
         ),
-        (cluster("zookeeper", Mode.QUORUM, parameters={"syncLimit": 1000}), 500, "cannot shorten it"),
-        (cluster("patroni", patroni={"ttl": 300}), 20, "patroni.ttl is 300 s"),
+        (base_scenario("zookeeper", Mode.QUORUM, parameters={"syncLimit": 1000}), 500, "cannot shorten it"),
+        (base_scenario("patroni", patroni={"ttl": 300}), 20, "patroni.ttl is 300 s"),
     ],
 )
 def test_the_primary_is_isolated_for_longer_than_the_longest_timeout_that_counts(
     given: Scenario, longest_s: float, message: str | None
 ) -> None:
-    scenario = matrix.scenario(given, MatrixColumn("primary-isolated"), seed=1)
+    scenario = matrix.scenario(given, FaultScenarioId("primary-isolated"), seed=1)
     _, cut, loss, *_ = scenario.faults
     assert timeouts.longest_s(scenario) == longest_s
     assert longest_s < loss.at_s - cut.at_s < 2 * longest_s + 2

@@ -181,7 +181,7 @@ def test_a_power_cut_ends_every_process() -> None:
 def test_a_process_can_be_stopped_before_each_call_that_changes_something() -> None:
     steps: list[tuple[str, Path | None]] = []
     disk = SimulatedDisk(Seeded(1))
-    view = disk.view("a", step=lambda name, path: steps.append((name, path)))
+    view = disk.view("a", on_call=lambda name, path: steps.append((name, path)))
     view.make_directory(Path("/d"))
     descriptor = view.open(F, create=True)
     view.allocate(descriptor, 100)
@@ -215,7 +215,7 @@ def test_a_call_has_no_effect_if_the_process_crashes_before_it(fatal: str) -> No
             raise Died
 
     view, calls = (
-        disk.view("a", step=step),
+        disk.view("a", on_call=step),
         ["make_directory", "open", "allocate", "write", "sync", "rename", "unlink"],
     )
     with pytest.raises(Died):

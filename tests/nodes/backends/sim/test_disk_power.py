@@ -262,7 +262,7 @@ def test_a_removed_file_that_came_back_is_usable_and_counts_as_used_space() -> N
     disk = after([("write", "/f", 0, b"abc"), ("sync", "/f"), ("sync_directory", "/"), ("unlink", "/f")])
     disk.power_cut()
     paths: list[Path | None] = []
-    view = disk.view("b", step=lambda name, path: paths.append(path))
+    view = disk.view("b", on_call=lambda name, path: paths.append(path))
     descriptor = view.open(F)
     view.write(descriptor, b"", 0)
     view.close(descriptor)

@@ -4,8 +4,8 @@ A Python function cannot be suspended halfway, so the server's callback always r
 that follows a trigger is queued, and is performed in its original order before the process does anything else.
 The node's state machine does no I/O itself, so this looks exactly like a process that stopped at the trigger.
 
-A *step* is the receipt of a message, a change of role, or an *effect*, which is an I/O request of the state
-machine. A *trigger* is the moment before or after a step, such as `before-send-vote-reply`.
+A *transition* is the receipt of a message, a change of role, or an *effect*, which is an I/O request of the state
+machine. A *trigger* is the moment before or after a transition, such as `before-send-vote-reply`.
 
 For example, a callback sends messages to n2 and n3, and a breakpoint is due after the first send. The message to
 n2 is sent at once. `_stop_if_due` then suspends the process, so `_perform` queues the message to n3. If the
@@ -21,14 +21,14 @@ from typing import Any
 from nodes.backends.sim.process import SimulatedProcess
 from nodes.reference import effects as fx
 from nodes.reference.messages import Message
-from nodes.reference.triggers import step_of
+from nodes.reference.triggers import transition_of
 
 Action = Callable[[], None]
 OnError = Callable[[Exception], None]
 
 
-class StepTracer:
-    """Wraps the methods through which `server`, a `Server` from any copy of the store, performs its steps."""
+class TransitionTracer:
+    """Wraps the methods through which `server`, a `Server` from any copy of the store, performs transitions."""
 
     def __init__(self, process: SimulatedProcess, server: Any) -> None:
         self._process = process
@@ -53,15 +53,15 @@ class StepTracer:
 
         def deliver() -> None:
             handle(peer, message, blob, self._process.now_ns())
-            self._unfinished.append(step_of(message))
+            self._unfinished.append(transition_of(message))
 
-        self._reach("before", [step_of(message)])
+        self._reach("before", [transition_of(message)])
         self._perform(deliver, lambda _: self._server.links._links[peer].close())
 
     def _change_role(self, handle: Callable[..., None], change: object, now: int) -> None:
         if change is not None:
-            self._reach("before", [step_of(change)])
-            self._unfinished.append(step_of(change))
+            self._reach("before", [transition_of(change)])
+            self._unfinished.append(transition_of(change))
         handle(change, now)
 
     def _drain(self, drain: Action) -> None:
@@ -72,17 +72,17 @@ class StepTracer:
         self._unfinished = []
         self._reach("after", finished)
         if running and self._server._stopped:
-            self._step([fx.Stop()], lambda: None)
+            self._transition([fx.Stop()], lambda: None)
 
     def _use_disk(self, carry_out: Callable[..., None], effect: fx.Effect) -> None:
-        self._step([effect], partial(carry_out, effect))
+        self._transition([effect], partial(carry_out, effect))
 
     def _report(self, report: Callable[..., None], lines: list[bytes]) -> None:
-        self._step([fx.Report(json.loads(line)) for line in lines], partial(report, lines.copy()))
+        self._transition([fx.Report(json.loads(line)) for line in lines], partial(report, lines.copy()))
         lines.clear()
 
     def _flush(self, flush: Action) -> None:
-        """Send the messages in `_unsent` one at a time, so that each is a step with its own triggers."""
+        """Send the messages in `_unsent` one at a time, so that each is a transition with its own triggers."""
 
         def send(effect: fx.Send) -> None:
             self._send(effect.to, effect.message, effect.blob)
@@ -91,23 +91,23 @@ class StepTracer:
         unsent = self._unsent
         self._unsent = []
         for effect in unsent:
-            self._step([effect], partial(send, effect))
+            self._transition([effect], partial(send, effect))
 
     def _answer(self, answer: Callable[..., None], replies: list[fx.SendReply]) -> None:
-        self._step(replies, partial(answer, replies))
+        self._transition(replies, partial(answer, replies))
 
-    def _step(self, effects: Sequence[fx.Effect], action: Action) -> None:
+    def _transition(self, effects: Sequence[fx.Effect], action: Action) -> None:
         """Perform `action`, which carries out `effects`, between their `before` and `after` triggers."""
-        steps = [step_of(effect) for effect in effects]
-        self._reach("before", steps)
+        transitions = [transition_of(effect) for effect in effects]
+        self._reach("before", transitions)
         self._perform(action, self._server._fail)
-        self._reach("after", steps)
+        self._reach("after", transitions)
 
-    def _reach(self, side: str, steps: Sequence[str]) -> None:
-        """Announce the trigger on one `side` of each step. During a suspension, this is queued like I/O."""
+    def _reach(self, side: str, transitions: Sequence[str]) -> None:
+        """Announce the trigger on one `side` of each transition. During a suspension, this is queued like I/O."""
         if self._process.kernel.breakpoints:
-            for step in steps:
-                self._perform(partial(self._stop_if_due, f"{side}-{step}"), self._server._fail)
+            for transition in transitions:
+                self._perform(partial(self._stop_if_due, f"{side}-{transition}"), self._server._fail)
 
     def _stop_if_due(self, trigger: str) -> None:
         if self._process.kernel.reached(trigger):

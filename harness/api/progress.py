@@ -37,7 +37,7 @@ class FlushedSample(Struct, frozen=True, kw_only=True):
     """None if the node reported no offset, or may still have been loading its data."""
 
 
-class Observer:
+class ProgressHooks:
     """Override the hooks that you need. They run on the event loop, so they must be fast and must not raise."""
 
     def on_start(self, clock: Clock, *, simulated: bool) -> None:

@@ -72,13 +72,15 @@ class Convergence(Checker):
             return not_applicable(self.name, "a queue returns each element through only one node")
         if len(run.contract.nodes) == 1:
             return not_applicable(self.name, "there is only one node")
-        if not run.read_through:
+        if not run.state.read_through:
             return self._without_final_reads()
         facts = RunFacts(run)
         gaps = find_gaps(facts)
         findings = list(unless_corrupted(run, (_gap_finding(facts, gap) for gap in gaps)))
         summary = "; ".join(map(_describe_gap, gaps))
-        summary = summary or f"{names(run.read_through)} returned every acknowledged element that survived"
+        summary = (
+            summary or f"{names(run.state.read_through)} returned every acknowledged element that survived"
+        )
         statistics = {"keys": 1, "differing": int(bool(gaps))}
         return result_of(self.name, summary, findings, statistics=statistics)
 
@@ -121,7 +123,7 @@ def _differences(run: RecordedRun, comparison: Comparison) -> Iterator[Finding]:
     for divergence in comparison.divergences:
         untitled = violation("", diagnosis=_diagnose(RunFacts(run), divergence))
         yield from _findings_by_key(untitled, list(divergence.elements), comparison)
-    if run.settled is False or run.catching_up:  # the nodes were read before they had caught up
+    if run.state.settled is False or run.state.catching_up:  # the nodes were read before they had caught up
         untitled = inconclusive_finding("", uncertainty=Uncertainty.NO_FINAL_STATE)
     else:
         untitled = inconclusive_finding("", label="nodes-differ")
@@ -162,7 +164,7 @@ def _diagnose(facts: RunFacts, divergence: Divergence) -> Diagnosis:
 
 
 def _sentence(run: RecordedRun, wrong: str) -> str:
-    if run.catching_up:
+    if run.state.catching_up:
         return f"Replication lag does not explain why {wrong}."
     return f"All nodes reported that they had caught up, but {wrong}."
 

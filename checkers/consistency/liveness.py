@@ -83,15 +83,15 @@ class Liveness(Checker):
         if not run.contract.has_primary:
             return self._check_peers(run)
         rescue = run.rescue
-        agreed = run.settled is not False and not run.catching_up
-        fully_recovered = run.recovered and agreed and run.protected is not False
+        agreed = run.state.settled is not False and not run.state.catching_up
+        fully_recovered = run.state.recovered and agreed and run.state.protected is not False
         if fully_recovered and rescue is None:
-            nodes = "all nodes agreed" if run.settled else "all nodes answered"
+            nodes = "all nodes agreed" if run.state.settled else "all nodes answered"
             return result_of(self.name, f"writes were acknowledged after the last heal, and {nodes}")
         # `exemption` says why the cluster need not recover at all, and `obstacle` says why it needs an operator.
         exemption = _why_recovery_is_optional(run)
         events = _before_rescue(run)
-        obstacle = runbook.reason(_effective_contract(run), run.injections, events, counted=run.counted)
+        obstacle = runbook.reason(_effective_contract(run), run.injections, events, counted=run.state.counted)
         if exemption is not None and (obstacle is None or not fully_recovered):
             return self._not_required(run, f"not expected to recover: {exemption}")
         if obstacle is not None:
@@ -130,26 +130,26 @@ class Liveness(Checker):
                 label="slow-start",
                 uncertainty=Uncertainty.TIMEOUT,
             )
-        if rescue is not None and not run.restarted:
+        if rescue is not None and not run.state.restarted:
             return self._violation(
                 run, "writes-resume", f"no write was acknowledged {within}, so an operator had to intervene"
             )
-        if run.recovered is None:
+        if run.state.recovered is None:
             return inconclusive_result(
                 self.name, "the run ended before recovery was tested", uncertainty=Uncertainty.NO_FINAL_STATE
             )
         damaged = affected_nodes(run.injections, UNRELIABLE_DISK)
-        if run.recovered and damaged:
+        if run.state.recovered and damaged:
             may_be_down = f"{names(damaged)} may be down after a disk fault"
             return self._not_required(run, f"writes were acknowledged after the last heal; {may_be_down}")
         if _lacks_a_server(run):
             return inconclusive_result(
                 self.name, _describe_exits(run), label="server-exited", uncertainty=Uncertainty.TIMEOUT
             )
-        if run.recovered is False and run.final_primary is not None:
+        if run.state.recovered is False and run.final_primary is not None:
             data_missing = f"{run.final_primary} answers, but the table or key that clients write to is gone"
             return inconclusive_result(self.name, data_missing, label="data-missing")
-        if run.recovered and run.final_primary is None:
+        if run.state.recovered and run.final_primary is None:
             return inconclusive_result(
                 self.name,
                 "another primary took over during the final reads",
@@ -163,9 +163,9 @@ class Liveness(Checker):
                 label="slow-recovery",
                 uncertainty=Uncertainty.TIMEOUT,
             )
-        if not run.recovered:
+        if not run.state.recovered:
             return self._violation(run, "writes-resume", f"no write was acknowledged {within}")
-        if run.protected is False:
+        if run.state.protected is False:
             return self._violation(
                 run, "protection-returns", f"the primary did not return to full replication {within}"
             )
@@ -173,16 +173,18 @@ class Liveness(Checker):
 
     def _check_peers(self, run: RecordedRun) -> CheckResult:
         """Check a system without a primary, whose contract does not say which nodes a write needs."""
-        if run.recovered and run.settled is not False:
+        if run.state.recovered and run.state.settled is not False:
             return result_of(self.name, "every node acknowledged a write after the last heal")
-        if run.recovered is False and _peers_had_to_recover(run):
+        if run.state.recovered is False and _peers_had_to_recover(run):
             title = f"no write was acknowledged within {run.recovery_s:g} s after the faults were healed"
             return self._violation(run, "writes-resume", title)
         return self._not_required(run, "not every node acknowledged a write after the last heal")
 
     def _not_required(self, run: RecordedRun, why: str) -> CheckResult:
         """Return the result if the cluster was allowed not to recover in full. Such a result is never a pass."""
-        if not run.recovery_expected or (run.recovered and run.settled is not False and not run.catching_up):
+        if not run.recovery_expected or (
+            run.state.recovered and run.state.settled is not False and not run.state.catching_up
+        ):
             return not_applicable(self.name, why)
         reason = _describe_exits(run) if _lacks_a_server(run) else why
         return inconclusive_result(
@@ -232,7 +234,7 @@ def _lacks_a_server(run: RecordedRun) -> bool:
 
 
 def _describe_exits(run: RecordedRun) -> str:
-    return f"not all nodes recovered: {run.unexpected_exits[-1].description}"
+    return f"not all nodes recovered: {run.state.unexpected_exits[-1].description}"
 
 
 def _slow_starters(run: RecordedRun) -> set[str]:
@@ -249,9 +251,9 @@ def _slow_starters(run: RecordedRun) -> set[str]:
 
 def _has_primary(run: RecordedRun) -> bool:
     """Return whether a primary was running while writes or replication made no progress."""
-    if run.recovered:
-        return run.settled is False or bool(run.catching_up)
-    return run.stalled_primary is not None
+    if run.state.recovered:
+        return run.state.settled is False or bool(run.state.catching_up)
+    return run.state.stalled_primary is not None
 
 
 def _effective_contract(run: RecordedRun) -> Contract:
@@ -265,8 +267,8 @@ def _effective_contract(run: RecordedRun) -> Contract:
 
 def _may_still_recover(run: RecordedRun) -> str | None:
     """Return why a correct cluster may have needed more time, or None."""
-    if run.catching_up:
-        return f"{names(run.catching_up)} had not yet caught up"
+    if run.state.catching_up:
+        return f"{names(run.state.catching_up)} had not yet caught up"
     if not _has_primary(run):
         return None
     needed_s = server_failures.reconnection_s(run.contract, run.injections, run.stopped_ns)
@@ -278,7 +280,7 @@ def _diagnosis(run: RecordedRun, clause: str, title: str, faults: Sequence[Injec
     healed_ns = max((fault.until_ns or 0 for fault in faults), default=0)
     healed = f"All faults were healed by {at(healed_ns)}" if faults else "No fault affected the cluster"
     sentence = f"{healed}, but {_describe_stuck_state(run)}."
-    for absence in run.absences:
+    for absence in run.state.absences:
         if absence.reason:
             sentence += f" {absence.node} reported: {absence.reason}"
     lines = [ExplanationLine(healed_ns, "the last fault is healed")] if faults else []
@@ -298,16 +300,16 @@ def _diagnosis(run: RecordedRun, clause: str, title: str, faults: Sequence[Injec
 
 def _describe_stuck_state(run: RecordedRun) -> str:
     events = _before_rescue(run)
-    if run.stalled_primary:
-        return f"the primary {run.stalled_primary} acknowledged no write, although enough replicas answered"
-    if not run.recovered or run.rescue:
+    if run.state.stalled_primary:
+        return f"the primary {run.state.stalled_primary} acknowledged no write, although enough replicas answered"
+    if not run.state.recovered or run.rescue:
         last = next((event for event in reversed(events) if isinstance(event, Waiting | Elected)), None)
         if isinstance(last, Waiting):
             return f"at {at(last.at_ns)} {last.node} reported that it was waiting: {last.reason}"
         return (
             f"no node became primary after {last.node} at {at(last.at_ns)}" if last else "no node took writes"
         )
-    if run.protected is False:
+    if run.state.protected is False:
         return f"{run.final_primary} kept marking its acknowledgements as degraded"
     applied = {event.node: event.offset for event in events if isinstance(event, Applied)}
     if len(set(applied.values())) < 2:
@@ -351,7 +353,7 @@ def _failed_to_report_waiting(run: RecordedRun, events: Sequence[NodeEvent]) -> 
     less than REPORT_WITHIN_S to recover.
     """
     nodes_with_data = set(run.contract.nodes) - set(affected_nodes(run.injections, DESTROYS_DATA))
-    recovered_by_itself = run.rescue is None and run.recovered is not False
+    recovered_by_itself = run.rescue is None and run.state.recovered is not False
     if (
         recovered_by_itself
         or run.contract.failover.kind is Failover.MANUAL
@@ -359,7 +361,7 @@ def _failed_to_report_waiting(run: RecordedRun, events: Sequence[NodeEvent]) -> 
         or not nodes_with_data
     ):
         return False
-    if run.recovery_s < REPORT_WITHIN_S or run.unexpected_exits:
+    if run.recovery_s < REPORT_WITHIN_S or run.state.unexpected_exits:
         return False
     faults = (injection for injection in run.injections if not injection.compared)
     healed_ns = max((injection.until_ns or 0 for injection in faults), default=0)

@@ -6,8 +6,8 @@ latest writes.
 
 One bug often causes several kinds of difference, so only the most specific kind is reported for each node.
 
-A *view* is the value of one key in the final read of one node. `run.settled` says whether all nodes had applied
-the same entries after recovery, and is None if that is unknown. `run.catching_up` maps each node that was still
+A *view* is the value of one key in the final read of one node. `state.settled` says whether all nodes had applied
+the same entries after recovery, and is None if that is unknown. `state.catching_up` maps each node that was still
 catching up to its log offset, or to None if the offset is unknown. `facts.ledger` is the table of all writes.
 """
 
@@ -173,8 +173,8 @@ def _wrong_keys(
 ) -> dict[str, Elements]:
     """Return the keys that differ although the cluster has recovered, and although lag does not explain it."""
     run = facts.run
-    is_lag_known = run.settled or (run.catching_up and run.final_primary)
-    if not (run.recovered and is_lag_known):
+    is_lag_known = run.state.settled or (run.state.catching_up and run.final_primary)
+    if not (run.state.recovered and is_lag_known):
         return {}
     wrong = {}
     for key, shown in views.items():
@@ -200,7 +200,7 @@ def _not_merely_behind(facts: RunFacts, key: str, views: Views) -> Elements:
     # the final primary's view.
     unproved = {
         node
-        for node, offset in run.catching_up.items()
+        for node, offset in run.state.catching_up.items()
         if offset is None or run.final_primary not in views or is_earlier(views.get(node))
     }
     return {node: elements_of(view) for node, view in views.items() if node not in unproved}

@@ -56,7 +56,7 @@ def find_gaps(facts: RunFacts) -> list[Gap]:
         if read.call_ns >= run.stopped_ns and read.outcome is Outcome.OK
     ]
     gaps = []
-    for node in run.read_through:
+    for node in run.state.read_through:
         reads = [read for read in final_reads if (read.forwarded_by or read.node) == node]
         returned = _elements(run, reads[-1:])
         if writes := [write for write in required if write.value not in returned]:
@@ -72,7 +72,11 @@ def _elements(run: RecordedRun, reads: Sequence[Operation]) -> set[int]:
 def _find_cause(run: RecordedRun, node: str, reads: Sequence[Operation]) -> GapCause | None:
     if run.contract.reads.partial_reads:
         return GapCause.CONTRACT
-    if not run.recovered or run.settled is False or len(run.read_through) < len(run.contract.nodes):
+    if (
+        not run.state.recovered
+        or run.state.settled is False
+        or len(run.state.read_through) < len(run.contract.nodes)
+    ):
         return GapCause.NO_RECOVERY
     if _is_receiving(run, reads) or _reports_no_data(run, node):
         return GapCause.RESTORING

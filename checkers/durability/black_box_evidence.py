@@ -183,11 +183,11 @@ class BlackBoxLoss:
         so they are ignored. Return None if there was no such read. Also return None if that primary's disk was
         damaged, because the damage may have stayed hidden until the restart.
         """
-        node = self.run.last_primary
+        node = self.run.state.last_primary
         damaged = any(
             destruction.damage and destruction.node == node for destruction in self.facts.destructions
         )
-        if not (self.run.final_cut_ns and node) or damaged:
+        if not (self.run.state.final_cut_ns and node) or damaged:
             return None
         shown_ns = self._last_shown_ns(node) or 0
         if shown_ns <= self.run.derived(_last_write_before_cut_ns):
@@ -344,4 +344,4 @@ class BlackBoxLoss:
 def _last_write_before_cut_ns(run: RecordedRun) -> int:
     """Return when the last write before the final power cut was invoked, or 0 if there is none."""
     calls_ns = RunFacts(run).ledger.call_ns
-    return int(calls_ns[calls_ns < run.final_cut_ns].max(initial=0))
+    return int(calls_ns[calls_ns < run.state.final_cut_ns].max(initial=0))

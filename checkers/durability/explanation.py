@@ -191,7 +191,7 @@ def _title(facts: RunFacts, status: LossStatus, lost: int) -> str:
     run = facts.run
     ledger = facts.ledger
     assessment = _ASSESSMENTS[status].format("the scenario" if run.guarantee else facts.contract.mode)
-    if status is LossStatus.PERMITTED and only_maintenance(run.injections) and not run.unexpected_exits:
+    if status is LossStatus.PERMITTED and only_maintenance(run.injections) and not run.state.unexpected_exits:
         assessment += ", although no machine failed"
     return f"{lost_of(lost, ledger.operations(ledger.acknowledged()))}, and {assessment}"
 

@@ -295,20 +295,22 @@ class Integrity(Checker):
     name = "integrity"
 
     def fits(self, run: RecordedRun) -> bool:
-        return bool(run.inspections)
+        return bool(run.state.inspections)
 
     def check(self, run: RecordedRun) -> CheckResult:
-        if not run.inspections:
+        if not run.state.inspections:
             return not_applicable(self.name, "the system has not checked its files")
-        tools = names(dict.fromkeys(inspection.by for inspection in run.inspections.values()))
-        damaged = {node: inspection for node, inspection in run.inspections.items() if inspection.damage}
-        unchecked = set(run.contract.nodes) - set(run.inspections)
-        if not damaged and run.settled is False and unchecked:
+        tools = names(dict.fromkeys(inspection.by for inspection in run.state.inspections.values()))
+        damaged = {
+            node: inspection for node, inspection in run.state.inspections.items() if inspection.damage
+        }
+        unchecked = set(run.contract.nodes) - set(run.state.inspections)
+        if not damaged and run.state.settled is False and unchecked:
             return inconclusive_result(
                 self.name, f"{tools} could not check the files of {names(unchecked)}", label="unchecked-files"
             )
         if not damaged:
-            return result_of(self.name, f"{tools} found no damage on {names(run.inspections)}")
+            return result_of(self.name, f"{tools} found no damage on {names(run.state.inspections)}")
         damaged_disks = set(runbook.affected_nodes(run.injections, UNRELIABLE_DISK)) & set(run.contract.nodes)
         permitted_cause = (
             f"a fault damaged the disk of {names(damaged_disks)}"

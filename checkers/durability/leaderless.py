@@ -72,7 +72,7 @@ def holder_may_be_unread(loss: LeaderlessLoss) -> Match | None:
     Example: A write must be on two disks, n1 is erased, and n2 does not answer in the end.
     """
     contract = loss.facts.contract
-    unread = set(contract.nodes).difference(loss.facts.run.read_through)
+    unread = set(contract.nodes).difference(loss.facts.run.state.read_through)
     return Match(nodes=unread) if len(unread | loss.without_copy) >= contract.copies.count else None
 
 
@@ -89,7 +89,9 @@ def find_missing_copies(facts: RunFacts) -> Iterator[Finding]:
     run = facts.run
     peeks = {}
     for peek in run.history.called("peek"):
-        if peek.node in run.read_through and is_final_read(peek, node=peek.node, stopped_ns=run.stopped_ns):
+        if peek.node in run.state.read_through and is_final_read(
+            peek, node=peek.node, stopped_ns=run.stopped_ns
+        ):
             peeks[str(peek.node)] = peek
     if not peeks or run.contract.storage.untolerated(run.injections):
         return

@@ -89,7 +89,7 @@ class Durability(Checker):
         if statistics["looked_for"]:
             statistics |= {**totals.counts(), **totals.rpo(ledger, run.injections)}
         summary = _summary(run, statistics) + _missing_key_error(facts, rows)
-        if run.read_through:
+        if run.state.read_through:
             statistics["duplicates"] = len(ledger.duplicates())
             summary += f"; {plural(statistics['duplicates'], 'duplicate')}"
         if sampled.epochs:
@@ -163,7 +163,7 @@ def _find_missing_evidence(facts: RunFacts) -> Iterator[Finding]:
             "no write was acknowledged: the run proves nothing", uncertainty=Uncertainty.UNTESTED
         )
     elif isinstance(facts.run.workload, SetWorkload):
-        if not facts.run.read_through:
+        if not facts.run.state.read_through:
             yield inconclusive_finding(
                 "the set could not be read completely", uncertainty=Uncertainty.NO_FINAL_STATE
             )

@@ -92,7 +92,7 @@ class Retention(Checker):
             if restart.is_unexpected and restart.from_ns > reported_ns.get(restart.node, 0)
         }
         silent -= {event.node for event in run.events if isinstance(event, Damaged)}
-        if silent and run.settled is False and not (findings or run.left_down):
+        if silent and run.state.settled is False and not (findings or run.left_down):
             return inconclusive_result(
                 self.name,
                 f"{names(silent)} exited, and did not report a log again",
@@ -130,7 +130,7 @@ class _DurableLog:
         self._node = node
         self._facts = RunFacts(run)
         self._injections = [injection for injection in run.injections if node in injection.targets]
-        self._sealed = run.sealed or not run.external_kills_possible
+        self._sealed = run.state.sealed or not run.external_kills_possible
         """Whether only the nodes and the faults can have written to the disks."""
         self._unexpected_exits_ns = exits_ns(run, node) if run.external_kills_possible else []
         self._identity: str | None = None

@@ -111,7 +111,7 @@ def measure(run: RecordedRun) -> Measurement:
     facts = RunFacts(run)
     sets = sorted(_stalled_sets(facts), key=lambda stall: len(stall.nodes))
     copies = []
-    for unmeasured in _guarantees(run.contract, run.first_primary):
+    for unmeasured in _guarantees(run.contract, run.state.first_primary):
         effect = Effect.NETWORK_CUT if unmeasured.copy is Copy.REPLICA_MEMORY else Effect.FLUSHES_STALLED
         if why := run.impossible.get(effect):
             copies.append(replace(unmeasured, state="impossible", evidence=why))

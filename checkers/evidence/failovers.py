@@ -208,7 +208,7 @@ def _terms_by_samples(run: RecordedRun, final_primary: str) -> Iterator[_Term]:
 
 def _terms_by_status(run: RecordedRun, final_primary: str) -> Iterator[_Term]:
     """Yield the primaries at the start of the run, at the end of the workload, and at the end of the run."""
-    for node, at_ns in ((run.first_primary, 0), (run.last_primary, run.stopped_ns)):
+    for node, at_ns in ((run.state.first_primary, 0), (run.state.last_primary, run.stopped_ns)):
         if node is not None:
             yield _Term(node=node, at_ns=at_ns)
     yield _final_term(run, final_primary)
@@ -311,7 +311,7 @@ def _acknowledged_in_term(facts: RunFacts, former: str, term: _Term, until_ns: i
     """
     ledger = facts.ledger
     run = facts.run
-    if run.recovered and run.final_primary == term.node and until_ns == FOREVER:
+    if run.state.recovered and run.final_primary == term.node and until_ns == FOREVER:
         return True
     stale = ledger.node == (ledger.nodes.index(former) if former in ledger.nodes else len(ledger.nodes))
     within = (ledger.return_ns >= term.at_ns) & (ledger.return_ns <= until_ns)

@@ -119,7 +119,7 @@ def _takeovers(run: RecordedRun) -> list[Elected]:
 
 def failover(run: RecordedRun, *, expected: bool) -> Answer:
     """If `expected`, check that a node took over from a failed primary. Otherwise check that none took over."""
-    run = _before_final_cut(run) if run.final_cut_ns else run
+    run = _before_final_cut(run) if run.state.final_cut_ns else run
     if expected:
         return _failover_shown(run)
     if run.reports:
@@ -137,7 +137,7 @@ def failover(run: RecordedRun, *, expected: bool) -> Answer:
 
 def _before_final_cut(run: RecordedRun) -> RecordedRun:
     """Some scenarios end by cutting the power of all nodes. Return the part of the run before that."""
-    cut_ns = run.final_cut_ns
+    cut_ns = run.state.final_cut_ns
     injections = [fault for fault in run.injections if (fault.healing_ns or fault.from_ns) < cut_ns]
     last_call_ns = max((op.call_ns for op in run.history if op.process >= 0), default=0)
     return replace(
@@ -146,7 +146,7 @@ def _before_final_cut(run: RecordedRun) -> RecordedRun:
         injections=injections,
         events=[event for event in run.events if event.at_ns < cut_ns],
         statuses=[status for status in run.statuses if status.at_ns < cut_ns],
-        final_primary=run.last_primary,
+        final_primary=run.state.last_primary,
         last_primary=None,
         stopped_ns=last_call_ns,
         final_cut_ns=0,

@@ -60,7 +60,7 @@ def find_warnings(run: RecordedRun, directory: Path, mask: Mask) -> list[str]:
     Nodes with a disk fault are expected to report errors. The last line of a crashed server is reported elsewhere.
     """
     broken = affected_nodes(run.injections, (Effect.DISK_FAILED, *UNRELIABLE_DISK))
-    seen = {pattern_of(crash.last_line) for crash in run.unexpected_exits}
+    seen = {pattern_of(crash.last_line) for crash in run.state.unexpected_exits}
     warnings = list[str]()
     for name, log in logs_in(directory / LOGS).items():
         if Path(name).parts[0] in broken:

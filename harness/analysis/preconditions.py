@@ -23,11 +23,11 @@ from harness.api.capabilities import SETUP, STARTING, CrashPoint, Point
 from harness.api.checker import CheckResult, Finding, Uncertainty, inconclusive_finding, result_of
 from harness.api.injection import Effect, Evidence, Injection
 from harness.api.machine import describe_unexpected_exits
+from harness.api.run_state import RunState
 from harness.api.runbook import SWITCHOVER
 from harness.api.steps import FaultStep
 from harness.api.system import OPERATOR_WAITS
 from harness.record.result import FaultTally, PreconditionResult
-from harness.record.run_state import RunState
 from harness.text import plural
 
 NAME = "preconditions"

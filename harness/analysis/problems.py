@@ -23,12 +23,12 @@ from msgspec.structs import replace
 from harness.analysis.servers import HOST_SHORTAGE, TOLERATED_CRASH
 from harness.api import server_failures
 from harness.api.checker import Uncertainty
+from harness.api.run_state import RunState
 from harness.errors import DamagedError
 from harness.history import json_lines
 from harness.record import run_state, starvation
 from harness.record.result import RootCause, RunResult
 from harness.record.run_directory import RESULTS_FILE
-from harness.record.run_state import RunState
 from harness.record.starvation import StarvationPeriod
 from harness.record.summary import RunSummary
 from harness.text import plural

@@ -57,6 +57,7 @@ from harness.api.checker import (
 )
 from harness.api.configuration import Measurement
 from harness.api.interfaces import NodeEvents
+from harness.api.run_state import RunNotes, RunState
 from harness.api.system import shortest_timeout_s
 from harness.errors import DamagedError
 from harness.history.history import without_positions
@@ -64,7 +65,6 @@ from harness.record import starvation
 from harness.record.recording import Recording
 from harness.record.result import RootCause, Rpo, RunResult
 from harness.record.run_directory import RESULTS_FILE
-from harness.record.run_state import RunState
 from harness.scenario import assembly
 from harness.scenario.scenario import FINAL_CUT, Scenario
 from harness.text import plural
@@ -114,9 +114,6 @@ def analyze(recording: Recording, *, limits: Limits | None = None, live: bool = 
                 result,
                 system=name,
                 has_primary=run.contract.has_primary,
-                version=state.version,
-                server=state.server,
-                settings=state.settings,
                 required_copies=run.contract.guarantee if is_known else "",
                 storage=run.contract.storage if is_known else None,
             )
@@ -134,20 +131,10 @@ def unchecked_result(scenario: Scenario, state: RunState, verdict: Verdict) -> R
         backend=scenario.backend,
         nodes=scenario.nodes,
         faults=preconditions.tally(scenario.faults if state.skipped else (), ()),
-        skipped=state.skipped,
         applies=not scenario.does_not_apply,
-        unsupported=state.unsupported,
-        interrupted=state.interrupted,
-        error=state.error,
-        error_type=state.error_type,
         setup_failed=setup_failed,
-        warnings=state.warnings,
-        caveats=state.caveats,
-        unexpected_exits=state.unexpected_exits,
-        repairs=state.repairs,
-        saturation=state.saturation,
-        crash_points=state.crash_points,
         seconds=state.seconds,
+        **RunNotes.fields_of(state),
     )
 
 
@@ -182,6 +169,7 @@ def build_recorded_run(recording: Recording, state: RunState, limits: Limits) ->
     cut_short = state.cut_short or state.stopped_ns is None
     return RecordedRun(
         contract=contract,
+        state=state,
         workload=recording.workload,
         history=history,
         events=reports.events,
@@ -190,32 +178,14 @@ def build_recorded_run(recording: Recording, state: RunState, limits: Limits) ->
         reports=reports.complete,
         statuses=() if reports.complete else recording.statuses,
         flushed_samples=recording.flushed_samples,
-        final_primary=state.final_primary,
-        read_through=state.read_through,
         only_server=only_server,
-        first_primary=state.first_primary,
-        last_primary=state.last_primary,
-        recovered=state.recovered,
-        protected=state.protected,
-        counted=state.counted,
         recovery_s=scenario.recovery_s,
-        settled=state.settled,
-        catching_up=state.catching_up,
-        stalled_primary=state.stalled_primary,
-        inspections=state.inspections,
-        unexpected_exits=state.unexpected_exits,
-        absences=state.absences,
-        restarted=state.restarted,
-        repairs=state.repairs,
         external_kills_possible=not assembly.is_simulator(scenario.backend),
-        sealed=state.sealed,
         shortest_timeout_s=shortest_timeout_s(recording.system),
         impossible=impossible_effects,
         guarantee=scenario.guarantee,
         limits=limits,
         stopped_ns=stopped_ns,
-        final_cut_ns=state.final_cut_ns,
-        reread_ns=state.reread_ns,
         cut_short=cut_short,
         recovery_expected=scenario.recovery_expected,
     )
@@ -231,7 +201,12 @@ def _check_before_truncation(run: RecordedRun, recording: Recording) -> Mapping[
         return {}
     ended = recording.history.until(reports.cut_ns)
     early = replace(
-        run, history=ended, events=reports.before_cut, reports=True, statuses=(), final_primary=None
+        run,
+        history=ended,
+        events=reports.before_cut,
+        reports=True,
+        statuses=(),
+        state=replace(run.state, final_primary=None),
     )
     until = f"the node events reached their size limit at {reports.cut_ns / 1e9:.3f} s; until then"
     return {
@@ -252,7 +227,7 @@ def _run_checks(run: RecordedRun, recording: Recording, *, killed: bool) -> RunR
         precondition_results += (preconditions.of_crash_points(state.crash_points),)
     measured = statistics.measure(run.history, run.workload, run.injections, state)
     optional = {number for number, step in enumerate(recording.steps) if step.optional}
-    final_steps = (FINAL_CUT,) if run.final_cut_ns else ()
+    final_steps = (FINAL_CUT,) if run.state.final_cut_ns else ()
     precondition_check = preconditions.check_preconditions(
         state,
         run.injections,
@@ -276,7 +251,7 @@ def _run_checks(run: RecordedRun, recording: Recording, *, killed: bool) -> RunR
         # The result from before the size limit is used if it is a violation, or if the checker no longer applies.
         earlier = checks_before_limit.get(check.checker, check)
         checks.append(earlier if earlier.verdict is Verdict.FAILED or not check.applies else check)
-    if run.unexpected_exits or run.absences:
+    if run.state.unexpected_exits or run.state.absences:
         check_servers = partial(servers.check_servers, acknowledged=measured.acknowledged)
         check_twice = partial(checker.apply_undeclared_faults, check_servers, run)
         checks.append(run_catching_errors(server_failures.CHECK, check_twice))
@@ -285,7 +260,7 @@ def _run_checks(run: RecordedRun, recording: Recording, *, killed: bool) -> RunR
         checks.append(
             run_catching_errors("expectations", partial(checker.apply_undeclared_faults, answered, run))
         )
-    final_cut_missing = scenario.final_power_cut and not run.final_cut_ns
+    final_cut_missing = scenario.final_power_cut and not run.state.final_cut_ns
     if final_cut_missing and all(check.verdict is Verdict.PASSED for check in checks):
         checks[0] = inconclusive_result(
             preconditions.NAME, "the final power cut did not take place", uncertainty=Uncertainty.UNTESTED
@@ -334,7 +309,7 @@ def _conclude(
         injections=tuple(run.injections),
         warnings=(*state.warnings, *truncation_warning),
     )
-    if run.absences:  # the other checks only repeat that they lack a server
+    if run.state.absences:  # the other checks only repeat that they lack a server
         result = replace(result, causes=tuple(cause for cause in result.causes if not _is_redundant(cause)))
     elif state.final_primary is None and (state.error or state.recovered is None):
         result = replace(result, causes=tuple(_without_redundant_causes(result)))

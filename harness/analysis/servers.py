@@ -83,10 +83,10 @@ def check_servers(run: RecordedRun, *, acknowledged: int) -> CheckResult:
     findings += _exit_findings(run)
     verdict = merge((Verdict.PASSED, *(finding.verdict for finding in findings)))
     titles = (finding.title for finding in findings if finding.verdict is verdict)
-    summary = next(titles, f"{plural(len(run.unexpected_exits), 'exit')}, but no crash")
+    summary = next(titles, f"{plural(len(run.state.unexpected_exits), 'exit')}, but no crash")
     tolerated = [
         server_exit
-        for server_exit in run.unexpected_exits
+        for server_exit in run.state.unexpected_exits
         if _classify_exit(run, server_exit) == TOLERATED_CRASH
     ]
     return result_of(CHECK, summary, findings, statistics={"tolerated_crashes": len(tolerated)})
@@ -112,7 +112,7 @@ def _classify_exit(run: RecordedRun, server_exit: UnexpectedExit) -> str | None:
 
 def _has_started(run: RecordedRun) -> bool:
     # The sampling of statuses begins with the clients.
-    return bool(run.first_primary if run.contract.has_primary else run.statuses)
+    return bool(run.state.first_primary if run.contract.has_primary else run.statuses)
 
 
 def _permitting_fault(run: RecordedRun, server_exit: UnexpectedExit) -> Injection | None:
@@ -158,10 +158,10 @@ def _is_normal_operation(run: RecordedRun, server_exit: UnexpectedExit) -> bool:
     )
     if server_failures.was_stopped_by_signal(server_exit):
         # Only a manager can have brought the server back before Acked started it.
-        return server_exit.node not in run.restarted and _answered(
+        return server_exit.node not in run.state.restarted and _answered(
             run, server_exit.node, server_exit.at_ns, next_fault_ns
         )
-    repairs = (repair for repair in run.repairs if repair.node == server_exit.node)
+    repairs = (repair for repair in run.state.repairs if repair.node == server_exit.node)
     return _was_starting(run, server_exit) and any(
         server_exit.at_ns <= repair.at_ns < next_fault_ns for repair in repairs
     )
@@ -182,7 +182,7 @@ def _answered(run: RecordedRun, node: str, from_ns: int, until_ns: float) -> boo
 
 def _exit_findings(run: RecordedRun) -> Iterator[Finding]:
     groups: dict[tuple[str, str], list[UnexpectedExit]] = {}
-    for server_exit in run.unexpected_exits:
+    for server_exit in run.state.unexpected_exits:
         clause = _classify_exit(run, server_exit)
         if clause and not _is_reported_as_absence(run, server_exit, clause):
             signature = "" if clause == HOST_SHORTAGE else _signature(server_exit)
@@ -211,7 +211,7 @@ def _exit_findings(run: RecordedRun) -> Iterator[Finding]:
 
 def _is_reported_as_absence(run: RecordedRun, server_exit: UnexpectedExit, clause: str) -> bool:
     """Return whether the finding for a crash loop already covers this exit."""
-    for absence in run.absences:
+    for absence in run.state.absences:
         if absence.kind is AbsenceKind.EXITED and absence.node == server_exit.node:
             last = _last_exit(run, absence)
             same_error = last is not None and _signature(last) == _signature(server_exit)
@@ -251,7 +251,7 @@ def _key_words(line: str) -> str:
 
 def _absence_findings(run: RecordedRun, acknowledged: int) -> Iterator[Finding]:
     groups: dict[object, list[Absence]] = {}
-    for absence in run.absences:
+    for absence in run.state.absences:
         similarity = absence.kind, _classify_absence(run, absence), _absence_signature(run, absence)
         groups.setdefault(similarity, []).append(absence)
     for absences in groups.values():
@@ -264,7 +264,7 @@ def _absence_finding(run: RecordedRun, absences: Sequence[Absence], acknowledged
     last_exit = _last_exit(run, first)
     clause, cause = _classify_absence(run, first)
     title = _describe_absences(first.kind, _names([absence.node for absence in absences]), first.waited_s)
-    if run.final_primary is None and not run.read_through and acknowledged:
+    if run.final_primary is None and not run.state.read_through and acknowledged:
         title += f", which left {plural(acknowledged, 'acknowledged write')} unreadable"
     exit_description = last_exit.description if last_exit else ""
     if reason := "; ".join(filter(None, (first.reason, exit_description))):
@@ -308,7 +308,7 @@ def _describe_absences(kind: AbsenceKind, nodes: str, waited_s: float) -> str:
 def _classify_absence(run: RecordedRun, absence: Absence) -> tuple[str, str]:
     """Return the clause of the finding, and what may explain the absence. The latter is "" for a violation."""
     # A server may exit or wait because a peer is missing, so the explanations of all absent servers count.
-    down = [other for other in run.absences if other.kind is not AbsenceKind.NOT_REPLICATING]
+    down = [other for other in run.state.absences if other.kind is not AbsenceKind.NOT_REPLICATING]
     related = [absence, *down]
     exits = list(filter(None, (_last_exit(run, other) for other in related)))
     shortages = [absence.shortage] + [server_exit.shortage for server_exit in exits]
@@ -330,7 +330,11 @@ def _last_exit(run: RecordedRun, absence: Absence) -> UnexpectedExit | None:
     if absence.kind is not AbsenceKind.EXITED:
         return None
     return next(
-        (server_exit for server_exit in reversed(run.unexpected_exits) if server_exit.node == absence.node),
+        (
+            server_exit
+            for server_exit in reversed(run.state.unexpected_exits)
+            if server_exit.node == absence.node
+        ),
         None,
     )
 

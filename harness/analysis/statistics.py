@@ -20,10 +20,10 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 from harness.api.injection import Injection
+from harness.api.run_state import RunState
 from harness.api.workload import Workload
 from harness.history.history import History, Outcome
 from harness.record.result import P99_WRITES, InjectionStatistics, Latency, Outage
-from harness.record.run_state import RunState
 
 if TYPE_CHECKING:
     import numpy as np

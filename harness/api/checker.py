@@ -38,12 +38,11 @@ from harness.api.events import (
     Waiting,
 )
 from harness.api.injection import Effect, Injection
-from harness.api.interfaces import Inspection
-from harness.api.machine import CLIENTS, Link, UnexpectedExit
+from harness.api.machine import CLIENTS, Link
 from harness.api.options import Options
 from harness.api.progress import FlushedSample, StatusSample
-from harness.api.server_failures import Absence
-from harness.api.system import Repair, Role
+from harness.api.run_state import RunState
+from harness.api.system import Role
 from harness.api.workload import Element, Workload, is_final_read
 from harness.errors import SettingError
 from harness.history.history import History, Int64, Operation, Outcome
@@ -191,6 +190,8 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
 
     contract: Contract
     """What the system's replication mode guarantees."""
+    state: RunState
+    """How far the run got, and how the cluster recovered."""
     history: History
     workload: Workload
     injections: Sequence[Injection]
@@ -198,59 +199,22 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
     """The node events: what the nodes reported about their logs and roles, in time order."""
     reports: bool
     """The system reports node events, and all of them were recorded. If False, `events` is empty."""
-    final_primary: str | None
-    """The primary after the last fault was healed. A write has survived if it is in this node's final state.
-    None if there was no primary, or if another node took over while the final state was being read."""
-    recovered: bool | None
-    """A write was acknowledged within `recovery_s` after all faults were healed. None if the wait ended early."""
-    settled: bool | None
-    """All nodes had applied the same entries after recovery. None if that is unknown or a node was catching up."""
     stopped_ns: int
-    """When the clients stopped, or `final_cut_ns` if that is later. The final reads begin after this time."""
-    final_cut_ns: int = 0
-    """The time at which the power of all nodes was cut, if the scenario ends that way. Recovery follows it."""
-    reread_ns: int = 0
-    """If the final reads were repeated because the primary had changed, the time of the last repetition."""
+    """When the clients stopped, or `state.final_cut_ns` if that is later. The final reads begin afterwards."""
     cut_short: bool = False
-    """An interrupt or an error stopped the clients, so faults may have ended early or never been injected."""
+    """Like `state.cut_short`, but also true if the run never recorded that its clients stopped."""
     statuses: Sequence[StatusSample] = ()
     """Samples of the nodes' roles, in time order. Empty in a simulation, and if the system reports node events."""
     flushed_samples: Sequence[FlushedSample] = ()
     """In time order. Empty in a simulation, and unless the contract has `flushed_survives_restart`."""
-    read_through: tuple[str, ...] = ()
-    """For the workload `set`: the nodes whose last final read succeeded. Empty if those reads prove nothing."""
     only_server: str | None = None
     """The only node, if Acked started it and no other server exists. It acknowledged all writes."""
-    first_primary: str | None = None
-    """The primary when the clients started, if known."""
-    last_primary: str | None = None
-    """The primary at the time when the clients stopped. Set only if a fault kept some node down at that time."""
-    protected: bool | None = None
-    """After recovery, a write was acknowledged with all required replicas. None if this was not tested."""
     recovery_s: float = 20.0
     recovery_expected: bool = True
-    counted: tuple[str, ...] = ()
-    """The nodes whose logs could count in an election (`NodeStatus.counts`). Set only if recovery timed out."""
-    stalled_primary: str | None = None
-    """A primary that acknowledged no write during recovery, although it and enough replicas were reachable."""
-    catching_up: Mapping[str, int | None] = {}
-    """The nodes that were still catching up when the wait for recovery ended, each with its offset if known."""
-    inspections: Mapping[str, Inspection] = {}
-    """The result of checking each node's files with the database's own tool at the end of the run."""
     clock_error_ns: int = 0
     """The largest difference between the clocks of two nodes or clients."""
-    unexpected_exits: tuple[UnexpectedExit, ...] = ()
-    """The system's processes that exited without being killed by a fault."""
-    absences: tuple[Absence, ...] = ()
-    """The servers that had not returned, or did not replicate again, when the recovery phase ended."""
-    restarted: tuple[str, ...] = ()
-    """The nodes whose server Acked restarted during recovery, because it had exited."""
-    repairs: tuple[Repair, ...] = ()
-    """The operator's actions that the adapter performed so that nodes could start or rejoin, in time order."""
     external_kills_possible: bool = True
     """Something outside the run may have killed a process. False in a simulation."""
-    sealed: bool = False
-    """Only the nodes and the faults can have written to the disks."""
     shortest_timeout_s: float = 0.0
     impossible: Mapping[Effect, str] = {}
     """The effects that this backend cannot cause, each with the reason. Faults that need them were skipped."""
@@ -270,21 +234,26 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
         return {}
 
     @property
+    def final_primary(self) -> str | None:
+        """The node whose final state shows which writes have survived, or None if there is no such node."""
+        return self.state.final_primary
+
+    @property
     def final_reads_ns(self) -> int:
         """The time after which reads show the final state."""
-        return max(self.stopped_ns, self.reread_ns)
+        return max(self.stopped_ns, self.state.reread_ns)
 
     @property
     def rescue(self) -> Injection | None:
         """The promotion that Acked forced at the end of the run to get a primary, or None if none was needed."""
         # Only a promotion that Acked forced has the field `compared`.
         compared = (fault for fault in self.injections if fault.compared)
-        return next((fault for fault in compared if fault.from_ns >= self.final_cut_ns), None)
+        return next((fault for fault in compared if fault.from_ns >= self.state.final_cut_ns), None)
 
     @property
     def left_down(self) -> bool:
         """Whether the system stayed down as the scenario expects, so that there is no final state to check."""
-        return self.recovered is False and not self.recovery_expected
+        return self.state.recovered is False and not self.recovery_expected
 
 
 class Uncertainty(enum.StrEnum):

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from harness import plugins
 from harness.api.injection import Injection
 from harness.api.progress import FlushedSample, ProgressHooks, StatusSample
+from harness.api.run_state import RunState
 from harness.api.steps import FaultStep
 from harness.api.system import System
 from harness.api.workload import Workload
@@ -33,7 +34,6 @@ from harness.record.run_directory import (
     SCENARIO_FILE,
     STATUS_FILE,
 )
-from harness.record.run_state import RunState
 from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
 from harness.scenario.trust import ONLY_HARMLESS, Trust

@@ -10,14 +10,11 @@ from msgspec import Meta, Struct, field
 from msgspec.structs import replace
 
 from harness.api import server_failures
-from harness.api.capabilities import CrashPoint
 from harness.api.checker import CheckResult, ExplanationLine, LossSite, Uncertainty
-from harness.api.configuration import Copy, Measurement, ServerSetting
+from harness.api.configuration import Copy, Measurement
 from harness.api.contract import Guarantee, StorageRules
 from harness.api.injection import Injection
-from harness.api.interfaces import ServerOrigin
-from harness.api.machine import UnexpectedExit
-from harness.api.system import Repair
+from harness.api.run_state import RunNotes
 from harness.history.history import Int64
 from harness.history.json_lines import FORMAT
 from harness.text import lost_of, plural
@@ -151,18 +148,6 @@ class Outage(Struct, frozen=True, kw_only=True):
     ended: bool
 
 
-class Saturation(Struct, frozen=True, kw_only=True):
-    """A period in which the harness, rather than the system, limited the rate of operations.
-
-    For `seconds`, the clients invoked `rate` operations per second. `cpu` is the fraction of that time in which
-    the clients' thread was running. It spent nearly all the remaining time waiting for a CPU.
-    """
-
-    seconds: float
-    rate: int
-    cpu: float
-
-
 class FaultTally(Struct, frozen=True, kw_only=True):
     """What happened to the scenario's faults. A fault's name is repeated if the scenario uses it several times."""
 
@@ -195,28 +180,19 @@ class PreconditionResult(Struct, frozen=True, kw_only=True):
     """The time from the fault until the affected primary stepped down. None if it never did."""
 
 
-class RunResult(Struct, frozen=True, kw_only=True):
-    """The verdict and the statistics of a run."""
+class RunOutcome(RunNotes, frozen=True, kw_only=True):  # type: ignore[misc]  # msgspec can freeze a subclass
+    """The verdict and the statistics of a run, which its result and its summary both contain."""
 
-    format: int = FORMAT
     name: str
     verdict: Verdict
     mode: str
     seed: int
     system: str = ""
     """The name that the system reports. Empty if the run was not applicable."""
-    version: str = ""
-    """The version that the server reported; empty if it reported none."""
-    server: ServerOrigin | None = None
-    """Where the initial primary's server binary came from, if known."""
-    settings: tuple[ServerSetting, ...] = ()
-    """The initial primary's settings that affect durability, and the settings that Acked itself needs."""
     required_copies: str = ""
     """The mode's guarantee, as the end of the sentence "An acknowledged write is ...". Empty if it is unknown."""
     storage: StorageRules | None = None
     """The storage faults that the mode's guarantee covers. None if the guarantee is unknown."""
-    guarantee: Guarantee | None = None
-    """What the scenario demands beyond the guarantees of the replication mode."""
     backend: str = ""
     nodes: int | None = None
     clients_s: float = 0.0
@@ -240,41 +216,29 @@ class RunResult(Struct, frozen=True, kw_only=True):
     failovers: int = 0
     """The number of failovers that tested durability. The old primary must have acknowledged writes until the
     fault and never become primary again. The final state must have been read from its successor."""
-    failover_rule: str = ""
-    """The rule by which the `failovers` were found. Empty if there were none."""
     latency: Latency = Latency()
-    saturation: Saturation | None = None
-    """None if the harness never limited the rate of operations. Always None in a simulation."""
     stretches: tuple[InjectionStatistics, ...] = ()
     measurement: Measurement | None = None
     """Which copies of a write must exist before it is acknowledged. None unless the run measured this."""
-    checks: tuple[CheckResult, ...] = ()
     causes: tuple[RootCause, ...] = ()
     """The findings of all checks, grouped by cause. The most severe cause comes first."""
-    injections: tuple[Injection, ...] = ()
     preconditions: tuple[PreconditionResult, ...] = ()
-    skipped: str | None = None
-    """Why the run was skipped, such as a missing capability."""
     applies: bool = True
     """False if the preconditions cannot be met. `skipped` then gives the reason."""
-    unsupported: bool = False
-    """True if the run was skipped because its backend or its adapter can never run it, on any host."""
-    interrupted: bool = False
-    error: str | None = None
-    """The message of an error in the harness or on a node."""
-    error_type: str = ""
-    """The class of that error, for its key. It is "TimeoutError" for every error that a timeout caused."""
     setup_failed: bool = False
     """True if the error occurred before the clients started, or if an unrelated server took a node's port."""
-    warnings: tuple[str, ...] = ()
-    """Problems that do not affect the verdict, such as a failed teardown."""
-    caveats: tuple[str, ...] = ()
-    """Those `warnings` that say what Acked ignored or changed in the user's configuration."""
-    repairs: tuple[Repair, ...] = ()
-    """The operator's actions that the adapter performed so that nodes could start or rejoin."""
-    unexpected_exits: tuple[UnexpectedExit, ...] = ()
-    crash_points: tuple[CrashPoint, ...] = ()
-    """The file operations of the servers. Empty unless `trace_files` or a fault made Acked trace them."""
+
+
+class RunResult(RunOutcome, frozen=True, kw_only=True):  # type: ignore[misc]
+    """The outcome of a run, with all its findings and injections."""
+
+    format: int = FORMAT
+    guarantee: Guarantee | None = None
+    """What the scenario demands beyond the guarantees of the replication mode."""
+    failover_rule: str = ""
+    """The rule by which the `failovers` were found. Empty if there were none."""
+    checks: tuple[CheckResult, ...] = ()
+    injections: tuple[Injection, ...] = ()
     seconds: Mapping[str, float] = {}
     """How long each phase of the run took."""
 

@@ -7,25 +7,13 @@ from typing import Self
 from msgspec import Struct
 from msgspec.structs import replace
 
-from harness.api.capabilities import CrashPoint
 from harness.api.checker import CheckResult
-from harness.api.configuration import Measurement, ServerSetting
-from harness.api.contract import StorageRules
 from harness.api.injection import DAMAGE, Effect, Injection, only_maintenance
-from harness.api.interfaces import ServerOrigin
 from harness.api.machine import UnexpectedExit
 from harness.api.runbook import affected_nodes
-from harness.api.system import Repair
 from harness.record.result import (
-    FaultTally,
-    InjectionStatistics,
-    Latency,
-    Outage,
-    PreconditionResult,
-    RootCause,
-    Rpo,
+    RunOutcome,
     RunResult,
-    Saturation,
 )
 from harness.verdict import NOT_APPLICABLE, Verdict
 
@@ -79,69 +67,24 @@ class Confidence(Struct, frozen=True, kw_only=True):
     """Sentences that describe the limits of the evidence."""
 
 
-class RunSummary(Struct, frozen=True, kw_only=True):
+class RunSummary(RunOutcome, frozen=True, kw_only=True):  # type: ignore[misc]
     """The output of `acked run --json`. A command that performs many runs (a batch) reports one for each run.
 
-    Most fields are described in `RunResult`. Here, `seconds` is the total duration. `unexpected_exits` and
-    `repairs` leave out how a server correctly refused a disk that Acked had broken.
+    `seconds` is the total duration. The `causes` lack their lists of findings and operations. `unexpected_exits`
+    and `repairs` leave out how a server correctly refused a disk that Acked had broken.
     """
 
-    name: str
     title: str = ""
     """For a run in a batch: a title that is the same on all backends."""
-    backend: str = ""
-    nodes: int | None = None
-    mode: str
-    system: str = ""
-    version: str = ""
-    server: ServerOrigin | None = None
-    settings: tuple[ServerSetting, ...] = ()
-    required_copies: str = ""
-    storage: StorageRules | None = None
     fault: str | None = None
     """For a run of `acked verify`: the name of the fault scenario or fault that it tested."""
     variant: str = ""
-    verdict: Verdict
     headline: str = ""
-    causes: tuple[RootCause, ...] = ()
-    """The causes, without their lists of findings and operations."""
-    seed: int
-    clients_s: float = 0.0
-    faults: FaultTally = FaultTally()
-    acknowledged: int
-    failed_operations: int
-    unknown: int
-    looked_for: int
-    lost: int | None
-    permitted: int | None
-    forbidden: int | None
     only_maintenance: bool = False
     """True if the only faults were clean shutdowns, switchovers and delays, and no server exited unexpectedly."""
-    rpo: Rpo | None
-    rto: float | None
-    outages: tuple[Outage, ...] = ()
-    has_primary: bool = True
-    failovers: int = 0
-    latency: Latency
-    stretches: tuple[InjectionStatistics, ...] = ()
-    saturation: Saturation | None = None
-    measurement: Measurement | None = None
     checks: tuple[CheckLine, ...]
-    preconditions: tuple[PreconditionResult, ...] = ()
-    skipped: str | None
-    applies: bool = True
-    unsupported: bool = False
-    interrupted: bool
-    error: str | None
-    error_type: str = ""
-    setup_failed: bool = False
     starved: str | None = None
     """For a run in a batch: describes the lack of CPU time on the host, if it explains the run's timeouts."""
-    warnings: tuple[str, ...]
-    caveats: tuple[str, ...] = ()
-    repairs: tuple[Repair, ...] = ()
-    unexpected_exits: tuple[UnexpectedExit, ...] = ()
-    crash_points: tuple[CrashPoint, ...] = ()
     seconds: float
     directory: str | None
     made_on: str = ""
@@ -170,12 +113,8 @@ def summarize(result: RunResult, *, directory: Path | None) -> RunSummary:
         for server_exit in result.unexpected_exits
         if not _is_refusal(server_exit, result.injections)
     )
-    shared_names = set(RunResult.__struct_fields__).intersection(RunSummary.__struct_fields__)
-    fields = {name: getattr(result, name) for name in shared_names}
-    fields.update(
-        checks=tuple(map(CheckLine.of, result.checks)),
-        seconds=round(sum(result.seconds.values()), 3),
-        headline=result.headline,
+    abridged = replace(
+        result,
         causes=tuple(replace(cause, findings=(), operations="", lost="") for cause in result.causes),
         unexpected_exits=unexpected_exits,
         repairs=tuple(repair for repair in result.repairs if not repair.expected),
@@ -183,7 +122,10 @@ def summarize(result: RunResult, *, directory: Path | None) -> RunSummary:
     return RunSummary(
         directory=None if directory is None else str(directory),
         only_maintenance=only_maintenance(result.injections) and not result.unexpected_exits,
-        **fields,
+        checks=tuple(map(CheckLine.of, result.checks)),
+        seconds=round(sum(result.seconds.values()), 3),
+        headline=result.headline,
+        **RunOutcome.fields_of(abridged),
     )
 
 

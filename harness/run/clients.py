@@ -21,10 +21,10 @@ from msgspec.structs import replace
 from harness.api.generator import Blocked, Context, Generator, Source, lift
 from harness.api.injection import Effect
 from harness.api.interfaces import ClientRouting
+from harness.api.run_state import Saturation
 from harness.api.steps import Condition
 from harness.api.system import primary_of
 from harness.history.history import Invocation, Outcome
-from harness.record.result import Saturation
 from harness.run.context import RunContext
 from harness.run.session import CallResult, Session
 

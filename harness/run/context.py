@@ -34,6 +34,7 @@ from harness.api.machine import (
     UnexpectedExit,
 )
 from harness.api.progress import ProgressHooks, StatusSample
+from harness.api.run_state import RunState
 from harness.api.server_failures import with_exit
 from harness.api.steps import FaultStep
 from harness.api.system import NodeStatus, Repair
@@ -49,7 +50,6 @@ from harness.record.run_directory import (
     INJECTIONS_FILE,
     LOG_TIMES_FILE,
 )
-from harness.record.run_state import RunState
 from harness.run import capabilities
 from harness.run.blocking import LoopWatchdog
 from harness.run.fault_coordinator import FaultCoordinator

@@ -30,6 +30,7 @@ from harness.api.backend import Backend, Hosts
 from harness.api.capabilities import SealedDisk
 from harness.api.machine import DetectsUnreachableMachines
 from harness.api.progress import ProgressHooks
+from harness.api.run_state import RunState
 from harness.errors import AckedError, DirectoryError, NodeError
 from harness.history.recorder import Spool
 from harness.record import run_state, starvation
@@ -307,7 +308,7 @@ async def _tear_down(run: RunContext) -> tuple[str, ...]:
     return ()
 
 
-def _completed_state(run: RunContext) -> run_state.RunState:
+def _completed_state(run: RunContext) -> RunState:
     """Add the facts about this host that a later analysis on another host could not determine."""
     run.state.installed = checking.third_party()
     run.state.sealed = capabilities.is_supported(SealedDisk, run.cluster, run.system)

@@ -50,7 +50,7 @@ _SUMMARY = re.compile(rb'\{"name":.*"directory":.*\}$', re.MULTILINE)
 """Finds the output of `acked run --json` among other lines that the child process may print."""
 
 
-class FinishedRun(RunResult, frozen=True, kw_only=True):
+class FinishedRun(RunResult, frozen=True, kw_only=True):  # type: ignore[misc]
     """The result of a run, and the run's directory."""
 
     directory: Path

@@ -94,7 +94,7 @@ def with_nodes(run: RecordedRun, names: dict[str, str]) -> RecordedRun:
             replace(injection, targets=tuple(names[node] for node in injection.targets))
             for injection in run.injections
         ),
-        final_primary=names[run.final_primary],
+        state=replace(run.state, final_primary=names[run.final_primary]),
     )
 
 

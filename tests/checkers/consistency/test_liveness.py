@@ -38,8 +38,8 @@ def injection(number: int, fault: str, *targets: str, healed: bool = True) -> In
 
 
 def run_checker(script, *, recovered, settled=False, final_primary=None, expected=True, **fields):
-    run = replace(
-        script.run(final_primary), recovered=recovered, settled=settled, recovery_expected=expected, **fields
+    run = script.run(
+        final_primary, recovered=recovered, settled=settled, recovery_expected=expected, **fields
     )
     return Liveness().check(run)
 
@@ -95,8 +95,8 @@ def test_without_a_member_of_the_sync_set_nothing_is_acknowledged(mode):
 
 
 def test_a_process_that_somebody_else_may_have_killed_is_inconclusive():
-    run = replace(
-        after().run(None),
+    run = after().run(
+        None,
         recovered=False,
         settled=False,
         unexpected_exits=(UnexpectedExit(node="n2", process="store", at_ns=5, status=-9),),

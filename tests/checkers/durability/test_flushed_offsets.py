@@ -31,7 +31,7 @@ def check(samples, *faults, crash="power-cut", contract=DECLARED, **fields):
     script.final("n1", {"list-0": [1]})
     for fault, node, at, until in ((crash, "n2", 1000, 1300), *faults):
         script.injection(fault, node, at=at, until=until)
-    return Retention().check(replace(script.run(), flushed_samples=samples, **fields))
+    return Retention().check(script.run(flushed_samples=samples, **fields))
 
 
 @pytest.mark.parametrize("crash", ["kill", "power-cut"])

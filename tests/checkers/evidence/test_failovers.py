@@ -298,4 +298,7 @@ def test_a_delayed_disk_loss_does_not_hide_that_writes_were_blocked_until_the_cr
 def test_a_primary_that_crashes_at_its_restart_is_still_unavailable(node, at, counts):
     run = unreported_run((390, "n1"), (9000, "n2"), until=600)
     crash = UnexpectedExit(node=node, process="server", at_ns=ms(at), status=1, last_line="", log="")
-    assert failover_pairs(replace(run, unexpected_exits=(crash,))) == [("n1", "n2")] * counts
+    assert (
+        failover_pairs(replace(run, state=replace(run.state, unexpected_exits=(crash,))))
+        == [("n1", "n2")] * counts
+    )

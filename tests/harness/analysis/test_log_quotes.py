@@ -9,11 +9,11 @@ import pytest
 from harness.analysis import log_quotes
 from harness.api.checker import LossSite
 from harness.api.machine import ClusterConfig
+from harness.api.run_state import RunState
 from harness.history.history import Origin
 from harness.masking import Mask
 from harness.record.result import RootCause, RunResult
 from harness.record.run_directory import LOG_TIMES_FILE
-from harness.record.run_state import RunState
 from harness.report import summary_text
 from harness.verdict import Verdict
 from nodes.backends.process_output import ProcessTable

@@ -2,9 +2,9 @@ from msgspec.structs import replace
 
 from harness.analysis.preconditions import check_preconditions, tally
 from harness.api.injection import Evidence, Injection, idle
+from harness.api.run_state import RunState
 from harness.api.steps import FaultStep
 from harness.record.result import FaultTally
-from harness.record.run_state import RunState
 from harness.verdict import Verdict
 
 FINISHED = RunState(started_ns=1, stopped_ns=9, recovered=True, final_primary="n1")

@@ -30,7 +30,7 @@ def after(fault="power-cut", nodes=NODES, mode=Mode.QUORUM, **settings):
 
 
 def causes(script, *exits, final_primary="n1", **fields):
-    run = replace(script.run(final_primary, unexpected_exits=exits, **fields), first_primary="n1")
+    run = script.run(final_primary, unexpected_exits=exits, first_primary="n1", **fields)
     return group_findings([check_servers(run, acknowledged=2)])[1]
 
 

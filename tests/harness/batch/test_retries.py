@@ -11,13 +11,14 @@ from harness.analysis import problems, run_analysis
 from harness.api.checker import Uncertainty, inconclusive_result
 from harness.api.injection import Evidence, Injection
 from harness.api.machine import UnexpectedExit
+from harness.api.run_state import RunState
 from harness.batch import retries
 from harness.batch.attempts import Attempts
 from harness.batch.records import JournalEntry
 from harness.batch.suite import PlannedRun
 from harness.record import starvation
 from harness.record.result import RunResult
-from harness.record.run_state import STATE_FILE, RunState
+from harness.record.run_state import STATE_FILE
 from harness.record.starvation import StarvationPeriod
 from harness.record.summary import FirstAttempt, summarize
 from harness.report import batch_report, summary_text

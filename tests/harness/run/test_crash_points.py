@@ -18,8 +18,8 @@ from harness.analysis.preconditions import of_crash_points
 from harness.analysis.run_analysis import unchecked_result
 from harness.api import Mode, contract_for
 from harness.api.capabilities import CrashPoint, Moment, Point
+from harness.api.run_state import RunState
 from harness.record.recording import Recording
-from harness.record.run_state import RunState
 from harness.run import crash_points, lifecycle
 from harness.run.crash_points import Planner, Search, share_of
 from harness.scenario import scenario_file

@@ -9,12 +9,12 @@ from msgspec.structs import replace
 from harness.analysis import run_analysis
 from harness.analysis.preconditions import check_preconditions
 from harness.api.machine import MACHINE, Machine, UnexpectedExit, describe_unexpected_exits
+from harness.api.run_state import RunState
 from harness.api.workload import RESERVED
 from harness.history.history import Reply
 from harness.history.recorder import Spool
 from harness.record import summary
 from harness.record.recording import Recording
-from harness.record.run_state import RunState
 from harness.report import run_page, summary_text
 from harness.verdict import Verdict, exit_code
 from tests.support.fakes.run import FakeRun

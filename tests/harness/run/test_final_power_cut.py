@@ -112,7 +112,7 @@ def test_a_fault_does_not_permit_the_loss_of_a_write_that_survived_it(
                 for key, values in zip(op.args[0], op.value, strict=True)
             ],
         )
-        if op.f == "peek" and op.value and op.call_ns > outlived * run.final_cut_ns
+        if op.f == "peek" and op.value and op.call_ns > outlived * run.state.final_cut_ns
         else op
         for op in run.history
     )

@@ -34,7 +34,7 @@ def test_a_run_with_a_repair_passes_with_a_note(tmp_path, capsys):
     assert result.injections[0].healing_ns <= repair.at_ns <= result.injections[0].until_ns
 
     recording = Recording(tmp_path, system=fake.system, workload=fake.workload)
-    assert run_analysis.build_recorded_run(recording, recording.state, Limits()).repairs == (repair,)
+    assert run_analysis.build_recorded_run(recording, recording.state, Limits()).state.repairs == (repair,)
     note = list(summary_text.lines(result, short=True))[1]
     assert note.startswith("  note: the adapter repaired n2 at ")
     assert WHAT in markdown.of_run(summarize(result, directory=None)).decode()

@@ -24,13 +24,13 @@ from checkers.evidence.facts import RunFacts
 from harness.analysis import checking, run_analysis
 from harness.api import Mode
 from harness.api.checker import Limits, RecordedRun
+from harness.api.run_state import RunState
 from harness.api.steps import FaultStep
 from harness.files import Scratch, in_memory
 from harness.history.history import History, without_positions
 from harness.randomness import Draws, derive
 from harness.record.recording import Recording
 from harness.record.result import RunResult
-from harness.record.run_state import RunState
 from harness.run import lifecycle
 from harness.run.context import RunContext
 from harness.scenario.generated import scenarios, target

@@ -12,6 +12,7 @@ from harness.api.fault import effects_of
 from harness.api.injection import Effect, Evidence, Injection
 from harness.api.leaderless import LeaderlessSystem
 from harness.api.progress import StatusSample
+from harness.api.run_state import RunState
 from harness.api.steps import MOST_ADVANCED, FaultStep
 from harness.api.system import Role, SystemConfig
 from harness.api.workload import Workload
@@ -199,16 +200,23 @@ class Script:
         self.op("peek", tuple(lists), at=at, node=node, value=list(lists.values()))
 
     def run(self, final_primary: str | None = "n1", **fields: Any) -> RecordedRun:
-        """Return the run."""
+        """Return the run. `fields` are those of a `RecordedRun` or of its state."""
+        fields = {
+            "recovered": True,
+            "settled": True,
+            "stopped_ns": ms(STOPPED),
+            "reports": self.reports,
+            **fields,
+        }
+        own = {name: fields.pop(name) for name in RecordedRun.__struct_fields__ if name in fields}
         return RecordedRun(
             contract=self.contract,
             history=History.of(self.operations),
             workload=self.workload,
             injections=tuple(self.injections),
             events=tuple(sorted(self.events, key=lambda event: event.at_ns)) if self.reports else (),
-            reports=self.reports,
-            final_primary=final_primary,
-            **{"recovered": True, "settled": True, "stopped_ns": ms(STOPPED), **fields},
+            state=RunState(final_primary=final_primary, **fields),
+            **own,
         )
 
 

@@ -1,0 +1,126 @@
+"""What a run observes about its own course, apart from the history, the injections and the node events."""
+
+from collections.abc import Mapping
+from typing import Any
+
+from msgspec import Struct
+
+from harness.api.capabilities import CrashPoint
+from harness.api.configuration import ServerSetting
+from harness.api.interfaces import Inspection, ServerOrigin
+from harness.api.machine import UnexpectedExit
+from harness.api.server_failures import Absence
+from harness.api.system import Repair
+
+
+class Saturation(Struct, frozen=True, kw_only=True):
+    """A period in which the harness, rather than the system, limited the rate of operations.
+
+    For `seconds`, the clients invoked `rate` operations per second. `cpu` is the fraction of that time in which
+    the clients' thread was running. It spent nearly all the remaining time waiting for a CPU.
+    """
+
+    seconds: float
+    rate: int
+    cpu: float
+
+
+class RunNotes(Struct, kw_only=True):
+    """The part of a run's state that its result and its summary also contain."""
+
+    version: str = ""
+    """The version that the server reported; empty if it reported none."""
+    server: ServerOrigin | None = None
+    """Where the initial primary's server binary came from, if known."""
+    settings: tuple[ServerSetting, ...] = ()
+    """The initial primary's settings that affect durability, and the settings that Acked itself needs."""
+    saturation: Saturation | None = None
+    """None if the harness never limited the rate of operations. Always None in a simulation."""
+    skipped: str | None = None
+    """Why the run was skipped, such as a missing capability."""
+    unsupported: bool = False
+    """True if the run was skipped because its backend or its adapter can never run it, on any host."""
+    interrupted: bool = False
+    error: str | None = None
+    """The message of an error in the harness or on a node."""
+    error_type: str = ""
+    """The class of that error, for its key. It is "TimeoutError" for every error that a timeout caused."""
+    warnings: tuple[str, ...] = ()
+    """Problems that do not affect the verdict, such as a failed teardown."""
+    caveats: tuple[str, ...] = ()
+    """Those `warnings` that say what Acked ignored or changed in the user's configuration."""
+    repairs: tuple[Repair, ...] = ()
+    """The operator's actions that the adapter performed so that nodes could start or rejoin, in time order."""
+    unexpected_exits: tuple[UnexpectedExit, ...] = ()
+    """The system's processes that exited without being killed by a fault."""
+    crash_points: tuple[CrashPoint, ...] = ()
+    """The file operations of the servers. Empty unless `trace_files` or a fault made Acked trace them."""
+
+    @classmethod
+    def fields_of(cls, record: "RunNotes") -> dict[str, Any]:
+        """Return the fields that `record` inherits from this class, as arguments for another subclass."""
+        return {name: getattr(record, name) for name in cls.__struct_fields__}
+
+
+class RunState(RunNotes, kw_only=True):
+    """How far a run got. The run fills this in as it proceeds, and checkers must not change it.
+
+    Times are nanoseconds since the run began, or None if it never reached that point. The clients ran from
+    `started_ns` to `stopped_ns`.
+    """
+
+    started_ns: int | None = None
+    stopped_ns: int | None = None
+    final_cut_ns: int = 0
+    """The time at which the power of all nodes was cut, if the scenario ends that way. Recovery follows it."""
+    reread_ns: int = 0
+    """If the final reads were repeated because the primary had changed, the time of the last repetition."""
+    first_primary: str | None = None
+    """The primary when the clients started, if known."""
+    last_primary: str | None = None
+    """The primary at the time when the clients stopped. Set only if a fault kept some node down at that time."""
+    recovered: bool | None = None
+    """A write was acknowledged within `recovery_s` after all faults were healed. None if the wait ended early."""
+    protected: bool | None = None
+    """After recovery, a write was acknowledged with all required replicas. None if this was not tested."""
+    final_primary: str | None = None
+    """The primary after the last fault was healed. A write has survived if it is in this node's final state.
+    None if there was no primary, or if another node took over while the final state was being read."""
+    read_through: tuple[str, ...] = ()
+    """For the workload `set`: the nodes whose last final read succeeded. Empty if those reads prove nothing."""
+    primaries: tuple[str, ...] = ()
+    """The nodes of a user's deployment that accepted writes at the end of its recovery."""
+    counted: tuple[str, ...] = ()
+    """The nodes whose logs could count in an election (`NodeStatus.counts`). Set only if recovery timed out."""
+    stalled_primary: str | None = None
+    """A primary that acknowledged no write during recovery, although it and enough replicas were reachable."""
+    settled: bool | None = False
+    """All nodes had applied the same entries after recovery. None if that is unknown or a node was catching up."""
+    catching_up: Mapping[str, int | None] = {}
+    """The nodes that were still catching up when the wait for recovery ended, each with its offset if known."""
+    inspections: Mapping[str, Inspection] = {}
+    """The result of checking each node's files with the database's own tool at the end of the run."""
+    unsettled: str | None = None
+    """Why the reads at the end of the run may not show the final state."""
+    left_out: Mapping[int, str] = {}
+    """The indexes of the fault steps that the backend skipped, each with the reason."""
+    cut_short: bool = False
+    """An interrupt or an error stopped the clients, so faults may have ended early or never been injected."""
+    failed_observers: Mapping[str, str] = {}
+    """The first error of each observer that did not work, by the observer's name."""
+    port_conflict: bool = False
+    """True if an unrelated server took a node's port, so the history may contain answers from that server."""
+    blocked: bool = False
+    """True if the run was ended because the adapter blocked the event loop."""
+    absences: tuple[Absence, ...] = ()
+    """The servers that had not returned, or did not replicate again, when the recovery phase ended."""
+    first_start_s: float = 0.0
+    """How long the servers took from their first start until each of them had a role."""
+    restarted: tuple[str, ...] = ()
+    """The nodes whose server Acked restarted during recovery, because it had exited."""
+    sealed: bool = False
+    """Only the nodes and the faults can have written to the disks."""
+    installed: tuple[str, ...] = ()
+    """The third-party checkers that were installed at the time of the run."""
+    seconds: Mapping[str, float] = {}
+    """How long each phase of the run took."""

@@ -146,10 +146,8 @@ def _before_final_cut(run: RecordedRun) -> RecordedRun:
         injections=injections,
         events=[event for event in run.events if event.at_ns < cut_ns],
         statuses=[status for status in run.statuses if status.at_ns < cut_ns],
-        final_primary=run.state.last_primary,
-        last_primary=None,
+        state=replace(run.state, final_primary=run.state.last_primary, last_primary=None, final_cut_ns=0),
         stopped_ns=last_call_ns,
-        final_cut_ns=0,
     )
 
 

@@ -224,6 +224,9 @@ class BrokenDisk(NodeFault):
         if isinstance(disk, CountsDiskUse):
             self._use_before[name] = await disk.disk_use(self.fault)
         await disk.break_disk(self.key, self.fault, amount=self._amount)
+        return await self._probe_injection(world, name)
+
+    async def _probe_injection(self, world: World, name: str) -> tuple[Evidence, ...]:
         if self._shown_by is None:
             return ()
         probe = await _probe(world, name)
@@ -345,6 +348,10 @@ class _FullOptions(Options, frozen=True):
     ] = _EFFECT_WAIT_S
 
 
+_REFILLS = 3
+"""How often a disk is filled again, because a running server may delete a file just after the disk was filled."""
+
+
 class DiskFull(BrokenDisk):
     """Leaves little or no free space on the disks of the targets."""
 
@@ -367,6 +374,14 @@ class DiskFull(BrokenDisk):
         if not isinstance(world.cluster, HasSimulatedTime) and await _runs(world, name):
             self._exited[name] = False
         probes = await super()._inject_on(world, name)
+        for _ in range(_REFILLS):
+            found_space = probes and not probes[0].shown
+            if not found_space or name not in self._exited or await super()._count_hits(world, name):
+                break
+            disk = as_capability(world.machine(name), FaultyDisk)
+            await disk.heal_disk(self.key)
+            await disk.break_disk(self.key, self.fault, amount=self._amount)
+            probes = await self._probe_injection(world, name)
         if probes and not probes[0].shown:
             self._free_space[name] = probes[0]
             return ()

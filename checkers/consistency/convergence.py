@@ -15,13 +15,15 @@ from checkers.consistency.node_differences import (
     Divergence,
     Kind,
     Views,
+    WrongCopy,
     compare_nodes,
     elements_of,
 )
 from checkers.consistency.set_differences import Gap, GapCause, find_gaps
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import unless_corrupted
-from checkers.evidence.text import NO_RECOVERY, last_fault, listed, names, with_explanation, write_lines
+from checkers.evidence.onsets import first_gap, received_ns
+from checkers.evidence.text import NO_RECOVERY, listed, names, with_explanation, with_suspects, write_lines
 from harness.api.checker import (
     Checker,
     CheckResult,
@@ -190,9 +192,28 @@ def _diagnose_writes(facts: RunFacts, title: str, divergence: Divergence) -> Dia
         else ("durability/unique-epochs", "truncation"),
         involved_ids=[(copy.write.id,) for copy in copies if copy.kind is first.kind],
     )
-    faults = last_fault(facts.run.injections, [first.node], facts.run.stopped_ns)
     read = decisive(facts.read_ns(write.key), wrong, str(divergence.kind))
-    return with_explanation(diagnosis, *write_lines(facts, write), *faults, read)
+    diagnosis = with_explanation(diagnosis, *write_lines(facts, write), read)
+    return _with_onset(facts, diagnosis, [copy for copy in copies if copy.node in wrong_nodes])
+
+
+def _with_onset(facts: RunFacts, diagnosis: Diagnosis, copies: Sequence[WrongCopy]) -> Diagnosis:
+    """Add the first evidence of these wrong copies, and the faults that may have caused them."""
+    run = facts.run
+    first = copies[0]
+    node = first.node
+    evident_ns = facts.read_ns(first.write.key) or run.stopped_ns
+    missing = [copy.write for copy in copies if copy.node == node and copy.kind is Kind.LACKS]
+    if gap := first_gap(facts, node, missing):
+        read_ns, skipped = gap
+        if first.write.call_ns < read_ns < run.stopped_ns:
+            evident_ns = read_ns
+            text = f"a read from {node} lacks {skipped.element}, but shows a later write"
+            diagnosis = with_explanation(diagnosis, *diagnosis.lines, ExplanationLine(read_ns, text))
+    # A node may have held the first of these writes for a long time, and lost it when it received the last one.
+    nodes = dict.fromkeys(copy.node for copy in copies)
+    moments_ns = received_ns(run, nodes, (copy.write.call_ns for copy in copies), by_ns=evident_ns)
+    return with_suspects(diagnosis, run, nodes, moments_ns=moments_ns, evident_ns=evident_ns)
 
 
 def _diagnose_values(facts: RunFacts, title: str, divergence: Divergence) -> Diagnosis:
@@ -207,7 +228,9 @@ def _diagnose_values(facts: RunFacts, title: str, divergence: Divergence) -> Dia
         decisive(facts.read_ns(key), f"{other} shows {wrong} than {one}", kind),
     )
     sentence = _sentence(facts.run, f"{other} holds {wrong} than {one}")
-    return Diagnosis(clause="same-data", title=title, sentence=sentence, lines=lines)
+    diagnosis = Diagnosis(clause="same-data", title=title, sentence=sentence, lines=lines)
+    first_write_ns = int(facts.ledger.call_ns[facts.rows_of(key)].min(initial=facts.run.stopped_ns))
+    return with_suspects(diagnosis, facts.run, [other, one], moments_ns=[first_write_ns])
 
 
 def _describe_gap(gap: Gap) -> str:
@@ -235,8 +258,8 @@ def _gap_finding(facts: RunFacts, gap: Gap) -> Finding:
         "receive them. If a node need not return every element, set `partial_reads` in the contract.",
         operations=[write.id for write in gap.writes],
     )
-    faults = last_fault(run.injections, [gap.node], run.stopped_ns)
     read = decisive(gap.read.return_ns, evidence, str(Kind.LACKS))
-    diagnosis = with_explanation(diagnosis, *write_lines(facts, write), *faults, read)
+    diagnosis = with_explanation(diagnosis, *write_lines(facts, write), read)
+    diagnosis = with_suspects(diagnosis, run, [gap.node])
     missing = _abridged([write.value for write in gap.writes])
     return violation(title, f"{gap.node} lacks {missing}", diagnosis=diagnosis)

@@ -36,7 +36,14 @@ from checkers.evidence.keys import NODE_READS
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.primaries import SAMPLE_NS, Terms
 from checkers.evidence.surviving_writes import unless_unread
-from checkers.evidence.text import NO_FINAL_STATE, NO_RECOVERY, at, last_fault, with_explanation, write_lines
+from checkers.evidence.text import (
+    NO_FINAL_STATE,
+    NO_RECOVERY,
+    at,
+    with_explanation,
+    with_suspects,
+    write_lines,
+)
 from harness.api.checker import (
     Checker,
     CheckResult,
@@ -247,8 +254,7 @@ def _diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagn
     unanswered = not first.acknowledged
     what = "had seen unacknowledged writes that were lost" if unanswered else "had seen the lost writes"
     never_acknowledged = "was never acknowledged and " if unanswered else ""
-    before = last_fault(facts.run.injections, [first_read.node], first_read.return_ns)
-    faults = [fault for fault in facts.run.injections if fault.id in loss.injections[:1] or fault in before]
+    faults = [fault for fault in facts.run.injections if fault.id in loss.injections[:1]]
     diagnosis = Diagnosis(
         clause=f"{loss.status}-dirty-read",
         title=f"{plural(reads, 'read')} showed {plural(len(ids), 'write')} that later disappeared",
@@ -263,7 +269,12 @@ def _diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagn
     missing = ExplanationLine(
         facts.read_ns(write.key), f"the final read of {facts.run.final_primary} lacks the write"
     )
-    return with_explanation(diagnosis, *write_lines(facts, write), shown, *faults, missing)
+    diagnosis = with_explanation(diagnosis, *write_lines(facts, write), shown, *faults, missing)
+    # The read is no evidence by itself, because the write may have been lost only afterwards.
+    following = facts.next_surviving(write.key, first_read.return_ns)
+    gone_ns = following.end_ns if following else facts.run.stopped_ns
+    moments_ns = [write.call_ns, first_read.return_ns]
+    return with_suspects(diagnosis, facts.run, [first_read.node], moments_ns=moments_ns, evident_ns=gone_ns)
 
 
 def _with_predecessors(facts: RunFacts, writes: Sequence[LedgerRow]) -> list[tuple[int, ...]]:

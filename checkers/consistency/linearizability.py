@@ -31,6 +31,7 @@ from checkers.evidence.keys import (
     unanswered_transactions,
     why_not_ordered,
 )
+from checkers.evidence.text import with_suspects
 from harness.api.checker import (
     Checker,
     CheckResult,
@@ -422,8 +423,9 @@ class Linearizable(Checker):
         unanswered = list(unanswered_transactions(run))
         if not checked and not unanswered:
             return not_applicable(self.name, "no list, set or register was read")
+        violations.sort(key=lambda violated: _end_ns(violated.proof[-1]))  # explain the first evidence
         findings = [
-            _finding(violations, index, checked) for index in range(min(len(violations), MAX_FINDINGS))
+            _finding(run, violations, index, checked) for index in range(min(len(violations), MAX_FINDINGS))
         ]
         findings += (
             inconclusive_finding(
@@ -489,7 +491,7 @@ def _remarks(model: type[Model], calls: Sequence[Call], proof: Sequence[Call]) -
             yield text.format(first_few([_format(value) for value in values], MAX_LISTED))
 
 
-def _finding(violations: Sequence[_Violation], index: int, checked: int) -> Finding:
+def _finding(run: RecordedRun, violations: Sequence[_Violation], index: int, checked: int) -> Finding:
     """Report one key. The last finding also covers all keys beyond MAX_FINDINGS."""
     reported = violations[index]
     count = len(violations)
@@ -527,7 +529,7 @@ def _finding(violations: Sequence[_Violation], index: int, checked: int) -> Find
         for call in listed
     )
     title = f"no order of {plural(len(reported.proof), 'operation')} on {quoted(reported.key)} is possible"
-    return violation(title, *lines, *reported.remarks, diagnosis=diagnosis)
+    return violation(title, *lines, *reported.remarks, diagnosis=with_suspects(diagnosis, run))
 
 
 def _describe(call: Call) -> str:

@@ -54,6 +54,7 @@ from harness.api.checker import (
     Injection,
     LossSite,
     NodeEvent,
+    Outcome,
     RecordedRun,
     Started,
     SteppedDown,
@@ -69,6 +70,7 @@ from harness.api.checker import (
 from harness.api.events import Medium
 from harness.api.injection import UNRELIABLE_DISK
 from harness.api.runbook import DESTROYS_DATA, affected_nodes
+from harness.api.suspects import find_suspects, stall_evident_ns
 
 REPORT_WITHIN_S = 10.0
 """If a run allows fewer seconds than this for recovery, a node need not report what it is waiting for."""
@@ -126,7 +128,7 @@ class Liveness(Checker):
         if slow := _slow_starters(run):
             return inconclusive_result(
                 self.name,
-                f"{names(slow)} may have been slow to start; try a longer recovery_s",
+                _describe_slow_start(run, slow),
                 label="slow-start",
                 uncertainty=Uncertainty.TIMEOUT,
             )
@@ -249,6 +251,14 @@ def _slow_starters(run: RecordedRun) -> set[str]:
     return {node for node in {sample.node for sample in early} - answered if not exits_ns(run, node)}
 
 
+def _describe_slow_start(run: RecordedRun, nodes: set[str]) -> str:
+    """Suggest a longer wait only if the nodes had not already had that much time while the clients ran."""
+    started_ns = max(restart.until_ns or 0 for restart in restarts_of(run, *nodes))
+    if run.stopped_ns - started_ns > run.recovery_s * 1e9:
+        return f"{names(nodes)} did not answer after the restart at {at(started_ns)}"
+    return f"{names(nodes)} may have been slow to start; try a longer recovery_s"
+
+
 def _has_primary(run: RecordedRun) -> bool:
     """Return whether a primary was running while writes or replication made no progress."""
     if run.state.recovered:
@@ -279,23 +289,35 @@ def _diagnosis(run: RecordedRun, clause: str, title: str, faults: Sequence[Injec
     refusing = {event.node for event in run.events if isinstance(event, Damaged)}
     healed_ns = max((fault.until_ns or 0 for fault in faults), default=0)
     healed = f"All faults were healed by {at(healed_ns)}" if faults else "No fault affected the cluster"
-    sentence = f"{healed}, but {_describe_stuck_state(run)}."
+    stalled_ns = healed_ns
+    if clause == "writes-resume":
+        stalled_ns = _last_acknowledgement_ns(run)
+    evident_ns = stall_evident_ns(faults, stalled_ns, run.recovery_s)
+    suspects = find_suspects(faults, run.contract.nodes, [stalled_ns], evident_ns)
+    sentence = f"{healed}, but {_describe_stuck_state(run)}. {suspects.sentence}".strip()
     for absence in run.state.absences:
         if absence.reason:
             sentence += f" {absence.node} reported: {absence.reason}"
     lines = [ExplanationLine(healed_ns, "the last fault is healed")] if faults else []
     lines.append(decisive(None, title))
-    until_ns = healed_ns + round(run.recovery_s * 1e9)
-    site = LossSite(nodes=run.contract.nodes, from_ns=healed_ns, until_ns=until_ns, cause_ns=healed_ns)
+    from_ns = min(stalled_ns, healed_ns)
+    site = LossSite(nodes=run.contract.nodes, from_ns=from_ns, until_ns=evident_ns, cause_ns=from_ns)
     return Diagnosis(
         clause=clause,
         title=title,
         sentence=sentence,
-        lines=in_order((*map(fault_line, faults[-3:]), *lines)),
-        injections=tuple(injection.id for injection in reversed(faults[-3:])),
+        lines=in_order((*map(fault_line, suspects.likeliest), *lines)),
+        injections=tuple(injection.id for injection in suspects.likeliest),
         site=None if run.reports else site,
         possible_causes=("retention/readable-disk",) if refusing else (server_failures.CHECK,),
     )
+
+
+def _last_acknowledgement_ns(run: RecordedRun) -> int:
+    """Return when the last write was acknowledged while the clients ran, or 0 if none was."""
+    answered = (operation for operation in run.history if operation.outcome is Outcome.OK)
+    returns_ns = (operation.return_ns or 0 for operation in answered if run.workload.writes(operation))
+    return max((at_ns for at_ns in returns_ns if at_ns <= run.stopped_ns), default=0)
 
 
 def _describe_stuck_state(run: RecordedRun) -> str:

@@ -13,7 +13,7 @@ from checkers.consistency.transactions import FORBIDDEN, ModelOptions
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.keys import answers_of, increments, unanswered_transactions
 from checkers.evidence.surviving_writes import unless_unread
-from checkers.evidence.text import NO_FINAL_STATE, at, last_fault, with_explanation
+from checkers.evidence.text import NO_FINAL_STATE, at, with_suspects
 from harness.api.checker import (
     Checker,
     CheckResult,
@@ -126,16 +126,16 @@ def _wrong_balances(run: RecordedRun, wrong: Mapping[str, tuple[Any, int]]) -> I
         for key, (actual, expected) in wrong.items()
     ]
     title = f"transfers took effect only in part, or twice: {plural(len(wrong), 'wrong balance')}"
-    faults = last_fault(run.injections, run.contract.nodes, run.stopped_ns)
     read_ns = RunFacts(run).read_ns(next(iter(wrong)))
     read = decisive(read_ns, f"the final read of {run.final_primary}: {examples[0]}")
     diagnosis = Diagnosis(
         clause="whole-transfers",
         title=title,
         sentence=f"In the end {examples[0]}.",
+        lines=(read,),
         possible_causes=("durability/exactly-once", "convergence"),
     )
-    yield violation(title, *_examples(examples), diagnosis=with_explanation(diagnosis, *faults, read))
+    yield violation(title, *_examples(examples), diagnosis=with_suspects(diagnosis, run))
 
 
 def _examples(examples: Sequence[str]) -> Sequence[str]:

@@ -32,6 +32,7 @@ from harness.api.checker import Effect, Injection, LossSite, Medium
 from harness.api.configuration import Copy
 from harness.api.injection import DAMAGE
 from harness.api.runbook import affected_nodes
+from harness.api.suspects import affects
 
 FAULTS = 3
 """An explanation mentions at most this many faults, besides those that destroyed copies."""
@@ -78,6 +79,8 @@ class Attribution(Struct, frozen=True, kw_only=True):
     """Whether the first of `failovers` had replaced the primary before that primary acknowledged the write."""
     destroying: Sequence[Injection]
     """Those of `destroying_faults` that may have caused the loss."""
+    unrelated: Set[int]
+    """The ids of the faults that do not explain the loss. See `_unrelated_faults`."""
     onsets_ns: Mapping[int, int]
     """See `late_onsets_ns`."""
     storage_fault: Injection | None
@@ -156,16 +159,10 @@ def attribute(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Attrib
         failovers=failovers,
         deposed=deposed,
         destroying=destroying,
+        unrelated=unrelated,
         onsets_ns=late_onsets_ns(facts, lost.write),
         storage_fault=storage_faults[-1] if storage_faults else None,
     )
-
-
-def affects(fault: Injection, node: str | None) -> bool:
-    """Return whether a fault acted on a node or on its links. Any fault may have acted on an unknown node."""
-    if node is None or node in fault.targets or not fault.targets:
-        return True
-    return any(node in link for evidence in fault.injected for link in evidence.cut)
 
 
 def site_of(facts: RunFacts, loss: Attribution) -> LossSite:

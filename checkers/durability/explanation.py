@@ -17,7 +17,6 @@ from msgspec.structs import replace
 from checkers.durability.attribution import (
     Alone,
     Attribution,
-    affects,
     attribute,
     certain_ns,
     copies_without_power,
@@ -28,9 +27,11 @@ from checkers.durability.attribution import (
 )
 from checkers.durability.classification import LossStatus, LostElement, ViolationKind
 from checkers.durability.reasons import conclusion, reason
+from checkers.evidence.anomalous_reads import AnomalousReads
 from checkers.evidence.copy_lifetimes import Copy, CopyLoss
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.ledger import LedgerRow
+from checkers.evidence.onsets import first_gap, received_ns
 from checkers.evidence.positions import position_at
 from checkers.evidence.text import (
     at,
@@ -41,6 +42,7 @@ from checkers.evidence.text import (
     names,
     seconds,
     with_explanation,
+    with_suspects,
     write_lines,
 )
 from harness.api.checker import (
@@ -57,8 +59,9 @@ from harness.api.checker import (
     Verdict,
     in_order,
 )
-from harness.api.injection import only_maintenance
+from harness.api.injection import DAMAGE, only_maintenance
 from harness.api.steps import LEAST_ADVANCED
+from harness.api.suspects import affects, find_suspects
 from harness.text import lost_of, plural
 
 COPIES = 3
@@ -131,7 +134,10 @@ def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> D
     late = [_moved(by_id[id_], at_ns) for id_, at_ns in loss.onsets_ns.items() if id_ in by_id]
     lines[lines.index(decisive)] = replace(decisive, kind=loss.kind, decisive=True)
     on_time = (line for id_, line in by_id.items() if id_ not in loss.onsets_ns)
-    return replace(diagnosis, lines=in_order((*on_time, *lines, *late)), injections=tuple(by_id))
+    diagnosis = replace(diagnosis, lines=in_order((*on_time, *lines, *late)), injections=tuple(by_id))
+    if classification.copies or classification.election:
+        return diagnosis
+    return _with_other_suspects(facts, loss, _with_rebuild(facts, loss, diagnosis))
 
 
 def loss_explanation(facts: RunFacts, lost: LostElement) -> Finding:
@@ -163,6 +169,77 @@ def loss_explanation(facts: RunFacts, lost: LostElement) -> Finding:
         title=f"{write.element} was acknowledged and is lost: {classification.status}",
         lines=(*lines, conclusion(facts, write, classification)),
     )
+
+
+def _with_rebuild(facts: RunFacts, loss: Attribution, diagnosis: Diagnosis) -> Diagnosis:
+    """Say so if the write was lost because Acked replaced a primary whose server had exited."""
+    run = facts.run
+    primary = facts.primary_of(loss.write)
+    # Only a promotion on which Acked itself decided has `compared`.
+    promotion = next((fault for fault in loss.later_faults if fault.compared), None)
+    if promotion is None or primary in promotion.compared:
+        return diagnosis
+    period = range(loss.write.end_ns, promotion.from_ns)
+    exits = [
+        ending for ending in run.state.unexpected_exits if ending.node == primary and ending.at_ns in period
+    ]
+    if not exits:
+        return diagnosis
+    sentence = f"Acked promoted {listed(promotion.targets)} because {primary} had exited and stayed down."
+    lines = [ExplanationLine(exits[-1].at_ns, f"{primary} exits, and stays down")]
+    repairs = (
+        repair for repair in run.state.repairs if repair.node == primary and repair.at_ns > promotion.from_ns
+    )
+    if repair := next(repairs, None):
+        sentence += f" At {at(repair.at_ns)} {primary} was repaired: Acked {repair.what}."
+        lines.append(ExplanationLine(repair.at_ns, f"Acked repairs {primary}"))
+    return replace(
+        diagnosis, sentence=f"{diagnosis.sentence} {sentence}", lines=in_order((*diagnosis.lines, *lines))
+    )
+
+
+def _with_other_suspects(facts: RunFacts, loss: Attribution, diagnosis: Diagnosis) -> Diagnosis:
+    """List the faults that may have caused a loss without node events, unless the sentence has the only cause."""
+    run = facts.run
+    write = loss.write
+    site = diagnosis.site
+    if site is None or loss.alone or loss.deposed:
+        return diagnosis
+    nodes = (*site.nodes, *sorted(loss.required))
+    moments_ns = [write.end_ns]
+    evident_ns = site.until_ns
+    is_permitted = loss.classification.status is LossStatus.PERMITTED
+    if not is_permitted and run.final_primary and _may_be_gap(facts, loss, site):
+        gap = first_gap(facts, run.final_primary, [write])
+        evident_ns = gap[0] if gap else run.stopped_ns
+        nodes = run.contract.nodes
+        calls_ns = facts.ledger.call_ns[np.isin(facts.ledger.id, diagnosis.operations)].tolist()
+        moments_ns += received_ns(run, nodes, calls_ns, by_ns=evident_ns)
+    related = [fault for fault in run.injections if _may_contribute(fault, loss)]
+    run = replace(run, injections=related)
+    faults = find_suspects(run.injections, nodes, moments_ns, evident_ns).likeliest
+    disk_failed = any(fault.has_effect(Effect.DISK_FAILED) for fault in faults)
+    is_elsewhere = not any(affects(fault, node) for fault in faults for node in site.nodes)
+    if is_elsewhere and loss.failovers:  # the failover explains the loss better
+        return diagnosis
+    if faults == [loss.destroyer] or (is_permitted and not disk_failed):
+        return diagnosis
+    return with_suspects(diagnosis, run, nodes, moments_ns=moments_ns, evident_ns=evident_ns)
+
+
+def _may_contribute(fault: Injection, loss: Attribution) -> bool:
+    """Return False for unrelated damage, and for the loss of copies that the guarantee tolerates."""
+    if fault.has_effect(*DAMAGE):
+        return fault.id not in loss.unrelated
+    is_tolerated = loss.required and set(fault.targets) <= set(loss.classification.match.others)
+    return not (is_tolerated and fault in loss.destroying)
+
+
+def _may_be_gap(facts: RunFacts, loss: Attribution, site: LossSite) -> bool:
+    """Return whether a write may have disappeared only after later writes, which survived."""
+    shown_ns = facts.run.derived(AnomalousReads).last_shown.get((loss.write.key, loss.write.value), {})
+    was_shown_later = any(at_ns > site.until_ns for at_ns in shown_ns.values())
+    return was_shown_later or not (loss.destroyer or loss.successor or loss.failovers)
 
 
 def _diagnosis_without_primary(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagnosis:
@@ -291,8 +368,12 @@ def _describe_required_copy(facts: RunFacts, loss: Attribution) -> str:
     if len(loss.required) > 1 and not destroyed:
         copy = f"copies {contract.guarantee}"
     text = f" The guarantee required {copy}"
+    all_crashed = loss.destroyer and set(loss.destroyer.targets).issuperset(contract.nodes)
+    may_be_election = (loss.successor or loss.failovers) and len(loss.required) > 1 and not all_crashed
     if loss.destroyer is None:
         text += ", and no crash explains the loss"
+    elif loss.destroyer.has_effect(Effect.MEMORY_LOST) and may_be_election:
+        text += ". Either a node without the write became the primary, or no copy survived"
     elif loss.destroyer.has_effect(Effect.MEMORY_LOST):
         text += ". The write was either not on disk at that power cut, or was discarded afterwards"
     if destroyed:

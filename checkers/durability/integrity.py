@@ -21,9 +21,9 @@ from msgspec.structs import replace
 
 from checkers.evidence.anomalous_reads import AnomalousReads, ReadSummary
 from checkers.evidence.facts import RunFacts
-from checkers.evidence.fault_effects import active_injections
 from checkers.evidence.ledger import LedgerRow
-from checkers.evidence.text import at, last_fault, names, with_explanation, write_lines
+from checkers.evidence.onsets import received_ns
+from checkers.evidence.text import at, names, with_explanation, with_suspects, write_lines
 from harness.api import checker, runbook
 from harness.api.checker import (
     Checker,
@@ -42,7 +42,7 @@ from harness.api.checker import (
     result_of,
     violation,
 )
-from harness.api.injection import UNRELIABLE_DISK, Injection
+from harness.api.injection import UNRELIABLE_DISK
 from harness.api.workload import SetWorkload
 from harness.history.history import FAIL, INFO
 from harness.text import plural
@@ -91,9 +91,6 @@ def _diagnosis(facts: RunFacts, clause: str, title: str, damages: Sequence[_Dama
         read = first.read.read
         read_ns = first.read.return_ns
     by_ns = first.write.end_ns if first.write and clause == "failed-writes" else read_ns
-    faults = last_fault(facts.run.injections, facts.contract.nodes, by_ns)
-    if first.write and clause == "exactly-once":  # a fault during the write may have caused a retry
-        faults = _faults_during(facts, first.write) or faults
     diagnosis = Diagnosis(
         clause=clause,
         title=title.format(plural(len(ids or damages), "write")),
@@ -103,13 +100,13 @@ def _diagnosis(facts: RunFacts, clause: str, title: str, damages: Sequence[_Dama
         involved_ids=list(zip(ids)),
     )
     written = write_lines(facts, first.write) if first.write else ()
-    return with_explanation(diagnosis, *written, *faults, decisive(read_ns, f"{read} shows {first.what}"))
-
-
-def _faults_during(facts: RunFacts, write: LedgerRow) -> list[Injection]:
-    """Return the faults that were active while a client waited for the outcome of a write."""
-    active = active_injections(facts.run.injections, since_ns=write.call_ns, until_ns=write.end_ns)
-    return [fault for fault in active if fault.injection_proven]
+    diagnosis = with_explanation(diagnosis, *written, decisive(read_ns, f"{read} shows {first.what}"))
+    if clause == "list-order" and first.write and first.read and first.read.node:
+        moments_ns = received_ns(facts.run, [first.read.node], [first.write.call_ns], by_ns=read_ns)
+        return with_suspects(
+            diagnosis, facts.run, [first.read.node], moments_ns=[first.write.call_ns, *moments_ns]
+        )
+    return with_suspects(diagnosis, facts.run, evident_ns=by_ns)
 
 
 def _find_applied_failed_writes(facts: RunFacts) -> Iterator[_Damage]:

@@ -33,10 +33,10 @@ from checkers.evidence.ledger import Ledger
 from checkers.evidence.text import (
     at,
     becomes_primary,
-    last_fault,
     names,
     summarize_remaining,
     with_explanation,
+    with_suspects,
 )
 from harness.api.checker import (
     Checker,
@@ -138,7 +138,6 @@ def _diagnose_reused_epoch(
     facts: RunFacts, title: str, first: Elected, second: Elected, kind: str
 ) -> Diagnosis:
     """Diagnose a reused epoch number, which makes the entries of two epochs indistinguishable."""
-    faults = last_fault(facts.run.injections, second.heard, second.at_ns)
     ledger = facts.ledger
     unanswered = (ledger.epoch < 0) & (ledger.call_ns >= first.at_ns)
     diagnosis = Diagnosis(
@@ -150,7 +149,8 @@ def _diagnose_reused_epoch(
     )
     began = ExplanationLine(first.at_ns, f"{becomes_primary(first)}, in epoch {first.epoch}")
     again = decisive(second.at_ns, f"{becomes_primary(second)}, in epoch {second.epoch}", kind)
-    return with_explanation(diagnosis, began, *faults, again)
+    diagnosis = with_explanation(diagnosis, began, again)
+    return with_suspects(diagnosis, facts.run, second.heard, moments_ns=[second.at_ns])
 
 
 def _find_missing_evidence(facts: RunFacts) -> Iterator[Finding]:

@@ -32,7 +32,7 @@ from checkers.evidence.epochs import Lineage
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.missing_copies import DISK_ERROR
 from checkers.evidence.restarts import exits_ns, restarts_of
-from checkers.evidence.text import at, last_fault, names, with_explanation, write_lines
+from checkers.evidence.text import at, names, with_explanation, with_suspects, write_lines
 from harness.api.checker import (
     Applied,
     Checker,
@@ -224,8 +224,8 @@ class _DurableLog:
             ExplanationLine(reported_ns, f"{self._node} reports entry {last} of epoch {epoch} on its disk")
             for epoch, _, last, reported_ns in self._ranges[-1:]
         )
-        faults = last_fault(self._injections, [self._node], at_ns)
-        return with_explanation(diagnosis, *reports, *faults, decisive(at_ns, f"{self._node} {action}", kind))
+        diagnosis = with_explanation(diagnosis, *reports, decisive(at_ns, f"{self._node} {action}", kind))
+        return with_suspects(diagnosis, self._facts.run, [self._node], moments_ns=[at_ns])
 
     def _end(self) -> tuple[int, int]:
         epoch, _, last, _ = self._ranges[-1]
@@ -324,7 +324,6 @@ def _wrong_truncation(facts: RunFacts, truncation: Truncated, primary: Elected, 
         (truncation.at_ns, _describe_truncation(truncation)),
     ]
     title = f"{truncation.node} truncated {count} that its primary {primary.node} held"
-    faults = last_fault(facts.run.injections, [truncation.node, write.node], truncation.at_ns)
     how = "installs a snapshot that lacks" if truncation.by_snapshot else "deletes"
     deletes = f"{truncation.node} follows {primary.node} and {how} the write, which {primary.node} holds"
     diagnosis = Diagnosis(
@@ -334,8 +333,9 @@ def _wrong_truncation(facts: RunFacts, truncation: Truncated, primary: Elected, 
         "although a node may delete only what its primary lacks.",
         operations=facts.ledger.id[removed].tolist(),
     )
-    diagnosis = with_explanation(
-        diagnosis, *write_lines(facts, write), *faults, decisive(truncation.at_ns, deletes)
+    diagnosis = with_explanation(diagnosis, *write_lines(facts, write), decisive(truncation.at_ns, deletes))
+    diagnosis = with_suspects(
+        diagnosis, facts.run, [truncation.node, write.node], moments_ns=[truncation.at_ns]
     )
     return violation(
         title, *(f"{at(at_ns)}: {what}" for at_ns, what in sorted(explanation)), diagnosis=diagnosis

@@ -20,9 +20,9 @@ from checkers.evidence.text import (
     NO_RECOVERY,
     at,
     becomes_primary,
-    last_fault,
     seconds,
     with_explanation,
+    with_suspects,
 )
 from harness.api.checker import (
     CheckResult,
@@ -178,7 +178,6 @@ def miss_diagnosis(
     node = read.node or "a node"
     answered_ns = read.return_ns or read.call_ns
     ids = list(dict.fromkeys(stale_read.id for stale_read, _ in misses))
-    faults = last_fault(run.injections, [read.node, write.node], answered_ns)
     elections = [
         election for election in RunFacts(run).lineage.elections.values() if election.at_ns <= answered_ns
     ][1:]
@@ -202,4 +201,5 @@ def miss_diagnosis(
     elected = (ExplanationLine(election.at_ns, becomes_primary(election)) for election in elections[-1:])
     asked = ExplanationLine(read.call_ns, f"a client reads {write.key}")
     answer = decisive(answered_ns, f"{node} answers {role} without the write", kind)
-    return with_explanation(diagnosis, *faults, *elected, written, asked, answer)
+    diagnosis = with_explanation(diagnosis, *elected, written, asked, answer)
+    return with_suspects(diagnosis, run, [read.node, write.node], moments_ns=[write.call_ns, answered_ns])

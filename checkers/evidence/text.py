@@ -16,10 +16,13 @@ from harness.api.checker import (
     ExplanationLine,
     Finding,
     Injection,
+    LossSite,
     Outcome,
+    RecordedRun,
     Verdict,
     in_order,
 )
+from harness.api.suspects import find_suspects
 
 if TYPE_CHECKING:  # These modules import numpy, which would slow down the parsing of scenario files.
     from checkers.evidence.facts import RunFacts
@@ -120,8 +123,37 @@ def with_explanation(diagnosis: Diagnosis, *explanation: Injection | Explanation
     return replace(diagnosis, lines=in_order(lines), injections=injections)
 
 
+def with_suspects(
+    diagnosis: Diagnosis,
+    run: RecordedRun,
+    nodes: Iterable[str | None] = (),
+    *,
+    moments_ns: Sequence[int] = (),
+    evident_ns: int | None = None,
+) -> Diagnosis:
+    """Add the faults that may have caused a violation to its timeline and its sentence, and give it a site.
+
+    `harness.api.suspects` explains the arguments. By default, all nodes are affected, the only moment is the first
+    line of the timeline, and the first evidence is its decisive line.
+    """
+    affected = tuple(dict.fromkeys(filter(None, nodes))) or run.contract.nodes
+    if evident_ns is None:
+        evident_ns = next(line.at_ns for line in diagnosis.lines if line.decisive) or run.stopped_ns
+    moments_ns = moments_ns or [diagnosis.lines[0].at_ns or evident_ns]
+    suspects = find_suspects(run.injections, affected, moments_ns, evident_ns)
+    added = [fault for fault in suspects.likeliest if fault.id not in diagnosis.injections]
+    site = LossSite(nodes=affected, from_ns=min(moments_ns), until_ns=evident_ns, cause_ns=moments_ns[0])
+    return replace(
+        diagnosis,
+        sentence=f"{diagnosis.sentence} {suspects.sentence}".strip(),
+        lines=in_order((*map(fault_line, added), *diagnosis.lines)),
+        injections=(*diagnosis.injections, *(fault.id for fault in added)),
+        site=diagnosis.site or site,
+    )
+
+
 def fault_line(injection: Injection) -> ExplanationLine:
-    """Return the explanation line for the start of a fault. The line mentions only effects that were observed."""
+    """Return the timeline line for the start of a fault. The line mentions only effects that were observed."""
     distinct = dict.fromkeys(evidence.remark for evidence in injection.injected)
     remarks = ", ".join(filter(None, (*distinct, injection.detail)))
     detail = f" ({textwrap.shorten(remarks, 90, placeholder=' …')})" if remarks else ""
@@ -181,16 +213,6 @@ def fault_name(injection: Injection) -> str:
         return f"the clean shutdown of {listed(injection.targets)}" + (f" ({remarks})" if remarks else "")
     where = f" on {listed(injection.targets)}" if injection.targets else ""
     return f"the fault '{injection.fault}'{where}"
-
-
-def last_fault(injections: Iterable[Injection], nodes: Collection[str | None], by_ns: int) -> list[Injection]:
-    """Return a list with the last fault that took effect on one of the nodes by `by_ns`, or an empty list."""
-    injected = [
-        fault
-        for fault in injections
-        if fault.injection_proven and fault.from_ns <= by_ns and any(n in nodes for n in fault.targets)
-    ]
-    return sorted(injected, key=lambda injection: injection.from_ns)[-1:]
 
 
 def last_restart(restarts: Sequence[Restart], by_ns: int) -> list[Injection | ExplanationLine]:

@@ -151,6 +151,8 @@ def _default_diagnosis(check: CheckResult, first: Finding) -> Diagnosis:
         sentence += f", and {plural(len(more), 'more finding')}"
         sentence += f", such as: {more[0]}" if len(more) > 1 else f": {more[0]}"
     lines = () if first.verdict is Verdict.ERROR else explanation_lines(first.lines)
+    if first.verdict is Verdict.INCONCLUSIVE and not more:
+        return Diagnosis(clause="", title=str(first.title), lines=lines)
     return Diagnosis(clause="", title=str(first.title), sentence=f"{sentence}.", lines=lines)
 
 
@@ -236,7 +238,7 @@ def _cause(symptoms: Sequence[_Symptom]) -> RootCause:
         cause,
         lost_write=next(map(int, first_loss.operations), None),
         lost_ns=first_loss.lost_ns,
-        site=first_loss.site,
+        site=diagnosis.site or first_loss.site,
     )
 
 

@@ -1,4 +1,8 @@
-"""Quotes the warnings and errors that the affected nodes logged near a loss or a failed recovery.
+"""Quotes the warnings and errors that the affected nodes logged near a violation or a failed recovery.
+
+The errors with which servers exited come first. A line is omitted if a server also logged it while the cluster was
+healthy, or if it follows a fault that began after the problem was evident. If a wait timed out, the last error of
+each node that the finding names is quoted.
 
 Servers use many formats for times, and some print none. A line is therefore dated by its arrival, which the run
 records in `log_times.jsonl`. In a log that was fetched at the end of the run, such as that of a container, a line
@@ -11,7 +15,7 @@ import contextlib
 import re
 from bisect import bisect_right
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from operator import attrgetter
 
@@ -19,14 +23,18 @@ from msgspec.structs import replace
 
 from harness import files
 from harness.analysis import log_patterns
-from harness.api.checker import LossSite
+from harness.api.checker import LossSite, Uncertainty
+from harness.api.injection import UNRELIABLE_DISK, Effect
 from harness.api.machine import LogTime
+from harness.api.run_state import RunState
+from harness.api.server_failures import ROUTINE_LINE, was_stopped_by_signal
 from harness.errors import DamagedError
 from harness.history import json_lines
 from harness.record.recording import Recording
 from harness.record.result import LogQuote, RootCause
 from harness.record.run_directory import LOG_TIMES_FILE, LOGS
 from harness.text import escape_invisible
+from harness.verdict import Verdict
 
 QUOTES = 3
 
@@ -36,10 +44,11 @@ _MARGIN_NS = 1_000_000_000
 _LONGEST = 300
 
 _ABOUT_DATA = re.compile(
-    r"truncat|corrupt|checksum(?! version)|\bcrc|\btorn\b|damaged|discard(?!_)|diverg"
+    r"truncat|corrupt|checksum(?! version)|\bcrc|\btorn\b|damaged|diverg"
     r"|\bdiffers\b|rewind|\broll(ed|ing)? ?back"
     r"|\b(bad|invalid|incomplete|partial|missing) (record|entry|entries|block|page|segment|frame|magic)"
-    r"|\b(drop|skipp|ignor|delet|remov|overwrit)\w* .{0,30}\b(log|tail|records?|entry|entries|writes?)\b"
+    r"|\b(drop|discard|skipp|ignor|delet|remov|overwrit)\w* .{0,30}"
+    r"\b(log|tail|records?|entry|entries|writes?|bytes)\b"
     r"|\b(f?sync|fdatasync|flush|write) (error|fail)|(could not|cannot|failed to) (f?sync|fdatasync|flush)"
     r"|\bEIO\b|ENOSPC|input/output error|no space left|data loss",
     re.IGNORECASE,
@@ -47,11 +56,14 @@ _ABOUT_DATA = re.compile(
 """Matches messages about damaged or discarded data. Many servers log them without a level, or as information."""
 
 _PROBLEM = re.compile(
-    r"\b(warn|warning|wrn|err|error|severe|crit|critical|fatal|panic|failed|failure|cannot|could not|unable)\b"
-    r"|(?-i:\w(Error|Exception)\b|^[WEF]\d{4} |\d [WE] \| |\d\.\d{3} # |\"s\":\"[WEF]\")",
+    r"\b(warn|warning|wrn|err|error|severe|crit|critical|fatal|panic|failed|failure|can(no|')t|could not|unable)\b"
+    r"|(?-i:\w(Error|Exception)\b|^[WEF]\d{4} |\d [WE] \| |\"s\":\"[WEF]\")",
     re.IGNORECASE,
 )
-"""Matches the usual words for problems, and the levels of glog, capnslog, Redis and MongoDB."""
+"""Matches the usual words for problems, and the levels of glog, capnslog and MongoDB.
+
+The warning level of Redis is omitted, because Redis also uses it for routine events.
+"""
 
 _EXPECTED = re.compile(
     r"connect|socket|timeout|timed out|deadline|broken pipe|unreachable|\bEOF\b|starting up|shutting down"
@@ -60,46 +72,140 @@ _EXPECTED = re.compile(
 )
 """Matches the problems that partitions and restarts cause in a correct server."""
 
+_EXPECTED_RANK = 2
+
 _LEADING_TIME = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)")
 
 
 def add_quotes(causes: Sequence[RootCause], recording: Recording) -> tuple[RootCause, ...]:
-    """Return the causes, with `RootCause.logged` set for those that have a site."""
-    if not any(cause.site for cause in causes):
+    """Return the causes, with `RootCause.logged` set for those that have a site or are a timeout."""
+    if not any(cause.site or _is_timeout(cause) for cause in causes):
         return tuple(causes)
-    times = _read_times(recording)
-    return tuple(
-        replace(cause, logged=_quotes_near(cause.site, recording, times)) if cause.site else cause
-        for cause in causes
+    logs = _Logs(recording)
+    return tuple(replace(cause, logged=logs.quotes_for(cause)) for cause in causes)
+
+
+class _Logs:
+    """The warnings and errors of all nodes of a run."""
+
+    def __init__(self, recording: Recording) -> None:
+        self._recording = recording
+        self._state = recording.state or RunState()
+        self._faults = [fault for fault in recording.injections if not fault.idle]
+        self._lines = [
+            replace(line, text=self._printable(line.text))
+            for line in _dated_lines(recording)
+            if _is_notable(line.text)
+        ]
+        self._exits = list(self._exit_errors())
+
+    def quotes_for(self, cause: RootCause) -> tuple[LogQuote, ...]:
+        """Return the lines to quote for a cause."""
+        if cause.site:
+            return self._quotes_near(cause.site, cause)
+        return self._last_errors(cause) if _is_timeout(cause) else ()
+
+    def _quotes_near(self, site: LossSite, cause: RootCause) -> tuple[LogQuote, ...]:
+        """Return the errors that ended a server or led to its rebuild, and then other lines in time order."""
+
+        def distance_ns(quote: LogQuote) -> int:
+            return abs(quote.at_ns - site.cause_ns)
+
+        def priority(quote: LogQuote) -> tuple[int, int, int]:
+            return _rank(quote.text), site.nodes.index(quote.node), distance_ns(quote)
+
+        from_ns, until_ns = self._period(site, cause.injections)
+        lines = [line for line in self._unusual_lines(from_ns) if from_ns <= line.at_ns <= until_ns]
+        exits = [quote for quote in self._exits if from_ns <= quote.at_ns <= until_ns]
+        fatal = sorted((*exits, *self._refusals(lines)), key=distance_ns)
+        others = sorted((line for line in lines if line.node in site.nodes), key=priority)
+        if fatal:  # most other errors only follow from the exit
+            others = [line for line in others if _ABOUT_DATA.search(line.text)]
+        elif cause.checker != "liveness":  # a failed connection can explain an outage, but not wrong data
+            others = [line for line in others if _rank(line.text) < _EXPECTED_RANK]
+        chosen = _distinct((*fatal, *others))[:QUOTES]
+        first = [quote for quote in chosen if quote in fatal]
+        return (*first, *sorted(chosen[len(first) :], key=attrgetter("at_ns")))
+
+    def _period(self, site: LossSite, injection_ids: Sequence[int]) -> tuple[int, int]:
+        """Return the period to quote from. It includes the storage faults that the explanation names."""
+        from_ns = site.from_ns - _MARGIN_NS
+        until_ns = site.until_ns + _MARGIN_NS
+        for fault in self._faults:
+            if fault.from_ns > site.until_ns:
+                until_ns = min(until_ns, fault.from_ns)
+            elif fault.id in injection_ids and fault.has_effect(Effect.DISK_FAILED, *UNRELIABLE_DISK):
+                from_ns = min(from_ns, fault.from_ns)
+        return from_ns, until_ns
+
+    def _last_errors(self, cause: RootCause) -> tuple[LogQuote, ...]:
+        """Return the last error of each node that a cause names, or of every node if those have logged none."""
+        words = re.findall(r"[\w-]+", cause.title)
+        first_fault_ns = min((fault.from_ns for fault in self._faults), default=0)
+        errors = [line for line in self._unusual_lines(first_fault_ns) if not ROUTINE_LINE.search(line.text)]
+        errors += self._exits
+        errors = [error for error in errors if error.node in words] or errors
+
+        def priority(quote: LogQuote) -> tuple[bool, int]:
+            if quote in self._exits:  # a server may log the consequences of its fatal error while it exits
+                return True, quote.at_ns + _MARGIN_NS
+            return _rank(quote.text) < _EXPECTED_RANK, quote.at_ns
+
+        last_by_node = {error.node: error for error in sorted(errors, key=priority)}
+        return tuple(sorted(last_by_node.values(), key=priority, reverse=True)[:QUOTES])
+
+    def _unusual_lines(self, from_ns: int) -> list[LogQuote]:
+        """Omit what any node logged before the first fault, or as mere information before `from_ns`."""
+        trouble_ns = min((from_ns, *(fault.from_ns for fault in self._faults)))
+        healthy_until_ns = max(trouble_ns, self._state.started_ns or 0)
+        usual = set()
+        for line in self._lines:
+            if line.at_ns < healthy_until_ns or (line.at_ns < from_ns and ROUTINE_LINE.search(line.text)):
+                usual.add(log_patterns.pattern_of(line.text))
+        return [line for line in self._lines if log_patterns.pattern_of(line.text) not in usual]
+
+    def _refusals(self, lines: Sequence[LogQuote]) -> Iterator[LogQuote]:
+        """Yield the most telling error of each server that kept running until Acked rebuilt its node."""
+        for fault in self._faults:
+            period = range(fault.from_ns, fault.until_ns or 0)
+            exited = {quote.node for quote in self._exits if quote.at_ns in period}
+            for node in sorted(fault.rebuilt - exited):
+                errors = [line for line in lines if line.node == node and line.at_ns in period]
+                if errors:
+                    yield min(errors, key=lambda line: _rank(line.text))
+
+    def _exit_errors(self) -> Iterator[LogQuote]:
+        """Yield the line that explains each exit, with its line number if it is among the dated lines."""
+        for ending in self._state.unexpected_exits:
+            if not ending.last_line or was_stopped_by_signal(ending):
+                continue
+            text = self._printable(ending.last_line.strip())
+            place = escape_invisible(ending.log or f"{LOGS}/{ending.node}")
+            quote = LogQuote(node=ending.node, at_ns=ending.at_ns, text=text, place=place)
+            for line in self._lines:
+                if line.node == ending.node and line.at_ns <= ending.at_ns and text in line.text:
+                    quote = line
+            yield quote
+
+    def _printable(self, text: str) -> str:
+        return escape_invisible(self._recording.mask.text(text).expandtabs(1)[:_LONGEST])
+
+
+def _is_timeout(cause: RootCause) -> bool:
+    waited_for_nodes = cause.checker in ("preconditions", "liveness", "convergence")
+    return (
+        waited_for_nodes
+        and cause.verdict is Verdict.INCONCLUSIVE
+        and cause.uncertainty is Uncertainty.TIMEOUT
     )
 
 
-def _quotes_near(
-    site: LossSite, recording: Recording, times: Mapping[str, Sequence[LogTime]]
-) -> tuple[LogQuote, ...]:
-    """Return the most telling lines in time order. Lines that differ only in numbers are quoted once per node."""
-
-    def priority(quote: LogQuote) -> tuple[int, int, int]:
-        return _rank(quote.text), site.nodes.index(quote.node), abs(quote.at_ns - site.cause_ns)
-
-    started_ns = recording.state.started_ns if recording.state else None
-    best: dict[tuple[str, str], LogQuote] = {}
-    usual = set()
-    for node in site.nodes:
-        for line in _dated_lines(node, recording, times):
-            at_startup = line.at_ns < (started_ns or 0)
-            is_near = site.from_ns - _MARGIN_NS <= line.at_ns <= site.until_ns + _MARGIN_NS
-            if not (at_startup or is_near) or not _is_notable(line.text):
-                continue
-            quote = replace(line, text=escape_invisible(recording.mask.text(line.text)[:_LONGEST]))
-            kind = (node, log_patterns.pattern_of(quote.text))
-            if at_startup:
-                usual.add(kind)  # the server also logs this when nothing is wrong
-            else:
-                best[kind] = min(best.get(kind, quote), quote, key=priority)
-    unusual = [quote for kind, quote in best.items() if kind not in usual]
-    chosen = sorted(unusual, key=priority)[:QUOTES]
-    return tuple(sorted(chosen, key=attrgetter("at_ns")))
+def _distinct(quotes: Iterable[LogQuote]) -> list[LogQuote]:
+    """Keep the first of the lines that differ only in numbers."""
+    by_pattern: dict[str, LogQuote] = {}
+    for quote in quotes:
+        by_pattern.setdefault(log_patterns.pattern_of(quote.text), quote)
+    return list(by_pattern.values())
 
 
 def _is_notable(text: str) -> bool:
@@ -111,7 +217,7 @@ def _rank(text: str) -> int:
     """Return 0 for a message about data, 2 for a problem that faults always cause, and 1 for anything else."""
     if _ABOUT_DATA.search(text):
         return 0
-    return 2 if _EXPECTED.search(text) else 1
+    return _EXPECTED_RANK if _EXPECTED.search(text) else 1
 
 
 def _read_times(recording: Recording) -> Mapping[str, Sequence[LogTime]]:
@@ -122,15 +228,13 @@ def _read_times(recording: Recording) -> Mapping[str, Sequence[LogTime]]:
     return times
 
 
-def _dated_lines(
-    node: str, recording: Recording, times: Mapping[str, Sequence[LogTime]]
-) -> Iterator[LogQuote]:
-    """Yield the lines of a node's logs that have a time. Their secrets are not masked."""
+def _dated_lines(recording: Recording) -> Iterator[LogQuote]:
+    """Yield the lines of the nodes' logs that have a time. Their secrets are not masked."""
+    times = _read_times(recording)
     origin = recording.history.origin
     assert origin is not None, "a history file has its origin in its header"
     for name in log_patterns.logs_in(recording.directory / LOGS):
-        if not name.startswith(f"{node}/"):
-            continue
+        node = escape_invisible(name.partition("/")[0])
         log = f"{LOGS}/{name}"
         arrivals = times.get(log, ())
         offset_bytes = 0

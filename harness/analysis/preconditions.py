@@ -117,19 +117,26 @@ def of_crash_points(points: Sequence[CrashPoint]) -> PreconditionResult:
 def tally(
     planned: Sequence[FaultStep], injections: Sequence[Injection], optional: Collection[int] = ()
 ) -> FaultTally:
-    """Count the planned faults by outcome. An optional fault that had no effect is left out of the `idle` list."""
+    """Count the planned faults by outcome.
+
+    An optional fault is left out of the `idle` list, unless it is a type of disk failure that no server ever met.
+    """
     faults = [fault for fault in injections if not fault.compared and not fault.never_injected]
     # A `promote` step that found no replica safe to promote does not count as skipped.
     declined = [fault for fault in injections if fault.never_injected and OPERATOR_WAITS in str(fault.error)]
     began = Counter(fault.fault for fault in (*faults, *declined) if fault.repeats is None)
     missing = Counter(step.fault for step in planned) - began
-    idle = tuple(fault.fault for fault in faults if fault.idle and fault.step not in optional)
+    effective = {fault.fault for fault in faults if fault.injection_proven}
+    untested = {fault.fault for fault in faults if Effect.DISK_FAILED in (fault.effects or ())} - effective
+    notable = (fault for fault in faults if fault.step not in optional or fault.fault in untested)
+    idle = tuple(fault.fault for fault in notable if fault.idle)
     unproved = tuple(fault.fault for fault in faults if not (fault.idle or _is_proved(fault)))
     return FaultTally(
         waited=bool(declined),
         proved=sum(map(_is_proved, faults)),
         skipped=tuple(missing.elements()),
         idle=idle,
+        partial=tuple(sorted(effective.intersection((*missing, *idle)))),
         unproved=unproved,
     )
 
@@ -219,6 +226,7 @@ def _recovery_findings(state: RunState | None, *, expected: bool) -> Iterator[Fi
             return
         yield inconclusive_finding(
             "the system did not recover: no write was acknowledged after the faults were healed",
+            *filter(None, [state.unsettled]),
             *describe_unexpected_exits(state.unexpected_exits),
             label="no-recovery",
             uncertainty=Uncertainty.TIMEOUT,
@@ -230,9 +238,10 @@ def _recovery_findings(state: RunState | None, *, expected: bool) -> Iterator[Fi
         )
     if state.unsettled:
         exits = describe_unexpected_exits(state.unexpected_exits)
+        first_reason, *other_reasons = state.unsettled.split("; ", 1)
         yield inconclusive_finding(
-            "the nodes did not settle",
-            state.unsettled,
+            f"the nodes did not settle: {first_reason}",
+            *other_reasons,
             *exits,
             label="not-settled",
             uncertainty=Uncertainty.TIMEOUT,

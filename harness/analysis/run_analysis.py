@@ -315,9 +315,21 @@ def _conclude(
         result = replace(result, causes=tuple(_without_redundant_causes(result)))
     if state.interrupted and not state.unsettled:
         result = replace(result, causes=tuple(map(_attribute_to_interrupt, result.causes)))
+    result = replace(result, causes=_with_problem_first(result.causes))
     # Take the loss statistics from the first checker that counts lost writes.
     losses = next((check.statistics for check in checks if "lost" in check.statistics), None)
     return result if losses is None else _with_losses(result, losses)
+
+
+def _with_problem_first(causes: tuple[RootCause, ...]) -> tuple[RootCause, ...]:
+    """Move what went wrong in an inconclusive run before what the run therefore did not test."""
+    if not causes or causes[0].verdict is not Verdict.INCONCLUSIVE:
+        return causes
+    for cause in causes:
+        went_wrong = cause.uncertainty in (Uncertainty.UNEXPLAINED, Uncertainty.TIMEOUT)
+        if cause.verdict is Verdict.INCONCLUSIVE and went_wrong:
+            return (cause, *(other for other in causes if other is not cause))
+    return causes
 
 
 def _without_redundant_causes(result: RunResult) -> Iterator[RootCause]:

@@ -25,6 +25,7 @@ signature are reported as one finding.
 import math
 import re
 from collections.abc import Iterator, Sequence
+from itertools import takewhile
 
 from harness.api import server_failures
 from harness.api.checker import (
@@ -40,6 +41,7 @@ from harness.api.checker import (
 from harness.api.injection import Effect, Injection
 from harness.api.machine import MACHINE, UnexpectedExit
 from harness.api.server_failures import CHECK, CONTAINER, MAY_STOP_A_SERVER, Absence, AbsenceKind
+from harness.api.suspects import Suspects, find_suspects, stall_evident_ns
 from harness.text import plural
 from harness.verdict import Verdict, merge
 
@@ -64,7 +66,6 @@ _EXIT_VERDICTS = {
     UNEXPLAINED_EXIT: Verdict.INCONCLUSIVE,
 }
 
-_FAULTS_SHOWN = 3
 _KEY_WORDS = 10
 _NOT_IN_KEYS = re.compile(
     r"[\w.@-]*/[\w.@/-]*|\w*\d\w*|\b[a-f]{6,}\b"
@@ -189,21 +190,23 @@ def _exit_findings(run: RecordedRun) -> Iterator[Finding]:
             groups.setdefault((clause, signature), []).append(server_exit)
     for (clause, signature), exits in groups.items():
         first = exits[0]
-        faults = [fault for fault in _faults(run) if fault.from_ns <= first.at_ns]
-        faults = _faults_to_show(faults, first.node)
+        suspects = find_suspects(_faults(run), [first.node], [first.at_ns], first.at_ns)
+        faults = suspects.likeliest
         verb = "crashed" if clause in (CRASH, TOLERATED_CRASH) else "stopped"
         title = f"a server {verb}: {first.description}"
         sentence = _explain_exit_finding(run, first, clause)
         if len(exits) > 1:
             nodes = _names([server_exit.node for server_exit in exits])
             sentence += f" This happened {len(exits)} times, on {nodes}."
+        if clause == CRASH:
+            sentence = f"{sentence} {suspects.sentence}".strip()
         outcome = decisive(first.at_ns, first.description, signature)
         diagnosis = Diagnosis(
             clause=clause,
             title=title,
             sentence=sentence,
             lines=in_order((*(_fault_line(fault, first.node) for fault in faults), outcome)),
-            injections=tuple(fault.id for fault in reversed(faults)),
+            injections=tuple(fault.id for fault in faults),
             possible_causes=("retention/readable-disk",),
         )
         yield Finding(verdict=_EXIT_VERDICTS[clause], title=title, diagnosis=diagnosis)
@@ -252,7 +255,12 @@ def _key_words(line: str) -> str:
 def _absence_findings(run: RecordedRun, acknowledged: int) -> Iterator[Finding]:
     groups: dict[object, list[Absence]] = {}
     for absence in run.state.absences:
-        similarity = absence.kind, _classify_absence(run, absence), _absence_signature(run, absence)
+        similarity = (
+            absence.kind,
+            absence.started,
+            _classify_absence(run, absence),
+            _absence_signature(run, absence),
+        )
         groups.setdefault(similarity, []).append(absence)
     for absences in groups.values():
         yield _absence_finding(run, absences, acknowledged)
@@ -263,26 +271,28 @@ def _absence_finding(run: RecordedRun, absences: Sequence[Absence], acknowledged
     first = absences[0]
     last_exit = _last_exit(run, first)
     clause, cause = _classify_absence(run, first)
-    title = _describe_absences(first.kind, _names([absence.node for absence in absences]), first.waited_s)
+    title = _describe_absences(first, _names([absence.node for absence in absences]))
     if run.final_primary is None and not run.state.read_through and acknowledged:
         title += f", which left {plural(acknowledged, 'acknowledged write')} unreadable"
     exit_description = last_exit.description if last_exit else ""
     if reason := "; ".join(filter(None, (first.reason, exit_description))):
         title += f": {reason}"
     signature = _absence_signature(run, first)
+    suspects = _suspects_of(run, first)
     if cause:
         sentence = f"The cause may be {cause}."
         signature = f"{first.kind}/{signature}".removesuffix("/")
     else:
         sentence = "The servers worked before the faults, and the guarantees cover these faults."
-    faults = _faults_to_show(_faults(run), first.node)
+        sentence = f"{sentence} {suspects.sentence}".strip()
+    faults = suspects.likeliest
     outcome = decisive(last_exit.at_ns if last_exit else None, reason or title, signature)
     diagnosis = Diagnosis(
         clause=clause,
         title=title,
         sentence=sentence,
         lines=in_order((*(_fault_line(fault, first.node) for fault in faults), outcome)),
-        injections=tuple(fault.id for fault in reversed(faults)),
+        injections=tuple(fault.id for fault in faults),
     )
     return Finding(
         verdict=Verdict.INCONCLUSIVE if cause else Verdict.FAILED, title=title, diagnosis=diagnosis
@@ -295,7 +305,11 @@ def _absence_signature(run: RecordedRun, absence: Absence) -> str:
     return f"exit/{_key_words(absence.reason)}" if absence.kind is AbsenceKind.EXITED else ""
 
 
-def _describe_absences(kind: AbsenceKind, nodes: str, waited_s: float) -> str:
+def _describe_absences(absence: Absence, nodes: str) -> str:
+    kind = absence.kind
+    waited_s = absence.waited_s
+    if not absence.started:
+        return f"the recovery failed, because Acked could not start {nodes} again"
     if kind is AbsenceKind.EXITED:
         return f"the recovery failed, because {nodes} kept exiting"
     if kind is AbsenceKind.SILENT:
@@ -343,10 +357,22 @@ def _faults(run: RecordedRun) -> list[Injection]:
     return server_failures.faults_before_recovery(run.injections, run.stopped_ns)
 
 
-def _faults_to_show(faults: Sequence[Injection], node: str) -> list[Injection]:
-    """Return the last faults on a node. A fault on another node is shown only if there are none."""
-    own = [fault for fault in faults if node in fault.targets]
-    return (own or list(faults))[-_FAULTS_SHOWN:]
+def _suspects_of(run: RecordedRun, absence: Absence) -> Suspects:
+    """Return the faults around the time at which an absent server last worked."""
+    faults = _faults(run)
+    answers = [sample for sample in run.statuses if sample.node == absence.node and sample.role]
+    if not answers:
+        return find_suspects(faults, [absence.node], [run.stopped_ns], run.stopped_ns)
+    last = answers[-1]
+    if absence.kind is AbsenceKind.NOT_REPLICATING and last.offset is not None:
+        *_, last = takewhile(lambda sample: sample.offset == answers[-1].offset, reversed(answers))
+    evident_ns = stall_evident_ns(faults, last.at_ns, run.recovery_s)
+    if last_exit := _last_exit(run, absence):
+        for server_exit in run.state.unexpected_exits:
+            is_same = server_exit.node == absence.node and _signature(server_exit) == _signature(last_exit)
+            if is_same and server_exit.at_ns > last.at_ns:
+                evident_ns = min(evident_ns, server_exit.at_ns)
+    return find_suspects(faults, [absence.node], [last.at_ns], evident_ns)
 
 
 def _fault_line(fault: Injection, node: str) -> ExplanationLine:

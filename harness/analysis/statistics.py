@@ -178,7 +178,9 @@ def _outages(
         stalled = long[index] and ((injected_ns and ended) or waited(begin_ns, end_ns - shortest_ns))
         if stalled or (refused[index] and active):
             from_ns = max(injected_ns, default=begin_ns)
-            names = (f"{fault.fault} of {', '.join(fault.targets)}".removesuffix(" of ") for fault in active)
+            # A fault cannot have caused a gap that was already long when the fault began.
+            causes = [fault for fault in active if fault.from_ns <= begin_ns + shortest_ns]
+            names = (f"{fault.fault} of {', '.join(fault.targets)}".removesuffix(" of ") for fault in causes)
             seconds = (end_ns - from_ns) / 1e9
             yield Outage(from_ns=from_ns, seconds=seconds, faults=tuple(dict.fromkeys(names)), ended=ended)
 
@@ -191,7 +193,7 @@ def _rto(outages: Sequence[Outage], faults: Sequence[Injection]) -> float | None
     since_first_fault = [
         outage
         for outage in outages
-        if outage.faults or any(fault.from_ns <= outage.from_ns for fault in faults)
+        if outage.faults or any(fault.from_ns < outage.from_ns + outage.seconds * 1e9 for fault in faults)
     ]
     if not all(outage.ended for outage in since_first_fault):
         return None

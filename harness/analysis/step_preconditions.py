@@ -399,6 +399,7 @@ def _needed_room(window: _Window) -> PreconditionResult:
     count = len(window.acknowledged())
     if window.injection.idle and count >= window.precondition.count:
         text = f"{nodes} acknowledged {plural(count, 'write')} on its full disk, and needed no new space"
+        text += "; a larger `key_bytes` in the adapter makes each write need more"
         return window.fact(text, met=False, applies=False)
     if window.injection.injection_proven:
         return window.fact(

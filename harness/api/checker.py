@@ -121,10 +121,10 @@ class ExplanationLine(Struct, frozen=True):
 
 
 class LossSite(Struct, frozen=True, kw_only=True):
-    """Where and when a write was lost or a recovery failed. Reports quote the logs from there."""
+    """Where and when a guarantee was violated. Reports quote the logs from there."""
 
     nodes: tuple[str, ...]
-    """The nodes that should have kept the write, with the most likely culprit first."""
+    """The affected nodes, with the most likely culprit first."""
     from_ns: Int64
     until_ns: Int64
     cause_ns: Int64
@@ -149,7 +149,7 @@ class Diagnosis(Struct, frozen=True, kw_only=True):
     lost_ns: int | None = None
     """When the loss of the first write became certain. This may be long after the guarantee was violated."""
     site: LossSite | None = None
-    """Where and when the first write was lost, or the cluster failed to recover."""
+    """Where and when the first violation arose."""
     rules: Mapping[str, int] = {}
     """The rules that decided whether the losses are permitted, each with the number of values that it decided."""
     without_power: tuple[Copy, ...] = ()

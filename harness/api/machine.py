@@ -54,6 +54,8 @@ class UnexpectedExit(Struct, frozen=True, kw_only=True):
     """A shortage that was measured at the exit and may explain it, such as "a lack of memory"."""
     child: bool = False
     """Whether the process that ended was a descendant of `process`, which may itself still be running."""
+    from_log: bool = False
+    """Whether only the output shows the crash. `child` is then set, but `process` itself may have crashed."""
     intended: bool = False
     """Whether `System.intended_exits` declares this exit. The harness sets this field."""
 
@@ -62,6 +64,8 @@ class UnexpectedExit(Struct, frozen=True, kw_only=True):
         """What happened, in one line without the time."""
         if self.process == MACHINE:
             what = f"the machine {self.node} crashed, and all its processes ended"
+        elif self.from_log:
+            what = f"{self.process} on {self.node} logged a crash ({self.crashed_by or 'of an unknown type'})"
         elif self.child:
             what = f"a child process of {self.process} on {self.node} {_ending(self.status)}"
         else:

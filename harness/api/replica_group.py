@@ -290,6 +290,13 @@ class ReplicaGroup:
         """Return the errors that keep nodes from rejoining, for the primary's `NodeStatus.note`."""
         return "; ".join(member.problem for member in self._members.values() if member.problem)
 
+    def why_not_started(self, node: str) -> str:
+        """Return why the group has not yet started a node's server, or "" if it has."""
+        member = self._members.get(node)
+        if member is None or not member.up or member.running or not member.needs_clone:
+            return ""
+        return member.problem or f"{node} is waiting for a copy of the data of {self.primary}"
+
     async def start(self, node: str) -> None:
         """Start a node in its current role. If the node must be cloned first, that happens in the background."""
         member = self._members[node]

@@ -112,6 +112,8 @@ class Absence(Struct, frozen=True, kw_only=True):
     """How long Acked observed the server in this state."""
     reason: str = ""
     """The server's own explanation, such as an error from its log. Secrets must be masked."""
+    started: bool = True
+    """False if `ReplicaGroup` has not started the server. `reason` then says why."""
     shortage: str = ""
     """A measured shortage on the host that may explain the absence, such as "a lack of CPU time"."""
     other_cause: str = ""
@@ -133,9 +135,13 @@ def with_exit(exits: Sequence[UnexpectedExit], ending: UnexpectedExit) -> tuple[
     earlier = [other for other in exits if (other.node, other.process) == (ending.node, ending.process)]
     if earlier and earlier[-1].child and not ending.child:
         report = earlier[-1]
-        if is_same_crash(report, ending):
+        # A backend does not classify an exit during a power cut, but the report has preceded that cut.
+        classified = ending
+        if ending.status == report.status and not ending.crashed_by:
+            classified = replace(ending, crashed_by=report.crashed_by, shortage=report.shortage)
+        if is_same_crash(report, classified):
             exits = [other for other in exits if other is not report]
-            ending = replace(ending, at_ns=report.at_ns)
+            ending = replace(classified, at_ns=report.at_ns)
     return (*exits, ending)
 
 

@@ -216,7 +216,7 @@ def _failures(
     for first, *others in groups:
         fields = [
             *_test_case(first, result),
-            ("also in", overview.first_names([case.name for case in others])),
+            ("also in", ", ".join(case.name for case in others)),
         ]
         if run := first.example:
             shrunk = (finding.shortest for finding in result.findings if finding.example.name == run.name)
@@ -276,8 +276,8 @@ def _test_case(test_case: TestCaseResult, result: BatchResult) -> Iterator[_Fiel
         yield "error" if test_case.state is TestCaseState.ERROR else "result", test_case.headline
     if not (explanation and explanation.causes):
         yield "why", test_case.why
-        if run:
-            yield from (("log", line) for line in overview.logged(run))
+    if run:
+        yield from (("log", line) for line in overview.logged(run))
     if explanation:
         yield from batch_text.reasons(explanation)
     if run:

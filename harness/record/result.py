@@ -138,8 +138,9 @@ class InjectionStatistics(Struct, frozen=True, kw_only=True):
 class Outage(Struct, frozen=True, kw_only=True):
     """A period in which the clients attempted writes and the system acknowledged none.
 
-    `faults` names the active faults, such as "kill of n1". `ended` is false if the system never acknowledged
-    another write without an operator's help. In that case, `seconds` is measured up to the last invocation.
+    `faults` names the faults that were active at its start, such as "kill of n1". `ended` is false if the system
+    never acknowledged another write without an operator's help. In that case, `seconds` is measured up to the
+    last invocation.
     """
 
     from_ns: int
@@ -157,6 +158,8 @@ class FaultTally(Struct, frozen=True, kw_only=True):
     """The faults that were never injected, including those that were replaced by a fallback fault."""
     idle: tuple[str, ...] = ()
     """The faults that had no effect, such as a kill on a node that was already down."""
+    partial: tuple[str, ...] = ()
+    """Those `skipped` or `idle` faults that took effect at another time in the run."""
     unproved: tuple[str, ...] = ()
     """The faults for which there is no evidence that they took effect, or none that they were healed."""
     waited: bool = False

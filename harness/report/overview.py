@@ -13,6 +13,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
+from harness.analysis.log_patterns import pattern_of
 from harness.record.batch_result import BatchResult, Omission, Section, TestCaseResult, TestCaseState
 from harness.record.result import Latency, RootCause
 from harness.record.summary import Confidence, RunSummary
@@ -88,6 +89,9 @@ def describe_totals(result: BatchResult) -> str:
         sentences.append(f"{lost_of(totals.lost, totals.looked_for)}{over}{_loss_statuses(result)}.")
         if (unchecked := totals.acknowledged - totals.looked_for) > 0:
             sentences.append(f"Acked did not check {unchecked:,} more, of {totals.acknowledged:,} in all.")
+            failed = (run for run in examples(result.test_cases) if run.verdict is Verdict.FAILED)
+            if names := [run.name for run in failed if run.looked_for < run.acknowledged]:
+                sentences.append(f"Unchecked writes may have been lost in {first_names(names)}.")
     elif totals.acknowledged:
         sentences.append(
             f"Acked did not check the {plural(totals.acknowledged, 'acknowledged write')}{over}."
@@ -151,13 +155,24 @@ def caveats(test_cases: Sequence[TestCaseResult]) -> tuple[str, ...]:
 def needing_attention(result: BatchResult) -> list[list[TestCaseResult]]:
     """Group the test cases by their problem. Omit those that passed, cannot count, or have a finding."""
     explained = {name for finding in result.findings for name in finding.test_cases}
-    groups: dict[tuple[TestCaseState, str], list[TestCaseResult]] = {}
+    groups: dict[tuple[TestCaseState, tuple[str, ...]], list[TestCaseResult]] = {}
     for test_case in sorted(result.test_cases, key=lambda test_case: test_case.state.rank()):
         quiet = test_case.state in (TestCaseState.PASSING, TestCaseState.KNOWN) or not test_case.counts
         if not quiet and not (test_case.state is TestCaseState.FAILING and test_case.name in explained):
-            same = test_case.name if test_case.state is TestCaseState.FLAKY else test_case.headline
-            groups.setdefault((test_case.state, same), []).append(test_case)
+            groups.setdefault((test_case.state, _identify_problem(test_case)), []).append(test_case)
     return list(groups.values())
+
+
+def _identify_problem(test_case: TestCaseResult) -> tuple[str, ...]:
+    """Return a value that is equal for test cases with the same problem, even on other nodes or at other times."""
+    if test_case.state is TestCaseState.FLAKY:
+        return (test_case.name,)
+    causes = test_case.example.causes if test_case.example else ()
+    if test_case.state is not TestCaseState.INCONCLUSIVE or not causes:
+        return (test_case.headline,)
+    errors = [quote.text for quote in causes[0].logged[:1]]
+    parts = (*test_case.headline.split(": "), *errors)
+    return (causes[0].key, *map(pattern_of, parts))
 
 
 def inapplicable(result: BatchResult) -> Section:
@@ -207,7 +222,12 @@ def shared_weaknesses(by_mode: Mapping[str, Confidence]) -> list[str]:
 
 def why(result: RunSummary) -> str:
     """Return one sentence that explains the run's verdict, or "" if no cause is known."""
-    return next((brief(cause.sentence) for cause in result.causes if cause.verdict is result.verdict), "")
+    cause = next((cause for cause in result.causes if cause.verdict is result.verdict), None)
+    if cause is None:
+        return ""
+    if cause.verdict is Verdict.INCONCLUSIVE and cause.lines and not cause.clause:
+        return brief(cause.lines[0].text)  # without a diagnosis, the sentence only names the check
+    return brief(cause.sentence)
 
 
 def headline(result: RunSummary) -> str:

@@ -293,8 +293,8 @@ def mark_cause(rows: Sequence[Row], cause: RootCause) -> list[Row]:
             broken_ns = line.at_ns
             row = Row(at_ns=broken_ns, who=None, kind="decisive", text=brief(line.text))
             insort(rows, row, key=lambda row: row.at_ns)
-    faults = dict.fromkeys(cause.injections[1:MOST_FAULTS], "a fault that contributes")
-    faults |= dict.fromkeys(cause.injections[:1], "the fault that caused the violation")
+    faults = dict.fromkeys(cause.injections[1:MOST_FAULTS], "a fault that may contribute")
+    faults |= dict.fromkeys(cause.injections[:1], "the most likely cause of the violation")
     for index, row in enumerate(rows):
         if row.kind == "ok" and row.operation is not None and _among(lost, row.operation):
             rows[index] = replace(row, kind="lost", text=f"{row.text} (lost)")

@@ -213,7 +213,12 @@ def preconditions(run: RunResult | RunSummary) -> Iterator[str]:
 def left_out(run: RunResult | RunSummary) -> str:
     """Describe the planned faults and promotions that did not happen, or return "" if there are none."""
     faults = dict.fromkeys((*run.faults.skipped, *run.faults.idle))
-    parts = [f"the planned fault '{fault}' did not happen" for fault in faults]
+    parts = []
+    for fault in faults:
+        if fault in run.faults.partial:
+            parts.append(f"the fault '{fault}' happened less often than planned")
+        else:
+            parts.append(f"the planned fault '{fault}' did not happen")
     if run.faults.waited:
         parts.append("the operator waited for the old primary")
     return ", ".join(parts)
@@ -249,7 +254,7 @@ def outages(periods: Sequence[Outage], most: int | None = MOST_OUTAGES) -> Itera
     listed = sorted(periods, key=lambda outage: (outage.ended, -outage.seconds))[:most]
     for outage in listed:
         duration = seconds(outage.seconds)
-        faults = "; ".join(outage.faults) or "no fault was active"
+        faults = "; ".join(outage.faults) or "no fault was active at its start"
         length = f"of {duration}" if outage.ended else f"without an end (over {duration})"
         yield f"outage {length} from {outage.from_ns / 1e9:.3f} s: {faults}"
     if more := len(periods) - len(listed):

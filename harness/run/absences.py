@@ -27,7 +27,7 @@ from harness.api.system import database_pids
 from harness.record import starvation
 from harness.run.context import RunContext
 from harness.run.readiness import crashed_nodes, looping_nodes, restarts_servers, why_unseen
-from harness.run.status import ask
+from harness.run.status import ask, why_not_started
 
 LACK_OF_CPU = "a lack of CPU time"
 
@@ -183,21 +183,30 @@ class RecoveryWatch:
             return Absence(
                 node=node, kind=AbsenceKind.EXITED, waited_s=waited_s, reason=self._last_error(node)
             )
+        waiting = self._run.mask.text(why_not_started(self._run.system, node))
         other_cause = self._explain_by_peers(node, statuses)
         if node not in self._activity:
             other_cause = "a slow start, which this backend cannot measure"
         elif self._seconds_since(self._progressed_ns(node)) < self._silence_s:
-            other_cause = f"a slow start, because {node} was still active; try a longer recovery_s"
+            other_cause = self._explain_activity(node)
         elif looping := looping_nodes(self._run):
             other_cause = f"that {node} waits for {', '.join(looping)}"
         return Absence(
             node=node,
             kind=AbsenceKind.SILENT,
             waited_s=self._seconds_since(self._answered_ns[node]),
-            reason=self._last_error(node),
+            reason=waiting or self._last_error(node),
+            started=not waiting,
             shortage=self._measure_starvation(self._answered_ns[node]),
             other_cause=other_cause,
         )
+
+    def _explain_activity(self, node: str) -> str:
+        """Suggest a longer wait only if the server had not already had that much time before the recovery."""
+        healed_ns = [fault.until_ns for fault in self._run.injections.injections if fault.until_ns]
+        if (self._began_ns - max(healed_ns, default=self._began_ns)) / 1e9 > self._run.scenario.recovery_s:
+            return f"work that {node} has not finished, because it was still active"
+        return f"a slow start, because {node} was still active; try a longer recovery_s"
 
     def _explain_by_peers(self, node: str, statuses: Mapping[str, NodeStatus]) -> str:
         """Return what the statuses of the nodes offer as an explanation for an absence, or ""."""

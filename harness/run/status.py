@@ -8,6 +8,7 @@ from weakref import WeakValueDictionary
 
 from harness.api.events import Medium
 from harness.api.interfaces import LogComparison
+from harness.api.replica_group import ReplicaGroup
 from harness.api.steps import MOST_ADVANCED
 from harness.api.system import STATUS_S, NodeStatus, System, primary_of, status_of
 from harness.errors import NodeError
@@ -66,10 +67,18 @@ async def describe_status_errors(system: System, nodes: Iterable[str]) -> str:
             await status_of(system, node)
         except Exception as error:  # the system may not have been started, and its code may raise anything
             reason = str(error).removeprefix(f"{node}: ") if isinstance(error, NodeError) else repr(error)
+            if waiting := why_not_started(system, node):
+                reason = f"Acked has not started it: {waiting}"
             return f"; no status from {node}: {reason}"
         return ""
 
     return "".join(await together(map(describe_error, nodes)))
+
+
+def why_not_started(system: System, node: str) -> str:
+    """Return why the system's `ReplicaGroup` has not started a node, or "" if it has or if there is no group."""
+    group = ReplicaGroup.of(system)
+    return group.why_not_started(node) if group else ""
 
 
 async def ask_when_free(system: System, node: str) -> NodeStatus | None:

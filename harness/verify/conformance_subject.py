@@ -199,8 +199,15 @@ class SystemUnderTest:
 
     async def settle(self) -> None:
         """Wait until a new write has reached all nodes, all nodes report a status, and exactly one is primary."""
-        await self.eventually(self.write)
-        await self.eventually(self.replicated)
+        try:
+            await self.eventually(self.write)
+            await self.eventually(self.replicated)
+        except (OSError, NodeError, api.OperationFailed) as error:
+            if reasons := await describe_status_errors(self.system, self.nodes):
+                raise AdapterError(
+                    f"the cluster did not recover within {self.recovery_s:g} s{reasons}"
+                ) from error
+            raise
         await self.eventually(self._all_answer)
         await self.eventually(self.find_primary)
 

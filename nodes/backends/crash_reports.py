@@ -81,6 +81,7 @@ class CrashReportWatch:
             crashed_by=crashed_by,
             shortage=candidate.shortage,
             child=True,
+            from_log=True,
         )
         self._report(crash)
 

@@ -351,7 +351,7 @@ class ProcessTable:
             watch.decide(has_crashed=True)
             # Without the key `ports`, `_describe_exit` would assume that Acked has caused this exit.
             ending = self._describe_exit(process, -fatal_signal, {"ports": (), **event}, child=True)
-            self._report(replace(ending, last_line=find_child_crash_reason(process.lines)))
+            self._report(replace(ending, last_line=find_child_crash_reason(process.lines), from_log=True))
 
     def _log(self, process: str) -> str:
         return f"logs/{self.machine}/{process}.log"

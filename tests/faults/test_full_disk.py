@@ -55,3 +55,15 @@ def test_a_failed_write_of_the_server_outweighs_a_probe_that_finds_space(monkeyp
 
     (evidence,) = asyncio.run(inject())
     assert (evidence.shown, evidence.idle) == (bool(failed_writes), False)
+
+
+def test_a_disk_is_filled_again_if_the_server_has_freed_space(monkeypatch):
+    machine = create_autospec(FaultyDisk, instance=True)
+    machine.disk_fault_counts.return_value = Counter()
+    world = Mock(cluster=None, machine=lambda _: machine)
+    monkeypatch.setattr(disk, "database_pids", AsyncMock(return_value=[1]))
+    machine.probe_disk.side_effect = lambda: DiskProbe(
+        error="", full=machine.break_disk.call_count > 1, took_ns=1, durable=True
+    )
+    (evidence,) = asyncio.run(disk.DiskFull({"within_s": 0.01}).inject(world, ("n1",)))
+    assert (evidence.shown, machine.break_disk.call_count) == (True, 2)

@@ -350,9 +350,11 @@ def _after_recovery(
 
 
 def _recovery_s(timing: ScenarioTiming) -> float:
-    """Return how long to wait for nodes that restart, elect a primary and perhaps copy their data."""
+    """Return how long to wait for nodes that restart, elect a primary, reconnect and perhaps copy their data."""
     start_s = timing.start_s if timing.real or timing.slow_backend else timing.start_s / 4
-    return round(start_s + timing.bound_s, 3)
+    # A power cut closes no connection, so a replica notices it only when its own timeout expires.
+    reconnect_s = timing.contract.failover.reconnect_s or 0
+    return round(start_s + timing.bound_s + reconnect_s, 3)
 
 
 def _numbered(step: FaultStep, number: int) -> FaultStep:

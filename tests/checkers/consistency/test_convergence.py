@@ -272,3 +272,36 @@ def test_a_read_counts_for_the_node_that_was_asked_even_if_another_answered():
     script = set_script()
     script.op("get", "set-0", at=STOPPED + 100, node="n1", forwarded_by="n3", value=[0, 1])
     assert check_set(script, [0, 1], [0, 1]).verdict is Verdict.PASSED
+
+
+def diverge_among_power_cuts(*, read_ms=None):
+    """n3 loses power every 500 ms, reports the offset of a write at 4,250 ms, and lacks that write in the end."""
+    script = Script(reports=False)
+    script.append(1, at=100)
+    script.append(2, at=200)
+    for at_ms in range(500, 9000, 500):
+        script.injection("power-cut", "n3", at=at_ms, until=at_ms + 200)
+    script.op("peek", ["list-0"], at=300, node="n3", value=[[]])  # lag is no evidence
+    if read_ms:
+        script.op("peek", ["list-0"], at=read_ms, node="n3", value=[[2]])
+    for node in NODES:
+        script.final(node, {"list-0": [2] if node == "n3" else [1, 2]})
+    statuses = (
+        StatusSample(at_ns=0, node="n1", role=Role.PRIMARY, offset=7),
+        StatusSample(at_ns=ms(250), node="n3", role=Role.REPLICA, offset=7),
+        StatusSample(at_ns=ms(4250), node="n3", role=Role.REPLICA, offset=9),
+    )
+    diagnosis = check(script, statuses=statuses).findings[0].diagnosis
+    return [line.at_ns // ms(1) for line in diagnosis.lines if "power" in line.text], diagnosis.sentence
+
+
+def test_a_divergence_lists_the_faults_around_the_time_at_which_the_node_received_the_write():
+    times_ms, sentence = diverge_among_power_cuts()
+    assert times_ms == [3000, 3500, 4000, 4500, 5000]
+    assert sentence.endswith("'power-cut' on n3 at 5.000 s and 12 other faults.")
+
+
+def test_a_fault_after_the_first_wrong_read_is_neither_listed_nor_counted():
+    times_ms, sentence = diverge_among_power_cuts(read_ms=4400)
+    assert times_ms == [2000, 2500, 3000, 3500, 4000]
+    assert sentence.endswith("and 3 other faults.")

@@ -403,9 +403,9 @@ def test_peers_need_the_data_and_the_time_to_recover(circumstances):
     assert stuck_peers("power-cut n1 n2 n3", **circumstances) is Verdict.INCONCLUSIVE
 
 
-def test_the_logs_after_the_last_heal_explain_a_failed_recovery():
+def test_the_logs_after_the_last_acknowledgement_explain_a_failed_recovery():
     (finding,) = run_checker(set_script("power-cut n1"), recovered=False).findings
-    assert (finding.diagnosis.site.nodes, finding.diagnosis.site.from_ns) == (NODES, ms(900))
+    assert (finding.diagnosis.site.nodes, finding.diagnosis.site.from_ns) == (NODES, ms(201))
 
 
 def test_peers_need_not_recover_after_too_many_erasures():
@@ -426,3 +426,20 @@ def test_peers_that_restarted_while_their_disks_were_full_may_still_refuse_write
         StatusSample(at_ns=ms(at_ms), node=node, role=Role.PEER) for at_ms in (10, STOPPED) for node in NODES
     ]
     assert run_checker(script, recovered=False, statuses=statuses).verdict is verdict
+
+
+def test_a_fault_long_after_the_writes_stopped_does_not_explain_the_outage():
+    script = set_script("power-cut n1")
+    script.injection("power-cut", "n2", at=8000, until=8100)
+    (finding,) = run_checker(script, recovered=False, recovery_s=5).findings
+    assert finding.diagnosis.injections == (script.injections[0].id,)
+
+
+@pytest.mark.parametrize(("restart_ms", "suggests"), [(9000, True), (1000, False)])
+def test_a_longer_wait_is_suggested_only_after_a_recent_restart(restart_ms, suggests):
+    script = Script(Mode.QUORUM, reports=False)
+    script.injection("kill", "n3", at=500, until=restart_ms)
+    statuses = [StatusSample(at_ns=ms(9500), node="n3", role=None)]
+    result = run_checker(script, recovered=True, settled=False, recovery_s=5, statuses=statuses)
+    assert result.summary.startswith("n3 ")
+    assert ("recovery_s" in result.summary) == suggests

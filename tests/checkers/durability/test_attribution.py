@@ -9,6 +9,8 @@ from checkers.durability.lost_writes import Durability
 from checkers.evidence.facts import RunFacts
 from harness.api import Evidence, Mode
 from harness.api.configuration import Copy
+from harness.api.machine import UnexpectedExit
+from harness.api.system import Repair
 from tests.support.checkers.recorded_runs import NODES, Script, ms, samples
 
 
@@ -86,7 +88,8 @@ def test_the_explanation_names_the_required_copy_and_not_the_tolerated_fault():
         "At 0.201 s n1 acknowledged the write; after the fault 'power-cut' on n3 at 0.300 s, n2 had taken over by "
         "0.901 s, and the write was lost. The guarantee required a copy on the disk of n3. The write was either "
         "not on disk at that power cut, or was discarded afterwards. "
-        "Losing the data of n1 does not permit the loss."
+        "Losing the data of n1 does not permit the loss. "
+        "The possible causes are 'partition' on n2 at 0.100 s and 'power-cut' on n3 at 0.300 s."
     )
 
 
@@ -167,3 +170,31 @@ def test_disk_damage_is_listed_only_on_a_node_that_was_a_primary(damaged, is_lis
     diagnosis = diagnosis_of(lossy_run(("bit-rot", [damaged], 300, 310), ("kill", ["n1"], 400, 1000)))
     assert diagnosis.clause == "forbidden-loss"
     assert any("bit-rot" in line.text for line in diagnosis.lines) == is_listed
+
+
+def test_a_failed_flush_before_the_write_is_named_but_not_one_after_the_loss():
+    flushes = [("flush-error", ["n1"], at, at + 50) for at in (100, 3000)]
+    sentence = diagnosis_of(lossy_run(*flushes, ("power-cut", NODES, 300, 600))).sentence
+    assert sentence.endswith("are 'flush-error' on n1 at 0.100 s and 'power-cut' on n1+n2+n3 at 0.300 s.")
+
+
+def test_a_loss_that_no_earlier_crash_explains_names_a_later_one():
+    sentence = diagnosis_of(lossy_run(("power-cut", ["n1"], 3000, 3100), successor="n1")).sentence
+    assert sentence.endswith("A possible cause is 'power-cut' on n1 at 3.000 s.")
+
+
+def test_a_failover_after_a_power_cut_of_one_node_does_not_suggest_a_missing_flush():
+    sentence = diagnosis_of(lossy_run(("power-cut", ["n3"], 300, 600))).sentence
+    assert "Either a node without the write became the primary" in sentence
+
+
+def test_a_loss_through_a_rebuild_says_why_the_primary_was_replaced():
+    run = lossy_run(("power-cut", ["n1"], 300, 400), ("promote", ["n2"], 700, 710), mode=Mode.ASYNC)
+    cut, promotion = run.injections
+    refusal = UnexpectedExit(node="n1", process="server", at_ns=ms(500), status=1)
+    repair = Repair(node="n1", at_ns=ms(950), what="erased it")
+    run = replace(run, state=replace(run.state, unexpected_exits=(refusal,), repairs=(repair,)))
+    assert "Acked promoted" not in diagnosis_of(run).sentence
+    run = replace(run, injections=(cut, replace(promotion, compared=("n2", "n3"))))
+    expected = "because n1 had exited and stayed down. At 0.950 s n1 was repaired: Acked erased it."
+    assert expected in diagnosis_of(run).sentence

@@ -1,7 +1,5 @@
 """What no contract permits: for each anomaly a run that has it, and a similar run that does not."""
 
-import pytest
-
 from checkers.durability.integrity import EXPLANATIONS
 from checkers.durability.lost_writes import Durability
 from harness.api.contract import Mode, Visibility
@@ -115,17 +113,16 @@ def test_an_element_must_not_be_in_a_list_twice():
     assert finding.title == "list-0=0 was written once, and is in its list more than once"
 
 
-@pytest.mark.parametrize(("until", "named"), [(150, "partition"), (105, "kill")])
-def test_a_duplicate_names_the_fault_during_its_write_or_else_the_last_fault(until, named):
+def test_a_duplicate_names_the_fault_during_its_write_first():
     script = quiet()
     faults = {
-        "partition": script.injection("partition", "n1", at=102, until=until),
+        "partition": script.injection("partition", "n1", at=102, until=150),
         "kill": script.injection("kill", "n2", at=200, until=250),
     }
     script.write(1, at=110, entry=(1, 2), on=NODES)
     script.final("n1", {"list-0": [0, 1, 1]})
     (finding,) = check(script).findings
-    assert finding.diagnosis.injections == (faults[named].id,)
+    assert finding.diagnosis.injections == (faults["partition"].id, faults["kill"].id)
 
 
 def test_a_read_must_not_show_an_element_twice():

@@ -5,10 +5,12 @@ from types import SimpleNamespace
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from harness.analysis import log_quotes
-from harness.api.checker import LossSite
-from harness.api.machine import ClusterConfig
+from harness.api.checker import LossSite, Uncertainty
+from harness.api.injection import BLANK_DISK, Effect, Evidence, Injection
+from harness.api.machine import ClusterConfig, UnexpectedExit
 from harness.api.run_state import RunState
 from harness.history.history import Origin
 from harness.masking import Mask
@@ -40,18 +42,22 @@ def print_lines(directory, node, *lines):
     table.abandon()
 
 
-def cause_with_quotes(directory):
+def cause_with_quotes(directory, *, exits=(), faults=(), **changes):
     origin = Origin(utc="2026-01-31T10:00:00.000Z", monotonic_ns=0)
-    state = RunState(started_ns=2 * SECOND_NS)
+    state = RunState(started_ns=2 * SECOND_NS, unexpected_exits=exits)
     recording = SimpleNamespace(
-        directory=directory, history=SimpleNamespace(origin=origin), state=state, mask=Mask()
+        directory=directory,
+        history=SimpleNamespace(origin=origin),
+        state=state,
+        mask=Mask(),
+        injections=faults,
     )
     cause = RootCause(verdict=Verdict.FAILED, checker="durability", key="key", title="lost", site=SITE)
-    return log_quotes.add_quotes([cause], recording)[0]
+    return log_quotes.add_quotes([replace(cause, **changes)], recording)[0]
 
 
-def quoted(directory):
-    return [quote.text for quote in cause_with_quotes(directory).logged]
+def quoted(directory, **fields):
+    return [quote.text for quote in cause_with_quotes(directory, **fields).logged]
 
 
 def test_only_unusual_problems_of_the_affected_nodes_near_the_loss_are_quoted(tmp_path):
@@ -98,3 +104,62 @@ def test_a_log_without_arrival_times_is_dated_by_its_own_times(tmp_path, times):
     log.parent.mkdir(parents=True)
     log.write_text(f"ERROR undated\n{near}\n2026-01-31T10:05:00Z ERROR far\n")
     assert quoted(tmp_path) == [near]
+
+
+def exit_of(node, at_s, last_line, status=1):
+    return UnexpectedExit(
+        node=node, process="server", at_ns=at_s * SECOND_NS, status=status, last_line=last_line
+    )
+
+
+def disk_fault(id_, at_s, **fields):
+    at_ns = round(at_s * SECOND_NS)
+    return Injection(
+        id=id_, fault="flush-error", targets=("n1",), effects=(Effect.DISK_FAILED,), from_ns=at_ns, **fields
+    )
+
+
+def test_the_error_that_ended_a_server_comes_first_whatever_its_words(tmp_path):
+    print_lines(tmp_path, "n2", (11, b"truncating"), (12, b"corrupt"), (13, b"torn"))
+    exits = (exit_of("n1", 19, "Bad file format"), exit_of("n1", 15, "unrelated", status=-9))
+    assert quoted(tmp_path, exits=exits) == ["Bad file format", "corrupt", "torn"]
+
+
+def test_the_error_of_a_named_disk_fault_is_quoted_but_not_that_of_a_later_one(tmp_path):
+    print_lines(tmp_path, "n1", (4, b"fatal: first"), (21, b"fatal: second"))
+    exits = (exit_of("n1", 4, "fatal: first"), exit_of("n1", 21, "fatal: second"))
+    faults = (disk_fault(0, 3), disk_fault(1, 20.5))
+    (quote,) = cause_with_quotes(tmp_path, exits=exits, faults=faults, injections=(0,)).logged
+    assert (quote.text, quote.place) == ("fatal: first", "logs/n1/server.log:1")
+
+
+def test_the_error_of_a_running_server_that_was_rebuilt_comes_first(tmp_path):
+    print_lines(tmp_path, "n2", (11, b"truncating"))
+    print_lines(tmp_path, "n1", (13, b"ERROR refusing to serve"))
+    rebuild = Evidence(what="rebuilt", shown=True, node="n1", remark=BLANK_DISK)
+    fault = disk_fault(0, 12, until_ns=18 * SECOND_NS, healed=(rebuild,))
+    assert quoted(tmp_path, faults=[fault]) == ["ERROR refusing to serve", "truncating"]
+
+
+def test_the_lines_of_healthy_servers_are_omitted(tmp_path):
+    print_lines(tmp_path, "n3", (5, b"WARN slow request 1"))
+    print_lines(
+        tmp_path,
+        "n2",
+        (14, b"WARN slow request 2"),
+        (15, b"23:M 05:34:33.177 * Discarding previously cached master state."),
+        (15, b"23:M 05:34:33.177 # Setting secondary replication ID"),
+        (16, b"ERROR connection refused"),
+    )
+    assert quoted(tmp_path, faults=[disk_fault(0, 12)]) == []
+
+
+def test_a_timeout_quotes_the_last_error_of_the_node_that_it_names(tmp_path):
+    print_lines(tmp_path, "n3", (30, b"ERROR first"), (40, b"ERROR last"), (50, b"WARN connection reset"))
+    print_lines(tmp_path, "n1", (60, b"ERROR elsewhere"))
+    timeout = {
+        "verdict": Verdict.INCONCLUSIVE,
+        "uncertainty": Uncertainty.TIMEOUT,
+        "checker": "preconditions",
+    }
+    assert quoted(tmp_path, site=None, title="n3 did not answer", **timeout) == ["ERROR last"]

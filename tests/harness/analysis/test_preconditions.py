@@ -1,7 +1,7 @@
 from msgspec.structs import replace
 
 from harness.analysis.preconditions import check_preconditions, tally
-from harness.api.injection import Evidence, Injection, idle
+from harness.api.injection import Effect, Evidence, Injection, idle
 from harness.api.run_state import RunState
 from harness.api.steps import FaultStep
 from harness.record.result import FaultTally
@@ -57,7 +57,7 @@ def test_each_unmet_precondition_of_a_run_has_its_own_finding() -> None:
         "the system did not recover: no write was acknowledged after the faults were healed"
     ]
     assert problems(replace(FINISHED, unsettled="n3 did not answer")) == [
-        "the nodes did not settle | n3 did not answer"
+        "the nodes did not settle: n3 did not answer"
     ]
     assert problems(FINISHED, INJECTION, planned=3) == ["2 of 3 faults were never injected"]
 
@@ -179,3 +179,14 @@ def test_a_generated_switchover_may_remain_unfinished_only_during_another_fault(
     later = replace(INJECTION, from_ns=4, injected_ns=5, until_ns=6)
     for other in (IDLE, switchover, later, replace(INJECTION, injected_ns=9)):
         assert problems(FINISHED, other, switchover, generated=True)
+
+
+def test_a_fault_that_happened_only_once_of_twice_is_partial() -> None:
+    planned = [FaultStep(fault="kill", at_s=1)] * 2
+    assert tally(planned, [INJECTION, replace(NEVER, id=1)]).partial == ("kill",)
+
+
+def test_an_optional_disk_failure_is_listed_only_if_no_server_ever_met_it() -> None:
+    full = replace(IDLE, id=1, fault="disk-full", effects=(Effect.DISK_FAILED,))
+    assert tally([], [INJECTION, full], optional=(1,)).idle == ("disk-full",)
+    assert tally([], [replace(INJECTION, fault="disk-full"), full], optional=(1,)).idle == ()

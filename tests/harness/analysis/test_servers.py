@@ -301,3 +301,24 @@ def test_a_silent_server_and_a_dead_replica_are_violations_unless_an_observation
     assert starved == {f"inconclusive/servers/host-shortage/{kind}": Verdict.INCONCLUSIVE}
     slow = outcome(after(), absences=absent("n2", kind=kind, other_cause="a slow start"))
     assert slow == {f"inconclusive/servers/unexplained-absence/{kind}": Verdict.INCONCLUSIVE}
+
+
+@pytest.mark.parametrize("kind", [AbsenceKind.EXITED, AbsenceKind.SILENT, AbsenceKind.NOT_REPLICATING])
+def test_an_absence_does_not_name_a_fault_that_began_when_it_was_already_evident(kind):
+    script = after()
+    script.injection("power-cut", "n1", at=8000, until=8100)
+    answers_ms = (900, 9000) if kind is AbsenceKind.NOT_REPLICATING else (900,)
+    statuses = [StatusSample(at_ns=ms(at_ms), node="n1", role=Role.REPLICA, offset=5) for at_ms in answers_ms]
+    exits = [EXIT] if kind is AbsenceKind.EXITED else []
+    recovery_s = 20 if exits else 5
+    (cause,) = causes(
+        script, *exits, absences=absent("n1", kind=kind), statuses=statuses, recovery_s=recovery_s
+    )
+    assert cause.injections == (script.injections[0].id,)
+
+
+def test_a_server_that_was_never_started_is_not_called_silent():
+    (cause,) = causes(
+        after(), absences=absent("n2", kind=AbsenceKind.SILENT, started=False, reason="no data")
+    )
+    assert cause.title == "the recovery failed, because Acked could not start n2 again: no data"

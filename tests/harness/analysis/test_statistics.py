@@ -183,7 +183,8 @@ def test_a_long_fault_in_the_background_does_not_lengthen_an_outage() -> None:
 
 
 @pytest.mark.parametrize(
-    ("span", "rto", "faults"), [((100, 200), 3, 0), ((3000, 3100), 3, 1), ((5500, 5600), None, 0)]
+    ("span", "rto", "faults"),
+    [((100, 200), 3, 0), ((2000, 2100), 3, 1), ((3000, 3100), 3, 0), ((5500, 5600), None, 0)],
 )
 def test_an_outage_in_which_writes_failed_is_listed_whenever_the_fault_was_injected(
     span: tuple[int, int], rto: int | None, faults: int

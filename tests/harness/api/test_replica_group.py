@@ -63,3 +63,25 @@ def test_a_node_that_is_paused_during_its_clone_starts_only_afterwards(
 
     asyncio.run(scenario())
     assert (replica.clone.call_count, replica.start.call_count, paused) == (1, 1, [])
+
+
+def test_the_group_says_why_it_has_not_started_a_server(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("harness.api.replica_group.require_methods", lambda *_: None)
+    servers = {name: AsyncMock(api.ReplicatedServer) for name in ("n1", "n2")}
+    for name, server in servers.items():
+        server.machine = AsyncMock()
+        server.machine.name = name
+        server.machine.start.return_value = AsyncMock(returncode=None, wait=asyncio.Event().wait)
+        server.position.side_effect = api.NodeError("no answer")
+        server.has_data.return_value = False
+        server.start.return_value.returncode = None
+
+    async def scenario() -> list[str]:
+        group = api.ReplicaGroup(servers.values(), api.contract_for(api.Mode.ASYNC, tuple(servers)))
+        for name in servers:
+            await group.start(name)
+        reasons = [group.why_not_started(name) for name in servers]
+        await group.disconnect()
+        return reasons
+
+    assert asyncio.run(scenario()) == ["", "n2 is waiting for a copy of the data of n1"]

@@ -18,7 +18,7 @@ from harness.cli import batch_output, command_line, common, help_text
 from harness.cli.display import Display
 from harness.record.batch_result import BatchResult
 from harness.record.recording import Recording
-from harness.record.result import FaultTally, RootCause, RunResult
+from harness.record.result import FaultTally, LogQuote, RootCause, RunResult
 from harness.scenario import overrides
 from harness.scenario.builtin.matrix import Plan
 from harness.verdict import Verdict
@@ -108,6 +108,7 @@ def test_columns_that_do_not_fit_continue_below() -> None:
         (None, "not run", "sync-primary-restarts: no run", "1 not run, 1 passed"),
         ({"flaky": True}, "0~", "retry (flaky): sync-primary-restarts", "1 passed, 1 passed on retry"),
         ({"lost": None}, "unknown", "Not checked for lost writes: sync-primary-restarts", "2 passed"),
+        ({"faults": FaultTally(skipped=("kill",), partial=("kill",))}, "0", "less often than planned", "2 passed"),
         ({"faults": FaultTally(skipped=("kill",))}, "0", "'kill' did not happen", "2 passed"),
         ({"warnings": ("odd",), "directory": "x"}, "0", "sync-primary-restarts: odd", "2 passed"),
         ({"skipped": "no root"}, "not run", "sync-primary-restarts: no root", "1 passed, 1 not run"),
@@ -181,3 +182,29 @@ def test_a_passing_configuration_fits_40_lines_and_says_what_was_not_tested(tmp_
     assert len(lines) <= 40 and "Not tested" in lines
     assert all(each in " ".join(map(str.strip, lines)) for each in result.configuration.not_tested)
     assert show(conclude(plan, {"verdict": Verdict.INCONCLUSIVE}, config))[1].startswith("Writes lost")
+
+
+def test_an_inconclusive_cause_is_printed_once_with_its_error_and_all_its_test_cases() -> None:
+    suite = Verification(Plan(modes=(Mode.SYNC,)), ())
+    runs = [run for run in suite.runs if run.name.startswith(("sync-primary", "sync-replica"))]
+    assert len(runs) > 5
+    entries = []
+    for number, run in enumerate(runs):
+        title = f"the nodes did not settle: after {20 + number} s n{number} did not answer"
+        error = f"ERROR duplicate key {number}" if number else "ERROR out of memory"
+        quote = LogQuote(node=f"n{number}", at_ns=number, text=error, place="server.log:1")
+        cause = RootCause(
+            verdict=Verdict.INCONCLUSIVE, checker="preconditions", key="key", title=title, logged=(quote,)
+        )
+        made = run.annotate(entry(run.name, Verdict.INCONCLUSIVE))
+        entries.append(replace(made, summary=replace(made.summary, headline=title, causes=(cause,))))
+    _, first, second = "\n".join(show(suite.conclude(batch(*entries)))).split("\nINCONCLUSIVE: sync-")
+    assert "out of memory" in first
+    block = second.partition("\n\n")[0]
+    assert block.count("duplicate key") == 1
+    assert all(run.name in block for run in runs[2:])
+
+
+def test_the_totals_do_not_suggest_that_a_failed_run_without_final_reads_lost_nothing() -> None:
+    lines = show(conclude(TWO, {"verdict": Verdict.FAILED, "looked_for": 0, "lost": None}))
+    assert "Unchecked writes may have been lost in sync-" in " ".join(" ".join(lines).split())

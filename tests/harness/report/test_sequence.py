@@ -142,7 +142,7 @@ def test_an_excerpt_keeps_the_marked_fault_lost_write_and_last_row_before_the_lo
         if isinstance(row, Row)
     ]
     assert {row.text: row.marks for row in kept} == {
-        "30": ("the fault that caused the violation",),
+        "30": ("the most likely cause of the violation",),
         "400": (),
         f"{acknowledged}": ("the lost write",),
         f"{last}": ("the last row before the loss became certain",),

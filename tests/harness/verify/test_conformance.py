@@ -29,6 +29,7 @@ ADAPTERS = Path(__file__).parents[2] / "support/fakes/wrong_adapters.py"
         ("Backwards", "order", "but they are -1 and 1"),
         ("NeverBehind", "order", "but they are 1 and 0"),
         ("NeverHandsOver", "switchover", "no node has taken over"),
+        ("HangsAfterStop", "stop", "s; no status from n"),
         ("Raises", "version", f"KeyError: 'n1' (in `version`, {ADAPTERS}:"),
         ("NeverReturns", "cancel", f"`status` has ignored its cancellation, and waits at {ADAPTERS}:"),
         ("SpoiltConnection", "cancel", "after calls were cancelled (no status from n3"),

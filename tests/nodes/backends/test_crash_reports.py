@@ -113,3 +113,10 @@ def test_a_late_exit_replaces_only_the_report_of_the_same_crash():
     for other in (replace(report, last_line="another crash"), replace(report, node="n2"), ending):
         assert with_exit([other], ending) == (other, ending)
     assert with_exit([report], report) == (report, report)
+
+
+def test_a_report_is_not_attributed_to_a_child_and_is_merged_with_an_exit_during_a_power_cut(tmp_path):
+    (report,) = exits_after(GO_PANIC, tmp_path)
+    assert f"{report.process} on {report.node} logged a crash (panic)" in report.description
+    crash = replace(report, child=False, from_log=False)
+    assert with_exit([report], replace(crash, crashed_by="")) == (crash,)

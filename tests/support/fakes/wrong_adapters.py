@@ -136,3 +136,15 @@ class WrongWorkload(ReferenceSystem):
         client: Any = super().routed_client(process)
         client.increment = None
         return client
+
+
+class HangsAfterStop(ReferenceSystem):
+    """The second restart, which follows the clean shutdown, leaves a server that never answers."""
+
+    _starts = 0
+
+    async def start(self, machine: Any) -> None:
+        await super().start(machine)
+        self._starts += 1
+        if self._starts == len(self.machines) + 2:
+            await machine.pause()

@@ -102,7 +102,7 @@ def test_the_printed_run_page_is_complete(
     pdf = page.pdf(format="A4")
     text = " ".join(subprocess.check_output(["pdftotext", "-raw", "-", "-"], input=pdf).decode().split())
     for part in (
-        "semi_sync forbids it", timeline, "the fault that caused the violation", "the lost write",
+        "semi_sync forbids it", timeline, "the most likely cause of the violation", "the lost write",
         "the last row before the loss became certain", "neither a pass nor a failure", "acked run",
     ):  # fmt: skip
         assert part in text

@@ -282,7 +282,7 @@ def test_a_full_disk_on_which_the_store_needs_no_room_does_not_apply(tmp_path: P
     )
     result = lifecycle.perform(Recording(tmp_path, replace(scenario, faults=faults)))
     assert (result.verdict, result.applies) == (Verdict.INCONCLUSIVE, False)
-    assert result.headline.endswith("needed no new space")
+    assert "needed no new space; a larger `key_bytes`" in result.headline
 
 
 def test_the_successor_is_killed_and_replaced_while_the_first_primary_is_isolated(tmp_path: Path) -> None:

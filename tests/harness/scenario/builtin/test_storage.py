@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness.api.contract import Contract, Failover, Mode, contract_for
+from harness.api.fault_scenario import ScenarioTiming
 from harness.api.injection import Injection
 from harness.api.steps import FaultStep
 from harness.history.history import Outcome
@@ -185,3 +186,14 @@ def test_no_further_fault_hits_a_cluster_that_has_not_recovered(tmp_path: Path) 
     assert result.verdict is Verdict.INCONCLUSIVE
     assert result.headline.startswith("kill was never injected: the cluster had not recovered 2 s after")
     assert not any(injection.targets for injection in result.injections if injection.fault == "disk-loss")
+
+
+def test_the_wait_for_a_recovery_grows_with_the_time_that_replicas_need_to_reconnect() -> None:
+    def longest_wait_s(reconnect_s: float) -> float:
+        contract = QUORUM.with_failover(reconnect_s=reconnect_s)
+        timing = ScenarioTiming(
+            contract=contract, seed=1, time_limit_s=4, longest_timeout_s=0, start_s=60, real=True
+        )
+        return max(step.wait_s or 0 for step in storage.plan([FAILING_PRIMARY], timing))
+
+    assert longest_wait_s(66) == longest_wait_s(0) + 66

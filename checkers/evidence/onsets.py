@@ -1,0 +1,62 @@
+"""Estimates when the data of a node went wrong, so that an explanation can name the faults around that time.
+
+The final reads may come long after the cause, and a lagging node receives a write long after its acknowledgement.
+Earlier reads and the offsets in the status samples give better times.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+
+from checkers.evidence.facts import RunFacts
+from checkers.evidence.ledger import LedgerRow
+from harness.api.checker import Outcome, RecordedRun, Role
+
+_MOST_WRITES = 20
+"""`received_ns` examines about this many writes, which are evenly spaced."""
+
+
+def received_ns(run: RecordedRun, nodes: Iterable[str], calls_ns: Iterable[int], *, by_ns: int) -> list[int]:
+    """Return when the nodes reported offsets that cover the writes invoked at `calls_ns`, but at most `by_ns`."""
+    earlier_ns = sorted(call_ns for call_ns in calls_ns if call_ns <= by_ns)
+    examined_ns = earlier_ns[:: 1 + len(earlier_ns) // _MOST_WRITES] + earlier_ns[-1:]
+    return sorted({min(by_ns, _reached_ns(run, node, call_ns)) for node in nodes for call_ns in examined_ns})
+
+
+def _reached_ns(run: RecordedRun, node: str, call_ns: int) -> int:
+    """Return when a node's log first grew beyond what the primary had at `call_ns`, or `call_ns` if unknown."""
+    primary_offset = None
+    for sample in run.statuses:
+        if sample.offset is None:
+            continue
+        if sample.at_ns <= call_ns:
+            if sample.role is Role.PRIMARY:
+                primary_offset = sample.offset
+        elif sample.node == node and primary_offset is not None and sample.offset > primary_offset:
+            return sample.at_ns
+    return call_ns
+
+
+def first_gap(facts: RunFacts, node: str, missing: Sequence[LedgerRow]) -> tuple[int, LedgerRow] | None:
+    """Return when a read from a node first lacked one of these writes but showed a later one, and that write."""
+    by_key = defaultdict(list)
+    for write in missing:
+        by_key[write.key].append(write)
+    ledger = facts.ledger
+    calls_ns = {
+        (key, int(ledger.value[row])): int(ledger.call_ns[row])
+        for key in by_key
+        for row in facts.rows_of(key)
+    }
+    gaps = []
+    for read in facts.run.history:
+        if read.node != node or read.outcome is not Outcome.OK or read.return_ns is None:
+            continue
+        shown = {element for element in facts.run.workload.sees(read) if element in calls_ns}
+        newest_ns: dict[str, int] = {}
+        for key, value in shown:
+            newest_ns[key] = max(newest_ns.get(key, 0), calls_ns[key, value])
+        older = (write for key in sorted(newest_ns) for write in by_key[key] if write.end_ns < newest_ns[key])
+        skipped = next((write for write in older if (write.key, write.value) not in shown), None)
+        if skipped:
+            gaps.append((read.return_ns, skipped))
+    return min(gaps, key=lambda gap: gap[0], default=None)

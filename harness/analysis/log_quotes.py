@@ -85,6 +85,16 @@ def add_quotes(causes: Sequence[RootCause], recording: Recording) -> tuple[RootC
     return tuple(replace(cause, logged=logs.quotes_for(cause)) for cause in causes)
 
 
+def matching(pattern: str, recording: Recording) -> list[LogQuote]:
+    """Return the lines that match a regular expression and have a time. Their secrets are not masked."""
+    return [line for line in _dated_lines(recording) if re.search(pattern, line.text)]
+
+
+def printable(text: str, recording: Recording) -> str:
+    """Return the start of a line, with its secrets masked and its control characters escaped."""
+    return escape_invisible(recording.mask.text(text).expandtabs(1)[:_LONGEST])
+
+
 class _Logs:
     """The warnings and errors of all nodes of a run."""
 
@@ -93,7 +103,7 @@ class _Logs:
         self._state = recording.state or RunState()
         self._faults = [fault for fault in recording.injections if not fault.idle]
         self._lines = [
-            replace(line, text=self._printable(line.text))
+            replace(line, text=printable(line.text, recording))
             for line in _dated_lines(recording)
             if _is_notable(line.text)
         ]
@@ -179,16 +189,13 @@ class _Logs:
         for ending in self._state.unexpected_exits:
             if not ending.last_line or was_stopped_by_signal(ending):
                 continue
-            text = self._printable(ending.last_line.strip())
+            text = printable(ending.last_line.strip(), self._recording)
             place = escape_invisible(ending.log or f"{LOGS}/{ending.node}")
             quote = LogQuote(node=ending.node, at_ns=ending.at_ns, text=text, place=place)
             for line in self._lines:
                 if line.node == ending.node and line.at_ns <= ending.at_ns and text in line.text:
                     quote = line
             yield quote
-
-    def _printable(self, text: str) -> str:
-        return escape_invisible(self._recording.mask.text(text).expandtabs(1)[:_LONGEST])
 
 
 def _is_timeout(cause: RootCause) -> bool:

@@ -28,12 +28,14 @@ from msgspec.structs import replace
 from harness import host, plugins
 from harness.analysis import (
     checking,
+    fault_patterns,
     grouping,
     log_patterns,
     log_quotes,
     observers,
     outages,
     preconditions,
+    recognition,
     servers,
     statistics,
     step_preconditions,
@@ -109,10 +111,12 @@ def analyze(recording: Recording, *, limits: Limits | None = None, live: bool = 
                         alarms += outages.find_warnings(result.outages, run.injections, starved, patience_s)
                 result = replace(result, warnings=(*result.warnings, *alarms))
                 result = replace(result, causes=log_quotes.add_quotes(result.causes, recording))
+                result = replace(result, causes=recognition.add_resemblances(result.causes, run, recording))
             is_known = not isinstance(recording.system, UnknownReplication)
             return replace(
                 result,
                 system=name,
+                fault_patterns=fault_patterns.find(run, result.causes) if scenario.config else (),
                 has_primary=run.contract.has_primary,
                 required_copies=run.contract.guarantee if is_known else "",
                 storage=run.contract.storage if is_known else None,

@@ -164,6 +164,34 @@ class Deployment(Struct, frozen=True):
     """What Acked ignored or changed in the user's files, if it could affect durability."""
 
 
+class FaultPattern(enum.StrEnum):
+    """A combination of faults and roles that can expose a risk. Acked finds it in the record of a run."""
+
+    CRASH = "the primary restarts after a crash"
+    """It remains the primary, or all other nodes crash with it. A power cut is also a crash."""
+    POWER_CUT = "the primary restarts after a power cut"
+    SHUTDOWN = "the primary restarts after a clean shutdown"
+    DISK_ERROR = "a disk fails or is full"
+    SWITCHOVER = "the primary hands over its role"
+    FAILOVER = "a replica replaces the primary"
+    PRIMARY_ALONE = "the primary acknowledges writes without a replica before a failover"
+    STALE_PRIMARY = "a replaced primary acts as the primary again"
+    REPLICA_CRASH = "a replica crashes before a failover"
+    REPLICA_SHUTDOWN = "a replica shuts down before a failover"
+    REPLICA_POWER_CUT = "a replica loses power before a failover"
+    SLOW_REPLICA = "a replica is slow before a failover"
+
+    @property
+    def needs_replicas(self) -> bool:
+        """Whether the pattern is impossible with a single node."""
+        return self not in (
+            FaultPattern.CRASH,
+            FaultPattern.POWER_CUT,
+            FaultPattern.SHUTDOWN,
+            FaultPattern.DISK_ERROR,
+        )
+
+
 class Risk(Struct, frozen=True, kw_only=True):
     """A way in which a configuration can lose writes. Acked uses risks to find the setting that caused a loss."""
 
@@ -171,20 +199,20 @@ class Risk(Struct, frozen=True, kw_only=True):
     """A sentence that describes what can go wrong."""
     setting: str = ""
     """The setting that creates the risk."""
-    fault_scenarios: tuple[str, ...] = ()
-    """If one of these scenarios loses writes or has too few copies, Acked reports `setting` as the cause."""
+    faults: tuple[FaultPattern, ...] = ()
+    """If a run with one of these patterns loses writes or has too few copies, `setting` is reported as a cause."""
     skips: tuple[Copy, ...] = ()
     """If the probe finds that the guarantee for one of these copies is broken, `setting` is the cause."""
     log: str = ""
     """A regular expression for the servers' logs. If a line matches, Acked quotes it and reports `setting` as the
-    cause of any violation in that run. A risk without `fault_scenarios` is shown only if a line matches."""
+    cause of any violation in that run. A risk without `faults` is shown only if a line matches."""
     routine: bool = False
     """The `log` line also appears in normal operation, so the line alone does not identify a cause."""
     fix: Fix = {}
     """The settings that remove the risk, if any. If they create new risks, Acked also applies the fixes for those
     risks."""
     replicas: bool = False
-    """Whether the risk exists only with replicas. This is implied if all `fault_scenarios` need replicas."""
+    """Whether the risk exists only with replicas. This is implied if all `faults` need replicas."""
     known_issue: str = ""
     """A scenario for `acked run` that demonstrates the risk. Reports suggest it if no run has shown the risk."""
     source: str = ""

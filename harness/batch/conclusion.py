@@ -11,7 +11,7 @@ A run with `expects_violation` tests a planted bug, so its violations are not fi
 from a protocol simulator. Neither kind counts toward the totals of the batch.
 """
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
@@ -25,7 +25,7 @@ from harness.api.machine import describe_unexpected_exits
 from harness.api.steps import PreconditionKind
 from harness.batch import batch_directory, verdict
 from harness.batch.batch_directory import FAILED_SCENARIOS
-from harness.batch.known_findings import KnownFinding
+from harness.batch.known_findings import KnownFinding, suggest_entry
 from harness.batch.records import (
     NIGHTLY,
     Batch,
@@ -36,6 +36,7 @@ from harness.batch.records import (
     has_unknown_problem,
     known_finding_for,
     loses,
+    occurrence_of,
     problems_in,
     state_of,
     violations,
@@ -90,6 +91,7 @@ def conclude_batch(
     totals = Totals.of([run.summary for run in ordinary_runs if run.summary.was_made and not run.protocol])
     applicable = [run.summary for run in ordinary_runs if run.summary.applies]
     crashed_runs = sum(1 for run in batch.runs if _tolerated_crashes(run))
+    known_runs = [run for run in batch.runs if state_of([run], record.known) is TestCaseState.KNOWN]
     return BatchResult(
         command=record.command,
         verdict=decision.verdict,
@@ -106,9 +108,11 @@ def conclude_batch(
         problems=_group_by_key(batch.runs, problems_in, record.known),
         tolerated_crashes=_group_by_key(batch.runs, _tolerated_crashes),
         crashed_runs=crashed_runs,
+        known_verdicts=dict(Counter(run.summary.verdict for run in known_runs)),
+        entries_to_accept=tuple(dict.fromkeys(_entries_to_accept(batch))),
         gaps=gaps,
         damaged=damaged,
-        warnings=tuple(_warnings(batch.runs)),
+        warnings=(*_expired_entries(record.known), *_warnings(batch.runs)),
         repairs=tuple(_repairs(batch.runs)),
         confidence=confidence.by_mode(applicable),
         directory=str(batch.directory),
@@ -198,9 +202,12 @@ def hide_known(run: JournalEntry, known: Sequence[KnownFinding]) -> RunSummary:
 
 
 def describe_finding(
-    system: str, occurrences: Sequence[tuple[JournalEntry, RootCause]], shortest: Counterexample | None
+    system: str,
+    occurrences: Sequence[tuple[JournalEntry, RootCause]],
+    shortest: Counterexample | None,
+    known: Sequence[KnownFinding],
 ) -> BatchFinding:
-    """Return the finding for a group of runs that have the same root cause.
+    """Return the finding for a group of runs with the same root cause and the same entry of `known`, if any.
 
     A loss whose `explained_by` is set belongs to the finding of the probe that explains it. The probe's own run is
     then the example, and the losses are listed as notes.
@@ -212,6 +219,13 @@ def describe_finding(
     runs = [run for run, _ in occurrences]
     lost = sum(run.summary.lost or 0 for run, own_cause in occurrences if loses(run, own_cause.key))
     notes = tuple(f"In {name}, {loss.title}. {loss.sentence}" for name, loss in losses.items())
+    entry = known_finding_for(example, cause.key, known)
+    if entry:
+        notes += (f"It is listed as the known finding {entry.issue}: {entry.reason}",)
+    elif any(other.describes(occurrence_of(example, cause.key)) and not other.expired for other in known):
+        notes += (
+            "It matches a known finding, but it lost writes, and that entry does not have `loses: true`.",
+        )
     return BatchFinding(
         key=cause.key,
         system=system,
@@ -224,6 +238,7 @@ def describe_finding(
         example=example.summary,
         shortest=shortest,
         notes=notes,
+        known_as=entry.issue if entry else None,
         schedule=f"{TEST_CASES}/{example.summary.name}{SCHEDULE_SUFFIX}" if example.protocol else None,
     )
 
@@ -302,14 +317,50 @@ def _findings(batch: Batch) -> Iterator[BatchFinding]:
     groups = defaultdict(list)
     for run in batch.runs:
         for cause in violations(run):
-            groups[run.summary.system, cause.explained_by or cause.key].append((run, cause))
-    for (system, key), occurrences in sorted(groups.items(), key=lambda group: -len(group[1])):
+            entry = known_finding_for(run, cause.key, batch.record.known)
+            known_issue = occurrence_of(run, cause.key).known_issue
+            groups[run.summary.system, cause.explained_by or cause.key, entry, known_issue].append(
+                (run, cause)
+            )
+    for (system, key, _, _), occurrences in sorted(groups.items(), key=lambda group: -len(group[1])):
         test_cases = {run.test_case for run, _ in occurrences}
         saved = (shrunk for shrunk in batch.shortest if shrunk.key == key and shrunk.test_case in test_cases)
         shortest = min(saved, key=lambda shrunk: shrunk.size, default=None)
-        yield describe_finding(
-            system, occurrences, describe_shortest(shortest, batch.directory) if shortest else None
-        )
+        counterexample = describe_shortest(shortest, batch.directory) if shortest else None
+        yield describe_finding(system, occurrences, counterexample, batch.record.known)
+
+
+def _entries_to_accept(batch: Batch) -> Iterator[str]:
+    """Yield an entry for each violation and each problem that is not accepted yet, except for errors."""
+    unrecognized = []
+    for run in batch.runs:
+        for cause in findings_in(run):
+            is_error = Verdict.ERROR in (cause.verdict, run.summary.verdict)
+            if is_error or known_finding_for(run, cause.key, batch.record.known):
+                continue
+            if resemblance := run.summary.resemblance(cause.key):
+                yield resemblance.entry
+            else:
+                unrecognized.append((run, occurrence_of(run, cause.key)))
+    losing = {occurrence.full_name for _, occurrence in unrecognized if occurrence.loses}
+    today = batch.record.updated.date()
+    for run, occurrence in unrecognized:
+        # To accept all findings of random scenarios would be to accept every bug.
+        if run.generated and not run.protocol:
+            scenario_and_system = occurrence.full_name.rsplit(".", 2)[0]
+            yield suggest_entry(replace(occurrence, full_name=f"{scenario_and_system}.*"), today, by_key=True)
+        elif run.protocol or not occurrence.shows_bug:
+            yield suggest_entry(occurrence, today, by_key=True)
+        else:
+            yield suggest_entry(
+                replace(occurrence, loses=occurrence.full_name in losing), today, by_key=False
+            )
+
+
+def _expired_entries(known: Iterable[KnownFinding]) -> Iterator[str]:
+    for entry in known:
+        if entry.expired:
+            yield f"The known finding {entry.issue} has expired, because it was accepted only until {entry.until}."
 
 
 def _test_case_names(runs: Iterable[JournalEntry]) -> tuple[str, ...]:

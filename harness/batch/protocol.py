@@ -208,7 +208,9 @@ class ProtocolOutline(Struct, frozen=True, kw_only=True):
         runs_by_case = by_test_case(runs)
         test_cases = []
         for name in names:
-            test_case = conclusion.conclude_test_case(name, runs_by_case[name], group=_GROUP)
+            test_case = conclusion.conclude_test_case(
+                name, runs_by_case[name], batch.record.known, group=_GROUP
+            )
             if test_case.state is TestCaseState.PASSING:
                 test_case = replace(test_case, headline="the simulation found no violation", example=None)
             test_cases.append(test_case)
@@ -243,6 +245,8 @@ class ProtocolOutline(Struct, frozen=True, kw_only=True):
             runs=runs_made,
             protocol=line,
             verdicts=result.verdicts and dict(verdicts),  # only if the suite counts its verdicts
+            known_verdicts=dict(Counter(result.known_verdicts) + Counter(protocol_result.known_verdicts)),
+            entries_to_accept=(*result.entries_to_accept, *protocol_result.entries_to_accept),
             test_cases=all_cases,
             findings=(*result.findings, *protocol_result.findings),
             problems=(*result.problems, *protocol_result.problems),

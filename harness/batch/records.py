@@ -17,7 +17,7 @@ from msgspec import Meta, Struct
 
 from harness.analysis import problems
 from harness.api.checker import Uncertainty
-from harness.batch.known_findings import KnownFinding, entry_for
+from harness.batch.known_findings import KnownFinding, Occurrence, entry_for
 from harness.batch.shards import Shard
 from harness.history.json_lines import FORMAT
 from harness.record.batch_result import TestCaseState
@@ -218,7 +218,7 @@ def problems_in(run: JournalEntry) -> list[RootCause]:
 
 
 def findings_in(run: JournalEntry) -> list[RootCause]:
-    """Return everything in a run that a user can accept as a known finding: its violations and its problems."""
+    """Return the violations and the problems of a run. A user can accept all of them except for errors."""
     return [*violations(run), *problems_in(run)]
 
 
@@ -251,18 +251,58 @@ def loses(run: JournalEntry, key: str) -> bool:
     return (summary.lost or 0) > (summary.permitted or 0)
 
 
+def occurrence_of(run: JournalEntry, key: str) -> Occurrence:
+    """Describe a violation or a problem of a run for comparison with the known findings."""
+    summary = run.summary
+    resemblance = summary.resemblance(key)
+    has_loss = (summary.lost or 0) > (summary.permitted or 0)
+    return Occurrence(
+        key=key,
+        test_case=run.test_case,
+        full_name=_full_name(run),
+        loses=loses(run, key),
+        known_issue=resemblance.known_issue if resemblance else "",
+        shows_bug=summary.verdict is Verdict.FAILED or has_loss or resemblance is not None,
+    )
+
+
+def _full_name(run: JournalEntry) -> str:
+    """Return the name that a nightly plan gives to the test case, so that one entry serves all commands."""
+    summary = run.summary
+    is_from_plan = run.test_case.count(".") >= 3 and run.test_case.endswith(f".{summary.backend}")
+    if is_from_plan or run.protocol or not summary.system:
+        return run.test_case
+    if run.generated:
+        scenario = "generated"
+    elif summary.fault:
+        scenario = "-".join(filter(None, (summary.fault, summary.variant)))
+    else:
+        scenario = summary.title or run.test_case
+    return f"{scenario}.{summary.system}.{summary.mode}.{summary.backend}"
+
+
 def known_finding_for(run: JournalEntry, key: str, known: Sequence[KnownFinding]) -> KnownFinding | None:
     """Return the known finding that matches a violation or a problem of a run, or None."""
-    return entry_for(known, key, run.test_case, loses=loses(run, key))
+    return entry_for(known, occurrence_of(run, key)) if known else None
 
 
 def causes_except_known(run: JournalEntry, known: Sequence[KnownFinding]) -> list[RootCause]:
-    """Return the causes of a run, except for known findings and for what a known timeout explains."""
-    accepted = [cause for cause in findings_in(run) if known_finding_for(run, cause.key, known)]
-    keys = {cause.key for cause in accepted}
-    rest = [cause for cause in problems.all_causes(run.summary) if cause.key not in keys]
-    if any(cause.uncertainty is Uncertainty.TIMEOUT for cause in accepted):
-        return [cause for cause in rest if cause.uncertainty is not Uncertainty.NO_FINAL_STATE]
+    """Return the causes of a run, except for known findings and for the missing results that they explain.
+
+    A known timeout explains a missing final state. An entry that accepts a whole bug instead of a key also
+    explains why the rest of the scenario was not tested. It explains no problem that it does not accept.
+    """
+    findings = findings_in(run)
+    rest = problems.all_causes(run.summary)
+    for finding in findings:
+        entry = known_finding_for(run, finding.key, known)
+        if entry is None:
+            continue
+        rest = [cause for cause in rest if cause.key != finding.key]
+        if finding.uncertainty is Uncertainty.TIMEOUT:
+            rest = [cause for cause in rest if cause.uncertainty is not Uncertainty.NO_FINAL_STATE]
+        if not entry.finding:
+            rest = [cause for cause in rest if cause in findings or cause.verdict is not Verdict.INCONCLUSIVE]
     return rest
 
 

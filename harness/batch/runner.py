@@ -30,14 +30,13 @@ from harness.batch.attempts import Attempts
 from harness.batch.concurrency import MEASURE_EVERY_S, Concurrency
 from harness.batch.counterexamples import ShrinkQueue, ShrinkRequest
 from harness.batch.journal import Journal, is_violation, recover_problem
-from harness.batch.records import Batch, BatchRecord, JournalEntry, has_unknown_problem, state_of
+from harness.batch.records import Batch, BatchRecord, JournalEntry, has_unknown_problem
 from harness.batch.retention import Pruner
 from harness.batch.retries import Retries
 from harness.batch.setup_errors import SetupErrors
 from harness.batch.suite import Budget, PlannedRun, Purpose, RecordingPolicy, Suite
 from harness.errors import AckedError
 from harness.files import remove_abandoned
-from harness.record.batch_result import TestCaseState
 from harness.record.recording import why_refused
 from harness.record.run_directory import TEST_CASES
 from harness.scenario import assembly
@@ -295,9 +294,8 @@ class Runner:
             self._settings.pruner.add_and_prune(self._directory, entry, datetime.now(UTC))
 
     def _note_setup(self, planned: PlannedRun, entry: JournalEntry) -> None:
-        """Record whether a run could start. An error that the user has accepted cancels no other runs."""
-        is_accepted = state_of([entry], self._record.known) is TestCaseState.KNOWN
-        if planned.protocol or (is_accepted and entry.summary.setup_failed):
+        """Record whether a run could start."""
+        if planned.protocol:
             return
         was_broken = self._cannot_start(planned)
         self._setup_errors.add(planned.scenario, entry.summary)

@@ -190,7 +190,9 @@ class ListedRuns(Generic[RunT]):
 def conclude_listed(batch: Batch, planned: Mapping[str, tuple[str, int]]) -> BatchResult:
     """Return the result of a batch. `planned` has the mode and the number of runs of each test case."""
     entries = by_test_case(batch.runs)
-    test_cases = [_test_case(name, *plan, entries[name]) for name, plan in planned.items()]
+    test_cases = [
+        _test_case(name, *plan, entries[name], batch.record.known) for name, plan in planned.items()
+    ]
     return conclusion.conclude_batch(batch, test_cases, gaps=tuple(_unrepeatable(batch.runs)))
 
 
@@ -210,7 +212,7 @@ def conclude_killed(batch: Batch) -> BatchResult:
 
 
 def _test_case(
-    name: str, mode: str, planned: int, runs: Sequence[JournalEntry], known: Sequence[KnownFinding] = ()
+    name: str, mode: str, planned: int, runs: Sequence[JournalEntry], known: Sequence[KnownFinding]
 ) -> TestCaseResult:
     test_case = conclusion.conclude_test_case(name, runs, known, group=mode)
     finished = count_distinct(runs)

@@ -12,6 +12,8 @@ from msgspec.structs import replace
 from harness import plugins
 from harness.api.backend import Hosts
 from harness.api.compose import COMPOSE
+from harness.batch import known_findings
+from harness.batch.known_findings import KnownFinding
 from harness.batch.shards import Shard
 from harness.cli import options
 from harness.cli.options import FILE
@@ -87,6 +89,7 @@ class BatchOptions(NamedTuple):
     """None if the user gave neither `--shrink` nor `--no-shrink`."""
     resume: Path | None
     max_size: int | None
+    known: tuple[KnownFinding, ...]
     allow_skipped: bool
     fail_fast: bool
     fail_on: FailOn
@@ -132,6 +135,10 @@ shard = click.option(
     type=Shard.parse,
     metavar="I/N",
     help="Perform only part I of N, such as 2/4. `acked merge` combines the parts.",
+)
+
+known = click.option(
+    "--known", "known_file", type=FILE, help="Accept the known findings that this file lists."
 )
 
 
@@ -210,6 +217,8 @@ def add(*, results: str = "runs") -> Callable[[Callback], Callback]:
                 others.update(system=others["system"] or COMPOSE, backends=others["backends"] or [COMPOSE])
             others["changes"] = (*config, *deployment, *map(overrides.of_set, assignments))
             others["system"] = others["system"] and plugins.resolve_path(others["system"], Path())
+            known_file = others.pop("known_file", None)  # Only some commands have the option `known`.
+            others["known"] = known_findings.load(known_file) if known_file else ()
             others["backends"] = tuple(dict.fromkeys(others["backends"]))
             # Each field of `BatchOptions` has the name of a click parameter, or of a key that is set above.
             batch = BatchOptions(*map(others.pop, BatchOptions._fields))

@@ -24,7 +24,6 @@ from harness.batch.records import NIGHTLY
 from harness.cli import common
 from harness.cli.display import Colored, Display, short_path
 from harness.errors import AckedError
-from harness.nightly.outcome import NightlyFinding
 from harness.record.batch_result import (
     PROTOCOL,
     BatchFinding,
@@ -37,7 +36,7 @@ from harness.record.batch_result import (
 )
 from harness.record.run_directory import TEST_CASES
 from harness.record.summary import RunSummary
-from harness.report import batch_text, overview, sequence, summary_text, tables, trade_off_text
+from harness.report import batch_text, next_steps, overview, sequence, summary_text, tables, trade_off_text
 from harness.report.run_page import REPORT_FILE
 from harness.scenario.assembly import is_simulator
 from harness.scenario.builtin.fault_scenarios import MEASUREMENTS
@@ -87,9 +86,10 @@ def show(
             if text:
                 print_field(f"  {label:<7} ", text)
     charts = _charts(result, display.width, planned) if verbose else ()
-    for section in (*charts, *batch_text.fix(result, directory)):
-        for line in ("", section.title, *(f"  {line}" for line in section.lines)):
-            display.say(line)
+    for section in (*charts, *batch_text.fix(result, directory), next_steps.to_accept(result)):
+        if section.lines:
+            for line in ("", section.title, *(f"  {line}" for line in section.lines)):
+                display.say(line)
     for section in _qualifications(result, verbose=verbose):
         show_section(section, display)
     display.say("")
@@ -205,13 +205,15 @@ def _failures(
             [case] for case in failing if not case.name.endswith(PROTOCOL) and not _probe_of(case, result)
         )
         groups = [*own_block, *(group for group in groups if group[0] not in failing)]
-    for finding in result.findings:
+    for finding, *alike in _by_known_issue(result.findings):
         if finding.schedule:
             fields = [*_finding(finding), *(("step", line) for line in batch_text.schedule_lines(finding))]
             repeat = batch_text.rerun_command(directory / finding.schedule)
             yield Verdict.FAILED, finding.example.name, [*fields, ("repeat", repeat)]
-        elif not (is_matrix or _is_known(finding, result)):
-            fields = [*_finding(finding), *_commands(finding.example, finding.shortest, directory, hosts)]
+        elif not is_matrix:
+            fields = [*_finding(finding), *next_steps.of_run(finding.example, finding.key)]
+            fields += (("also", f"{other.example.name}: {other.title} ({other.key})") for other in alike)
+            fields += _commands(finding.example, finding.shortest, directory, hosts)
             yield Verdict.FAILED, finding.example.name, fields
     for first, *others in groups:
         fields = [
@@ -239,16 +241,18 @@ def _probe_of(test_case: TestCaseResult, result: BatchResult) -> str | None:
     probes = (case for case in result.test_cases if case.row == PROBE and case.column == test_case.column)
     # `explained_by` is set if the probe has found the missing flush that explains this cause.
     if failed and all(cause.explained_by for cause in failed):
-        return next((probe.name for probe in probes), None)
+        return next((probe.name for probe in probes if probe.state is not TestCaseState.KNOWN), None)
     return None
 
 
-def _is_known(finding: BatchFinding, result: BatchResult) -> bool:
-    """Return whether the finding is accepted. Outside a nightly run, it is if none of its test cases fail."""
-    if isinstance(finding, NightlyFinding):
-        return bool(finding.known)
-    not_failing = {case.name for case in result.test_cases if case.state is not TestCaseState.FAILING}
-    return not_failing.issuperset(finding.test_cases)
+def _by_known_issue(findings: Sequence[BatchFinding]) -> Iterable[list[BatchFinding]]:
+    """Group the findings that are not accepted. Those of one system that resemble one issue share a group."""
+    groups: dict[object, list[BatchFinding]] = defaultdict(list)
+    for number, finding in enumerate(findings):
+        if not finding.known_as:
+            resemblance = finding.example.resemblance(finding.key)
+            groups[(finding.system, resemblance.known_issue) if resemblance else number].append(finding)
+    return groups.values()
 
 
 def _finding(finding: BatchFinding) -> Iterator[_Field]:
@@ -286,6 +290,7 @@ def _test_case(test_case: TestCaseResult, result: BatchResult) -> Iterator[_Fiel
             yield from (
                 ("also", cause.title) for cause in failed[1:] if cause.checker != overview.EXPECTATIONS
             )
+        yield from next_steps.of_run(run, has_cause=bool(explanation and explanation.causes))
         yield "retry", summary_text.first_attempt(run.first_attempt) if run.first_attempt else ""
 
 
@@ -339,7 +344,7 @@ def _qualifications(result: BatchResult, *, verbose: bool) -> Iterator[Section]:
     if config := result.configuration:
         yield batch_text.configuration(config, with_setup=verbose or not _is_long_pass(result))
         yield Section("Not tested", config.not_tested)
-    known = (finding for finding in result.findings if _is_known(finding, result))
+    known = (finding for finding in result.findings if finding.known_as)
     # With several modes, the dashes in the matrix already show what is not applicable.
     shown_in_matrix = len(tables.losses(result.test_cases).columns) > 1 and not verbose
     known_lines = tuple(" ".join((f"{finding.title} ({finding.key}).", *finding.notes)) for finding in known)

@@ -115,7 +115,7 @@ def execute(suite: Suite, options: BatchOptions, defaults: SuiteDefaults) -> int
     batch_directory.save_record(directory, replace(record, finished=False))
     pruner = None
     if options.max_size is not None:
-        pruner = Pruner(directory, KeepPolicy(size_bytes=options.max_size))
+        pruner = Pruner(directory, KeepPolicy(size_bytes=options.max_size), options.known)
         pruner.add_batch(batch_directory.read(directory))
     shrink = defaults.shrink if options.shrink is None else options.shrink
     # `RunnerSettings.shrink` is the fraction of the budget that shrinking may use.
@@ -140,7 +140,9 @@ def _new_record(suite: Suite, options: BatchOptions, seed: int, identity: object
         command, suite.scenarios, identity, budget_s=options.budget_s, now=datetime.now(UTC)
     )
     planned = suite.planned if isinstance(suite, ListedRuns | WithProtocol) else {}
-    return replace(record, allow_skipped=options.allow_skipped, planned=planned, seed=seed)
+    return replace(
+        record, known=options.known, allow_skipped=options.allow_skipped, planned=planned, seed=seed
+    )
 
 
 def bundle_of(

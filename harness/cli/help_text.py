@@ -3,15 +3,15 @@
 import click
 
 _HEADINGS = {
-    "What to test": "--system --config --quick --mode --scenario --fault --probe --full --bug --no-hints --nodes "
-    "--set",
+    "What to test": "--system --config --quick --mode --scenario --exclude --fault --probe --full --bug "
+    "--no-hints --nodes --set",
     "Your own deployment": "--compose --url --failover --failover-timeout --setup --images --db-node --proxy "
     "--primary-query --rejoin --intended-exit",
     "Where to run": "--backend --nodes-file --node --accept-new-host-keys --ask-password --ask-sudo-password "
     "--scheduler --shard --history",
     "How to run": "--seed --seeds --repeat --times --time-limit --budget"
     " --fail-fast --jobs --shrink --resume --trust --list",
-    "Verdict and exit code": "--expect-no-loss --allow-skipped --fail-on --exit-codes",
+    "Verdict and exit code": "--expect-no-loss --known --allow-skipped --fail-on --exit-codes",
     "Output": "--verbose --json --results --directory --name --max-size --help",
 }
 

@@ -65,7 +65,7 @@ class FuzzOutline(Struct, frozen=True, kw_only=True):
         """Return the result. A test case is inconclusive if a seed shows a problem, or if none was conclusive."""
         runs = by_test_case(batch.runs)
         test_cases = [
-            conclusion.conclude_test_case(name, runs[name], group="search")
+            conclusion.conclude_test_case(name, runs[name], batch.record.known, group="search")
             for name in self.modes or [ANY_MODE]
         ]
         seeds = count_distinct(batch.runs)
@@ -77,6 +77,8 @@ class FuzzOutline(Struct, frozen=True, kw_only=True):
         headline = f"{findings}{plural(seeds, 'seed')} starting at {self.first}"
         if counts:
             headline += f": {counts}"
+        if known_seeds := sum(result.known_verdicts.values()):
+            headline += f"; {known_seeds} of them showed only known findings"
         headline = "; ".join((headline, *result.gaps[:1]))
         result = replace(result, headline=qualify(headline, overview.caveats(test_cases)))
         return FuzzResult(**asdict(result), first=self.first, acknowledged=result.totals.acknowledged)

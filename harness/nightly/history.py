@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from harness.analysis import problems
 from harness.batch.conclusion import UNSUCCESSFUL
-from harness.batch.known_findings import KnownFinding, entry_for
+from harness.batch.known_findings import KnownFinding, Occurrence, entry_for
 from harness.batch.records import (
     Batch,
     JournalEntry,
@@ -25,7 +25,7 @@ from harness.batch.records import (
     by_test_case,
     findings_in,
     is_conclusive,
-    loses,
+    occurrence_of,
     state_of,
     violations,
 )
@@ -38,14 +38,19 @@ class OpenFinding(Struct, frozen=True, kw_only=True):
     """A finding that is still open in one test case."""
 
     seed: int
-    """A seed that showed the finding. Seeds that lost writes are preferred."""
-    loses: bool
+    """A seed that showed the finding. Seeds that resemble no known issue or lost writes are preferred."""
+    occurrence: Occurrence
     since: str
     """The name of the nightly run that first showed the finding."""
 
     def supersedes(self, other: "OpenFinding | None") -> bool:
         """Return whether to remember this occurrence of a finding instead of `other`."""
-        return other is None or (self.loses and not other.loses)
+        return other is None or self.priority > other.priority
+
+    @property
+    def priority(self) -> tuple[bool, ...]:
+        """A value that is higher for an occurrence that fewer entries can accept."""
+        return not self.occurrence.known_issue, self.occurrence.loses, not self.occurrence.shows_bug
 
 
 class NightlyHistory(Struct, frozen=True, kw_only=True):
@@ -131,7 +136,7 @@ class NightlyHistory(Struct, frozen=True, kw_only=True):
         return {
             (test_case, key): finding
             for (test_case, key), finding in self.open.items()
-            if test_case in self.planned and not entry_for(self.known, key, test_case, loses=finding.loses)
+            if test_case in self.planned and not entry_for(self.known, finding.occurrence)
         }
 
     def may_wait(self, test_case: str) -> bool:
@@ -175,7 +180,9 @@ def history_of(nightly_run: Batch) -> NightlyHistory:
                 subject = (run.test_case, copy.copy)
                 history.measured[subject] = min(count, history.measured.get(subject, count))
         for cause in findings_in(run):
-            finding = OpenFinding(seed=run.summary.seed, loses=loses(run, cause.key), since=nightly_run.name)
+            finding = OpenFinding(
+                seed=run.summary.seed, occurrence=occurrence_of(run, cause.key), since=nightly_run.name
+            )
             if finding.supersedes(history.open.get((run.test_case, cause.key))):
                 history.open[run.test_case, cause.key] = finding
     return history

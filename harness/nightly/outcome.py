@@ -19,7 +19,7 @@ from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from harness.batch import conclusion, trade_offs
-from harness.batch.known_findings import KnownFinding, entry_for
+from harness.batch.known_findings import KnownFinding
 from harness.batch.missing_flushes import link_losses_to_probes
 from harness.batch.records import (
     Batch,
@@ -30,6 +30,7 @@ from harness.batch.records import (
     findings_in,
     is_conclusive,
     known_finding_for,
+    occurrence_of,
     violations,
 )
 from harness.nightly.history import NightlyHistory, history_of, lost_in
@@ -247,33 +248,31 @@ def _findings(nightly_run: Batch, after: NightlyHistory) -> Iterator[NightlyFind
     for run in nightly_run.runs:
         for cause in violations(run):
             entry = known_finding_for(run, cause.key, nightly_run.record.known)
-            groups[after.planned[run.test_case], cause.key, entry].append((run, cause))
-    for (system, key, entry), occurrences in groups.items():
+            known_issue = occurrence_of(run, cause.key).known_issue
+            groups[after.planned[run.test_case], cause.key, entry, known_issue].append((run, cause))
+    for (system, key, entry, _), occurrences in groups.items():
         saved_in, saved = scenarios.get((system, key), ("", None))
         place = "" if saved_in == nightly_run.name else f"../{saved_in}"
         shortest = conclusion.describe_shortest(saved, nightly_run.directory, place) if saved else None
-        finding = conclusion.describe_finding(system, occurrences, shortest)
+        finding = conclusion.describe_finding(system, occurrences, shortest, nightly_run.record.known)
         first_seen = (after.open[name, key].since for name in finding.test_cases)
         since = min(first_seen, key=after.nightly_runs.index)
-        notes = [f"It was first seen in the nightly run {since}."]
-        if entry:
-            notes.append(f"It is listed as the known finding {entry.issue}: {entry.reason}")
-        elif any(entry_for(nightly_run.record.known, key, test_case) for test_case in finding.test_cases):
-            notes.append(
-                "It matches a known finding, but it lost writes, and that entry does not have `loses: true`."
-            )
-        yield NightlyFinding(**asdict(replace(finding, notes=tuple(notes))), since=since, known=entry)
+        notes = (f"It was first seen in the nightly run {since}.", *finding.notes)
+        yield NightlyFinding(**asdict(replace(finding, notes=notes)), since=since, known=entry)
 
 
 def _known(entry: KnownFinding, nightly_run: Batch, after: NightlyHistory) -> KnownOutcome:
     """Return whether a known finding still occurs. It counts as gone only if its failing seeds were retested."""
     if any(
-        entry_for([entry], cause.key, run.test_case) for run in nightly_run.runs for cause in findings_in(run)
+        entry.describes(occurrence_of(run, cause.key))
+        for run in nightly_run.runs
+        for cause in findings_in(run)
     ):
         return KnownOutcome(**asdict(entry), state="still occurs")
     test_cases = set(filter(entry.covers, after.planned))
     still_open = any(
-        test_case in test_cases and entry_for([entry], key, test_case) for test_case, key in after.open
+        test_case in test_cases and entry.describes(finding.occurrence)
+        for (test_case, _), finding in after.open.items()
     )
     conclusive = {run.test_case for run in nightly_run.runs if is_conclusive(run)}
     tested = test_cases and test_cases <= conclusive and not still_open
@@ -373,7 +372,7 @@ def _sections(result: NightlyResult) -> Iterator[Section]:
     absent = (known for known in result.known if known.state != "still occurs")
     yield Section(
         "Known findings that did not occur",
-        tuple(f"{known.finding} ({known.issue}) {known.state}." for known in absent),
+        tuple(f"{known.subject} ({known.issue}) {known.state}." for known in absent),
     )
     ages = Counter(case.last_ran for case in result.test_cases if case.state is TestCaseState.WAITING)
     waiting = (f"{plural(count, 'test case')}: {age}" for age, count in sorted(ages.items()))

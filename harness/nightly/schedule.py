@@ -16,7 +16,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 
 from harness.batch.journal import recover_problem
-from harness.batch.known_findings import entry_for
+from harness.batch.known_findings import Occurrence, entry_for
 from harness.batch.records import Batch, JournalEntry
 from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy
 from harness.nightly import outcome
@@ -115,7 +115,8 @@ class NightlySuite:
         return {
             (shrunk.system, shrunk.key)
             for _, shrunk in self._earlier.shortest
-            if shrunk.complete or entry_for(self._plan.known, shrunk.key, shrunk.test_case)
+            if shrunk.complete
+            or entry_for(self._plan.known, Occurrence(key=shrunk.key, test_case=shrunk.test_case))
         }
 
     def next(self, left_s: float, busy: Collection[str]) -> PlannedRun | None:

@@ -181,6 +181,8 @@ class BatchFinding(Struct, frozen=True, kw_only=True):
     notes: tuple[str, ...] = ()
     schedule: str | None = None
     """For a finding of the protocol simulator: the file that `acked run` replays."""
+    known_as: str | None = None
+    """The issue of the known finding that accepts the violations."""
 
 
 class BatchProblem(Struct, frozen=True, kw_only=True):
@@ -302,6 +304,8 @@ class Explanation(Struct, frozen=True, kw_only=True):
     causes: tuple[LossCause, ...]
     trial: str
     trial_directory: str | None
+    is_recognized: bool = False
+    """Whether a finding of the run resembles a known issue."""
 
 
 class Snippet(Struct, frozen=True):
@@ -360,7 +364,11 @@ class BatchResult(Struct, frozen=True, kw_only=True):
     crashed_runs: int = 0
     """The number of runs with a tolerated crash."""
     verdicts: Mapping[Verdict, int] = {}
-    """For `acked fuzz`: the number of seeds with each verdict."""
+    """For `acked fuzz`: the number of seeds with each verdict, regardless of known findings."""
+    known_verdicts: Mapping[Verdict, int] = {}
+    """The number of runs with each verdict that showed only known findings."""
+    entries_to_accept: tuple[str, ...] = ()
+    """The entries, in YAML, with which a file of known findings would accept the other violations and problems."""
     gaps: tuple[str, ...]
     """The reasons why the batch is incomplete, such as an interruption. A batch with a gap cannot pass."""
     damaged: bool

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from harness.api import server_failures
 from harness.api.checker import CheckResult, ExplanationLine, LossSite, Uncertainty
-from harness.api.configuration import Copy, Measurement
+from harness.api.configuration import Copy, FaultPattern, Measurement
 from harness.api.contract import Guarantee, StorageRules
 from harness.api.injection import Injection
 from harness.api.run_state import RunNotes
@@ -34,6 +34,25 @@ class LogQuote(Struct, frozen=True, kw_only=True):
 
     def __str__(self) -> str:
         return f"{self.node} logged at {self.at_ns / 1e9:.3f} s: {self.text} ({self.place})"
+
+
+class Resemblance(Struct, frozen=True, kw_only=True):
+    """A known issue that a finding matches in its system, its faults and its evidence. This is not a proof."""
+
+    known_issue: str
+    cause: str
+    fix: str
+    """What an operator can do, or a statement that no fix is known."""
+    loses: bool
+    """Whether the issue can lose writes, even if this run lost none."""
+    evidence: LogQuote
+    """The first of the log lines that identify the issue."""
+
+    @property
+    def entry(self) -> str:
+        """The entry, in YAML, with which a file of known findings accepts the issue."""
+        loses = ", loses: true" if self.loses else ""
+        return f"{{known_issue: {self.known_issue}{loses}, reason: TODO}}"
 
 
 class RootCause(Struct, frozen=True, kw_only=True):
@@ -71,6 +90,8 @@ class RootCause(Struct, frozen=True, kw_only=True):
     site: LossSite | None = None
     logged: tuple[LogQuote, ...] = ()
     """Up to three warnings or errors from the logs at `site`. Neither the verdict nor the key depends on them."""
+    resembles: Resemblance | None = None
+    """Neither the run's verdict nor the key depends on this."""
     rules: Mapping[str, int] = {}
     """The rules that decided whether the losses are permitted, each with the number of values that it decided."""
     without_power: tuple[Copy, ...] = ()
@@ -201,6 +222,8 @@ class RunOutcome(RunNotes, frozen=True, kw_only=True):  # type: ignore[misc]  # 
     clients_s: float = 0.0
     """How long the clients ran. In a simulation, this is virtual time."""
     faults: FaultTally = FaultTally()
+    fault_patterns: tuple[FaultPattern, ...] = ()
+    """The patterns that occurred. They are determined only for a run with a user's configuration."""
     acknowledged: int = 0
     failed_operations: int = 0
     unknown: int = 0

@@ -12,6 +12,7 @@ from harness.api.injection import DAMAGE, Effect, Injection, only_maintenance
 from harness.api.machine import UnexpectedExit
 from harness.api.runbook import affected_nodes
 from harness.record.result import (
+    Resemblance,
     RunOutcome,
     RunResult,
 )
@@ -92,6 +93,12 @@ class RunSummary(RunOutcome, frozen=True, kw_only=True):  # type: ignore[misc]
     first_attempt: FirstAttempt | None = None
     flaky: bool = False
     """True if the first attempt reached no verdict and the retry passed."""
+
+    def resemblance(self, key: str) -> Resemblance | None:
+        """Return the known issue that all causes with this key resemble, if there is one."""
+        matches = [cause.resembles for cause in self.causes if cause.key == key]
+        names = {match.known_issue if match else None for match in matches}
+        return matches[0] if len(names) == 1 else None
 
     @property
     def was_made(self) -> bool:

@@ -11,7 +11,17 @@ from harness.history import json_lines
 from harness.record import run_directory, summary
 from harness.record.batch_result import BATCH_FILE, BatchResult
 from harness.record.run_directory import RunInfo
-from harness.report import batch_text, junit, markdown, overview, pages, summary_text, tables, trade_off_text
+from harness.report import (
+    batch_text,
+    junit,
+    markdown,
+    next_steps,
+    overview,
+    pages,
+    summary_text,
+    tables,
+    trade_off_text,
+)
 from harness.report.run_page import REPORT_FILE
 
 
@@ -46,6 +56,7 @@ def render(result: BatchResult, info: RunInfo | None, with_pages: Collection[str
         result=result,
         examples=examples,
         overview=overview,
+        next_steps=next_steps,
         words=batch_text,
         headline=re.split(r"([\w.-]+)", result.headline),
         problems=list(batch_text.problems(result, Path())),

@@ -30,11 +30,16 @@ from harness.record.batch_result import (
     TradeOff,
 )
 from harness.record.summary import RunSummary, compared_backends, side_by_side
-from harness.report import overview, summary_text, trade_off_text
+from harness.report import next_steps, overview, summary_text, trade_off_text
 from harness.text import plural
 
 ANSWER = "Which scenarios lose acknowledged writes"
 GAPS = "Why the result is incomplete"
+
+_WITHOUT_FIX = (
+    "If your application tolerates this, accept it with the entry below. "
+    "If these faults cannot occur in your deployment, leave out the scenario with --exclude."
+)
 
 
 def _losses(result: BatchResult, directory: Path) -> Iterator[Section]:
@@ -95,7 +100,9 @@ def reasons(explanation: Explanation) -> Iterator[tuple[str, str]]:
             if cause.log:
                 yield "log", cause.log
         yield "fix", change or "no setting prevents this"
-    if not explanation.causes:
+        if not (change or explanation.is_recognized):
+            yield "next", _WITHOUT_FIX
+    if not (explanation.causes or explanation.is_recognized):
         yield "fix", "Acked knows of no setting that causes this"
     elif any(cause.change for cause in explanation.causes):
         if explanation.trial:
@@ -249,8 +256,10 @@ def _is_explained(finding: BatchFinding, config: ConfigAnswer | None) -> bool:
     """Return whether the sections on the configuration make a section for this finding unnecessary.
 
     Each of its test cases needs an explanation. One that is about lost writes counts only if the finding lost
-    writes. A finding whose scenario was shrunk completely always keeps its section.
+    writes. A finding whose scenario was shrunk completely always keeps its section, as does a known one.
     """
+    if finding.known_as or finding.example.resemblance(finding.key):
+        return False
     explanations = config.explanations if config else ()
     explained = {answer.test_case for answer in explanations if finding.lost or not answer.lost}
     return explained.issuperset(finding.test_cases) and not (finding.shortest and finding.shortest.complete)
@@ -260,6 +269,8 @@ def _finding(finding: BatchFinding, directory: Path, home: Path) -> Iterator[str
     yield f"{finding.title}. {finding.sentence}".strip()
     yield f"{describe_occurrences(finding)}. Test cases: {overview.first_names(finding.test_cases)}."
     yield from overview.logged(finding.example, finding.key)
+    if not finding.schedule:
+        yield from (text for _, text in next_steps.of_run(finding.example, finding.key))
     if finding.notes:
         yield " ".join(finding.notes)
     if finding.schedule:
@@ -278,6 +289,8 @@ def _test_cases_alike(test_cases: Sequence[TestCaseResult], directory: Path) -> 
     text = ". ".join(filter(None, (test_case.headline, test_case.why)))
     if run and run.first_attempt:
         text = ("" if run.flaky else f"{text.rstrip('.')}. ") + summary_text.first_attempt(run.first_attempt)
+    if run:
+        text = " ".join((text, *(advice for _, advice in next_steps.of_run(run))))
     path = f" ({directory / run.directory})" if run and run.directory and not run.skipped else ""
     names = overview.first_names([case.name for case in test_cases])
     return f"{names}: {test_case.state.outcome}: {text}{path}"

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from harness.record.batch_result import BatchResult, Section
 from harness.record.summary import RunSummary
-from harness.report import batch_text, confidence, overview, summary_text
+from harness.report import batch_text, confidence, next_steps, overview, summary_text
 from harness.report.pages import SYMBOLS
 from harness.text import brief, escape_invisible, plural
 from harness.verdict import Verdict
@@ -99,6 +99,9 @@ def of_batch(result: BatchResult) -> bytes:
     ]
     for section in sections:
         blocks += _section(section)
+    to_accept = next_steps.to_accept(result)
+    code_block = "\n".join(f"    {escape_invisible(line)}" for line in to_accept.lines)
+    blocks += (text(to_accept.title), code_block)
     blocks += collapsed(test_cases.title, table(test_cases.columns, test_cases.rows))
     return document(blocks)
 

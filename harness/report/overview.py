@@ -17,6 +17,7 @@ from harness.analysis.log_patterns import pattern_of
 from harness.record.batch_result import BatchResult, Omission, Section, TestCaseResult, TestCaseState
 from harness.record.result import Latency, RootCause
 from harness.record.summary import Confidence, RunSummary
+from harness.report import next_steps
 from harness.text import brief, first_few, listed, lost_of, plural
 from harness.verdict import Verdict
 
@@ -243,6 +244,7 @@ def explanation(cause: RootCause) -> Iterator[str]:
         yield brief(line.text) if line.at_ns is None else f"{line.at_ns / 1e9:.3f} s: {brief(line.text)}"
     yield from (f"as a result, {brief(consequence)}" for consequence in cause.consequences)
     yield from map(str, cause.logged)
+    yield from (text for _, text in next_steps.of_resemblances([cause]))
 
 
 def logged(run: RunSummary, key: str | None = None) -> list[str]:

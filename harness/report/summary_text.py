@@ -17,7 +17,7 @@ from harness.api.contract import StorageRules
 from harness.api.machine import describe_unexpected_exits
 from harness.record.result import Latency, Outage, Rpo, RunResult
 from harness.record.summary import CheckLine, FirstAttempt, RunSummary, summarize
-from harness.report import confidence, overview
+from harness.report import confidence, next_steps, overview
 from harness.text import brief, plural
 from harness.verdict import NOT_APPLICABLE, Verdict
 
@@ -100,6 +100,7 @@ def finding(result: RunResult) -> Iterator[str]:
             yield from (f"  log: {quote}" for quote in cause.logged)
         if cause.consequences:
             yield f"  Other effects of this cause: {'; '.join(cause.consequences)}."
+    yield from (f"  {label}: {text}" for label, text in next_steps.of_resemblances(result.causes))
     for finding in (finding for check in result.checks for finding in check.findings):
         if finding.verdict is Verdict.ERROR:
             yield from (f"    {line}" for line in finding.lines)

@@ -64,7 +64,10 @@ _COUNTED_AS = {
 
 def counts(result: BatchResult) -> dict[TestCaseState, str]:
     """Return a phrase such as "99 passed" for each state, the most severe first. Fuzzing counts seeds."""
-    seeds = {TestCaseState.of(verdict): count for verdict, count in result.verdicts.items()}
+    verdicts = Counter(result.verdicts) - Counter(result.known_verdicts)
+    seeds = {TestCaseState.of(verdict): count for verdict, count in verdicts.items()}
+    if result.verdicts and result.known_verdicts:
+        seeds[TestCaseState.KNOWN] = sum(result.known_verdicts.values())
     return describe_counts(seeds or Counter(case.state for case in result.test_cases))
 
 
@@ -143,7 +146,8 @@ def _loss(test_case: TestCaseResult) -> Entry:
     symbols = {
         "! failed": state is TestCaseState.FAILING,
         "? inconclusive": state is TestCaseState.INCONCLUSIVE,
-        "* permitted by the mode": lost and state.verdict is Verdict.PASSED,
+        "* permitted by the mode": lost and state in (TestCaseState.PASSING, TestCaseState.FLAKY),
+        "# known finding": state is TestCaseState.KNOWN,
         "~ passed on retry": state is TestCaseState.FLAKY,
         _ABSENT.legend[0]: not state.counts,
     }

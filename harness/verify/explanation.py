@@ -7,7 +7,7 @@ Fixing one risk can reveal another. For example, an unflushed relay log matters 
 wait for a replica. Acked therefore applies each fix and asks the adapter again, until it lists no new risk.
 
 A risk that appears only after another has been fixed is *hidden*. A risk *explains* a run if the run lost writes
-or had too few copies in one of the risk's `fault_scenarios`. It explains a probe, which is a run with a
+or had too few copies after one of the risk's `faults`. It explains a probe, which is a run with a
 `measurement`, if the probe found that a copy in the risk's `skips` is missing. A risk is also reported as a cause
 if its `log` pattern matches a line in the run's logs, unless that line is `routine`.
 
@@ -28,13 +28,12 @@ from harness.api.configuration import Configuration, Fix, Risk
 from harness.api.interfaces import ServerConfiguration
 from harness.batch.suite import Purpose
 from harness.masking import Mask
-from harness.record.batch_result import ConfigAnswer, Explanation, LossCause, LossesByMode, Snippet
+from harness.record.batch_result import ConfigAnswer, Explanation, LossCause, Snippet
 from harness.record.run_directory import LOGS
 from harness.record.summary import RunSummary
 from harness.report import overview, summary_text
 from harness.report.overview import EXPECTATIONS
 from harness.scenario import assembly, overrides, scenario_file
-from harness.scenario.builtin import fault_scenarios
 from harness.scenario.scenario import Scenario
 from harness.scenario.yaml_document import ScenarioError
 from harness.verdict import Verdict
@@ -44,6 +43,7 @@ FIX = "fix-"
 """The name prefix of a run that repeats a fault scenario with the proposed fix."""
 
 _LONGEST_QUOTE = 300
+_CLUSTER_FIELDS = ("system", "nodes", "settings", "config")
 _TRIED = "fix"
 _ALL = "fix-all"
 
@@ -63,6 +63,10 @@ class Explainer:
         self._risks = tuple(risk for risk, _ in self._with_hidden)
         self._settings = {setting.name: str(setting) for setting in self._config.answers}
 
+    def can_explain(self, scenario: Scenario) -> bool:
+        """Return whether a scenario file tests the same cluster, so that it has the same risks."""
+        return all(getattr(scenario, name) == getattr(self._base_scenario, name) for name in _CLUSTER_FIELDS)
+
     def fix(self, runs: Sequence[RunSummary]) -> Fix:
         """Return one fix that addresses the losses in all of `runs`."""
         return merge(risk for run in runs for risk in self._explaining_risks(run))
@@ -78,17 +82,17 @@ class Explainer:
         self,
         runs: Sequence[RunSummary],
         tried: Mapping[str, RunSummary],
-        losses: LossesByMode,
+        descriptions: Mapping[str, str],
         directory: Path,
     ) -> ConfigAnswer:
-        """Explain `runs`, which are saved in `directory`. `tried` contains the runs with the fix, by name."""
-        runs = [run for run in runs if run.fault in losses.fault_scenarios]
+        """Explain `runs`, which are saved in `directory`. `tried` contains the runs with the fix, by name.
+
+        `descriptions` says what happens in each of the runs, by name.
+        """
         fix = self.fix(runs)
         to_explain = (run for run in runs if run.verdict is Verdict.FAILED or self._explaining_risks(run))
         explained = [
-            self._explain(
-                run, losses.fault_scenarios[str(run.fault)][0], fix, tried.get(FIX + run.name), directory
-            )
+            self._explain(run, descriptions[run.name], fix, tried.get(FIX + run.name), directory)
             for run in to_explain
         ]
         explained.sort(key=lambda answer: (not answer.lost, not answer.too_few_copies))
@@ -97,7 +101,7 @@ class Explainer:
         untested = (
             risk
             for risk in self._risks
-            if risk.effect not in explained_effects and (risk.fault_scenarios or not risk.log)
+            if risk.effect not in explained_effects and (risk.faults or not risk.log)
         )
         snippet, full_snippet = self._snippets(fix, runs, tried)
         return ConfigAnswer(
@@ -119,7 +123,7 @@ class Explainer:
         if run.measurement:
             return [risk for risk in self._risks if run.measurement.broken.intersection(risk.skips)]
         lost_or_short = run.lost or _lacks_copies(run)
-        return [risk for risk in self._risks if run.fault in risk.fault_scenarios and lost_or_short]
+        return [risk for risk in self._risks if _exposes(run, risk) and lost_or_short]
 
     def _snippets(
         self, fix: Fix, runs: Sequence[RunSummary], tried: Mapping[str, RunSummary]
@@ -168,9 +172,7 @@ class Explainer:
                 change = self._describe_change(risk, fix)
                 causes.append(self._describe_cause(risk, change, quote))
                 causes += (
-                    self._describe_hidden(revealed, change)
-                    for revealed in hidden
-                    if run.fault in revealed.fault_scenarios
+                    self._describe_hidden(revealed, change) for revealed in hidden if _exposes(run, revealed)
                 )
         violations = (
             cause.title
@@ -179,13 +181,14 @@ class Explainer:
         )
         outcome = _lost(run) if run.lost else "; ".join(violations) or overview.headline(run)
         return Explanation(
-            fault_scenario=str(run.fault),
+            fault_scenario=run.fault or run.name,
             what=what,
             test_case=run.name,
             lost=run.lost,
             too_few_copies=_lacks_copies(run),
             outcome=outcome,
             causes=tuple(causes),
+            is_recognized=any(cause.resembles for cause in run.causes),
             trial=_trial(run, tried) if tried else "",
             trial_directory=tried.directory if tried else None,
         )
@@ -201,10 +204,10 @@ class Explainer:
         text = risk.effect
         if risk.setting:
             text = f"{self._settings.get(risk.setting, risk.setting)}: {text}"
-        if any(run.fault in risk.fault_scenarios and _was_checked(run) for run in runs):
+        if any(_exposes(run, risk) and _was_checked(run) for run in runs):
             text += " No run showed this problem."
-        elif risk.fault_scenarios:
-            text += f" No scenario that tests this has a result: {', '.join(risk.fault_scenarios)}."
+        elif risk.faults:
+            text += f" No run was checked in which {', or '.join(risk.faults)}."
         if risk.fix:
             text += f" Untested fix: {self._describe_change(risk, self.fix(runs))}."
         if risk.known_issue:
@@ -228,7 +231,11 @@ def plan_trial(planned: VerifyRun, scenario: Scenario) -> VerifyRun:
     name = FIX + planned.name
     scenario = replace(scenario, name=name, backend=planned.scenario.backend, expect=planned.scenario.expect)
     trial = replace(planned, name=name, test_case=name, scenario=scenario, purpose=Purpose.AUXILIARY)
-    return replace(trial, announcement=f"testing the suggested fix in {planned.fault}")
+    return replace(trial, announcement=f"testing the suggested fix in {planned.fault or planned.name}")
+
+
+def _exposes(run: RunSummary, risk: Risk) -> bool:
+    return not set(risk.faults).isdisjoint(run.fault_patterns)
 
 
 def _was_checked(run: RunSummary) -> bool:
@@ -246,11 +253,12 @@ def _lost(run: RunSummary) -> str:
 def _caveat(before: RunSummary, after: RunSummary | None) -> str:
     """Return a warning unless the trial `after` shows that the fix removes any loss of the run `before`."""
     if after and after.lost:
-        return f"NOT ENOUGH: {before.fault} still loses writes with the fix ({_lost(after)})."
+        return f"NOT ENOUGH: {before.fault or before.name} still loses writes with the fix ({_lost(after)})."
     passed_after = after and after.lost == 0 and after.verdict is Verdict.PASSED
     if (before.lost or _lacks_copies(before)) and not passed_after:
         return (
-            f"NOT CONFIRMED: {before.fault} may still lose writes. That scenario has not passed with the fix."
+            f"NOT CONFIRMED: {before.fault or before.name} may still lose writes. "
+            "That scenario has not passed with the fix."
         )
     return ""
 
@@ -313,15 +321,13 @@ def find_risks(base_scenario: Scenario) -> Iterator[tuple[Risk, list[Risk]]]:
 
 
 def _applicable_risks(base_scenario: Scenario) -> Iterator[Risk]:
-    """Yield the adapter's risks. For a single node, omit the risks and the scenarios that need replicas."""
-    offered = fault_scenarios.of_system(base_scenario.system)
-    need_replicas = {name for name, fault_scenario in offered.items() if fault_scenario.nodes > 1}
+    """Yield the adapter's risks. For a single node, omit the risks and the faults that need replicas."""
     for risk in _system(base_scenario).risks():
-        possible = tuple(name for name in risk.fault_scenarios if name not in need_replicas)
+        possible = tuple(pattern for pattern in risk.faults if not pattern.needs_replicas)
         if base_scenario.nodes > 1:
             yield risk
-        elif not risk.replicas and (possible or not risk.fault_scenarios):
-            yield replace(risk, fault_scenarios=possible)
+        elif not risk.replicas and (possible or not risk.faults):
+            yield replace(risk, faults=possible)
 
 
 def merge(risks: Iterable[Risk]) -> Fix:

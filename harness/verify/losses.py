@@ -72,7 +72,7 @@ def _count_passes(runs: Sequence[RunOutline], by_name: Mapping[str, TestCaseResu
     """Return a phrase such as "async passed 4 of 5 scenarios, sync 3 of 3". `runs` are those that were made."""
     columns = defaultdict(list)
     for run in runs:
-        passed = by_name[run.test_case].state.verdict is Verdict.PASSED
+        passed = by_name[run.test_case].state in (TestCaseState.PASSING, TestCaseState.FLAKY)
         columns[run.column if run.knows_mode else "the deployment"].append(passed)
     (first, passes), *others = columns.items()
     phrases = [f"{first} passed {sum(passes)} of {plural(len(passes), 'scenario')}"]
@@ -118,6 +118,7 @@ def _describe(planned: Sequence[RunOutline], test_cases: Sequence[TestCaseResult
     losing = {}
     broken = []
     unchecked = []
+    known = []
     for test in planned:
         name = str(test.fault)
         test_case = by_name[test.test_case]
@@ -125,7 +126,12 @@ def _describe(planned: Sequence[RunOutline], test_cases: Sequence[TestCaseResult
         if run and run.lost:
             remark = ", although no machine failed" if run.only_maintenance else ""
             losing[name] = f"{name} ({summary_text.loss(run)}{remark})"
-        if test_case.state is TestCaseState.FAILING:
+        is_known = test_case.state is TestCaseState.KNOWN
+        if is_known:
+            known.append(name)
+        if is_known and run and run.verdict is not Verdict.FAILED:
+            unchecked.append(name)
+        elif is_known or test_case.state is TestCaseState.FAILING:
             if not run or not run.lost or _breaks_more(run):
                 broken.append(name)
         elif not run or run.lost is None or test_case.state.verdict is not Verdict.PASSED:
@@ -147,6 +153,8 @@ def _describe(planned: Sequence[RunOutline], test_cases: Sequence[TestCaseResult
         if which:
             text += f"; {words} {which}"
         mentioned.update(affected)
+    if known:
+        text += f"; {overview.first_names(known)} showed only known findings"
     if not_run:
         names_not_run = ", ".join(str(test.fault) for test in not_run)
         text += f"; Acked did not run {plural(len(not_run), 'scenario') if counted else names_not_run}"

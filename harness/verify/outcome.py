@@ -50,6 +50,8 @@ class VerifyOutline(Struct, frozen=True, kw_only=True):
     expect_no_loss: bool
     named: tuple[str, ...]
     """The fault scenarios and examples that the user has named. Each must run in at least one mode."""
+    excluded: tuple[str, ...] = ()
+    """The fault scenarios that the user has left out."""
     needs_failover: bool
     """Whether each mode is expected to have a failover."""
     no_failover_planned: Mapping[str, str]
@@ -126,6 +128,8 @@ class VerifyOutline(Struct, frozen=True, kw_only=True):
                 left_out=self.left_out,
                 complete_command=complete_command,
             )
+        if self.excluded:
+            result = replace(result, headline=f"{result.headline}; excluded: {', '.join(self.excluded)}")
         if all(map(assembly.is_simulator, self.backends)):
             result = replace(result, headline=f"{result.headline}; {_SIMULATED}")
         done = self.done(batch)

@@ -100,6 +100,9 @@ class Verification(ListedRuns[VerifyRun]):
         tests = [
             _on_backend(backend, test_case, plan) for test_case in test_cases for backend in plan.backends
         ]
+        configured = [run.scenario for run in tests if run.scenario.config and run.scenario.config.answers]
+        if configured and not self._explainer:
+            self._explainer = Explainer(replace(configured[0], faults=()))
         runs = self._divide_crash_points(tests)
         self._require_runs(runs, scenario_ids)
         super().__init__(runs, rank=VerifyRun.rank_for_failure if fail_fast else VerifyRun.rank_for_speed)
@@ -166,6 +169,7 @@ class Verification(ListedRuns[VerifyRun]):
             seed=plan.seed,
             expect_no_loss=plan.expect_no_loss,
             named=plan.named,
+            excluded=tuple(dict.fromkeys(plan.excluded)),
             needs_failover=needs_failover,
             no_failover_planned=dict(_modes_without_failover(self.runs)) if needs_failover else {},
             descriptions=conclusion.describe_scenarios(tested),
@@ -224,6 +228,7 @@ class Verification(ListedRuns[VerifyRun]):
         if omitted and alone and self._plan.by_default:
             omitted = (f"Acked left out {len(self._not_applicable)} scenarios that need more than one node.",)
         return (
+            Section("Excluded with --exclude", tuple(dict.fromkeys(self._plan.excluded))),
             Section("Timeouts", tuple(self._timeout_notes)),
             Section("How the scenarios were run", tuple(self._notes), detail=True),
             Section("Not applicable to this cluster", omitted),
@@ -231,23 +236,33 @@ class Verification(ListedRuns[VerifyRun]):
 
     def _with_explanation(self, result: BatchResult, outline: VerifyOutline, batch: Batch) -> BatchResult:
         """If the user supplied a server configuration, add which of its settings lose writes."""
-        losses = result.answer
-        if not self._explainer or not losses:
+        if not self._explainer:
             return result
-        explained = [run for run in outline.runs if run.is_fault_scenario]
-        configured = next(run.scenario for run in self.runs if run.name == explained[0].name)
-        phrases = [headline(configured, explained, result.test_cases)]
-        if len(explained) < len(self.runs):
+        explained = self._explained_runs(self._explainer)
+        in_matrix = [run for run in outline.runs if run.is_fault_scenario]
+        phrases = []
+        if in_matrix:
+            configured = next(run.scenario for run in self.runs if run.name == in_matrix[0].name)
+            phrases.append(headline(configured, in_matrix, result.test_cases))
+        if not in_matrix or len(in_matrix) < len(self.runs):
             phrases.append(result.headline)
         elif result.verdict is not Verdict.FAILED:
             phrases += result.gaps[:1]
-        runs = [summary for _, summary in outline.done(outline.relate_runs(batch))]
-        configuration = self._explainer.answer(runs, self._ended, losses, batch.directory)
+        descriptions = {run.name: _describe_faults(run) for run in explained}
+        runs = [
+            summary for run, summary in outline.done(outline.relate_runs(batch)) if run.name in descriptions
+        ]
+        configuration = self._explainer.answer(runs, self._ended, descriptions, batch.directory)
         return replace(result, headline="; ".join(phrases), configuration=configuration)
+
+    def _explained_runs(self, explainer: Explainer) -> list[VerifyRun]:
+        return [run for run in self.runs if run.fault or explainer.can_explain(run.scenario)]
 
     def _plan_trials(self, explainer: Explainer) -> Iterator[VerifyRun]:
         """Yield runs that repeat the probe, and each test case that has a fix, with all those fixes applied."""
-        test_cases = [run for run in self.runs if explainer.fix([self._ended[run.name]])]
+        test_cases = [
+            run for run in self._explained_runs(explainer) if explainer.fix([self._ended[run.name]])
+        ]
         if not test_cases:
             return
         fix = explainer.fix([self._ended[run.name] for run in test_cases])
@@ -255,10 +270,12 @@ class Verification(ListedRuns[VerifyRun]):
         if not fixed:
             return
         for test_case in self.runs:
-            if test_case in test_cases or test_case.fault == PROBE:
+            if test_case in test_cases and not test_case.fault:
+                yield explanation.plan_trial(test_case, explanation.apply_fix(test_case.scenario, fix))
+            elif test_case in test_cases or test_case.fault == PROBE:
                 # The duration of a fault depends on the server's timeouts, and a fix may remove a timeout. Keep
                 # the original duration, so that the run cannot pass merely because the fault is shorter.
-                scenario_id = FaultScenarioId(str(test_case.fault))
+                scenario_id = FaultScenarioId(str(test_case.fault), test_case.variant)
                 before_s = timeouts.longest_s(test_case.scenario)
                 scenario = matrix.scenario(fixed, scenario_id, self._plan.seed, outlast_s=before_s)
                 yield explanation.plan_trial(test_case, scenario)
@@ -394,6 +411,12 @@ def _position(run: VerifyRun, plan: Plan) -> tuple[str, str]:
     if len(plan.backends) > 1:
         column += f" on {run.scenario.backend}"
     return row, column
+
+
+def _describe_faults(run: VerifyRun) -> str:
+    if not run.fault:
+        return "the faults of the scenario file"
+    return FaultScenarioId(run.fault, run.variant).fault_scenario(run.scenario.system).what or run.title
 
 
 def _is_refused(scenario: Scenario) -> bool:

@@ -32,25 +32,6 @@ from harness.api.servers import ServerOptions, check_parameter
 MAX_BYTES = 1 << 20
 MAX_FILES = 200
 
-PRIMARY_WITHOUT_REPLICAS = (
-    *("primary-isolated", "replicas-down", "replicas-stopped"),
-    *("primary-paused", "logs-diverge", "stale-node-returns"),
-)
-"""The scenarios in which a primary receives writes while it has no replica, and is then replaced."""
-FAILOVERS = (
-    "primary-destroyed",
-    *PRIMARY_WITHOUT_REPLICAS,
-    "replica-lags",
-    "flush-pending",
-    "replica-rebuilt",
-    *("replica-disk-fails", "record-damaged", "disk-erased"),
-)
-"""The scenarios in which a replica replaces the primary without a switchover."""
-POWER_CUTS: tuple[str, ...] = ("all-lose-power", "early-power-cut", "flush-fails", "crash-points")
-"""The scenarios in which the primary restarts without the data that it had not flushed."""
-RESTARTS = ("primary-restarts", "disk-fills", *POWER_CUTS)
-"""The scenarios in which the primary restarts without the data that was only in the memory of its process."""
-
 FLUSH_INSTRUCTION = ("On every node, run in a shell, to flush what the server wrote earlier:", "sync")
 """The last step of a fix that turns flushing on: an instruction and its shell command."""
 

@@ -61,6 +61,7 @@ PROTOCOL_EVERY = 10
 )
 @options.config
 @options.deployment
+@batch_options.known
 @batch_options.shard
 @batch_options.add()
 def command(

@@ -59,6 +59,7 @@ def _name(text: str) -> str:
 @click.option(
     "--list", "only_list", is_flag=True, help="Run nothing; check the plan and list its test cases."
 )
+@batch_options.known
 @batch_options.shard
 @click.option(
     "--history",
@@ -156,7 +157,7 @@ def _plan(path: Path, batch: BatchOptions, *, runs: bool) -> NightlyPlan:
         plan = replace(plan, shrink=USUAL_SHRINK)
     if batch.max_size is not None:
         plan = replace(plan, keep=replace(plan.keep, size_bytes=batch.max_size))
-    return replace(plan, allow_skipped=batch.allow_skipped)
+    return replace(plan, known=(*plan.known, *batch.known), allow_skipped=batch.allow_skipped)
 
 
 def _open(root: Path, plan: NightlyPlan, name: str | None, *, must_resume: bool) -> tuple[Path, BatchRecord]:

@@ -56,6 +56,9 @@ _ONLY_FOR_THIS_RUN = ("--resume", "--shard", "--budget")
     help="Run only this fault scenario or example scenario (repeatable).",
 )
 @click.option(
+    "--exclude", "excluded", multiple=True, metavar="NAME", help="Leave out this fault scenario (repeatable)."
+)
+@click.option(
     "--fault",
     "faults",
     multiple=True,
@@ -82,6 +85,7 @@ _ONLY_FOR_THIS_RUN = ("--resume", "--shard", "--budget")
 )
 @options.config
 @options.deployment
+@batch_options.known
 @batch_options.shard
 @batch_options.add()
 def command(

@@ -82,6 +82,8 @@ class Plan(Struct, frozen=True, kw_only=True):
     """The names of example scenarios."""
     named: tuple[str, ...] = ()
     """The fault scenarios and examples that the user has named. Each must run in at least one mode."""
+    excluded: tuple[str, ...] = ()
+    """The fault scenarios to leave out of the default."""
     scenarios: tuple[Scenario, ...] = ()
     """The user's own scenarios."""
     nodes: int = 3
@@ -215,13 +217,20 @@ def scenario_ids(plan: Plan) -> list[FaultScenarioId]:
     """Return the fault scenarios of a plan; raises UsageError for unknown names."""
     offered = tuple(fault_scenarios.of_system(plan.system))
     refuse_unknown("scenario", plan.fault_scenarios, offered)
+    for name in plan.excluded:
+        if name not in offered:
+            raise UsageError(f"--exclude {name}: unknown fault scenario{hint(name, offered)}")
+    if plan.excluded and not plan.by_default:
+        raise UsageError("--exclude applies to the whole matrix. Leave it out if you select what to run.")
     names = plan.fault_scenarios
     if plan.by_default:
         modes = plan.modes or tuple(Mode)
         names = quick.scenarios(offered, modes) if plan.quick else fault_scenarios.usual(offered)
         names = tuple(name for name in names if name != LATENCY or len(modes) >= latency.LEAST_MODES)
     faults = FULL_MATRIX_FAULTS if plan.by_default and plan.full else plan.faults
-    scenario_ids = [FaultScenarioId(name) for name in names]
+    scenario_ids = [FaultScenarioId(name) for name in names if name not in plan.excluded]
+    if plan.excluded and not scenario_ids:
+        raise UsageError("--exclude leaves no scenario to run")
     for fault in faults:
         try:
             scenario_ids += every_variant(fault)

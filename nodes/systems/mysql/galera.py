@@ -8,7 +8,7 @@ Galera's own terms are used as follows. A node's *view* is the set of members th
 copies data from a member (the donor) to a node that joins. To *bootstrap* is to start a new cluster from one node.
 Acked counts the epochs itself, and starts a new one whenever it sets the writer.
 
-A `Risk` is reported as the cause if one of its `fault_scenarios` loses writes. Acked does not test a risk that has
+A `Risk` is reported as the cause if a run with its `faults` loses writes. Acked does not test a risk that has
 none.
 """
 
@@ -21,14 +21,14 @@ from collections.abc import Iterator, Mapping, Sequence
 from msgspec.structs import replace
 
 from harness import api
-from harness.api.configuration import Deployment, Fix, Procedure, Risk
+from harness.api.configuration import Deployment, FaultPattern, Fix, Procedure, Risk
 from harness.api.servers import WAIT_S, endpoint
 from harness.api.system import OnRepair
 from harness.tasks import cancel_and_wait
 from nodes.systems.configuration import is_on
 from nodes.systems.mysql.client import GaleraClient
 from nodes.systems.mysql.configuration import GALERA, PROVIDER_OPTIONS, REFUSAL
-from nodes.systems.mysql.risks import flush_risks, procedure
+from nodes.systems.mysql.risks import WITHOUT_REPLICAS, flush_risks, procedure
 from nodes.systems.mysql.settings import BaseSettings
 from nodes.systems.mysql.system import MariaDBPrograms
 from nodes.systems.releases import ReleaseOptions
@@ -108,19 +108,19 @@ class GaleraSettings(BaseSettings):
             yield Risk(
                 setting=PROVIDER_OPTIONS,
                 effect=f"With {' and '.join(self._no_quorum)}, a node without a quorum keeps accepting writes.",
-                fault_scenarios=("primary-isolated", "replicas-down", "primary-paused", "logs-diverge"),
+                faults=WITHOUT_REPLICAS,
                 fix={_PROVIDER_PATH: join_options(self.provider | dict.fromkeys(self._no_quorum, "false"))},
                 source=f"{_MANUAL}galera-parameters.html#pc-ignore-sb",
             )
         yield Risk(
             effect="Each clean shutdown shrinks the quorum, so the last node acknowledges writes alone. "
             "Stop the clients before you stop the second-to-last node.",
-            fault_scenarios=("replicas-stopped",),
+            faults=(FaultPattern.REPLICA_SHUTDOWN,),
             source=f"{_MANUAL}weighted-quorum.html",
         )
         yield Risk(
             effect="The other members confirm a commit while it is only in their memory, and apply it later.",
-            fault_scenarios=("flush-pending", "replicas-down"),
+            faults=(FaultPattern.REPLICA_CRASH,),
             source=f"{_MANUAL}tech-desc-introduction.html",
         )
         effect = "Clients that write to several nodes at once can lose updates, and read stale rows."

@@ -6,7 +6,7 @@ If that wait has no timeout, the replica never applies another transaction.
 
 Acked reports a `Risk` as the cause of a problem in three cases:
 
-- A run of one of its `fault_scenarios` loses writes or has too few copies.
+- A run with one of its `faults` loses writes or has too few copies.
 - A line of the servers' logs matches its `log`.
 - The probe finds that commits do not wait for one of the copies in its `skips`, although the mode guarantees that
   copy. The probe is a run that stalls flushes. A `Copy` is a place that a write can be in: the primary's disk, a
@@ -20,24 +20,18 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
-from harness.api.configuration import Copy, Fix, Procedure, Risk
+from harness.api.configuration import Copy, FaultPattern, Fix, Procedure, Risk
 from harness.api.servers import timeout_s
 from nodes.systems.configuration import (
-    FAILOVERS,
     FLUSH_INSTRUCTION,
-    POWER_CUTS,
-    PRIMARY_WITHOUT_REPLICAS,
-    RESTARTS,
     is_on,
     parameters_of,
 )
 from nodes.systems.mysql.configuration import GALERA, MYSQL
 from nodes.systems.mysql.settings import NEVER_MS, BaseSettings, BinlogSettings
 
-# The names of two scenarios in `system.py`. The replicas are "late": they receive and confirm events, but do not
-# apply them. The primary is then destroyed, and the replicas restart or lose power.
-LATE_RESTART = "late-replicas-restart"
-LATE_POWER = "late-replicas-lose-power"
+WITHOUT_REPLICAS = (FaultPattern.PRIMARY_ALONE, FaultPattern.STALE_PRIMARY)
+"""The patterns in which a primary acknowledges writes that no replica receives."""
 
 _DAY_S = 86_400
 
@@ -74,7 +68,7 @@ def _risk(
     name: str,
     page: str,
     effect: str,
-    *fault_scenarios: str,
+    *faults: FaultPattern,
     safe_value: str | int = "",
     log: str = "",
 ) -> Risk:
@@ -82,13 +76,12 @@ def _risk(
     mysql_page, mariadb_page = _PAGES[page]
     source = settings.flavor.manual + (mysql_page if settings.flavor is MYSQL else mariadb_page)
     fix = {} if safe_value == "" else {f"parameters.{name}": safe_value}
-    # A setting that loses writes in every power cut scenario lets commits return before they are on the primary's
-    # disk.
-    skips = (Copy.PRIMARY_DISK,) if set(POWER_CUTS) <= set(fault_scenarios) else ()
+    # A setting that loses writes in a restart lets commits return before they are on the primary's disk.
+    skips = (Copy.PRIMARY_DISK,) if FaultPattern.POWER_CUT in faults or FaultPattern.CRASH in faults else ()
     return Risk(
         setting=name,
         effect=effect,
-        fault_scenarios=fault_scenarios,
+        faults=faults,
         skips=skips,
         log=log,
         fix=fix,
@@ -104,26 +97,33 @@ def flush_risks(settings: BaseSettings) -> Iterator[Risk]:
             "A commit returns before the binary log is flushed, so a power cut loses the end of that log."
         )
         ahead = "fatal error 1236|more GTIDs than the (source|master)"
-        yield _risk(settings, "sync_binlog", "binlog", effect, *POWER_CUTS, safe_value=1, log=ahead)
+        yield _risk(
+            settings, "sync_binlog", "binlog", effect, FaultPattern.POWER_CUT, safe_value=1, log=ahead
+        )
     name = "innodb_flush_log_at_trx_commit"
     level = values[name]
     if level in ("0", "2"):
         effect = f"A commit returns before InnoDB has {'written' if level == '0' else 'flushed'} its log."
-        fault_scenarios = RESTARTS if level == "0" else POWER_CUTS
+        restart = FaultPattern.CRASH if level == "0" else FaultPattern.POWER_CUT
         stopped = "Error_code: (MY-00)?(1032|1062)"
-        yield _risk(settings, name, "innodb", effect, *fault_scenarios, safe_value=1, log=stopped)
+        yield _risk(settings, name, "innodb", effect, restart, safe_value=1, log=stopped)
     name = "innodb_flush_method"
     if values[name].lower() in ("nosync", "littlesync"):
-        yield _risk(settings, name, "innodb", "InnoDB skips flushes.", *POWER_CUTS, safe_value="fsync")
+        yield _risk(
+            settings, name, "innodb", "InnoDB skips flushes.", FaultPattern.POWER_CUT, safe_value="fsync"
+        )
     name = "debug_no_sync"
     if is_on(values.get(name)):
-        yield _risk(settings, name, "innodb", "The server skips flushes.", *POWER_CUTS, safe_value=0)
+        yield _risk(
+            settings, name, "innodb", "The server skips flushes.", FaultPattern.POWER_CUT, safe_value=0
+        )
     name = "binlog_error_action"
     if settings.has_binlog and values.get(name, "").upper() == "IGNORE_ERROR":
         effect = "After a disk error the primary stops logging, so no replica receives its later commits."
-        fault_scenarios = ("flush-fails", "disk-fills")
         log = "turning logging off"
-        yield _risk(settings, name, "binlog", effect, *fault_scenarios, safe_value="ABORT_SERVER", log=log)
+        yield _risk(
+            settings, name, "binlog", effect, FaultPattern.DISK_ERROR, safe_value="ABORT_SERVER", log=log
+        )
     name = "innodb_doublewrite"
     if values[name].upper() in ("OFF", "FALSE", "0", "DETECT_ONLY"):
         effect = "Recovery cannot repair a page that a power cut left half-written. Acked does not test this."
@@ -141,7 +141,7 @@ def _semi_sync_risks(settings: BinlogSettings) -> Iterator[Risk]:
         # If its plugin is missing, a `loose` option is off even if the file says "ON". Acked assumes that it stays
         # off until the text in the file changes, so the fix spells the value as 1 in that case.
         on = {name: 1 if settings.parameters.written.get(name) == "ON" else "ON" for name in sides}
-        risk = _risk(settings, off, "semi-sync", effect, *FAILOVERS, LATE_RESTART, LATE_POWER, log=gave_up)
+        risk = _risk(settings, off, "semi-sync", effect, FaultPattern.FAILOVER, log=gave_up)
         yield replace(risk, fix={f"parameters.{name}": value for name, value in on.items()})
         return
     if (seconds := timeout_s(values, timeout, unit_s=0.001)) < NEVER_MS // 1000:
@@ -151,27 +151,27 @@ def _semi_sync_risks(settings: BinlogSettings) -> Iterator[Risk]:
         risk = _risk(settings, timeout, "semi-sync", effect, safe_value=NEVER_MS)
         # A timeout of more than a day is still listed as a risk, but never as the cause of a loss.
         if seconds <= _DAY_S:
-            risk = replace(risk, fault_scenarios=PRIMARY_WITHOUT_REPLICAS, log=gave_up)
+            risk = replace(risk, faults=WITHOUT_REPLICAS, log=gave_up)
         # A timeout this short may also expire during a brief delay of a replica: one of the probe's stalls, or a
         # flush in "flush-pending", which takes 1 s.
         if seconds < 2:
             skips = (Copy.REPLICA_MEMORY, Copy.REPLICA_DISK)
-            risk = replace(risk, fault_scenarios=(*risk.fault_scenarios, "flush-pending"), skips=skips)
+            risk = replace(risk, faults=(*risk.faults, FaultPattern.SLOW_REPLICA), skips=skips)
         yield risk
     name = settings.of_source("wait_no_{}")
     if not is_on(values[name]):
         effect = "The primary stops waiting as soon as too few replicas are connected."
         log = "replication switched OFF"
-        yield _risk(settings, name, "semi-sync", effect, *PRIMARY_WITHOUT_REPLICAS, safe_value=1, log=log)
+        yield _risk(settings, name, "semi-sync", effect, *WITHOUT_REPLICAS, safe_value=1, log=log)
     name = "sync_relay_log"
     if values[name] != "1":
         effect = "A replica confirms a commit before it has flushed its relay log."
-        yield _risk(settings, name, "replica", effect, LATE_POWER, "flush-pending", safe_value=1)
+        yield _risk(settings, name, "replica", effect, FaultPattern.REPLICA_POWER_CUT, safe_value=1)
 
 
 def _relay_log_risks(settings: BinlogSettings) -> Iterator[Risk]:
     """Yield the risks with which a replica damages or discards its relay log."""
-    restarts = (LATE_RESTART, LATE_POWER, "replicas-down", "replicas-stopped", "flush-pending")
+    restarts = (FaultPattern.REPLICA_CRASH, FaultPattern.REPLICA_SHUTDOWN)
     if settings.parameters.values["sync_relay_log"] != "1":
         effect = "A power cut can corrupt the relay log. The replica then stops until the log is repaired."
         torn = "corrupted data in log event|Relay log read failure|Failed to (open|initialize) the relay log"
@@ -181,7 +181,7 @@ def _relay_log_risks(settings: BinlogSettings) -> Iterator[Risk]:
     if settings.flavor is not MYSQL:
         yield Risk(
             effect="A replica that uses GTIDs deletes its relay log on restart, including unapplied events.",
-            fault_scenarios=restarts,
+            faults=restarts,
             source="https://github.com/mariadb-corporation/mariadb-docs/pull/844",
         )
     elif is_on(settings.parameters.values["relay_log_recovery"]):

@@ -29,7 +29,7 @@ from harness.api.fault_scenario import (
 from harness.api.servers import WAIT_S, server_timeout, until
 from harness.api.steps import FaultStep
 from nodes.systems.mysql.configuration import MARIADB, MYSQL, REFUSAL, Flavor
-from nodes.systems.mysql.risks import LATE_POWER, LATE_RESTART, find_risks, procedure
+from nodes.systems.mysql.risks import find_risks, procedure
 from nodes.systems.mysql.server import BaseServer, BinlogServer, SettingsT
 from nodes.systems.mysql.settings import BinlogOptions, BinlogSettings
 from nodes.systems.sql.account import DataDirectoryCache
@@ -50,14 +50,14 @@ def _lagging_replicas_crash(fault: str, timing: ScenarioTiming) -> Iterator[Faul
 
 
 _FAULT_SCENARIOS = {
-    LATE_RESTART: FaultScenario(
+    "late-replicas-restart": FaultScenario(
         what="all replicas lag, the primary is destroyed, and the replicas restart",
         asks="do they keep their relay logs?",
         steps=partial(_lagging_replicas_crash, "kill"),
         nodes=2,
         failover=True,
     ),
-    LATE_POWER: FaultScenario(
+    "late-replicas-lose-power": FaultScenario(
         what="all replicas lag, the primary is destroyed, and the replicas lose power",
         asks="were their relay logs flushed?",
         steps=partial(_lagging_replicas_crash, "power-cut"),

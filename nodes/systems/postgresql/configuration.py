@@ -11,7 +11,7 @@ Any other parameter is copied only if its value is a number or a boolean. `_RULE
 cannot reproduce. A rule with `advice` rejects the file, and one without causes a warning.
 
 This module also lists the risks, which are the settings and actions that can lose acknowledged writes. When a
-run loses writes, Acked names the risk whose `fault_scenarios` include the run's scenario, whose `log` matches the
+run loses writes, Acked names the risk whose `faults` occurred in the run, whose `log` matches the
 servers' output, or that `skips` a copy that the probe found to be missing.
 """
 
@@ -21,11 +21,8 @@ from functools import partial
 from pathlib import Path
 
 from harness.api import UsageError
-from harness.api.configuration import ConfigLine, Copy, Risk
+from harness.api.configuration import ConfigLine, Copy, FaultPattern, Risk
 from nodes.systems.configuration import (
-    FAILOVERS,
-    POWER_CUTS,
-    RESTARTS,
     SINGLE_NODE_ADVICE,
     WORD,
     Dialect,
@@ -170,8 +167,8 @@ def commit_level(values: Mapping[str, str]) -> str:
     return "off" if level in ("false", "no", "0") else level
 
 
-def commit_risks(values: Mapping[str, str], failovers: tuple[str, ...] = FAILOVERS) -> Iterator[Risk]:
-    """Yield the risks that apply with or without Patroni. `failovers` are the scenarios that replace a primary."""
+def commit_risks(values: Mapping[str, str]) -> Iterator[Risk]:
+    """Yield the risks that apply with or without Patroni."""
     level = commit_level(values)
     source = f"{_MANUAL}runtime-config-wal.html#GUC-SYNCHRONOUS-COMMIT"
     level_risk = partial(Risk, setting=LEVEL, fix={f"parameters.{LEVEL}": "on"}, source=source)
@@ -179,7 +176,7 @@ def commit_risks(values: Mapping[str, str], failovers: tuple[str, ...] = FAILOVE
         yield Risk(
             setting="fsync",
             effect="The servers never flush, so a power cut loses commits and can corrupt the database.",
-            fault_scenarios=(*POWER_CUTS, "flush-pending"),
+            faults=(FaultPattern.POWER_CUT, FaultPattern.REPLICA_POWER_CUT),
             skips=(Copy.PRIMARY_DISK, Copy.REPLICA_DISK),
             log="PANIC: (?!.*(No space|Input/output))|invalid (primary )?checkpoint|invalid page|not read block",
             fix={"parameters.fsync": "on"},
@@ -187,19 +184,18 @@ def commit_risks(values: Mapping[str, str], failovers: tuple[str, ...] = FAILOVE
         )
     if level == "off":
         effect = "A commit returns before any server has written it."
-        yield level_risk(effect=effect, fault_scenarios=RESTARTS + failovers, skips=tuple(Copy))
+        yield level_risk(effect=effect, faults=(FaultPattern.CRASH, FaultPattern.FAILOVER), skips=tuple(Copy))
     if level == "local":
         effect = "A commit does not wait for any standby, even if standbys are named."
-        yield level_risk(effect=effect, fault_scenarios=failovers, replicas=True)
+        yield level_risk(effect=effect, faults=(FaultPattern.FAILOVER,), replicas=True)
     if level == "remote_write":
         effect = "A standby confirms a commit before flushing it."
-        scenarios = tuple(name for name in ("flush-pending", "all-lose-power") if name in failovers)
-        yield level_risk(effect=effect, fault_scenarios=scenarios, replicas=True)
+        yield level_risk(effect=effect, faults=(FaultPattern.REPLICA_POWER_CUT,), replicas=True)
     if is_on(values["data_sync_retry"]):
         yield Risk(
             setting="data_sync_retry",
             effect="The server retries a failed flush, although Linux may have dropped the data.",
-            fault_scenarios=("flush-fails",),
+            faults=(FaultPattern.DISK_ERROR,),
             log="could not fsync file",
             fix={"parameters.data_sync_retry": "off"},
             source=f"{_MANUAL}runtime-config-error-handling.html#GUC-DATA-SYNC-RETRY",
@@ -230,7 +226,7 @@ def standby_risks(values: Mapping[str, str]) -> Iterator[Risk]:
         yield Risk(
             setting=NAMES,
             effect=f"No standby is named, so a commit does not wait for one, regardless of {LEVEL}.",
-            fault_scenarios=FAILOVERS,
+            faults=(FaultPattern.FAILOVER,),
             fix={f"parameters.{NAMES}": "ANY 1 (*)"},
             source=source,
         )

@@ -24,8 +24,8 @@ import yaml
 from msgspec.structs import replace
 
 from harness.api import Mode, SettingError, SystemConfig, UsageError
-from harness.api.configuration import ConfigLine, Configuration, Risk
-from nodes.systems.configuration import FAILOVERS, OFF, ON, RESTARTS, Rule, is_on
+from harness.api.configuration import ConfigLine, Configuration, FaultPattern, Risk
+from nodes.systems.configuration import OFF, ON, Rule, is_on
 from nodes.systems.postgresql import configuration
 from nodes.systems.postgresql.configuration import NAMES, SENDERS
 
@@ -34,7 +34,6 @@ _PARTS = ("live", "bootstrap", "local")
 _LOCAL_KEYS = ("scope", "name", "restapi", "etcd", "etcd3", "consul", "zookeeper", "kubernetes", "raft")
 """The keys that distinguish `patroni.yml` from a dynamic configuration. Each may come from the environment."""
 _MANUAL = "https://patroni.readthedocs.io/en/latest/replication_modes.html"
-_FAILOVERS = (*FAILOVERS, *RESTARTS, "rolling-restart")
 
 _DEFAULTS = {
     "synchronous_mode": False,
@@ -290,7 +289,7 @@ def risks(own: Mapping[str, Any], values: Mapping[str, str], *, alone: bool) -> 
 
     `alone` means that the cluster has one node. The risks and fixes that involve a standby then do not apply.
     """
-    yield from configuration.commit_risks(values, _FAILOVERS)
+    yield from configuration.commit_risks(values)
     strict = {f"{_OWN}synchronous_mode_strict": True}
     if not alone and not own["synchronous_mode"] and not own["check_timeline"]:
         yield Risk(
@@ -298,7 +297,7 @@ def risks(own: Mapping[str, Any], values: Mapping[str, str], *, alone: bool) -> 
             effect="If a former primary is the first to restart after an outage, it becomes the leader without "
             "its successor's commits. It reuses the successor's timeline number, so the other nodes may never "
             "follow it.",
-            fault_scenarios=("stale-node-returns",),
+            faults=(FaultPattern.STALE_PRIMARY,),
             log="is ahead of the WAL flush position|WAL segment .* has already been removed",
             routine=True,
             fix={f"{_OWN}check_timeline": True},
@@ -308,7 +307,7 @@ def risks(own: Mapping[str, Any], values: Mapping[str, str], *, alone: bool) -> 
         yield Risk(
             setting=f"{_OWN}synchronous_mode",
             effect="Patroni may promote a standby that lacks commits.",
-            fault_scenarios=_FAILOVERS,
+            faults=(FaultPattern.FAILOVER,),
             log="promoted self to leader",
             routine=True,
             fix={f"{_OWN}synchronous_mode": True, **strict},
@@ -321,7 +320,7 @@ def risks(own: Mapping[str, Any], values: Mapping[str, str], *, alone: bool) -> 
                 "If no standby is available, Patroni turns synchronous replication off, "
                 "and the primary continues alone."
             ),
-            fault_scenarios=FAILOVERS,
+            faults=(FaultPattern.FAILOVER,),
             log='"synchronous_standby_names" removed',
             routine=True,
             fix=strict,

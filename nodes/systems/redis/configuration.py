@@ -8,7 +8,7 @@ durability and are listed with their defaults, and those whose values match `tex
 `left_out`, and sets `needed` and `reserved` itself. Any other directive is copied only if its value is a number or
 a boolean. A `Rule` with `advice` rejects the file, and one without causes a warning.
 
-Acked reports a `Risk` as the cause if one of its `fault_scenarios` loses writes, or if the probe finds that
+Acked reports a `Risk` as the cause if a run with one of its `faults` loses writes, or if the probe finds that
 acknowledgements do not wait for a copy in its `skips`. A log line that matches `log` is quoted. Unless the line is
 `routine`, it also identifies the cause by itself.
 """
@@ -20,11 +20,9 @@ from functools import partial
 from pathlib import Path
 
 from harness.api import UsageError
-from harness.api.configuration import ConfigLine, Copy, Fix, Procedure, Risk
+from harness.api.configuration import ConfigLine, Copy, FaultPattern, Fix, Procedure, Risk
 from nodes.systems.configuration import (
-    FAILOVERS,
     ON,
-    RESTARTS,
     SINGLE_NODE_ADVICE,
     WORD,
     Dialect,
@@ -158,7 +156,7 @@ DIALECT = Dialect(
 _OF_SENTINEL = (
     Risk(
         effect="SENTINEL FAILOVER leaves the old primary writable for seconds, and then discards those writes.",
-        fault_scenarios=("switchover",),
+        faults=(FaultPattern.SWITCHOVER,),
         log="Executing user requested FAILOVER",
         routine=True,
         source="https://github.com/redis/redis/issues/13118",
@@ -166,7 +164,7 @@ _OF_SENTINEL = (
     Risk(
         effect="A replaced primary still accepts writes, even after a restart. "
         "Sentinel then discards the writes of one of the two primaries.",
-        fault_scenarios=("stale-node-returns", "rolling-restart"),
+        faults=(FaultPattern.STALE_PRIMARY,),
         replicas=True,
         log=r"\+convert-to-slave",
         source=f"{_MANUAL}sentinel/",
@@ -190,7 +188,7 @@ def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator
         yield unflushed(
             setting="appendonly",
             effect="A server restarts from its last snapshot, or empty, so all later writes are lost.",
-            fault_scenarios=RESTARTS if saves_on_exit else (*RESTARTS, "rolling-restart"),
+            faults=(FaultPattern.CRASH,) if saves_on_exit else (FaultPattern.CRASH, FaultPattern.SHUTDOWN),
             log="DB loaded from disk",
             fix=flushed,
         )
@@ -198,18 +196,18 @@ def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator
         yield unflushed(
             setting="appendfsync",
             effect="The server acknowledges a write before flushing it.",
-            fault_scenarios=RESTARTS,
+            faults=(FaultPattern.CRASH,),
             log="(short read while loading|Fail to fsync|writing to) the AOF",
             fix={"parameters.appendfsync": "always"},
         )
     effect = "The primary acknowledges writes before replicating them, even with min-replicas-to-write."
-    fault_scenarios: tuple[str, ...] = FAILOVERS
+    pattern = FaultPattern.FAILOVER
     if waits:
         effect = "WAIT counts replicas that have not flushed the write."
-        fault_scenarios = ("flush-pending",)
+        pattern = FaultPattern.REPLICA_POWER_CUT
     yield Risk(
         effect=effect,
-        fault_scenarios=fault_scenarios,
+        faults=(pattern,),
         log=r"\+switch-master",
         routine=True,
         source=f"{_MANUAL}replication/",

@@ -57,6 +57,7 @@ from tests.support.nightly_records import make_test_case
 COMMANDS = ("run", "verify", "fuzz", NIGHTLY)
 HARMLESS = [name for name, ending in ENDINGS.items() if ending.key is None]
 PROBLEMS = [name for name, ending in ENDINGS.items() if ending.key is not None]
+ERRORS = [name for name in PROBLEMS if ENDINGS[name].key.startswith("error/")]
 TARGET = FuzzTarget(modes=(Mode.QUORUM,), faults=("kill",), backend="local")
 RUNS = 4
 
@@ -201,7 +202,11 @@ def test_a_run_with_a_problem_never_passes_and_outlasts_uneventful_runs(
     with scratch() as directory:
         result = perform(command, directory, attempts, accepted=accepted, size_bytes=size_bytes)
         kept = [ending for path, ending in attempts.made.items() if path.exists()]
-    unknown = [ending for ending in attempts.endings if ENDINGS[ending].key not in (None, *accepted)]
+    unknown = [
+        ending
+        for ending in attempts.endings
+        if ending in ERRORS or ENDINGS[ending].key not in (None, *accepted)
+    ]
     keys = {ENDINGS[ending].key for ending in unknown}
     if unknown:
         assert exit_code(result) != 0
@@ -339,7 +344,14 @@ def test_a_run_that_tested_nothing_is_retried_or_ignored(tmp_path: Path, command
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("ending", PROBLEMS)
+@pytest.mark.parametrize("ending", ERRORS)
+def test_an_error_cannot_be_accepted(tmp_path: Path, ending: str) -> None:
+    result = perform(NIGHTLY, tmp_path, ScriptedAttempts([Attempt(ending)]), accepted=[ENDINGS[ending].key])
+    assert (result.verdict, result.entries_to_accept) == (Verdict.ERROR, ())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("ending", [name for name in PROBLEMS if name not in ERRORS])
 def test_the_key_of_a_problem_is_shown_and_can_be_accepted(tmp_path: Path, ending: str) -> None:
     key = ENDINGS[ending].key
     result = perform(NIGHTLY, tmp_path, ScriptedAttempts([Attempt(ending)]), accepted=[key])

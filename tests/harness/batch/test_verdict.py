@@ -69,7 +69,7 @@ def test_an_attempt_counts_even_if_no_test_case_has_it(ending, expected):
     assert conclusion.conclude_batch(batch(passed, attempt(ending)), test_cases).verdict is expected
     accepted = KnownFinding(finding=ENDINGS[ending].key, issue="DB-1", reason="later", loses=True)
     result = conclusion.conclude_batch(batch(passed, attempt(ending), known=(accepted,)), test_cases)
-    assert result.verdict is Verdict.PASSED
+    assert result.verdict is (Verdict.ERROR if expected is Verdict.ERROR else Verdict.PASSED)
 
 
 def test_a_protocol_simulation_alone_does_not_make_a_matrix_pass():

@@ -153,12 +153,14 @@ LOSES = (replace(KNOWN[0], loses=True),)
 def test_an_entry_permits_a_loss_only_if_it_says_so(tmp_path, one, known, verdict):
     result = conclude(nightly_run("1", one, known=known), past())
     assert result.verdict == verdict
-    assert ("loses: true" in write_reports(tmp_path, result)) == (verdict == "failed")
+    assert ("matches a known finding, but it lost writes" in write_reports(tmp_path, result)) == (
+        verdict == "failed"
+    )
 
 
-def test_a_new_loss_comes_without_advice_on_how_to_accept_it(tmp_path):
+def test_a_new_loss_is_not_said_to_match_a_known_finding(tmp_path):
     result = conclude(nightly_run("1", run("a", "lost/async", losing=["lost/async"], **LOSS)), past())
-    assert result.verdict == "failed" and "loses: true" not in write_reports(tmp_path, result)
+    assert result.verdict == "failed" and "matches a known finding" not in write_reports(tmp_path, result)
 
 
 def test_a_seed_that_lost_writes_is_repeated_although_its_key_is_known():

@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness.api import Mode, ServerSetting
-from harness.api.configuration import ConfigLine, Configuration, Copy, MeasuredCopy, Measurement
+from harness.api.configuration import ConfigLine, Configuration, Copy, FaultPattern, MeasuredCopy, Measurement
 from harness.batch.suite import Purpose
 from harness.cli import batch_output
 from harness.cli.display import Display
@@ -15,11 +15,12 @@ from harness.record.batch_result import LossCause
 from harness.record.result import PreconditionResult
 from harness.report import batch_report, batch_text
 from harness.run.server_settings import describe_refusal
-from harness.scenario import overrides
+from harness.scenario import overrides, scenario_file
 from harness.scenario.builtin.matrix import Plan
 from harness.verdict import Verdict
 from harness.verify.verification import Verification
 from tests.support.fakes.batch import batch, entry
+from tests.support.fault_patterns import PATTERNS
 
 CONFIG = Configuration(
     files=("<b>.conf",),
@@ -52,7 +53,7 @@ def verify(
     suite, entries, trials = Verification(plan, [overrides.of_value("--config", "config", config)]), [], []
     while run := suite.next(math.inf, ()):
         if fields := outcomes.get(run.fault, PASSED) if run.purpose is Purpose.TEST else trial:
-            made = entry(run.name, **fields)
+            made = entry(run.name, **{"fault_patterns": PATTERNS.get(run.fault, ())} | fields)
             made = suite.take(
                 run, replace(made, summary=replace(made.summary, fault=run.fault, directory=run.name))
             )
@@ -97,6 +98,24 @@ def test_only_a_run_that_passed_shows_that_a_fix_helps(tmp_path, trial, line):
     assert list(batch_text.sections(result, tmp_path))[1].lines[-1].startswith(line)
 
 
+@pytest.mark.parametrize(("pattern", "causes"), [(FaultPattern.POWER_CUT, 1), (FaultPattern.CRASH, 0)])
+@pytest.mark.parametrize("selection", ["fault_scenarios", "faults", "scenarios"])
+def test_a_risk_is_matched_by_the_faults_of_a_run_whatever_its_name(tmp_path, selection, pattern, causes):
+    own = scenario_file.parse("{name: mine, system: postgresql, mode: async}", "mine.yaml")
+    selected = {"fault_scenarios": "all-lose-power", "faults": "power-cut:all", "scenarios": own}[selection]
+    plan = Plan(
+        system="postgresql", modes=() if selected is own else (Mode.ASYNC,), **{selection: (selected,)}
+    )
+    suite = Verification(plan, [overrides.of_value("--config", "config", CONFIG)])
+    run = suite.next(math.inf, ())
+    lost = suite.take(run, entry(run.name, **LOST, fault_patterns=(pattern,)))
+    trial = suite.next(math.inf, ())
+    result = suite.conclude(replace(batch(lost), directory=tmp_path))
+    assert len(result.configuration.explanations[0].causes) == causes
+    assert (trial and trial.scenario.settings["parameters"]) == ({"fsync": "on"} if causes else None)
+    assert ("fsync = on (follow the steps in fix.conf)" in batch_report.render(result, None, ())) == causes
+
+
 def file_with(**values):
     return Configuration(files=("a",), taken=tuple(ConfigLine(*line, "a:1") for line in values.items()))
 
@@ -138,7 +157,7 @@ def test_an_untried_fix_has_its_steps_too(tmp_path):
 @pytest.mark.parametrize(
     ("fault_scenario", "name", "value"),
     [
-        ("late-replicas-restart", "relay_log_recovery", 0),
+        ("replicas-stopped", "relay_log_recovery", 0),
         ("replicas-down", "rpl_semi_sync_source_wait_no_replica", 1),
     ],
 )
@@ -185,7 +204,10 @@ def test_the_output_for_a_single_node_does_not_mention_replication(tmp_path, cap
     ],
 )
 def test_patroni_needs_check_timeline_only_without_its_synchronous_mode(tmp_path, given, causes):
-    lost, config = {"stale-node-returns": LOST}, file_with(**{f"patroni.{given}": "true"})
+    lost = {
+        "stale-node-returns": LOST | {"fault_patterns": (FaultPattern.FAILOVER, FaultPattern.STALE_PRIMARY)}
+    }
+    config = file_with(**{f"patroni.{given}": "true"})
     mode = Mode.SEMI_SYNC if given == "synchronous_mode" else Mode.ASYNC
     result, (trial,) = verify(
         tmp_path, lost, system="patroni", mode=mode, config=config, fault_scenarios=tuple(lost)
@@ -249,13 +271,13 @@ def test_a_pass_names_the_risks_that_no_run_has_shown(tmp_path):
 @pytest.mark.parametrize(
     "outcome", [None, {**PASSED, "verdict": Verdict.INCONCLUSIVE}, {**PASSED, "lost": None}]
 )
-def test_the_answer_names_the_scenarios_that_a_risk_needs_if_none_of_them_was_checked(tmp_path, outcome):
+def test_the_answer_names_the_faults_that_a_risk_needs_if_none_of_them_was_checked(tmp_path, outcome):
     lines = (("fsync", "off"), ("synchronous_commit", "remote_write"), ("synchronous_standby_names", "*"))
     config = Configuration(files=("a.conf",), taken=tuple(ConfigLine(*line, "a.conf:1") for line in lines))
     result, _ = verify(tmp_path, {"all-lose-power": outcome}, mode=Mode.SEMI_SYNC_MEMORY, config=config)
     said = {re.match(r"\w+", line)[0]: line for line in result.configuration.not_tested}
-    assert "No scenario that tests this has a result: all-lose-power" in said["fsync"]
-    assert "No scenario that tests this has a result: flush-pending." in said["synchronous_commit"]
+    assert "No run was checked in which the primary restarts after a power cut" in said["fsync"]
+    assert "No run was checked in which a replica loses power" in said["synchronous_commit"]
 
 
 @pytest.mark.parametrize("outcome", [None, {**PASSED, "verdict": Verdict.ERROR}, {**PASSED, "lost": None}])

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from harness.api import ManualFailover
 from harness.api.contract import Contract, Failover, Mode, contract_for
 from harness.batch.attempts import entry_of
+from harness.errors import UsageError
 from harness.record.batch_result import Omission, TestCaseState
 from harness.record.recording import Recording
 from harness.record.summary import summarize
@@ -197,3 +198,22 @@ def test_a_scenario_that_the_backend_can_never_run_prevents_a_pass_only_if_it_is
         batch_report.render(result, None, ()).encode(),
     ):
         assert b"file operations can be traced" in report
+
+
+def test_an_excluded_scenario_is_not_run_and_the_headline_says_so():
+    plan = Plan(modes=(Mode.ASYNC,), quick=True)
+    suite = Verification(replace(plan, excluded=("all-lose-power",)))
+    assert Verification(plan).planned.keys() - suite.planned.keys() == {"async-all-lose-power"}
+    assert "excluded: all-lose-power" in suite.conclude(batch()).headline
+
+
+@pytest.mark.parametrize(
+    ("plan", "message"),
+    [
+        (Plan(excluded=("flush-fail",)), "--exclude flush-fail: unknown fault scenario.*flush-fails"),
+        (Plan(excluded=("probe",), fault_scenarios=("probe",)), "applies to the whole matrix"),
+    ],
+)
+def test_an_exclusion_is_never_ignored(plan, message):
+    with pytest.raises(UsageError, match=message):
+        Verification(plan)

@@ -7,6 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness.api import Mode, ServerSetting, UsageError
+from harness.api.configuration import FaultPattern
 from harness.nightly import plan
 from harness.scenario import assembly, overrides, scenario_file
 from nodes.systems.postgresql.settings import StandbyNames
@@ -167,7 +168,7 @@ def test_a_setting_of_bootstrap_that_the_live_configuration_drops_is_a_warning()
 def test_redis_gets_a_shutdown_that_does_not_save():
     made = scenario("redis", "shutdown-on-sigterm nosave now")
     assert [line.value for line in made.config.taken] == ["nosave now"]
-    assert "rolling-restart" in next(assembly.system(made).risks()).fault_scenarios
+    assert FaultPattern.SHUTDOWN in next(assembly.system(made).risks()).faults
 
 
 @pytest.mark.parametrize("files", ["[patroni.yml, live.yml]", "[live.yml, patroni.yml]"])
@@ -237,7 +238,7 @@ def test_redis_keeps_repeated_directives_and_knows_the_old_names():
 def test_the_file_and_the_servers_defaults_choose_the_mode_and_the_risks(system, text, mode, causes):
     made = scenario(system, text)
     assert made.mode == mode
-    assert [risk.setting for risk in assembly.system(made).risks() if risk.fault_scenarios] == causes
+    assert [risk.setting for risk in assembly.system(made).risks() if risk.faults] == causes
 
 
 def test_the_servers_answer_outranks_the_spelling_until_a_setting_changes():

@@ -200,9 +200,7 @@ def test_mariadb_without_a_binary_log_runs_only_alone_and_has_no_binary_log_risk
     with pytest.raises(UsageError, match=r"mine: log_bin is not set.*--nodes 1"):
         scenario("mariadb", SEMI_SYNC)
     assert not [
-        risk
-        for risk in assembly.system(scenario("mariadb", SEMI_SYNC, "nodes=1")).risks()
-        if risk.fault_scenarios
+        risk for risk in assembly.system(scenario("mariadb", SEMI_SYNC, "nodes=1")).risks() if risk.faults
     ]
 
 

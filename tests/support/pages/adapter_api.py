@@ -40,7 +40,8 @@ SPECIAL = {
     "settings that need no `--trust`": "HARMLESS",
     "transactions": "COUNTER IsolationLevel",
     "`--config`": "ServerConfiguration configuration.Configuration configuration.ConfigLine "
-    "configuration.Deployment configuration.Risk configuration.Copy configuration.Fix configuration.Procedure",
+    "configuration.Deployment configuration.Risk configuration.FaultPattern "
+    "configuration.Copy configuration.Fix configuration.Procedure",
     "`report_repair`": "system.OnRepair",
     "`Maintenance`": "Evidence",
     "`NodeEvents`": "events.NodeEvent events.Started events.Stored events.Applied events.Truncated "

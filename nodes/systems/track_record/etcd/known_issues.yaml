@@ -52,3 +52,11 @@
   verdict: failed
   tries: 5
   new: true
+
+21e-etcd-rebooted-after-a-failed-flush:
+  setting: defaults
+  fault: as in 21d, but the machine is power-cycled before the member restarts
+  documented: Completed operations are durable.
+  source: https://etcd.io/docs/v3.4/learning/api_guarantees/
+  verdict: passed
+  loses: false

@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness.api import Mode, ServerSetting, SystemConfig, UsageError
+from harness.api.configuration import FaultPattern
 from harness.masking import Mask
 from harness.run.server_settings import describe_refusal
 from nodes.systems.mysql.configuration import MARIADB, MYSQL, applies_to_version, unlisted_options
@@ -159,28 +160,40 @@ def test_the_refusal_of_an_option_that_is_named_like_a_secret_keeps_its_line_and
 
 
 @pytest.mark.parametrize(
-    ("kind", "text", "mode", "fault_scenario", "causes"),
+    ("kind", "text", "mode", "pattern", "causes"),
     [
-        (MySQLSystem, "", "async", "primary-isolated", ["rpl_semi_sync_source_enabled"]),
-        (MySQLSystem, SEMI_SYNC, "semi_sync_memory", "primary-isolated", ["rpl_semi_sync_source_timeout"]),
-        (MySQLSystem, OLD_WORDS, "semi_sync_memory", "primary-isolated", ["rpl_semi_sync_master_timeout"]),
-        (MySQLSystem, SEMI_SYNC, "semi_sync_memory", "late-replicas-lose-power", ["sync_relay_log"]),
-        (MySQLSystem, DURABLE, "semi_sync", "late-replicas-lose-power", []),
+        (MySQLSystem, "", "async", FaultPattern.FAILOVER, ["rpl_semi_sync_source_enabled"]),
+        (
+            MySQLSystem,
+            SEMI_SYNC,
+            "semi_sync_memory",
+            FaultPattern.PRIMARY_ALONE,
+            ["rpl_semi_sync_source_timeout"],
+        ),
+        (
+            MySQLSystem,
+            OLD_WORDS,
+            "semi_sync_memory",
+            FaultPattern.PRIMARY_ALONE,
+            ["rpl_semi_sync_master_timeout"],
+        ),
+        (MySQLSystem, SEMI_SYNC, "semi_sync_memory", FaultPattern.REPLICA_POWER_CUT, ["sync_relay_log"]),
+        (MySQLSystem, DURABLE, "semi_sync", FaultPattern.REPLICA_POWER_CUT, []),
         (
             MySQLSystem,
             f"{DURABLE}relay_log_recovery",
             "semi_sync",
-            "late-replicas-restart",
+            FaultPattern.REPLICA_CRASH,
             ["relay_log_recovery"],
         ),
-        (MariaDBSystem, OLD_WORDS, "semi_sync_memory", "all-lose-power", ["sync_binlog"]),
-        (MariaDBSystem, OLD_WORDS, "semi_sync_memory", "late-replicas-restart", [""]),
+        (MariaDBSystem, OLD_WORDS, "semi_sync_memory", FaultPattern.POWER_CUT, ["sync_binlog"]),
+        (MariaDBSystem, OLD_WORDS, "semi_sync_memory", FaultPattern.REPLICA_CRASH, [""]),
     ],
 )
-def test_the_settings_choose_the_mode_and_the_causes(kind, text, mode, fault_scenario, causes):
+def test_the_settings_choose_the_mode_and_the_causes(kind, text, mode, pattern, causes):
     made = system(text, kind)
     assert made.contract().mode == mode
-    assert [risk.setting for risk in made.risks() if fault_scenario in risk.fault_scenarios] == causes
+    assert [risk.setting for risk in made.risks() if pattern in risk.faults] == causes
 
 
 @pytest.mark.parametrize(("ms", "causes"), [(50, ["rpl_semi_sync_source_timeout"]), (10_000, [])])

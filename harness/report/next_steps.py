@@ -1,0 +1,59 @@
+"""Tells the user what to do about a failure: the known issue that it resembles, or how to investigate it.
+
+Each piece of advice is a label and a text, which all report formats show in their own way.
+"""
+
+from collections.abc import Iterator, Sequence
+
+from harness.analysis.problems import problems_of
+from harness.record.batch_result import BatchResult, Section
+from harness.record.result import RootCause
+from harness.record.run_directory import LOGS
+from harness.record.summary import RunSummary
+from harness.text import listed
+from harness.verdict import Verdict
+
+
+def of_resemblances(causes: Sequence[RootCause]) -> Iterator[tuple[str, str]]:
+    """Yield the name, the cause and the fix of each known issue, and its evidence if it is not yet quoted."""
+    resemblances = {cause.resembles.known_issue: cause.resembles for cause in causes if cause.resembles}
+    for name, resemblance in resemblances.items():
+        yield "known", f"This resembles the known issue {name}."
+        yield "cause", resemblance.cause
+        if resemblance.evidence not in causes[0].logged:
+            yield "log", str(resemblance.evidence)
+        yield "fix", resemblance.fix
+
+
+def of_run(run: RunSummary, key: str | None = None, *, has_cause: bool = False) -> Iterator[tuple[str, str]]:
+    """Yield the advice for the finding `key`, or for all findings. `has_cause` means that a risk explains them."""
+    causes = [cause for cause in run.causes if key in (None, cause.key)]
+    yield from of_resemblances(causes)
+    violations = [cause for cause in causes if cause.verdict is Verdict.FAILED]
+    inconclusive = [
+        cause for cause in problems_of(run) if cause in causes and cause.verdict is not Verdict.ERROR
+    ]
+    unrecognized = [cause for cause in violations or inconclusive if not cause.resembles]
+    if unrecognized and any(cause.resembles for cause in causes):
+        yield (
+            "next",
+            f"That issue does not explain why {unrecognized[0].title}. {_investigate(unrecognized[0])}",
+        )
+    elif unrecognized and not has_cause:
+        yield "next", f"Acked recognizes no known issue. {_investigate(unrecognized[0])}"
+
+
+def to_accept(result: BatchResult) -> Section:
+    """Return a file of known findings that accepts the batch's failures, with the instructions as its title."""
+    if result.command not in ("verify", "fuzz", "nightly") or not result.entries_to_accept:
+        return Section("")
+    title = "To accept these findings, save these lines in a file, and add --known FILE:"
+    return Section(title, ("known:", *(f"  - {entry}" for entry in result.entries_to_accept)))
+
+
+def _investigate(cause: RootCause) -> str:
+    advice = "Follow the events in the run's report"
+    if cause.logged:
+        logs = listed(list(dict.fromkeys(f"{LOGS}/{quote.node}" for quote in cause.logged)))
+        advice += f", and read {logs} beside it"
+    return f"{advice}. If your settings do not explain them, send the scenario to the system's developers."

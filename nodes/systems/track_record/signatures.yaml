@@ -1,0 +1,128 @@
+# How Acked recognizes issues of the track record in any run. The class `Signature` describes the fields.
+# If a finding matches several entries, the first one applies.
+
+21d-etcd-log-trusted-after-a-failed-flush:
+  system: etcd
+  settings: {unsafe-no-fsync: "false"}
+  events:
+    - faults: [flush-error]
+    - log: failed to save (state|Raft hard state).*input/output error
+    - log: restarting (local )?member
+    - faults: [power-cut]
+  outage: true
+  crash: conflict with committed entry|tocommit.* is out of range
+  loses: later writes
+  cause: After a failed flush, etcd restarted and read its log from the page cache, so a power cut left a gap on the disk
+    and removed all later entries.
+  fix: After a disk error, power-cycle the machine before etcd starts again, instead of restarting only the process.
+    `acked run 21e-etcd-rebooted-after-a-failed-flush` tests this.
+
+mysql-log-trusted-after-a-failed-flush:
+  system: mysql
+  settings: {sync_binlog: "1", innodb_flush_log_at_trx_commit: "1", innodb_flush_method: "fsync|O_.*",
+    binlog_error_action: ABORT_SERVER}
+  events:
+    - faults: [flush-error]
+    - log: (errno:?|error number) 5\b|returned EIO|Input/output error|error occurred during (flush|sync) stage
+    - log: ready for connections
+    - faults: [power-cut]
+  outage: true
+  loses: later writes
+  cause: After a failed flush, MySQL restarted and read its logs from the page cache, so a power cut left a gap on the disk
+    and removed later transactions.
+  fix: No tested fix is known. The issue needs a restart of the server without a reboot after a disk error.
+
+zookeeper-log-trusted-after-a-failed-flush:
+  system: zookeeper
+  settings: {forceSync: "yes"}
+  events:
+    - faults: [flush-error]
+    - log: Severe unrecoverable error
+    - log: Reading configuration from
+    - faults: [power-cut]
+  outage: true
+  loses: later writes
+  cause: After a failed flush, ZooKeeper restarted and probably read its log from the page cache, so a power cut left a gap
+    on the disk.
+  fix: No tested fix is known. The issue was seen after a restart of the server without a reboot.
+
+sqlite-log-trusted-after-a-failed-flush:
+  system: sqlite
+  settings: {journal: wal, synchronous: full|extra}
+  events:
+    - faults: [flush-error]
+    - log: disk I/O error
+    - faults: [power-cut]
+  loses: later writes
+  cause: After a failed flush, the process exited without closing the database, and the next one read the WAL from the page
+    cache, so a power cut left a gap on the disk and removed all later commits.
+  fix: Use a rollback journal with synchronous = EXTRA instead of WAL mode.
+
+redis-log-trusted-after-a-failed-flush:
+  system: redis
+  settings: {appendfsync: always}
+  events:
+    - faults: [flush-error]
+    - log: Can't persist AOF for fsync error
+    - faults: [power-cut]
+    - log: Bad file format reading the append only file
+  outage: true
+  cause: A failed flush and a later power cut left a gap in the append-only file, so Redis refused to start.
+  fix: No setting is known to prevent this. Promote the most advanced replica and rebuild the node, as Acked does.
+
+13b-mariadb-relay-log-purged:
+  system: mariadb
+  settings: {sync_binlog: "1", innodb_flush_log_at_trx_commit: "1", sync_relay_log: "1", rpl_semi_sync_master_enabled: "ON",
+    rpl_semi_sync_slave_enabled: "ON", rpl_semi_sync_master_wait_no_slave: "ON"}
+  events:
+    - faults: [kill, power-cut, stop]
+    - log: "Slave SQL thread initialized.* position: 4; GTID position"
+    - faults: [promote]
+  unless_log: Timeout waiting for reply of binlog
+  loses: earlier writes
+  cause: A replica that uses GTIDs deleted its relay log at a restart, and was promoted without the commits that it had
+    confirmed but not yet applied.
+  fix: No server option prevents this. A replica that uses file positions instead of GTIDs keeps its relay log.
+    `acked run 12b-mariadb-relay-log-flushed` tests this.
+
+13f-mariadb-binlog-flush-fails:
+  system: mariadb
+  settings: {sync_binlog: "1", innodb_flush_log_at_trx_commit: "1"}
+  events:
+    - faults: [flush-error]
+    - log: "Error writing file .*errno: 5\\b"
+    - faults: [power-cut]
+    - {log: fatal error 1236, any_node: true}
+  outage: true
+  cause: The primary continued after a failed flush of its binary log, so a power cut left that log shorter than those of
+    its replicas, which stopped replicating.
+  fix: No fix is known. The replicas report error 1236, for which you can monitor their logs.
+
+mariadb-partial-binlog-event:
+  system: mariadb
+  events:
+    - faults: [disk-full]
+    - {log: bogus data in log event|binlog truncated in the middle of event, any_node: true}
+  outage: true
+  cause: A full disk left a partial event in the primary's binary log, at which the replicas stop, so semi-sync commits block.
+  fix: No fix is known. Keep the disk of the binary log from filling up.
+
+mariadb-relay-log-missing:
+  system: mariadb
+  settings: {sync_relay_log: "1"}
+  events:
+    - faults: [power-cut]
+    - log: Failed to open the relay log
+    - log: Failed to initialize the master info structure
+  outage: true
+  cause: After a power cut, a replica's saved position named a relay log that it could not find, so it did not replicate again.
+  fix: No tested fix is known. After a power cut, check that each replica is replicating.
+
+22d-zookeeper-first-snapshot-unflushed:
+  system: zookeeper
+  events:
+    - faults: [power-cut]
+    - log: No snapshot found, but there are log entries
+  outage: true
+  cause: ZooKeeper does not flush its first snapshot, so it cannot start after a power cut that soon follows its first start.
+  fix: Run `sync` on each machine after the first start, as Acked does in its other scenarios.

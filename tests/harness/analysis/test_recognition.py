@@ -1,0 +1,129 @@
+"""Which findings resemble a known issue. The lines are from the logs of real servers."""
+
+import re
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+from msgspec.structs import replace
+
+from harness import plugins
+from harness.analysis import recognition
+from harness.api import ServerSetting
+from harness.api.checker import ExplanationLine, Uncertainty
+from harness.api.fault import Fault
+from harness.api.injection import Evidence, Injection
+from harness.api.run_state import RunState
+from harness.history.history import History, Operation, Origin
+from harness.masking import Mask
+from harness.record.result import RootCause
+from harness.scenario.builtin import known_issues
+from harness.verdict import Verdict
+
+SECOND_NS = 10**9
+
+FLUSH = "n1 flush-error"
+ERROR = "n1 C | etcdserver: failed to save state and entries error: input/output error"
+RESTART = (
+    "n1 I | etcdserver: restarting member 69d88a3f5ae88b6f in cluster fb2a1dda88565b at commit index 388"
+)
+CUT = "n1 power-cut"
+ETCD = (FLUSH, ERROR, RESTART, CUT)
+
+LOSS = RootCause(verdict=Verdict.FAILED, checker="durability", key="durability/lost", title="lost", lost="12")
+OUTAGE = replace(LOSS, verdict=Verdict.INCONCLUSIVE, checker="liveness", lost="")
+
+
+def recognize(directory, events, cause=LOSS, system="etcd", settings=None):
+    """Return the issue of a cause. The events follow each other from 10 s, and write N is acknowledged at N s."""
+    injections = []
+    for at_s, event in enumerate(events, 10):
+        node, text = event.split(" ", 1)
+        if " " in text:
+            log = directory / "logs" / node / f"{at_s}.log"
+            log.parent.mkdir(parents=True, exist_ok=True)
+            log.write_text(f"2026-01-31T10:00:{at_s}Z {text}\n")
+        else:
+            shown = (Evidence(what="", shown=True),)
+            injections.append(
+                Injection(id=at_s, fault=text, targets=(node,), from_ns=at_s * SECOND_NS, injected=shown)
+            )
+    writes = [
+        Operation(id=at_s, process=0, f="append", call_ns=0, return_ns=at_s * SECOND_NS) for at_s in range(20)
+    ]
+    history = History.of(writes, origin=Origin(utc="2026-01-31T10:00:00.000Z", monotonic_ns=0))
+    values = settings or {"unsafe-no-fsync": "false"}
+    state = RunState(settings=tuple(ServerSetting(name, value, "") for name, value in values.items()))
+    adapter = SimpleNamespace(name=system)
+    recording = SimpleNamespace(
+        directory=directory, history=history, state=state, mask=Mask(), system=adapter
+    )
+    run = SimpleNamespace(history=history, injections=injections)
+    (result,) = recognition.add_resemblances([cause], run, recording)
+    assert replace(result, resembles=None) == cause
+    return result.resembles and result.resembles.known_issue
+
+
+def stale_read(at_s):
+    line = ExplanationLine(at_ns=at_s * SECOND_NS, text="a read")
+    return replace(LOSS, checker="recency", lost="", lines=(line,))
+
+
+@pytest.mark.parametrize("cause", [LOSS, OUTAGE, stale_read(15)])
+def test_each_symptom_resembles_the_issue(tmp_path, cause):
+    assert recognize(tmp_path, ETCD, cause) == "21d-etcd-log-trusted-after-a-failed-flush"
+
+
+@pytest.mark.parametrize(
+    "difference",
+    [
+        {"system": "mine"},
+        {"settings": {"unsafe-no-fsync": "true"}},
+        {"events": (FLUSH, RESTART, CUT)},
+        {"events": (ERROR, RESTART, CUT)},
+        {"events": (FLUSH, ERROR, RESTART, "n2 power-cut")},
+        {"events": (FLUSH, ERROR, CUT, RESTART, CUT)},
+        {"cause": replace(LOSS, lost="9-12")},
+        {"cause": stale_read(12)},
+        {"cause": replace(LOSS, checker="copies", lost="")},
+        {"cause": replace(LOSS, checker="servers", clause="crash", lost="")},
+        {"cause": replace(OUTAGE, uncertainty=Uncertainty.UNTESTED)},
+        {"cause": replace(LOSS, verdict=Verdict.ERROR)},
+    ],
+)
+def test_one_difference_prevents_a_match(tmp_path, difference):
+    assert recognize(tmp_path, **{"events": ETCD} | difference) is None
+
+
+@pytest.mark.parametrize(
+    ("cause", "name"), [(OUTAGE, "mariadb-partial-binlog-event"), (replace(OUTAGE, lost="12"), None)]
+)
+def test_an_issue_that_loses_nothing_explains_no_loss(tmp_path, cause, name):
+    events = ("n1 disk-full", "n2 [ERROR] Error reading packet from server: bogus data in log event")
+    assert recognize(tmp_path, events, cause, "mariadb") == name
+
+
+@pytest.mark.parametrize(
+    ("lost", "line", "matches"),
+    [
+        ("5", "all is well", True),
+        ("15", "all is well", False),
+        ("5", "Timeout waiting for reply of binlog", False),
+    ],
+)
+def test_a_deleted_relay_log_explains_only_earlier_writes_that_a_replica_had(tmp_path, lost, line, matches):
+    name = "13b-mariadb-relay-log-purged"
+    started = (
+        "n2 Slave SQL thread initialized, relay log './relay.000001' position: 4; GTID position '0-1-314'"
+    )
+    events = (f"n1 {line}", "n2 kill", started, "n2 promote")
+    settings = known_issues.signatures()[name].settings
+    assert (recognize(tmp_path, events, replace(LOSS, lost=lost), "mariadb", settings) == name) is matches
+
+
+def test_each_signature_is_complete_and_documented():
+    page = (Path(__file__).parents[3] / "docs/how-to/accept-a-finding.md").read_text()
+    for name, signature in known_issues.signatures().items():
+        assert [plugins.load(Fault, fault) for event in signature.events for fault in event.faults], name
+        assert [re.compile(event.log) for event in signature.events if event.log], name
+        assert f"`{name}`" in page

@@ -4,8 +4,8 @@ Messages keep their order, as on a TCP connection, and are lost only with their 
 its seed and on the calls that inject faults.
 
 `Cluster` has one queue of timed callbacks, and also acts as the asyncio event loop of every server. A `Machine` is
-the disk and the clocks of one node. A `Process` is one start of the store's real `Server` on a machine. It
-replaces several private members of the server, and reports what the node does to `Invariants`, which raises
+the disk and the clocks of one node. A `Process` is one start of the store's real `Server` on a machine. It is
+the hook of that server, and reports what the node does to `Invariants`, which raises
 Violation if that is unsafe.
 
 A *transition* is one action of a node, such as sending a message, writing the log or changing its role (see
@@ -19,7 +19,7 @@ import random
 import re
 import traceback
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache, partial
 from heapq import heappop, heappush
@@ -30,6 +30,8 @@ from nodes.backends.sim.disk import SimulatedDisk
 from nodes.backends.sim.loop import CALLBACK, Handle, ProcessExited
 from nodes.backends.sim.random_streams import RandomStreams
 from nodes.protocol_sim.invariants import DiskFacts, Invariants, Json, Violation
+from nodes.reference.effects import Effect, Send
+from nodes.reference.hook import Action, ServerHook
 from nodes.reference.requests import YEAR_2000_NS
 from nodes.reference.settings import MS, Member
 from nodes.reference.triggers import transition_of
@@ -160,11 +162,11 @@ class Cluster:
         delay_ms = int(delay_s * 100_000 / self._current.machine.clock_percent) + 1
         return Handle(self.at(self.now + delay_ms * MS, self._current, callback))
 
-    def call_soon(self, callback: Callable[[], None]) -> None:
+    def call_soon(self, callback: Callable[..., None], *args: Any) -> None:
         """Schedule the next iteration of the running process's event loop. Writing a snapshot takes time."""
         assert self._current, "only a process has an event loop"
         delay_ns = MS if self._current.node.core.snapshots.busy else 0
-        self.at(self.now + delay_ns, self._current, callback)
+        self.at(self.now + delay_ns, self._current, callback, *args)
 
     def start(self, name: str) -> None:
         """Start a node unless it is running."""
@@ -261,7 +263,7 @@ class Cluster:
                 connection = _Connection(ends)
                 self._connections[pair] = connection
                 for name, peer in (pair, pair[::-1]):
-                    self.transmit(connection, name, peer, Process.opened, ends[name].server._hello())
+                    self.transmit(connection, name, peer, Process.opened, ends[name].server.hello())
 
     def transmit(self, connection: _Connection, name: str, to: str, handler: Any, *args: Any) -> None:
         """Call a method of the process `to`, after everything that `name` has sent to it earlier."""
@@ -318,8 +320,8 @@ def node_settings(nodes: int, options: Mapping[str, Any], code: str = OWN_CODE) 
     return [build({**options, "name": member.name, "member": members}) for member in members]
 
 
-class Process:
-    """One process of a node. To the store's `Server`, it acts as the `StoreHost` and as the `PeerLinks`."""
+class Process(ServerHook):
+    """One process of a node. To the store's `Server`, it acts as the `StoreHost` and as the hook."""
 
     def __init__(self, cluster: Cluster, machine: Machine) -> None:
         self._cluster = cluster
@@ -334,7 +336,6 @@ class Process:
         self.paused_until = self._jobs_end = 0
         self.postponed: list[list[Any]] = []
         self._links: dict[str, _Connection] = {}
-        self._outbox: list[tuple[str, Any, bytes]] = []
         # Only disk faults that take effect after this point can explain an error of this process.
         self._disk_errors = machine.disk.faults.effect_counts.total()
 
@@ -350,21 +351,12 @@ class Process:
         except Exception as error:
             self.set_exception(error)
             return
-        node = server._node
         self.server = server
-        self.node = node
-        # Replace the server's event loop and connections, and wrap its actions so that each is a transition.
-        server._loop = cluster
-        server._ended = self
-        server.links.send = lambda *sent: self._outbox.append(sent)
-        server.links.flush = self._send_all
-        server._carry_out = partial(self._batch, server._carry_out)
-        server._answer = partial(self._perform, "send-reply", None, server._answer)
-        server._disk.carry_out = partial(self._perform_for, server._disk.carry_out)
-        node.change_role = partial(self._perform_for, node.change_role)
-        cluster.invariants.restarted(machine.facts, node.core)
-        server._disk.prepare_spare()
-        server.wake()
+        self.node = server.node
+        server.attach(self)
+        server.use_loop(cluster, self)
+        cluster.invariants.restarted(machine.facts, self.node.core)
+        server.start()
         cluster.connect()
 
     def _transition(self, side: str, transition: str, peer: str | None = None) -> None:
@@ -373,26 +365,32 @@ class Process:
         if self.exited:
             raise ProcessExited
 
-    def _perform(self, transition: str, peer: str | None, action: Callable[..., Any], *args: Any) -> None:
-        self._transition("before", transition, peer)
+    def _perform(self, transition: str, action: Callable[..., Any], *args: Any) -> None:
+        self._transition("before", transition)
         action(*args)
-        self._transition("after", transition, peer)
-
-    def _perform_for(self, action: Callable[..., None], subject: Any, *args: Any) -> None:
-        if subject is not None:
-            self._perform(transition_of(subject), None, action, subject, *args)
+        self._transition("after", transition)
 
     def _disk_call(self, call: str, path: Path | None) -> None:
         if not self.exited:
             self._transition("before", _disk_transition(call, path.name if path else ""))
 
-    def _batch(self, carry_out: Callable[[list[Any]], None], effects: list[Any]) -> None:
+    def change_role(self, change: object, action: Action) -> None:
+        self._perform(transition_of(change), action)
+
+    def carry_out(self, effects: Sequence[Effect], action: Action) -> None:
+        transition = transition_of(effects[0])
+        if transition.startswith("report-"):
+            action()  # `report` makes each event a transition
+        else:
+            self._perform(transition, action)
+
+    def carry_out_all(self, effects: list[Effect], action: Action) -> None:
         """Carry out the effects (the I/O requests) of one iteration, and check the invariants before and after."""
         invariants = self._cluster.invariants
         facts = self.machine.facts
         core = self.node.core
         invariants.before_effects(facts, core, effects)
-        carry_out(effects)
+        action()
         invariants.after_effects(facts, core)
 
     def emit(self, action: Callable[..., None], *args: Any) -> None:
@@ -404,16 +402,17 @@ class Process:
 
     # Connections
 
-    def _send_all(self) -> None:
+    def send(self, sends: Sequence[Send], links: object) -> None:
         cluster = self._cluster
-        outbox = self._outbox
-        self._outbox = []
-        for peer, message, blob in outbox:
+        for send in sends:
+            peer = send.to
             if connection := self._links.get(peer):
-                transition = transition_of(message).replace("receive", "send")
+                transition = transition_of(send)
                 self._transition("before", transition, peer)
-                cluster.invariants.sent(self.machine.facts, self.node.core, peer, message)
-                self.emit(cluster.transmit, connection, self.name, peer, Process._receive, message, blob)
+                cluster.invariants.sent(self.machine.facts, self.node.core, peer, send.message)
+                self.emit(
+                    cluster.transmit, connection, self.name, peer, Process._receive, send.message, send.blob
+                )
                 self._transition("after", transition, peer)
 
     def _receive(self, peer: str, connection: _Connection, message: Any, blob: bytes) -> None:
@@ -476,7 +475,7 @@ class Process:
     def report(self, lines: bytes) -> None:
         for event in map(from_json, lines.splitlines()):
             event.update(node=self.name, at=self._cluster.now)
-            self._perform(f"report-{event['event'].replace('_', '-')}", None, self._record, event)
+            self._perform(f"report-{event['event'].replace('_', '-')}", self._record, event)
 
     def _record(self, event: Json) -> None:
         self._cluster.events.append(event)
@@ -492,7 +491,7 @@ class Process:
         return self.exited
 
     def set_result(self, _: None) -> None:
-        self._cluster.at(self._cluster.now, self, self._perform, "stop", None, self._cluster.kill, self.name)
+        self._cluster.at(self._cluster.now, self, self._perform, "stop", self._cluster.kill, self.name)
 
     def set_exception(self, error: BaseException) -> None:
         """Restart the node if an injected disk fault explains the error. Otherwise raise Violation."""

@@ -80,6 +80,10 @@ class PeerLinks:
         for link in queued:
             link.flush()
 
+    def disconnect(self, peer: str) -> None:
+        """Drop the connection to a node."""
+        self._links[peer].close()
+
     def accept(self, transport: asyncio.Transport, splitter: FrameSplitter, hello: ms.Hello) -> "PeerLink":
         """Take over an incoming connection from a node that precedes this node in the member list."""
         names = self._settings.names

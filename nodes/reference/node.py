@@ -7,6 +7,7 @@ effects in order. Concurrent requests thus share one write, one flush and one me
 
 import random
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any
 
 from nodes.reference import effects as fx
@@ -45,6 +46,7 @@ class Node:
     ) -> None:
         core = NodeCore(settings, recovered, now, rng, wall_ns)
         self.core = core
+        self.around_role_change: Callable[[RoleChange, Callable[[], None]], None] = lambda _, action: action()
         self.role: NodeRole = Replica(core, None, now)
         progress = {"log_epoch": core.log.end.epoch, "log_offset": core.log.last, "applied": core.applied}
         core.report("started", now, identity=core.meta.identity, **progress)
@@ -87,6 +89,10 @@ class Node:
 
     def change_role(self, change: RoleChange | None, now: int) -> None:
         """Carry out a change of role, if there is one."""
+        if change is not None:
+            self.around_role_change(change, partial(self._take_role, change, now))
+
+    def _take_role(self, change: RoleChange, now: int) -> None:
         core = self.core
         match change:
             case BecomeReplica(primary, reason):

@@ -2,14 +2,13 @@
 
 The server passes all inputs of one event loop iteration to the node. It then performs the I/O that the node
 requests (its *effects*) in order. Messages and replies are sent last, after the disk writes that they depend on.
-
-`nodes.protocol_sim.cluster` uses and replaces private members of `Server`, so rename them in both places.
 """
 
 import asyncio
 import enum
 import json
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any, cast
 
@@ -17,6 +16,7 @@ from nodes.reference import effects as fx
 from nodes.reference import messages as ms
 from nodes.reference.disk_effects import DiskEffects
 from nodes.reference.files import CorruptDiskError
+from nodes.reference.hook import ServerHook
 from nodes.reference.host import StoreHost
 from nodes.reference.links import PeerLinks
 from nodes.reference.log import DamageError
@@ -41,32 +41,46 @@ class Server:
         self._host = host
         recovered = storage.recovered
         recovered.vouches = recovered.meta.identity in host.markers
-        self._node = Node(settings, recovered, now=host.now_ns(), rng=host.rng, wall_ns=host.wall_ns)
-        self.links = PeerLinks(settings, self._hello, self, host)
+        self.node = Node(settings, recovered, now=host.now_ns(), rng=host.rng, wall_ns=host.wall_ns)
+        self.links = PeerLinks(settings, self.hello, self, host)
         self._requests: dict[int, tuple[ClientConnection, Any]] = {}
         self._last_number = 0
-        self._disk = DiskEffects(self._node, storage, host, self._dispatch)
+        self._disk = DiskEffects(self.node, storage, host, self._dispatch)
         self._scheduled = False
         self._timer: asyncio.TimerHandle | None = None
         self._timer_ns = 0
         self._wake_ns = 0
-        self._stopped = False
+        self.stopped = False
+        self._hook = ServerHook()
+
+    def attach(self, hook: ServerHook) -> None:
+        """Perform all further actions through `hook`."""
+        self._hook = hook
+        self.node.around_role_change = hook.change_role
+
+    def use_loop(self, loop: asyncio.AbstractEventLoop, ended: asyncio.Future[None]) -> None:
+        """Set the loop that runs the server's callbacks, and the future that receives its end or its error."""
+        self._loop = loop
+        self._ended = ended
+
+    def start(self) -> None:
+        """Start the node. A simulator without sockets calls `use_loop` and this method instead of `run`."""
+        self._disk.prepare_spare()
+        self.wake()
 
     async def run(self, host: str, port: int) -> None:
         """Serve until the node has shut down. Raises FatalError, or OSError if the address cannot be used."""
         loop = asyncio.get_running_loop()
-        self._loop = loop
-        self._ended: asyncio.Future[None] = loop.create_future()
+        self.use_loop(loop, loop.create_future())
         listener = await loop.create_server(lambda: ClientConnection(self), host, port, backlog=512)
         try:
             self.links.start()
-            self._disk.prepare_spare()
-            self.wake()
+            self.start()
             await self._ended
         except OSError as error:
             raise FatalError(f"cannot write to the disk: {error}") from error
         finally:
-            self._stopped = True
+            self.stopped = True
             listener.close()
             await self.links.stop()
             self._host.close()
@@ -76,65 +90,70 @@ class Server:
         """Arrange for the node's pending effects to be performed in the next iteration of the event loop."""
         if not self._scheduled:
             self._scheduled = True
-            self._loop.call_soon(self._drain)
+            self._loop.call_soon(self._hook.iterate, self._drain)
 
     def shut_down(self) -> None:
         """Let the node shut down cleanly."""
-        self._dispatch(self._node.shut_down, self._host.now_ns())
+        self._dispatch(self.node.shut_down, self._host.now_ns())
 
-    def _hello(self) -> ms.Hello:
-        meta = self._node.core.meta
+    def hello(self) -> ms.Hello:
+        """Return the first message of a connection to another node."""
+        meta = self.node.core.meta
         return ms.Hello(name=self._settings.name, identity=meta.identity, blank=meta.record is None)
 
     def peer_connected(self, peer: str, hello: ms.Hello) -> None:
-        self._dispatch(self._node.connected, peer, hello, self._host.now_ns())
+        self._dispatch(self.node.connected, peer, hello, self._host.now_ns())
 
     def peer_disconnected(self, peer: str) -> None:
-        self._dispatch(self._node.disconnected, peer)
+        self._dispatch(self.node.disconnected, peer)
 
     def peer_message(self, peer: str, message: ms.Message, blob: bytes, now: int) -> None:
-        self._dispatch(self._node.received, peer, message, blob, now, passes=(ProtocolError, DamageError))
+        deliver = partial(
+            self._dispatch, self.node.received, peer, message, blob, passes=(ProtocolError, DamageError)
+        )
+        self._hook.receive(peer, message, now, deliver)
 
     def client_request(self, client: "ClientConnection", header: dict[str, Any]) -> None:
         """Pass a client's request to the node."""
         self._last_number += 1
         self._requests[self._last_number] = (client, header.pop("id", None))
-        self._dispatch(self._node.request, self._last_number, header, self._host.now_ns())
+        self._dispatch(self.node.request, self._last_number, header, self._host.now_ns())
 
     def _dispatch(
         self, handler: Callable[..., None], *args: Any, passes: tuple[type[Exception], ...] = ()
     ) -> None:
         """Call a handler and then `wake`. An exception stops the node, unless its type is in `passes`."""
-        if self._stopped:
+        if self.stopped:
             return
         try:
             handler(*args)
         except passes:
             raise
         except Exception as error:  # the handler may have left the node in an inconsistent state
-            self._fail(error)
+            self.fail(error)
         self.wake()
 
     def _drain(self) -> None:
         """Run the node's timers if they are due, carry out its effects, and set the timer for its next `tick`."""
         self._scheduled = False
-        if self._stopped:
+        if self.stopped:
             return
         try:
-            node = self._node
+            node = self.node
             now = self._host.now_ns()
             if now >= self._wake_ns:
                 node.tick(now)
             if effects := node.drain(now):
-                self._carry_out(effects)
+                self._hook.carry_out_all(effects, partial(self._carry_out, effects))
             self._wake_ns = node.wake_at()
             if self._timer is None or self._wake_ns < self._timer_ns:
                 self._set_timer(self._wake_ns)
         except Exception as error:  # the disk may now lack something that the node considers durable
-            self._fail(error)
+            self.fail(error)
 
-    def _fail(self, error: BaseException) -> None:
-        self._stopped = True
+    def fail(self, error: BaseException) -> None:
+        """Stop the server because of an error."""
+        self.stopped = True
         if not self._ended.done():
             self._ended.set_exception(error)
 
@@ -148,39 +167,41 @@ class Server:
     def _on_timer(self) -> None:
         self._timer = None
         if not self._scheduled:
-            self._drain()
+            self._hook.iterate(self._drain)
 
     def _carry_out(self, effects: list[fx.Effect]) -> None:
         """Perform the disk effects in order. Then emit the node events, send the messages, and answer clients."""
-        reports: list[bytes] = []
+        reports: list[fx.Report] = []
+        sends: list[fx.Send] = []
         replies: list[fx.SendReply] = []
         elected = False
         for effect in effects:
             if type(effect) is fx.Report:
-                reports.append(to_json_fast(effect.event))
+                reports.append(effect)
                 if effect.event["event"] == "elected":
                     elected = True
             elif type(effect) is fx.Send:
-                self.links.send(effect.to, effect.message, effect.blob)
+                sends.append(effect)
             elif type(effect) is fx.SendReply:
                 replies.append(effect)
             elif type(effect) is fx.Stop:
-                self._stopped = True
+                self.stopped = True
                 self._ended.set_result(None)
             else:
                 # After a crash, the log must not show a truncation or an epoch that was never reported.
                 if reports and (elected or type(effect) in (fx.TruncateLog, fx.InstallSnapshot)):
                     self._report(reports)
                     elected = False
-                self._disk.carry_out(effect)
+                self._hook.carry_out([effect], partial(self._disk.carry_out, effect))
         if reports:
             self._report(reports)
-        self.links.flush()
+        self._hook.send(sends, self.links)
         if replies:
-            self._answer(replies)
+            self._hook.carry_out(replies, partial(self._answer, replies))
 
-    def _report(self, reports: list[bytes]) -> None:
-        self._host.report(b"\n".join(reports) + b"\n")
+    def _report(self, reports: list[fx.Report]) -> None:
+        lines = b"".join(to_json_fast(report.event) + b"\n" for report in reports)
+        self._hook.carry_out(reports, partial(self._host.report, lines))
         reports.clear()
 
     def _answer(self, replies: list[fx.SendReply]) -> None:

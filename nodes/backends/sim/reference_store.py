@@ -23,6 +23,7 @@ from nodes.backends.sim.disk_files import Ranges
 from nodes.backends.sim.process import SimulatedProcess
 from nodes.backends.sim.store_transitions import TransitionTracer
 from nodes.reference.log import FRAME, HEAD, Range, position
+from nodes.reference.server import Server
 from nodes.reference.wal import BASE, CUT, HEADER, VALUE, intact_frame
 from nodes.source_code import OWN_CODE, load
 
@@ -36,7 +37,7 @@ async def run(process: SimulatedProcess, argv: Sequence[str]) -> int:
     return status
 
 
-def _attach(process: SimulatedProcess, server: object) -> None:
+def _attach(process: SimulatedProcess, server: Server) -> None:
     process.trace_transitions = partial(TransitionTracer, process, server)
     if process.kernel.traces_transitions:
         process.trace_transitions()

@@ -80,7 +80,7 @@ def test_an_exception_in_a_node_handler_ends_the_server(
         raise AssertionError("epochs never go backwards")
 
     async def provoke(client: StoreClient) -> None:
-        monkeypatch.setattr(made.server._node, handler, fails)
+        monkeypatch.setattr(made.server.node, handler, fails)
         asyncio.get_running_loop().call_soon(happens, made.server)
         await asyncio.wait_for(asyncio.Event().wait(), 5)  # the server's end ends this
 
@@ -145,7 +145,7 @@ def test_a_snapshot_is_current_only_when_it_is_durable(tmp_path: Path) -> None:
     async def write(client: StoreClient) -> None:
         for value in range(20):
             await client.write({"op": "append", "key": "l", "element": value})
-        node: Any = made.server._node
+        node: Any = made.server.node
         adopted = made.host.files.rename
 
         def watched(old: Path, new: Path) -> None:
@@ -182,8 +182,8 @@ def test_a_node_that_has_failed_carries_out_nothing_more(
         raise AssertionError("epochs never go backwards")
 
     async def provoke(client: StoreClient) -> None:
-        monkeypatch.setattr(made.server._node, "received", fails)
-        monkeypatch.setattr(made.server._node, "drain", drained.append)
+        monkeypatch.setattr(made.server.node, "received", fails)
+        monkeypatch.setattr(made.server.node, "drain", drained.append)
         made.server.peer_message("n2", ms.StepDown(epoch=1), b"", 0)
         made.server.wake()
         await asyncio.Event().wait()

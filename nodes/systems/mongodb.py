@@ -5,17 +5,13 @@ selects the write concern. The servers create all their files themselves and the
 `unflushed_setup` makes no difference.
 """
 
-import asyncio
 import contextlib
-import socket
-import traceback
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Annotated, Any
 
 import pymongo
 from bson import Timestamp
 from msgspec import Meta
-from pymongo import pool_shared
 from pymongo.errors import NotPrimaryError, PyMongoError, ServerSelectionTimeoutError
 from pymongo.read_concern import ReadConcern
 
@@ -290,27 +286,3 @@ def _offset(timestamp: Timestamp) -> int:
 def _spelled(values: Mapping[str, object]) -> dict[str, object]:
     """Write booleans in lower case, as MongoDB requires."""
     return {name: str(value).lower() if isinstance(value, bool) else value for name, value in values.items()}
-
-
-def _closing_when_cancelled(connect: Callable[..., Awaitable[socket.socket]]) -> Any:
-    """Wrap the driver's function that opens a connection, so that a cancellation closes the new socket.
-
-    The driver leaves that socket open (PYTHON-5867, as of 4.20), and only a local variable refers to it.
-    Both the timeout of an operation and `close` can cancel an attempt to connect.
-    """
-
-    async def connect_or_close(*args: object, **kwargs: object) -> socket.socket:
-        try:
-            return await connect(*args, **kwargs)
-        except asyncio.CancelledError as cancellation:
-            for frame, _ in traceback.walk_tb(cancellation.__traceback__):
-                new_socket = frame.f_locals.get("sock")
-                if isinstance(new_socket, socket.socket):
-                    new_socket.close()
-            raise
-
-    return connect_or_close
-
-
-if hasattr(pool_shared, "_async_create_connection"):  # a later driver may rename this private function
-    pool_shared._async_create_connection = _closing_when_cancelled(pool_shared._async_create_connection)

@@ -77,24 +77,8 @@ def acked(request: pytest.FixtureRequest) -> Iterator["Acked"]:
         options=host_options,
     )
     request.node.stash[_ACKED] = fixture
-    if getattr(request.function, "is_hypothesis_test", False):
-        _adjust_hypothesis(getattr(request.function, "__func__", request.function))
     yield fixture
     fixture.close()
-
-
-def _adjust_hypothesis(test: Any) -> None:
-    """Allow slow examples that share the fixture, and omit the phase `explain`, which needs hundreds of runs."""
-    from hypothesis import HealthCheck, Phase, settings
-
-    # Hypothesis has no public way to change the settings of a test that may already have some.
-    own = test._hypothesis_internal_use_settings
-    test._hypothesis_internal_use_settings = settings(
-        own,
-        deadline=None,
-        phases=[phase for phase in own.phases if phase is not Phase.explain],
-        suppress_health_check=[*own.suppress_health_check, HealthCheck.function_scoped_fixture],
-    )
 
 
 @pytest.fixture

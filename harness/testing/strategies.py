@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import Any
 
+from hypothesis import HealthCheck, Phase, settings
 from hypothesis import strategies as st
 from hypothesis.errors import InvalidArgument
 
@@ -14,6 +15,13 @@ from harness.scenario.generated import fault_steps
 from harness.scenario.generated.scenarios import NODES
 from harness.scenario.generated.target import one_of
 from harness.testing.runs import FaultPlan
+
+RUN_SETTINGS = settings(
+    deadline=None,
+    phases=[phase for phase in settings().phases if phase is not Phase.explain],
+    suppress_health_check=[*settings().suppress_health_check, HealthCheck.function_scoped_fixture],
+)
+"""Allows slow examples that share a fixture, and omits the phase `explain`, which needs hundreds of runs."""
 
 _TICKS = 100
 """All times in a plan are multiples of the time limit divided by this number."""

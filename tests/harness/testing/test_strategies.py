@@ -18,9 +18,9 @@ from harness.verdict import Verdict
 
 SUITE = """
 from hypothesis import given, settings
-from harness.testing.strategies import fault_plans
+from harness.testing.strategies import RUN_SETTINGS, fault_plans
 
-@settings(derandomize=True, max_examples={examples})
+@settings(RUN_SETTINGS, derandomize=True, max_examples={examples})
 @given(faults=fault_plans({faults}, max_steps=2, time_limit_s=1))
 def test_mine(acked, faults):
     acked.run(backend="sim", workload=dict(rate=50), faults=faults, {fields}).assert_passed()

@@ -67,9 +67,10 @@ install-%: ## Add an extra; install-databases adds the database drivers
 test: install-test ## Run the quick tests
 	$(RUN) $(PYTEST) --target test $(PYTEST_ARGS)
 
-lint: install-lint ## Run ruff and mypy
+lint: install-lint ## Run ruff, import-linter and mypy
 	$(RUN) ruff check .
 	$(RUN) ruff format --check .
+	$(VENV)/bin/lint-imports --no-cache
 	$(RUN) mypy
 
 coverage: install-coverage ## Show which lines the quick tests execute

@@ -1,4 +1,4 @@
-"""Each package imports only from its own layer and lower layers, and only the command line prints."""
+"""The rules that import-linter does not check: cycles of modules, third-party imports, and printing."""
 
 import ast
 import functools
@@ -7,29 +7,9 @@ from collections.abc import Iterator, Set
 from pathlib import Path
 
 import networkx as nx
-import pytest
 
 ROOT = Path(__file__).parents[1]
 PACKAGES = ("harness", "nodes", "checkers", "faults")
-
-LAYERS = (
-    {"cli", "testing"},
-    {"verify", "fuzz", "nightly"},
-    {"batch"},
-    {"run", "report"},
-    {"analysis"},
-    {"record", "scenario"},
-    {"api"},
-    {"history"},
-    {"root files"},
-)
-"""The packages of `harness`, from the top down. Each may import those of its own line and of the lines below."""
-
-PEERS = {"verify", "fuzz", "nightly"}
-"""These packages may not import each other. What two of them share belongs in `batch` or `scenario`."""
-
-FOR_PLUGINS = ("api", "history", "root files")
-"""What machines, systems, faults and checkers may import from `harness`."""
 
 
 @functools.cache
@@ -75,42 +55,6 @@ def imported(tree: ast.AST, module: str) -> Iterator[str]:
 def imports(module: str) -> tuple[str, ...]:
     """Return everything that a module imports, also inside its functions."""
     return tuple(imported(ast.parse(modules()[module].read_text()), module))
-
-
-def directory(module: str) -> str:
-    """Return the directory of `harness` that a module is in."""
-    parts = module.split(".")
-    inside = len(parts) > 1 and (ROOT / "harness" / parts[1]).is_dir()
-    return parts[1] if inside else "cli" if module == "harness.__main__" else "root files"
-
-
-def below(name: str) -> set[str]:
-    """Return the directories of `harness` that one of them may import."""
-    (height,) = (height for height, line in enumerate(LAYERS) if name in line)
-    return {name} | set[str]().union(*LAYERS[height + (name in PEERS) :])
-
-
-def may_import(module: str, name: str) -> bool:
-    """Return whether the layers allow a module to import another one of ours."""
-    package, other = (each.partition(".")[0] for each in (module, name))
-    if other == "harness":
-        return directory(name) in (below(directory(module)) if package == "harness" else FOR_PLUGINS)
-    return package == other
-
-
-def test_every_directory_of_the_harness_has_a_layer() -> None:
-    found = {directory(module) for module in modules() if module.startswith("harness.")}
-    assert found == set[str]().union(*LAYERS)
-
-
-def test_imports_point_down() -> None:
-    found = [
-        f"{module} imports {name}"
-        for module in modules()
-        for name in imports(module)
-        if of_ours(name) and not may_import(module, name)
-    ]
-    assert found == []
 
 
 def import_cycles() -> list[str]:
@@ -164,23 +108,6 @@ def test_code_sent_to_machines_imports_only_the_standard_library() -> None:
         if within(module, directories)
         for name in imports(module)
         if not within(name, sent) and name.split(".")[0] not in sys.stdlib_module_names
-    ]
-    assert found == []
-
-
-@pytest.mark.parametrize(
-    ("backend", "also"), [("sim", ()), ("local", ()), ("ssh", ()), ("vagrant", ("ssh", "local.namespaces"))]
-)
-def test_backends_do_not_import_each_other(backend: str, also: tuple[str, ...]) -> None:
-    """What they share is in the agent and in the modules beside them. A virtual machine is also an SSH host."""
-    packages = {f"nodes.backends.{name}" for name in ("sim", "local", "ssh", "vagrant")} | {"nodes.systems"}
-    allowed = {f"nodes.backends.{name}" for name in (backend, *also)}
-    found = [
-        f"{module} imports {name}"
-        for module in modules()
-        if within(module, {f"nodes.backends.{backend}"})
-        for name in imports(module)
-        if within(name, packages) and not within(name, allowed)
     ]
     assert found == []
 

@@ -141,7 +141,9 @@ def with_suspects(
         evident_ns = next(line.at_ns for line in diagnosis.lines if line.decisive) or run.stopped_ns
     moments_ns = moments_ns or [diagnosis.lines[0].at_ns or evident_ns]
     suspects = find_suspects(run.injections, affected, moments_ns, evident_ns)
-    added = [fault for fault in suspects.likeliest if fault.id not in diagnosis.injections]
+    # With node events, the report also shows what each node did, so the timeline stays short.
+    shown = suspects.likeliest[:1] if run.reports else suspects.likeliest
+    added = [fault for fault in shown if fault.id not in diagnosis.injections]
     site = LossSite(nodes=affected, from_ns=min(moments_ns), until_ns=evident_ns, cause_ns=moments_ns[0])
     return replace(
         diagnosis,

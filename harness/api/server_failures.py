@@ -139,6 +139,9 @@ def with_exit(exits: Sequence[UnexpectedExit], ending: UnexpectedExit) -> tuple[
         classified = ending
         if ending.status == report.status and not ending.crashed_by:
             classified = replace(ending, crashed_by=report.crashed_by, shortage=report.shortage)
+        elif report.from_log and ending.crashed_by == "SIGABRT":
+            # A handler for a fatal signal may print its report, and then abort.
+            classified = replace(ending, crashed_by=report.crashed_by, last_line=report.last_line)
         if is_same_crash(report, classified):
             exits = [other for other in exits if other is not report]
             ending = replace(classified, at_ns=report.at_ns)

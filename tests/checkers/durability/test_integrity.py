@@ -122,7 +122,8 @@ def test_a_duplicate_names_the_fault_during_its_write_first():
     script.write(1, at=110, entry=(1, 2), on=NODES)
     script.final("n1", {"list-0": [0, 1, 1]})
     (finding,) = check(script).findings
-    assert finding.diagnosis.injections == (faults["partition"].id, faults["kill"].id)
+    assert finding.diagnosis.injections == (faults["partition"].id,)
+    assert finding.diagnosis.sentence.endswith("'partition' on n1 at 0.102 s and 'kill' on n2 at 0.200 s.")
 
 
 def test_a_read_must_not_show_an_element_twice():

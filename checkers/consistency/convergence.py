@@ -22,7 +22,7 @@ from checkers.consistency.node_differences import (
 from checkers.consistency.set_differences import Gap, GapCause, find_gaps
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import unless_corrupted
-from checkers.evidence.onsets import first_gap, received_ns
+from checkers.evidence.onsets import find_arrivals, first_gap
 from checkers.evidence.text import NO_RECOVERY, listed, names, with_explanation, with_suspects, write_lines
 from harness.api.checker import (
     Checker,
@@ -212,8 +212,15 @@ def _with_onset(facts: RunFacts, diagnosis: Diagnosis, copies: Sequence[WrongCop
             diagnosis = with_explanation(diagnosis, *diagnosis.lines, ExplanationLine(read_ns, text))
     # A node may have held the first of these writes for a long time, and lost it when it received the last one.
     nodes = dict.fromkeys(copy.node for copy in copies)
-    moments_ns = received_ns(run, nodes, (copy.write.call_ns for copy in copies), by_ns=evident_ns)
-    return with_suspects(diagnosis, run, nodes, moments_ns=moments_ns, evident_ns=evident_ns)
+    arrivals = find_arrivals(run, nodes, (copy.write.call_ns for copy in copies), by_ns=evident_ns)
+    return with_suspects(
+        diagnosis,
+        run,
+        nodes,
+        moments_ns=arrivals.times_ns,
+        evident_ns=evident_ns,
+        preferred=arrivals.delayed_by,
+    )
 
 
 def _diagnose_values(facts: RunFacts, title: str, divergence: Divergence) -> Diagnosis:

@@ -30,8 +30,9 @@ from checkers.durability.reasons import conclusion, reason
 from checkers.evidence.anomalous_reads import AnomalousReads
 from checkers.evidence.copy_lifetimes import Copy, CopyLoss
 from checkers.evidence.facts import RunFacts
+from checkers.evidence.fault_effects import active_injections
 from checkers.evidence.ledger import LedgerRow
-from checkers.evidence.onsets import first_gap, received_ns
+from checkers.evidence.onsets import find_arrivals, first_gap
 from checkers.evidence.positions import position_at
 from checkers.evidence.text import (
     at,
@@ -206,15 +207,14 @@ def _with_other_suspects(facts: RunFacts, loss: Attribution, diagnosis: Diagnosi
     if site is None or loss.alone or loss.deposed:
         return diagnosis
     nodes = (*site.nodes, *sorted(loss.required))
-    moments_ns = [write.end_ns]
     evident_ns = site.until_ns
+    lost = list(facts.ledger.writes(np.isin(facts.ledger.id, diagnosis.operations)))
     is_permitted = loss.classification.status is LossStatus.PERMITTED
-    if not is_permitted and run.final_primary and _may_be_gap(facts, loss, site):
-        gap = first_gap(facts, run.final_primary, [write])
+    if not is_permitted and run.final_primary and _may_be_gap(facts, loss, lost, site):
+        gap = first_gap(facts, run.final_primary, lost)
         evident_ns = gap[0] if gap else run.stopped_ns
-        nodes = run.contract.nodes
-        calls_ns = facts.ledger.call_ns[np.isin(facts.ledger.id, diagnosis.operations)].tolist()
-        moments_ns += received_ns(run, nodes, calls_ns, by_ns=evident_ns)
+    arrivals = find_arrivals(run, run.contract.nodes, (row.call_ns for row in lost), by_ns=evident_ns)
+    moments_ns = [write.end_ns]
     related = [fault for fault in run.injections if _may_contribute(fault, loss)]
     run = replace(run, injections=related)
     faults = find_suspects(run.injections, nodes, moments_ns, evident_ns).likeliest
@@ -224,7 +224,9 @@ def _with_other_suspects(facts: RunFacts, loss: Attribution, diagnosis: Diagnosi
         return diagnosis
     if faults == [loss.destroyer] or (is_permitted and not disk_failed):
         return diagnosis
-    return with_suspects(diagnosis, run, nodes, moments_ns=moments_ns, evident_ns=evident_ns)
+    return with_suspects(
+        diagnosis, run, nodes, moments_ns=moments_ns, evident_ns=evident_ns, preferred=arrivals.delayed_by
+    )
 
 
 def _may_contribute(fault: Injection, loss: Attribution) -> bool:
@@ -235,11 +237,19 @@ def _may_contribute(fault: Injection, loss: Attribution) -> bool:
     return not (is_tolerated and fault in loss.destroying)
 
 
-def _may_be_gap(facts: RunFacts, loss: Attribution, site: LossSite) -> bool:
-    """Return whether a write may have disappeared only after later writes, which survived."""
+def _may_be_gap(facts: RunFacts, loss: Attribution, lost: Sequence[LedgerRow], site: LossSite) -> bool:
+    """Return whether the writes may have disappeared only after later writes, which survived."""
     shown_ns = facts.run.derived(AnomalousReads).last_shown.get((loss.write.key, loss.write.value), {})
     was_shown_later = any(at_ns > site.until_ns for at_ns in shown_ns.values())
-    return was_shown_later or not (loss.destroyer or loss.successor or loss.failovers)
+    if was_shown_later or not (loss.destroyer or loss.successor or loss.failovers):
+        return True
+    last = max(lost, key=lambda write: write.end_ns)
+    following = facts.next_surviving(last.key, last.end_ns)
+    if following is None or last.node is None or following.node != last.node:
+        return False
+    # The same node went on to acknowledge a write that survived, and no fault affected it in between.
+    active = active_injections(facts.run.injections, since_ns=last.call_ns, until_ns=following.end_ns)
+    return not any(affects(fault, last.node) for fault in active)
 
 
 def _diagnosis_without_primary(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagnosis:

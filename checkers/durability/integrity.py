@@ -22,7 +22,7 @@ from msgspec.structs import replace
 from checkers.evidence.anomalous_reads import AnomalousReads, ReadSummary
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.ledger import LedgerRow
-from checkers.evidence.onsets import received_ns
+from checkers.evidence.onsets import find_arrivals
 from checkers.evidence.text import at, names, with_explanation, with_suspects, write_lines
 from harness.api import checker, runbook
 from harness.api.checker import (
@@ -102,9 +102,13 @@ def _diagnosis(facts: RunFacts, clause: str, title: str, damages: Sequence[_Dama
     written = write_lines(facts, first.write) if first.write else ()
     diagnosis = with_explanation(diagnosis, *written, decisive(read_ns, f"{read} shows {first.what}"))
     if clause == "list-order" and first.write and first.read and first.read.node:
-        moments_ns = received_ns(facts.run, [first.read.node], [first.write.call_ns], by_ns=read_ns)
+        arrivals = find_arrivals(facts.run, [first.read.node], [first.write.call_ns], by_ns=read_ns)
         return with_suspects(
-            diagnosis, facts.run, [first.read.node], moments_ns=[first.write.call_ns, *moments_ns]
+            diagnosis,
+            facts.run,
+            [first.read.node],
+            moments_ns=[first.write.call_ns, *arrivals.times_ns],
+            preferred=arrivals.delayed_by,
         )
     return with_suspects(diagnosis, facts.run, evident_ns=by_ns)
 

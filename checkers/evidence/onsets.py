@@ -4,22 +4,50 @@ The final reads may come long after the cause, and a lagging node receives a wri
 Earlier reads and the offsets in the status samples give better times.
 """
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
+from itertools import product
+
+from msgspec import Struct
 
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.ledger import LedgerRow
 from harness.api.checker import Outcome, RecordedRun, Role
 
 _MOST_WRITES = 20
-"""`received_ns` examines about this many writes, which are evenly spaced."""
+"""`find_arrivals` examines about this many writes, which are evenly spaced."""
+
+_MOST_DELAYS = 3
 
 
-def received_ns(run: RecordedRun, nodes: Iterable[str], calls_ns: Iterable[int], *, by_ns: int) -> list[int]:
-    """Return when the nodes reported offsets that cover the writes invoked at `calls_ns`, but at most `by_ns`."""
+class Arrivals(Struct, frozen=True):
+    """When some writes reached some nodes."""
+
+    times_ns: list[int]
+    delayed_by: list[int]
+    """The ids of the faults after which a lagging node received most of the writes. Such a fault may have
+    interrupted a transfer of data, and the node may later have passed the damage on."""
+
+
+def find_arrivals(run: RecordedRun, nodes: Iterable[str], calls_ns: Iterable[int], *, by_ns: int) -> Arrivals:
+    """Return when the nodes reported offsets that cover the writes invoked at `calls_ns`, up to `by_ns`."""
     earlier_ns = sorted(call_ns for call_ns in calls_ns if call_ns <= by_ns)
     examined_ns = earlier_ns[:: 1 + len(earlier_ns) // _MOST_WRITES] + earlier_ns[-1:]
-    return sorted({min(by_ns, _reached_ns(run, node, call_ns)) for node in nodes for call_ns in examined_ns})
+    times_ns = set()
+    weights = Counter[int]()
+    for node, call_ns in product(nodes, examined_ns):
+        reached_ns = _reached_ns(run, node, call_ns)
+        if reached_ns > by_ns:
+            continue
+        times_ns.add(reached_ns)
+        on_node = (fault for fault in run.injections if node in fault.targets)
+        delays = sorted(
+            (fault.from_ns, fault.id) for fault in on_node if call_ns < fault.from_ns < reached_ns
+        )
+        # The last fault may only have interrupted the restart after the one before it.
+        for weight, (_, id_) in zip((2, 1), reversed(delays), strict=False):
+            weights[id_] += weight
+    return Arrivals(sorted(times_ns), [id_ for id_, _ in weights.most_common(_MOST_DELAYS)])
 
 
 def _reached_ns(run: RecordedRun, node: str, call_ns: int) -> int:

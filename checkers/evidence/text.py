@@ -130,6 +130,7 @@ def with_suspects(
     *,
     moments_ns: Sequence[int] = (),
     evident_ns: int | None = None,
+    preferred: Collection[int] = (),
 ) -> Diagnosis:
     """Add the faults that may have caused a violation to its timeline and its sentence, and give it a site.
 
@@ -140,7 +141,7 @@ def with_suspects(
     if evident_ns is None:
         evident_ns = next(line.at_ns for line in diagnosis.lines if line.decisive) or run.stopped_ns
     moments_ns = moments_ns or [diagnosis.lines[0].at_ns or evident_ns]
-    suspects = find_suspects(run.injections, affected, moments_ns, evident_ns)
+    suspects = find_suspects(run.injections, affected, moments_ns, evident_ns, preferred)
     # With node events, the report also shows what each node did, so the timeline stays short.
     shown = suspects.likeliest[:1] if run.reports else suspects.likeliest
     added = [fault for fault in shown if fault.id not in diagnosis.injections]

@@ -44,9 +44,16 @@ class Suspects(Struct, frozen=True, kw_only=True):
 
 
 def find_suspects(
-    injections: Iterable[Injection], nodes: Collection[str], moments_ns: Sequence[int], evident_ns: int
+    injections: Iterable[Injection],
+    nodes: Collection[str],
+    moments_ns: Sequence[int],
+    evident_ns: int,
+    preferred: Collection[int] = (),
 ) -> Suspects:
-    """Return the suspects for a problem of these nodes, whose first evidence dates from `evident_ns`."""
+    """Return the suspects for a problem of these nodes, whose first evidence dates from `evident_ns`.
+
+    The faults with the ids `preferred` come first.
+    """
 
     def distance_ns(fault: Injection) -> float:
         until_ns = fault.until_ns or math.inf
@@ -58,7 +65,7 @@ def find_suspects(
     def is_indirect(fault: Injection) -> bool:
         if is_direct(fault) or fault.has_effect(Effect.PINNED):
             return False
-        return distance_ns(fault) == 0 or fault.has_effect(*_AFFECTS_DATA)
+        return fault.id in preferred or distance_ns(fault) == 0 or fault.has_effect(*_AFFECTS_DATA)
 
     earlier = [fault for fault in injections if not fault.idle and fault.from_ns <= evident_ns]
     earlier.sort(key=lambda fault: (_is_mild(fault), distance_ns(fault), -fault.from_ns))
@@ -67,6 +74,7 @@ def find_suspects(
     nearest_by_type = {fault.fault: fault for fault in reversed(direct)}
     direct.sort(key=lambda fault: fault is not nearest_by_type[fault.fault])
     suspects = [*direct, *filter(is_indirect, earlier)] if direct else earlier
+    suspects.sort(key=lambda fault: fault.id not in preferred)
     return Suspects(likeliest=suspects[:MOST_LISTED], omitted=len(suspects[MOST_LISTED:]))
 
 

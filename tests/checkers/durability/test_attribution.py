@@ -8,6 +8,7 @@ from checkers.durability.classifier import LossClassifier
 from checkers.durability.lost_writes import Durability
 from checkers.evidence.facts import RunFacts
 from harness.api import Evidence, Mode
+from harness.api.checker import Role, StatusSample
 from harness.api.configuration import Copy
 from harness.api.machine import UnexpectedExit
 from harness.api.system import Repair
@@ -198,3 +199,18 @@ def test_a_loss_through_a_rebuild_says_why_the_primary_was_replaced():
     run = replace(run, injections=(cut, replace(promotion, compared=("n2", "n3"))))
     expected = "because n1 had exited and stayed down. At 0.950 s n1 was repaired: Acked erased it."
     assert expected in diagnosis_of(run).sentence
+
+
+def test_a_gap_on_all_nodes_names_the_fault_after_which_a_lagging_node_received_the_writes():
+    script = Script(Mode.QUORUM, reports=False)
+    for value, at_ms in enumerate((10, 200, 3000, 3100)):
+        script.append(value, at=at_ms)
+    for at_ms in range(300, 2700, 300):
+        script.injection("power-cut", "n1", "n2", at=at_ms, until=at_ms + 100)
+    script.injection("power-cut", "n3", at=6000, until=6100)
+    script.final("n1", {"list-0": [0, 3]})
+    statuses = (
+        StatusSample(at_ns=0, node="n1", role=Role.PRIMARY, offset=7),
+        StatusSample(at_ns=ms(6250), node="n3", role=Role.REPLICA, offset=9),
+    )
+    assert "'power-cut' on n3 at 6.000 s" in diagnosis_of(script.run("n1", statuses=statuses)).sentence

@@ -123,7 +123,7 @@ def test_a_report_is_not_attributed_to_a_child_and_is_merged_with_an_exit_during
 
 
 def test_a_signal_handler_that_aborts_is_one_crash(tmp_path):
-    (report,) = exits_after(MYSQL, tmp_path)
+    (report,) = exits_after(f"{MYSQL}\n", tmp_path)
     abort = replace(report, child=False, from_log=False, status=-6, crashed_by="SIGABRT", last_line="#5 0x69")
     (crash,) = with_exit([report], abort)
     assert (crash.child, crash.crashed_by, crash.last_line) == (False, "SIGSEGV", report.last_line)

@@ -258,13 +258,8 @@ class _MatrixTestCase(NamedTuple):
         return matrix.scenario(base_scenario, self.scenario_id, plan.seed)
 
     def _base_scenario(self, plan: matrix.Plan, changes: Sequence[Override]) -> Scenario:
-        blank = {
-            "name": self.scenario_id.title,
-            "time_limit_s": plan.time_limit_s,
-            "operation_timeout_s": plan.operation_timeout_s,
-            "workload": {"rate": plan.rate},
-        }
-        return scenario_file.parse(blank, self.scenario_id.title, changes, base=self.base)
+        title = self.scenario_id.title
+        return plan.base_scenario({"name": title}, changes, source=title, base=self.base)
 
 
 class _FuzzingTestCase(NamedTuple):

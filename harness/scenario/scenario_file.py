@@ -1,5 +1,8 @@
 """Reads and writes scenario files. All errors in a file are reported together.
 
+Every command gets its scenarios from `parse` or `build`. They alone decide that overrides take precedence over the
+given fields, and those over the system's defaults. The matrix and the fuzzer then supply what they vary.
+
 This module checks the fields against the types and ranges that `Scenario` and `FaultStep` declare. Each plugin
 checks its own options when it is built, so parsing a scenario also builds its system and its workload.
 

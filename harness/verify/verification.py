@@ -15,6 +15,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Any
 
+import msgspec
 from msgspec.structs import replace
 
 from harness import plugins
@@ -301,6 +302,7 @@ class Verification(ListedRuns[VerifyRun]):
     def _base_runs(self) -> Mapping[Mode, VerifyRun]:
         """Return a run without faults for each mode to test."""
         plan = self._plan
+        scenario_file.system_defaults(plan.system)  # a mistake in them must not look like an unsupported mode
         base_runs = {mode: base_run for mode in plan.modes or Mode if (base_run := self._base_run(mode))}
         if not plan.quick:
             return base_runs
@@ -320,25 +322,27 @@ class Verification(ListedRuns[VerifyRun]):
     def _base_run(self, mode: Mode) -> VerifyRun | None:
         """Return a mode's run without faults. Return None if it is unsupported, unless the user selected it."""
         plan = self._plan
-        blank = Scenario(
-            name=mode,
-            system=plan.system,
-            mode=mode,
-            nodes=plan.nodes,
-            backend=plan.backends[0],
-            time_limit_s=plan.time_limit_s,
-            **scenario_file.system_defaults(plan.system),
-        )
-        blank = replace(blank, operation_timeout_s=plan.operation_timeout_s, rate=plan.rate)
-        base_run = self._apply_changes(VerifyRun(name=mode, test_case=mode, scenario=blank))
+        fields = {
+            "name": mode.value,
+            "system": plan.system,
+            "mode": mode.value,
+            "nodes": plan.nodes,
+            "backend": plan.backends[0],
+        }
+        try:
+            return VerifyRun(name=mode, test_case=mode, scenario=plan.base_scenario(fields, self._changes))
+        except ScenarioError as error:
+            rejection = error
+        self._rejections.append(rejection)
+        if plan.modes or _is_valid(plan, fields):
+            label = msgspec.convert(fields, Scenario)  # this scenario never runs
+            return VerifyRun(name=mode, test_case=mode, scenario=label, skipped=str(rejection))
         # The mode is invalid even without the user's changes, so this cluster does not support it.
-        if base_run.skipped and not plan.modes and _is_refused(blank):
-            if plan.nodes > 1:  # It is obvious that a single node has no replication modes.
-                why_not = "; ".join(problem.message for problem in self._rejections[-1].problems)
-                # Without the mode's name, all modes that the system lacks share one line of the report.
-                self._not_applicable[mode] = why_not.replace(f"no mode {mode}", "no such mode")
-            return None
-        return base_run
+        if plan.nodes > 1:  # It is obvious that a single node has no replication modes.
+            why_not = "; ".join(problem.message for problem in rejection.problems)
+            # Without the mode's name, all modes that the system lacks share one line of the report.
+            self._not_applicable[mode] = why_not.replace(f"no mode {mode}", "no such mode")
+        return None
 
     def _test_cases(
         self, base_run: VerifyRun, scenario_ids: Sequence[FaultScenarioId]
@@ -363,9 +367,8 @@ class Verification(ListedRuns[VerifyRun]):
             if base_run.skipped:
                 yield test_case
             elif why := matrix.lacks(base_run.scenario, scenario_id):
-                if (
-                    why != matrix.NO_ELECTIONS or scenario_id.name in plan.named
-                ):  # that is not a gap in the test
+                # A lack of elections is not a gap in the test.
+                if why != matrix.NO_ELECTIONS or scenario_id.name in plan.named:
                     self._not_applicable[scenario_id.name] = why
             elif why := matrix.why_unsupported(base_run.scenario, scenario_id):
                 yield replace(test_case, skipped=why, unsupported=True)
@@ -419,12 +422,12 @@ def _describe_faults(run: VerifyRun) -> str:
     return FaultScenarioId(run.fault, run.variant).fault_scenario(run.scenario.system).what or run.title
 
 
-def _is_refused(scenario: Scenario) -> bool:
+def _is_valid(plan: Plan, fields: Mapping[str, Any]) -> bool:
     try:
-        scenario_file.change(scenario, ())
+        plan.base_scenario(fields)
     except ScenarioError:
-        return True
-    return False
+        return False
+    return True
 
 
 def _require_plugins(plan: Plan) -> None:

@@ -118,6 +118,23 @@ class Plan(Struct, frozen=True, kw_only=True):
         """Whether the plan runs any fault scenario of the matrix."""
         return bool(self.by_default or self.fault_scenarios or self.faults)
 
+    def base_scenario(
+        self,
+        fields: Mapping[str, Any],
+        changes: Sequence[Override] = (),
+        *,
+        source: str = "",
+        base: Path | None = None,
+    ) -> Scenario:
+        """Return a scenario with the plan's duration and load. See `scenario_file.parse` for the arguments."""
+        content = {
+            **fields,
+            "time_limit_s": self.time_limit_s,
+            "operation_timeout_s": self.operation_timeout_s,
+            "workload": {"rate": self.rate},
+        }
+        return scenario_file.parse(content, source, changes, base=base)
+
 
 class FaultScenarioId(Struct, frozen=True):
     """Identifies a fault scenario. One that a fault declares has the fault's name and a `label`."""

@@ -2,7 +2,6 @@
 
 import difflib
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any
 
 import msgspec
 from msgspec.structs import replace
@@ -64,8 +63,9 @@ def fuzz_target(
     given: dict[str, str | int] = {"system": system, "backend": backend, "nodes": nodes or NODES}
     options = [overrides.of_option(f"--{key}", key, value) for key, value in given.items()]
     accepted = _accepted(wanted, [*options, *changes])
-    defaults = scenario_file.system_defaults(system)
-    assigned = _assigned(changes, accepted[0])
+    changed = _changed_fields(changes)
+    fixed = changed.union(scenario_file.system_defaults(system))
+    assigned = {name: value for name, value in msgspec.to_builtins(accepted[0]).items() if name in fixed}
     if assembly.is_deployment(system):
         nodes = accepted[0].nodes
     elif assembly.is_remote(backend):  # all seeds share the same machines
@@ -73,14 +73,16 @@ def fuzz_target(
     if len(accepted) != len(Mode):
         wanted = tuple(scenario.mode for scenario in accepted)
     if not assembly.is_simulator(backend):
-        defaults |= {name: max(least_s, defaults.get(name, 0)) for name, least_s in REAL_PATIENCE.items()}
+        for name, least_s in REAL_PATIENCE.items():
+            if name not in changed:
+                assigned[name] = max(least_s, assigned.get(name, 0))
     return replace(
         base,
         system=system,
         backend=backend,
         modes=wanted,
         settings={**base.settings, **assigned.get("settings", {})},
-        assigned=defaults | assigned,
+        assigned=assigned,
         faults=named or base.faults,
         nodes=base.nodes if nodes is None else nodes,
     )
@@ -101,8 +103,8 @@ def _accepted(wanted: Sequence[Mode], changes: Sequence[Override]) -> list[Scena
     return accepted
 
 
-def _assigned(changes: Sequence[Override], scenario: Scenario) -> dict[str, Any]:
-    """Return the fields of `scenario` that the changes set. Raises UsageError for one that the fuzzer sets."""
+def _changed_fields(changes: Sequence[Override]) -> set[str]:
+    """Return the fields of `Scenario` that the changes set. Raises UsageError for one that the fuzzer sets."""
     names = set()
     for change in changes:
         first, *rest = change.path
@@ -115,7 +117,7 @@ def _assigned(changes: Sequence[Override], scenario: Scenario) -> dict[str, Any]
             continue
         for key in rest[:1] or change.node.keys or ["name"]:
             names |= {key} if key in WORKLOAD_FIELDS else {"workload", "workload_options"}
-    return {name: value for name, value in msgspec.to_builtins(scenario).items() if name in names}
+    return names
 
 
 def planted(bug: Bug) -> FuzzTarget:

@@ -32,7 +32,7 @@ from harness.files import Scratch
 from harness.history import json_lines
 from harness.record import run_directory
 from harness.record.batch_result import TestCaseResult
-from harness.record.result import RunResult
+from harness.record.result import RunOutcome, RunResult
 from harness.record.summary import summarize
 from harness.report import summary_text
 from harness.report.run_page import REPORT_FILE
@@ -46,7 +46,8 @@ from harness.verdict import Verdict
 
 __tracebackhide__ = True
 
-_SUMMARY = re.compile(rb'\{"name":.*"directory":.*\}$', re.MULTILINE)
+_FIRST_KEY = RunOutcome.__struct_fields__[0].encode()
+_SUMMARY = re.compile(rb'\{"%b":.*"directory":.*\}$' % _FIRST_KEY, re.MULTILINE)
 """Finds the output of `acked run --json` among other lines that the child process may print."""
 
 

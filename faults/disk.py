@@ -328,7 +328,16 @@ class BrokenDisk(NodeFault):
 
 
 class FlushError(BrokenDisk):
-    """Makes the next flush of a file fail with EIO, once. If the server exits, healing restarts it."""
+    """Makes a flush fail with EIO, so that its data does not reach the disk.
+
+    If the server exits, healing restarts it without a reboot, so the page cache still has that data.
+
+    On the local backend and with Compose, the fault targets a write whose loss matters. It waits up to a second
+    for a write that fills a block, and then fails writes until a process receives the error. It also fails the
+    next write of that block if that would repair it, so a server may log two errors. Direct I/O is targeted after
+    1.2 seconds. On virtual machines, all writes outside ext4's journal fail until a flush has returned the error.
+    In the simulator, exactly the next flush fails.
+    """
 
     fault = DiskFault.FLUSH_ERROR
     effects = (Effect.DISK_FAILED,)

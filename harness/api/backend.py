@@ -122,6 +122,8 @@ class Backend(Plugin):
     merely to find out what the backend supports. A remote backend must be `exclusive`."""
     needs_hosts: ClassVar[bool] = False
     """Whether the user must name the hosts. Such a backend overrides `on_hosts`, and must be `remote`."""
+    mounts_ext4: ClassVar[bool] = False
+    """Whether machines that can lose power have ext4 disks, mounted as `ClusterConfig.auto_da_alloc` says."""
     no_shell: str = ""
     """If the backend cannot run programs on the nodes, this is an error message that explains why."""
     needs_environment: bool = False
@@ -199,7 +201,7 @@ class Backend(Plugin):
 
 def _find_contradiction(backend: type[Backend]) -> str | None:
     """Return an error message if the properties that a backend declares are inconsistent, and otherwise None."""
-    for name in ("simulated", "exclusive", "remote", "needs_hosts"):
+    for name in ("simulated", "exclusive", "remote", "needs_hosts", "mounts_ext4"):
         if not isinstance(getattr(backend, name), bool):
             return f"must set `{name}` to True or False in its class"
     for name, method in (("simulated", Backend.run_event_loop), ("needs_hosts", Backend.on_hosts)):

@@ -136,6 +136,8 @@ class ClusterConfig(Struct, frozen=True, kw_only=True):
     log_limit_mb: int = LOG_LIMIT_MB
     """The size limit for each log and each `Machine.get` download. A truncated log ends with a LOG_CUT line."""
     disk_mb: int = DISK_MB
+    auto_da_alloc: bool = False
+    """Whether to mount the disks with this option of ext4, instead of `noauto_da_alloc`."""
     needs: frozenset[Capability] | None = frozenset()
     """The capabilities that the run's faults need, or None if unknown. A cluster need not prepare any others."""
     ports: Mapping[str, int] = {}

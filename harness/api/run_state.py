@@ -36,6 +36,8 @@ class RunNotes(Struct, kw_only=True):
     """The initial primary's settings that affect durability, and the settings that Acked itself needs."""
     saturation: Saturation | None = None
     """None if the harness never limited the rate of operations. Always None in a simulation."""
+    auto_da_alloc: bool | None = None
+    """Whether the disks had this mount option. None unless they were ext4 disks that could lose power."""
     skipped: str | None = None
     """Why the run was skipped, such as a missing capability."""
     unsupported: bool = False

@@ -32,7 +32,7 @@ from harness.record.result import RunResult
 from harness.record.run_directory import HISTORY_FILE, RESULTS_FILE, TEST_CASES
 from harness.record.summary import RunSummary, summarize
 from harness.report import run_page
-from harness.run.interrupts import Interrupted, Interrupts, unless
+from harness.run.interrupts import Interrupted, Interrupts, any_of, unless
 from harness.scenario import assembly, scenario_file
 from harness.scenario.scenario import Scenario
 from harness.verdict import ExitCode, Verdict, exit_code, merge
@@ -83,6 +83,8 @@ class Attempts:
         self._remote = remote is not None
         self._workers = remote or LocalWorkers()
         self._jobs = workers.Jobs()
+        self._cut_short: dict[Path, asyncio.Event] = {}
+        """The event that interrupts each run in progress, by the run's directory."""
 
     async def make(self, planned: PlannedRun, directory: Path, left_s: float) -> JournalEntry:
         """Execute a run, and return its entry for the batch's journal.
@@ -97,6 +99,7 @@ class Attempts:
         limit_s = planned.limit_s or time_limits.limit_s(scenario)
         simulated = assembly.is_simulator(scenario.backend)
         hung = False
+        self._cut_short[directory] = asyncio.Event()
         try:
             if why := scenario.does_not_apply or planned.skipped:
                 result = replace(unchecked_result(scenario, skipped=why), unsupported=planned.unsupported)
@@ -118,11 +121,18 @@ class Attempts:
                 setup_failed=not (directory / HISTORY_FILE).exists(),
             )
             summary = summarize(result, directory=None)
+        finally:
+            del self._cut_short[directory]
         entry = entry_of(planned, summary, directory, time.monotonic() - began_s)
         if entry.summary.directory and entry.summary.verdict is not summary.verdict:
             await asyncio.to_thread(_revise_reports, Recording(directory, scenario), entry.summary)
         reached = reached or planned.read_coverage(directory, entry)
         return replace(entry, hung=hung, reached=reached, digest=digest)
+
+    def interrupt(self, directory: Path) -> None:
+        """Stop the run in `directory`, if it is in progress. It gets `STOP_S` to check what it has recorded."""
+        if cut_short := self._cut_short.get(directory):
+            cut_short.set()
 
     async def record(self, scenario: Scenario, directory: Path, left_s: float) -> None:
         """Simulate a run and save its recording, but write no reports. Raises AckedError or OSError."""
@@ -141,7 +151,8 @@ class Attempts:
         keep = planned.recording is RecordingPolicy.KEEP
         twice = planned.recording is RecordingPolicy.COMPARE
         request = SimulationRequest(scenario=planned.scenario, limit_s=limit_s, twice=twice, with_files=keep)
-        reply, hung = await self._simulate(replace(request, protocol=planned.protocol), left_s)
+        request = replace(request, protocol=planned.protocol)
+        reply, hung = await self._simulate(request, left_s, self._cut_short[directory])
         if planned.protocol:
             if reply.schedule:
                 files.write(directory.with_name(directory.name + SCHEDULE_SUFFIX), reply.schedule)
@@ -156,15 +167,18 @@ class Attempts:
             await asyncio.to_thread(run_page.write_run, Recording(directory, planned.scenario))
         return reply, hung
 
-    async def _simulate(self, request: SimulationRequest, left_s: float) -> tuple[SimulationReply, bool]:
-        """Return the worker's reply, and whether the run hung."""
+    async def _simulate(
+        self, request: SimulationRequest, left_s: float, *cues: asyncio.Event
+    ) -> tuple[SimulationReply, bool]:
+        """Return the worker's reply, and whether the run hung. Ctrl-C or any of the `cues` interrupts the run."""
         hung = False
         failure = None
         # A remote worker enforces the time limit itself, so that time spent in Dask's queue does not count.
         limit_s = math.inf if self._remote else request.limit_s
         try:
             async with asyncio.timeout(min(limit_s, left_s)):
-                return await unless(self.interrupts.stop.wait(), self._workers.simulate(request)), False
+                stop = any_of(self.interrupts.stop, *cues)
+                return await unless(stop, self._workers.simulate(request)), False
         except HarnessError as error:
             failure = str(error)
         except (Interrupted, TimeoutError) as error:
@@ -193,6 +207,7 @@ class Attempts:
             stderr=directory.with_name(f"{directory.name}.stderr"),
             limit_s=min(limit_s, left_s),
             grace_s=min(STOP_S, limit_s / 4),
+            cut_short=self._cut_short[directory],
         )
         ended = await self._jobs.run(job, self.interrupts)
         hung = ended.timed_out and limit_s <= left_s

@@ -27,17 +27,34 @@ class Retries:
         self._executor = executor
         self._budget = budget
         self._note = note
+        self._interrupted = False
+        self._in_progress: set[Path] = set()
+        """The directories of the attempts in progress."""
 
     async def make(self, planned: PlannedRun, directory: Path) -> JournalEntry:
         """Execute a run, and retry it at once if appropriate. Other runs continue meanwhile."""
-        entry = await self._executor.make(planned, directory, self._budget.left_s)
+        entry = await self._attempt(planned, directory)
         first = first_attempt(entry)
-        if first is None or self._executor.interrupts.stop.is_set() or self._budget.left_s <= 0:
+        is_stopping = self._interrupted or self._executor.interrupts.stop.is_set()
+        if first is None or is_stopping or self._budget.left_s <= 0:
             return entry
         self._note(f"{planned.name} will be retried, because its verdict was {first.verdict}")
         again = directory.with_name(directory.name + AGAIN)
         retry = replace(planned, scenario=assembly.for_retry(planned.scenario))
-        return combine(entry, first, await self._executor.make(retry, again, self._budget.left_s))
+        return combine(entry, first, await self._attempt(retry, again))
+
+    def interrupt(self) -> None:
+        """Interrupt the attempts in progress, and start no more retries. This does not affect shrinking."""
+        self._interrupted = True
+        for directory in self._in_progress:
+            self._executor.interrupt(directory)
+
+    async def _attempt(self, planned: PlannedRun, directory: Path) -> JournalEntry:
+        self._in_progress.add(directory)
+        try:
+            return await self._executor.make(planned, directory, self._budget.left_s)
+        finally:
+            self._in_progress.remove(directory)
 
 
 def first_attempt(entry: JournalEntry) -> FirstAttempt | None:

@@ -38,7 +38,7 @@ from harness.batch.suite import Budget, PlannedRun, Purpose, RecordingPolicy, Su
 from harness.errors import AckedError
 from harness.files import remove_abandoned
 from harness.record.recording import why_refused
-from harness.record.run_directory import TEST_CASES
+from harness.record.run_directory import HISTORY_FILE, RESULTS_FILE, TEST_CASES
 from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
 from harness.scenario.trust import Trust
@@ -72,7 +72,7 @@ class RunnerSettings(Struct, frozen=True, kw_only=True):
     pruner: Pruner | None = None
     """Deletes old runs. If it is None, nothing is pruned."""
     fail_fast: bool = False
-    """Whether to start no more runs after a violation. Runs in progress finish, and findings are still shrunk."""
+    """Whether a violation interrupts the runs in progress, and prevents all others. Findings are still shrunk."""
     after_violation: Callable[[], None] = lambda: None
     """Called when the first violation of a test case has been written to the journal."""
 
@@ -232,18 +232,28 @@ class Runner:
         """Execute a run, and record its result.
 
         An interrupted run is written to the journal only if it shows a violation or a problem that is not known.
-        Otherwise it appears only in the reports, if the user interrupted it and it was checked, or is discarded.
+        Otherwise it appears only in the reports, or is discarded.
         """
+        if self._stopped_early:  # a violation was found after this task was created
+            return
         retention.discard_attempts(self._directory, planned.name)  # a killed batch may have left files
         self._watcher.started(planned)
-        entry = await self._make(planned, self._directory / TEST_CASES / planned.name)
+        directory = self._directory / TEST_CASES / planned.name
+        entry = await self._make(planned, directory)
         if not entry.summary.interrupted or has_unknown_problem(entry, self._record.known):
             self._take_result(planned, entry)
-        elif self._executor.interrupts.stop.is_set() and entry.summary.checks:
+        elif self._is_worth_keeping(entry, directory):
             self._journal.unsaved.append(entry)
             self._watcher.ended(planned, entry, self._budget.spent_s)
         else:
             retention.discard_attempts(self._directory, planned.name)
+
+    def _is_worth_keeping(self, interrupted: JournalEntry, directory: Path) -> bool:
+        """Return whether to report a run. One that `fail_fast` had to kill is kept for `acked check`."""
+        if interrupted.summary.checks:
+            return self._stopped_early or self._executor.interrupts.stop.is_set()
+        was_killed = (directory / HISTORY_FILE).exists() and not (directory / RESULTS_FILE).exists()
+        return self._stopped_early and was_killed
 
     async def _make(self, planned: PlannedRun, directory: Path) -> JournalEntry:
         """Execute a run. If a simulation shows something new but saved no files, run it again to save them."""
@@ -312,7 +322,8 @@ class Runner:
         unexpected = is_violation(entry, self._record.known) and not entry.expects_violation
         if unexpected and self._settings.fail_fast and not self._stopped_early:
             self._stopped_early = True
-            self._watcher.note(f"{planned.name} found a violation, so --fail-fast starts no more runs")
+            self._retries.interrupt()
+            self._watcher.note(f"{planned.name} found a violation, so --fail-fast stops the other runs")
 
     async def _shrink(self, request: ShrinkRequest, slice_s: float) -> None:
         limit = f", for at most {slice_s:.0f} s" if math.isfinite(slice_s) else ""

@@ -30,7 +30,7 @@ from harness.batch.simulation import SimulationReply, SimulationRequest
 from harness.errors import HarnessError, MissingError, UsageError
 from harness.files import Scratch, in_memory, remove_abandoned, temporary_directory
 from harness.installation import pip_command
-from harness.run.interrupts import Interrupted, Interrupts, unless
+from harness.run.interrupts import Interrupted, Interrupts, any_of, unless
 
 MAX_WORKER_CRASHES: Final = 3
 """A run ends with an error after this many workers have crashed while simulating it."""
@@ -137,10 +137,12 @@ class Job(Struct, frozen=True, kw_only=True):
     stderr: Path
     limit_s: float
     grace_s: float
+    cut_short: asyncio.Event = msgspec.field(default_factory=asyncio.Event)
+    """Setting this event has the same effect as reaching `limit_s`, but does not count as a timeout."""
 
 
 class JobResult(Struct, frozen=True, kw_only=True):
-    """How a job ended. `stopped` is true if a timeout or the user's interrupt stopped it."""
+    """How a job ended. `stopped` is true if a timeout, `Job.cut_short` or the user's interrupt stopped it."""
 
     returncode: int
     stopped: bool
@@ -166,13 +168,14 @@ class Jobs:
             writer.write(b"\n")
             ended = asyncio.create_task(replies.readline())
             try:
-                await _wait(ended, interrupts.stop, job.limit_s)
+                await _wait(ended, job.limit_s, interrupts.stop, job.cut_short)
                 stopped = not ended.done()
-                timed_out = stopped and not interrupts.stop.is_set()
+                timed_out = stopped and not (interrupts.stop.is_set() or job.cut_short.is_set())
                 if stopped:
                     # Use SIGTERM, because the children of a shell's background job ignore SIGINT.
                     _send(os.kill, pid, signal.SIGTERM)
-                    await _wait(ended, interrupts.abort, max(job.grace_s, end_s - time.monotonic()))
+                    left_s = end_s - time.monotonic() if interrupts.stop.is_set() else 0.0
+                    await _wait(ended, max(job.grace_s, left_s), interrupts.abort)
                     _send(os.killpg, pid, signal.SIGKILL)  # the job may have left child processes behind
             finally:
                 if not ended.done():
@@ -271,7 +274,7 @@ def _send(kill: Callable[[int, int], None], target: int, number: int) -> None:
         kill(target, number)
 
 
-async def _wait(ended: asyncio.Task[bytes], cue: asyncio.Event, limit_s: float) -> None:
+async def _wait(ended: asyncio.Task[bytes], limit_s: float, *cues: asyncio.Event) -> None:
     with contextlib.suppress(Interrupted, TimeoutError):
         async with asyncio.timeout(limit_s):
-            await unless(cue.wait(), asyncio.wait([ended]))
+            await unless(any_of(*cues), asyncio.wait([ended]))

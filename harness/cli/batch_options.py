@@ -199,7 +199,11 @@ def add(*, results: str = "runs") -> Callable[[Callback], Callback]:
         @click.option(
             "--allow-skipped", is_flag=True, help="Allow a pass even if some selected test cases cannot run."
         )
-        @click.option("--fail-fast", is_flag=True, help="Start no more runs after the first violation.")
+        @click.option(
+            "--fail-fast",
+            is_flag=True,
+            help="At the first violation, interrupt the other runs and start no more.",
+        )
         @options.fail_on
         @click.option(
             "--results",

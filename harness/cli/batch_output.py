@@ -368,7 +368,8 @@ def _qualifications(result: BatchResult, *, verbose: bool) -> Iterator[Section]:
     yield Section("Warnings about your configuration", batch_text.caveats(result))
     probe_notes = () if verbose else _probe_notes(result)
     limits = summary_text.storage_limits(overview.examples(result.test_cases))
-    yield Section("Notes", (*_totals(result), *_remarks(result), *probe_notes, *limits))
+    disk_models = summary_text.disk_models(overview.examples(result.test_cases), short=not verbose)
+    yield Section("Notes", (*_totals(result), *_remarks(result), *probe_notes, *limits, *disk_models))
     yield Section(batch_text.GAPS, result.gaps)
 
 

@@ -116,7 +116,8 @@ class BatchProgress:
             place = f"[{self._done()}/{self._total}]" if self._total else f"[{clock(spent_s)}]"
             outcome = entry.summary.outcome if entry.expects_violation else state.outcome
             details = self._details(planned, entry, place)
-            line = f"{place} {_title(entry.summary)}: {outcome}{details}{self._time_left()}"
+            time_left = "" if entry.summary.interrupted else self._time_left()
+            line = f"{place} {_title(entry.summary)}: {outcome}{details}{time_left}"
             self._display.say(Colored(line, state.verdict))
         elif not self._display.is_terminal and spent_s >= self._counted_s + COUNT_EVERY_S:
             self._counted_s = spent_s

@@ -18,7 +18,7 @@ from harness.api.machine import describe_unexpected_exits
 from harness.record.result import Latency, Outage, Rpo, RunResult
 from harness.record.summary import CheckLine, FirstAttempt, RunSummary, summarize
 from harness.report import confidence, next_steps, overview
-from harness.text import brief, plural
+from harness.text import brief, first_few, plural
 from harness.verdict import NOT_APPLICABLE, Verdict
 
 NOT_CHECKED = "not checked"
@@ -26,6 +26,11 @@ NOT_CHECKED = "not checked"
 
 MOST_OUTAGES = 10
 """The text summary lists at most this many outages."""
+
+_DISK_MODELS = {
+    False: "ext4 with noauto_da_alloc, which is stricter than ext4's default (--set auto_da_alloc=true)",
+    True: "ext4 with its default, auto_da_alloc, which can hide a missing flush of a replaced file",
+}
 
 
 def subject(result: RunResult) -> str:
@@ -48,6 +53,7 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
     yield from (f"  note: {line}" for line in repairs(result))
     if not short:
         yield from (f"  note: {line}" for line in storage_limits([result]))
+    yield from (f"  note: {line}" for line in disk_models([result], short=short))
     if result.server and not short:
         yield f"  server: SHA-256 {result.server.sha256[:12]}, from {result.server.source}"
     if result.error:
@@ -147,6 +153,24 @@ def storage_limits(runs: Iterable[RunResult | RunSummary]) -> list[str]:
     if len(systems) == 1:
         return [rules.summary for rules in limited]
     return [f"{', '.join(sorted(systems[rules]))}: {rules.summary}" for rules in limited]
+
+
+def disk_models(runs: Iterable[RunResult | RunSummary], *, short: bool = False) -> list[str]:
+    """Return a sentence for each way in which the runs' disks were mounted.
+
+    If `short` is true, Acked's default is mentioned only if a run with it failed, because it may be the cause.
+    """
+    by_option = defaultdict[bool, list[RunResult | RunSummary]](list)
+    for run in runs:
+        if run.auto_da_alloc is not None:
+            by_option[run.auto_da_alloc].append(run)
+    sentences = []
+    for auto_da_alloc, alike in sorted(by_option.items()):
+        has_failure = any(run.verdict is Verdict.FAILED for run in alike)
+        if auto_da_alloc or has_failure or not short:
+            scope = f" of {first_few([run.name for run in alike], 3)}" if len(by_option) > 1 else ""
+            sentences.append(f"The disk model{scope} was {_DISK_MODELS[auto_da_alloc]}.")
+    return sentences
 
 
 def saturation(run: RunResult | RunSummary) -> str:

@@ -48,7 +48,12 @@ def of_fields(scenario: Scenario) -> Mapping[Capability, str]:
     """Return the capabilities that the fields of a scenario need, each with the name of the field."""
     if scenario.crash_points_s:
         return dict.fromkeys((capabilities.TracesFiles, capabilities.PowerControl), "crash_points_s")
-    return {capabilities.TracesFiles: "trace_files"} if scenario.trace_files else {}
+    needs: dict[Capability, str] = {}
+    if scenario.trace_files:
+        needs[capabilities.TracesFiles] = "trace_files"
+    if scenario.auto_da_alloc:
+        needs[capabilities.PowerControl] = "auto_da_alloc"
+    return needs
 
 
 def needed(plan: Iterable[tuple[FaultStep, Fault]], system: System) -> frozenset[Capability]:

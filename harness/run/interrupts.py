@@ -59,6 +59,18 @@ class Interrupts:
             self._blocking = False
 
 
+async def any_of(*events: asyncio.Event) -> None:
+    """Wait until one of the events is set."""
+    if any(event.is_set() for event in events):
+        return
+    waits = [asyncio.create_task(event.wait()) for event in events]
+    try:
+        await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        for wait in waits:
+            wait.cancel()
+
+
 async def unless(cue: Coroutine[Any, Any, object], work: Coroutine[Any, Any, T]) -> T:
     """Return the result of `work`. If `cue` returns first, cancel `work` and raise Interrupted.
 

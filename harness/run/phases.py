@@ -14,6 +14,7 @@ from pathlib import Path
 from harness import files, host, plugins
 from harness.api import Machine, System, runbook, wait_for_roles
 from harness.api.backend import Backend
+from harness.api.capabilities import PowerControl
 from harness.api.deployed_system import DeployedSystem
 from harness.api.generator import Generator, by_turns, rate, time_limit
 from harness.api.interfaces import ColdStandby, Diagnostics, NodeEvents, ServerConfiguration
@@ -85,8 +86,11 @@ async def up(run: RunContext) -> None:
         await unless(run.interrupts.stop.wait(), run.cluster.up())
     if run.cluster.exposed:
         run.warn(f"other hosts can write to the system ({run.cluster.exposed})")
-    if warning := plugins.make(Backend, run.scenario.backend).warning:
+    backend = plugins.make(Backend, run.scenario.backend)
+    if warning := backend.warning:
         run.warn(warning)
+    if backend.mounts_ext4 and capabilities.is_supported(PowerControl, run.cluster, run.system):
+        run.state.auto_da_alloc = run.scenario.auto_da_alloc
 
 
 async def start(run: RunContext) -> None:

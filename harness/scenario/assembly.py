@@ -40,6 +40,7 @@ _DEFAULTS = "scenario_defaults"
 def backend(scenario: Scenario, hosts: Hosts | None = None) -> Backend:
     """Return the backend. Raises UsageError if `hosts` are too few, or are given to a backend that uses none."""
     chosen = plugins.make(Backend, scenario.backend)
+    require_disk_model(scenario)
     # A system that is defined in a file may use other files in that directory, so the nodes need access to it.
     if ".py:" in scenario.system or plugins.is_yaml(scenario.system):
         chosen.refuse_directory(Path(scenario.system).parent)
@@ -58,6 +59,14 @@ def backend(scenario: Scenario, hosts: Hosts | None = None) -> Backend:
             f"{scenario.name} has {scenario.nodes} nodes, but only {len(hosts.hosts)} hosts are named"
         )
     return chosen.on_hosts(hosts)
+
+
+def require_disk_model(scenario: Scenario) -> None:
+    """Raise UsageError if the scenario chooses a mount option that its backend would ignore."""
+    if scenario.auto_da_alloc and not plugins.load(Backend, scenario.backend).mounts_ext4:
+        raise UsageError(
+            f"the backend {scenario.backend} has no ext4 disks; remove auto_da_alloc, or use the backend local"
+        )
 
 
 def require_compatible(system: str, backend: str) -> None:

@@ -106,6 +106,8 @@ class Scenario(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """the IP version that the nodes use: 4 or 6"""
     disk_mb: Annotated[int | None, Range(least=32, most=8192)] = None
     """the size of each machine's disk; the default is the system's choice, or 256"""
+    auto_da_alloc: bool = False
+    """choose the disk model in which ext4 writes a replaced or truncated file early, as it does by default"""
     config: Configuration | None = None
     """your server's own configuration file, or a list of them"""
     compose: Compose | None = None

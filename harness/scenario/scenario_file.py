@@ -127,6 +127,8 @@ def build(
     # Build a plugin only if its fields are valid, so that no mistake is reported twice.
     if validator.valid("backend"):
         validator.plugin(partial(plugins.load, Backend, scenario.backend), root["backend"], root)
+    if validator.valid("backend", "auto_da_alloc"):
+        validator.plugin(partial(assembly.require_disk_model, scenario), root["auto_da_alloc"], root)
     if validator.valid("system", "mode", "nodes", "config", COMPOSE, "settings", "seed"):
         system = validator.plugin(partial(assembly.system, scenario), root["system"], root["settings"], root)
     if system is not None and scenario.config is not None:

@@ -26,7 +26,7 @@ _HARMLESS_FIELDS = frozenset(
         *("name", "description", "does_not_apply", "mode", "guarantee", "expect", "generated", "seed"),
         *("nodes", "ip", "disk_mb", "log_limit_mb", "clients", "keep_clients", "rate", "quiet_s"),
         *("time_limit_s", "operation_timeout_s", "ready_s", "recovery_s", "unflushed_setup"),
-        *("final_power_cut", "trace_files", "crash_points_s", "crash_point_share"),
+        *("final_power_cut", "trace_files", "crash_points_s", "crash_point_share", "auto_da_alloc"),
     }
 )
 """The fields of a scenario that may have any value."""

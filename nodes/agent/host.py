@@ -246,6 +246,7 @@ class MachineSpec(TypedDict):
     device: str
     """The block device on which to inject disk faults, or `mapped_disk.LOOP`. If empty, an image file is used."""
     disk_mb: int
+    auto_da_alloc: bool
     log_limit_mb: int
 
 
@@ -301,7 +302,9 @@ class HostService:
     async def create(self, spec: MachineSpec, *, blank: bool) -> MachineFacts:
         """Set up the firewall and boot the machine. The disk is formatted only if `blank` is true."""
         await self._listen(spec["probe_port"])
-        disk, missing = self._choose_disk(spec["device"], spec["disk_mb"])
+        disk, missing = self._choose_disk(
+            spec["device"], spec["disk_mb"], auto_da_alloc=spec["auto_da_alloc"]
+        )
         firewall = self.firewall
         for path in list(firewall.management):  # the harness runs on the same host as the clients
             await firewall.spare(path._replace(address=spec["clients"]))
@@ -374,7 +377,9 @@ class HostService:
         if not self.firewall.unavailable_reason:
             await self.firewall.down()
 
-    def _choose_disk(self, device: str, size_mb: int) -> tuple[DataDisk, dict[str, str]]:
+    def _choose_disk(
+        self, device: str, size_mb: int, *, auto_da_alloc: bool
+    ) -> tuple[DataDisk, dict[str, str]]:
         """Return the machine's disk, and the capabilities that it lacks, each with the reason.
 
         With a `device` and root privileges, the disk supports faults. Otherwise it is ext4 in an image file, or a
@@ -387,9 +392,10 @@ class HostService:
         if not allocated:
             self._check_free_space(size_mb)
         if mapped:
-            return MappedDisk(directory, device, size_mb), missing_capabilities(None)
+            faulty_disk = MappedDisk(directory, device, size_mb, auto_da_alloc=auto_da_alloc)
+            return faulty_disk, missing_capabilities(None)
         why = why_no_ext4(self._directory)
-        disk = DirectoryDisk(directory) if why else Ext4Disk(directory, size_mb)
+        disk = DirectoryDisk(directory) if why else Ext4Disk(directory, size_mb, auto_da_alloc=auto_da_alloc)
         return disk, missing_capabilities(why)
 
     def _check_free_space(self, size_mb: int) -> None:

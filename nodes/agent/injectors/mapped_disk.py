@@ -61,11 +61,12 @@ class ActiveFault(NamedTuple):
 class MappedDisk:
     """A `DataDisk` on `device`, mounted on `directory/disk`. `size_mb` applies only if `device` is `LOOP`."""
 
-    def __init__(self, directory: Path, device: str, size_mb: int) -> None:
+    def __init__(self, directory: Path, device: str, size_mb: int, *, auto_da_alloc: bool = False) -> None:
         self.directory = directory / "disk"
         if device == LOOP:
             device = _loop_device(directory / "disk.img", size_mb)
         self._device = device
+        self._auto_da_alloc = auto_da_alloc
         self._memory = MemoryDevice(directory / "memory")
         self._cache = VolatileCache(directory, device)
         self._sectors = 0
@@ -83,7 +84,8 @@ class MappedDisk:
     def mount_script(self) -> str:
         self._connect()
         self._journal = mapper.journal(str(mapper.PATH))
-        return f"mkdir -p {shlex.quote(str(self.directory))}\n{mount_ext4(mapper.PATH, self.directory, 'noatime')}"
+        mount = mount_ext4(mapper.PATH, self.directory, "noatime", auto_da_alloc=self._auto_da_alloc)
+        return f"mkdir -p {shlex.quote(str(self.directory))}\n{mount}"
 
     def stall(self) -> str | None:
         if self._faults() - {"full"}:

@@ -94,7 +94,9 @@ class Ext4Disk:
     sparse, so only its used blocks take space on the host.
     """
 
-    def __init__(self, directory: Path, size_mb: int, draws: Draws | None = None) -> None:
+    def __init__(
+        self, directory: Path, size_mb: int, draws: Draws | None = None, *, auto_da_alloc: bool = False
+    ) -> None:
         self.directory = directory / "disk"
         # An existing image holds the data from before a power cut of the host, so it is reused. A new image gets a
         # random name, so that its loop device cannot be confused with that of another container.
@@ -103,6 +105,7 @@ class Ext4Disk:
         """The backing file of the loop device."""
         self._size_bytes = size_mb << 20
         self._draws = draws
+        self._auto_da_alloc = auto_da_alloc
         self._surviving_writes: list[Sector] = []
 
     def format(self) -> None:
@@ -116,9 +119,8 @@ class Ext4Disk:
             raise HarnessError(str(error)) from error
 
     def mount_script(self) -> str:
-        # noauto_da_alloc stops ext4 from flushing a file on rename, which would hide a missing fsync.
         fix = "each machine needs a loop device: allow more loop devices, or use fewer --jobs"
-        script = mount_ext4(self._backing, self.directory, "loop,noauto_da_alloc", fix=fix)
+        script = mount_ext4(self._backing, self.directory, "loop", auto_da_alloc=self._auto_da_alloc, fix=fix)
         if _dev_is_complete():
             return script
         # A container's /dev is a static copy, which lacks the loop devices that the kernel creates on demand.
@@ -200,17 +202,21 @@ def make_ext4(device: Path, *, zeroed: bool) -> None:
     call(find("mkfs.ext4"), "-q", "-F", "-b", "4096", "-m", "0", "-E", options, str(device))
 
 
-def mount_ext4(device: Path, directory: Path, options: str, *, fix: str = "") -> str:
+def mount_ext4(device: Path, directory: Path, options: str, *, auto_da_alloc: bool, fix: str = "") -> str:
     """Return shell commands that mount a file system and remove lost+found, which some databases do not tolerate.
 
     The commands also remove the `FILLER` file, because a power cut ends all disk faults, including a full disk. If
     the mount fails, they print one line with the error of mount(8) and the advice `fix`.
+
+    With `auto_da_alloc`, ext4 starts to write a file when it is renamed over another file, or is closed after a
+    truncation to zero bytes. That is the kernel's default, but it can hide a missing fsync.
     """
+    allocation = "auto_da_alloc" if auto_da_alloc else "noauto_da_alloc"
     source = shlex.quote(str(device))
     target = shlex.quote(str(directory))
     advice = shlex.quote(f"({fix})" if fix else "")
     return (
-        f"why=$(mount -t ext4 -o {options},noinit_itable {source} {target} 2>&1) ||"
+        f"why=$(mount -t ext4 -o {options},{allocation},noinit_itable {source} {target} 2>&1) ||"
         f' {{ echo "$(echo "$why" | head -n 1)" {advice} >&2; exit 1; }}\n'
         f"rm -f {target}/{FILLER}\n"
         f"rmdir {target}/lost+found 2>/dev/null || true"

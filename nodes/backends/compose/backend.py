@@ -81,6 +81,7 @@ class _Inputs(NamedTuple):
 class ComposeBackend(Backend):
     """The containers of your own Compose file, in a private Docker engine."""
 
+    mounts_ext4 = True
     no_shell = ContainerMachine.no_shell
     unsaved_options = ("--url", "URL")
     _inputs: ClassVar[_Inputs | None] = None
@@ -323,7 +324,8 @@ class ComposeCluster(AddressSwitch):
         # `needs` has the capabilities that the faults of this run need, or is None if they are unknown.
         faulty = not self.missing and (needs is None or FaultyDisk in needs)
         disk_type = FuseDisk if faulty else Ext4Disk
-        disk = disk_type(engine.directory / "machines" / machine.name, self._config.disk_mb)
+        directory = engine.directory / "machines" / machine.name
+        disk = disk_type(directory, self._config.disk_mb, auto_da_alloc=self._config.auto_da_alloc)
         host = self.containers[machine.name].service.host
         members = [container for container in self.containers.values() if container.service.host == host]
         await machine.install(sorted(members, key=lambda member: member.name != host), engine, disk)

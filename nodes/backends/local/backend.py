@@ -50,6 +50,8 @@ answer for a machine that is still connected within a millisecond."""
 class LocalBackend(Backend):
     """Real processes on this host. Each machine is a set of Linux namespaces."""
 
+    mounts_ext4 = True
+
     @staticmethod
     def enter() -> None:
         """Check the host's requirements, and move this process into new namespaces. Raises MissingError."""
@@ -115,7 +117,7 @@ class LocalCluster(BridgeShaper):
         if no_tracer := crash_tracer.why_unavailable():
             self.missing[TracesFiles.__name__] = no_tracer
         faulty = not no_fuse and (config.needs is None or any(need in config.needs for need in _ON_FUSE))
-        ext4 = FuseDisk if faulty else Ext4Disk
+        ext4 = partial(FuseDisk if faulty else Ext4Disk, auto_da_alloc=config.auto_da_alloc)
         self.machines: dict[str, LocalMachine] = {}
         for name in config.names:
             directory = disks_directory.PATH / name

@@ -38,8 +38,10 @@ from nodes.backends.local.fuse_image import STALLED
 class FuseDisk(Ext4Disk):
     """An `Ext4Disk` that supports faults. The first call of `format` starts the FUSE server."""
 
-    def __init__(self, directory: Path, size_mb: int, draws: Draws | None = None) -> None:
-        super().__init__(directory, size_mb, draws)
+    def __init__(
+        self, directory: Path, size_mb: int, draws: Draws | None = None, *, auto_da_alloc: bool = False
+    ) -> None:
+        super().__init__(directory, size_mb, draws, auto_da_alloc=auto_da_alloc)
         self._backing = self.image.with_suffix(".fuse")
         self._log = directory / "fuse.log"
         self._server: subprocess.Popen[bytes] | None = None

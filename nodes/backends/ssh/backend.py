@@ -13,6 +13,7 @@ class SshBackend(Backend):
     exclusive = True
     remote = True
     needs_hosts = True
+    mounts_ext4 = True
 
     def __init__(self, hosts: Hosts | None = None) -> None:
         self._hosts = hosts

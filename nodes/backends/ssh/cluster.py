@@ -215,6 +215,7 @@ class SshCluster(HostNetwork):
             clients=self.addresses.clients[name],
             device=self._logins[name].host.device,
             disk_mb=self._config.disk_mb,
+            auto_da_alloc=self._config.auto_da_alloc,
             log_limit_mb=self._config.log_limit_mb,
         )
 

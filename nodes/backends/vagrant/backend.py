@@ -32,6 +32,7 @@ class VagrantBackend(Backend):
 
     exclusive = True
     remote = True
+    mounts_ext4 = True
 
     @property
     def patience_s(self) -> float:

@@ -1,5 +1,6 @@
 """The black-box analysis agrees with the analysis of the simulator's node events."""
 
+from collections import Counter
 from pathlib import Path
 
 import pytest
@@ -63,3 +64,20 @@ def test_the_black_box_analysis_finds_what_it_found_before(compared, named, forb
     assert [each.seed for each in runs if any(loss[:2] == agreed for loss in each.losses)] == forbidden
     assert [each.seed for each in runs if each.missed] == [5, 199]
     assert [each.seed for each in runs if each.found] == [9, 23, 27, 37, 53, 175]
+
+
+def test_the_published_shares_count_only_losses_that_are_truly_forbidden():
+    forbidden, unproved, permitted = black_box.BY_SEVERITY
+    losses_of_runs = [
+        {(permitted, permitted, ""): 1000},
+        {(forbidden, permitted, ""): 5, (forbidden, forbidden, ""): 1},
+        {(forbidden, permitted, ""): 2, (permitted, unproved, ""): 30},
+    ]
+    runs = [
+        black_box.Comparison(seed=1, named=True, losses=Counter(losses), short=0, found=0, false_positives=())
+        for losses in losses_of_runs
+    ]
+    assert black_box.forbidden_losses(runs) == {
+        "writes": {forbidden: 1, permitted: 7},
+        "runs": {forbidden: 1, permitted: 1},
+    }

@@ -10,10 +10,12 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
-from harness.batch import batch_directory
+from harness.batch import attempts, batch_directory
 from harness.batch.attempts import Attempts
 from harness.batch.concurrency import Concurrency
+from harness.batch.suite import RecordingPolicy
 from harness.errors import DirectoryError
 from harness.run import signals
 from harness.run.interrupts import Interrupts
@@ -225,3 +227,40 @@ def test_a_run_that_passes_only_on_retry_reduces_the_concurrency(tmp_path: Path)
     assert jobs.most(scenarios) == most
     work(tmp_path / "disturbed", "starved-once", jobs=jobs)
     assert jobs.most(scenarios) < most
+
+
+@pytest.mark.parametrize(
+    ("other", "state", "is_final"),
+    [
+        ("cut-inconclusive", "inconclusive", False),
+        ("cut-failed", "failing", True),
+        ("inconclusive-at-the-signal", "inconclusive", True),
+    ],
+)
+def test_fail_fast_interrupts_another_run_keeps_its_result_and_does_not_retry(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, other: str, state: str, is_final: bool
+) -> None:
+    monkeypatch.setattr(attempts, "STOP_S", 600)
+    result = work(tmp_path, planned(other, limit_s=86_400), "failed-beside-another", "passed", fail_fast=True)
+    assert states(result) == {other: state, "failed-beside-another": "failing", "passed": "not run"}
+    assert (result.verdict, result.interrupted) == (Verdict.FAILED, False)
+    assert (tmp_path / "test_cases" / other / "signals").read_text() == "SIGTERM\n"
+    assert not list(tmp_path.glob("test_cases/*-again*"))
+    assert (other in journal(tmp_path)) == is_final
+
+
+def test_fail_fast_kills_a_run_that_does_not_stop_and_keeps_its_history(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(attempts, "STOP_S", 0.1)
+    deaf = planned("deaf-with-history", limit_s=86_400)
+    result = work(tmp_path, deaf, "failed-beside-another", fail_fast=True)
+    assert states(result)[deaf.name] == "inconclusive"
+    assert (tmp_path / "test_cases" / deaf.name / "history.jsonl").exists()
+
+
+def test_fail_fast_interrupts_a_simulation_in_a_worker(tmp_path: Path) -> None:
+    endless = planned("endless", "sim", recording=RecordingPolicy.COMPARE)
+    endless = replace(endless, scenario=replace(endless.scenario, time_limit_s=86_400))
+    result = work(tmp_path, endless, "failed", fail_fast=True)
+    assert states(result) == {"endless": "not run", "failed": "failing"}

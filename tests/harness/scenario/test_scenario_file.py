@@ -214,8 +214,8 @@ WRONG: dict[str, tuple[str, list[str]]] = {
         "name: x\nmode: async\nnoeds: 3\n",
         [
             "s.yaml:3:1: noeds: unknown field; did you mean 'nodes'? allowed: name, description, system, mode, "
-            "nodes, backend, ip, disk_mb, config, compose, settings, guarantee, workload, time_limit_s, "
-            "operation_timeout_s, "
+            "nodes, backend, ip, disk_mb, auto_da_alloc, config, compose, settings, guarantee, workload, "
+            "time_limit_s, operation_timeout_s, "
             "keep_clients, "
             "ready_s, recovery_s, log_limit_mb, seed, faults, final_power_cut, unflushed_setup, trace_files, "
             "crash_points_s, crash_point_share, does_not_apply, generated, checkers, expect"
@@ -445,8 +445,8 @@ WRONG: dict[str, tuple[str, list[str]]] = {
         "name: x\nmode: asinc\nnodes: 0\nbogus: 1\nfaults:\n  - {kil: {}, at_s: 1}\n",
         [
             "s.yaml:4:1: bogus: unknown field; allowed: name, description, system, mode, nodes, backend, ip, "
-            "disk_mb, config, compose, settings, guarantee, workload, time_limit_s, operation_timeout_s, "
-            "keep_clients, ready_s, "
+            "disk_mb, auto_da_alloc, config, compose, settings, guarantee, workload, time_limit_s, "
+            "operation_timeout_s, keep_clients, ready_s, "
             "recovery_s, log_limit_mb, seed, faults, final_power_cut, unflushed_setup, trace_files, "
             "crash_points_s, crash_point_share, does_not_apply, generated, checkers, expect",
             f"s.yaml:2:7: mode: 'asinc' is not known; did you mean 'async'? allowed: {MODES}",

@@ -40,6 +40,7 @@ from harness.verdict import Verdict
 from nodes.reference.bugs import BUGS
 
 SPAN_S = 6.0
+BY_SEVERITY = (LossStatus.FORBIDDEN, LossStatus.UNPROVED, LossStatus.PERMITTED)
 
 
 def scenario(seed: int) -> Scenario:
@@ -187,6 +188,21 @@ def compare(generated: Scenario) -> list[Comparison]:
     return compared
 
 
+def forbidden_losses(compared: Sequence[Comparison]) -> dict[str, Counter[LossStatus]]:
+    """Count the truly forbidden losses by their black-box status. A run gets the most severe status among them."""
+    writes = Counter[LossStatus]()
+    runs = Counter[LossStatus]()
+    for comparison in compared:
+        in_run = Counter[LossStatus]()
+        for (true_status, black_box_status, _), count in comparison.losses.items():
+            if true_status is LossStatus.FORBIDDEN:
+                in_run[black_box_status] += count
+        if in_run:
+            writes += in_run
+            runs[min(in_run, key=BY_SEVERITY.index)] += 1
+    return {"writes": writes, "runs": runs}
+
+
 def tables(compared: Sequence[Comparison]) -> Iterator[str]:
     """Yield the lines of the tables in Markdown."""
     yield (
@@ -196,6 +212,13 @@ def tables(compared: Sequence[Comparison]) -> Iterator[str]:
     yield "| --- " * 8 + "|"
     for named in (True, False):
         yield _row("yes" if named else "no", [each for each in compared if each.named == named])
+    yield "\n| replies name the node | truly forbidden | total | forbidden | unproved | permitted |"
+    yield "| --- " * 6 + "|"
+    for named in (True, False):
+        for unit, counts in forbidden_losses([run for run in compared if run.named == named]).items():
+            total = counts.total()
+            shares = (f"{counts[status]:,} ({counts[status] / max(1, total):.0%})" for status in BY_SEVERITY)
+            yield f"| {'yes' if named else 'no'} | {unit} | {total:,} | {' | '.join(shares)} |"
     some = [each for each in compared if each.named]
     yield "\n| violation | runs | runs with a missed write | seeds |\n| --- | --- | --- | --- |"
     for violation in ViolationKind:

@@ -81,6 +81,7 @@ def work(
     jobs: int | Concurrency = 2,
     watcher: Watched | None = None,
     maker: Attempts | None = None,
+    fail_fast: bool = False,
     **fields: Any,
 ) -> BatchResult:
     """Run a batch, or go on with it. `fields` are those of its record."""
@@ -91,7 +92,9 @@ def work(
         suite,
         directory,
         record(**fields),
-        settings=RunnerSettings(jobs=Concurrency(jobs) if isinstance(jobs, int) else jobs),
+        settings=RunnerSettings(
+            jobs=Concurrency(jobs) if isinstance(jobs, int) else jobs, fail_fast=fail_fast
+        ),
         executor=maker or Attempts(Interrupts(), command=command),
         watcher=watcher or Watched(),
     )

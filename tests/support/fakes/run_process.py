@@ -40,6 +40,9 @@ def note(number: int, frame: object) -> None:
     if BEHAVIOUR.startswith("polite"):
         write(Verdict.PASSED)
         os._exit(0)
+    if BEHAVIOUR == "inconclusive-at-the-signal":
+        write(Verdict.INCONCLUSIVE)
+        os._exit(2)
     if BEHAVIOUR.startswith("cut-"):
         write(Verdict(BEHAVIOUR.removeprefix("cut-")), cut=True)
         os._exit(130)
@@ -87,6 +90,11 @@ if __name__ == "__main__":
         case "failed":
             write(Verdict.FAILED)
             sys.exit(1)
+        case "failed-beside-another":
+            while not any(DIRECTORY.parent.glob("*/pid")):
+                time.sleep(0.01)
+            write(Verdict.FAILED)
+            sys.exit(1)
         case "failed-then-crash":
             write(Verdict.FAILED)
             sys.exit(77)
@@ -107,6 +115,8 @@ if __name__ == "__main__":
             signal.signal(signal.SIGTERM, note)
             if BEHAVIOUR.startswith("done"):
                 write(Verdict.PASSED)
+            if BEHAVIOUR == "deaf-with-history":
+                (DIRECTORY / "history.jsonl").touch()
             write_pid()
             while True:
                 signal.pause()

@@ -24,13 +24,20 @@ async def basics(local: LocalCluster) -> None:
     unexpected_exits: list[UnexpectedExit] = []
     directory = lab.directory / "run"
     cluster = SshCluster(
-        ClusterConfig(names=("n1", "n2"), directory=directory, on_unexpected_exit=unexpected_exits.append),
+        ClusterConfig(
+            names=("n1", "n2"),
+            directory=directory,
+            auto_da_alloc=True,
+            on_unexpected_exit=unexpected_exits.append,
+        ),
         lab.hosts(),
     )
     try:
         await cluster.up()
         n1 = cluster.machines["n1"]
         assert "PowerControl" not in cluster.missing, cluster.missing
+        mount = (await n1.run(["findmnt", "-no", "FSTYPE,OPTIONS", "-T", n1.directory])).stdout
+        assert mount.startswith(b"ext4") and b"noauto_da_alloc" not in mount
         done = await n1.run(["sh", "-c", "cat; echo err >&2; exit 3"], stdin=b"hello")
         assert (done.returncode, done.stdout, done.stderr) == (3, b"hello", b"err\n")
         lines = Lines()

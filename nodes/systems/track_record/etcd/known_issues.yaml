@@ -46,7 +46,8 @@
 
 21d-etcd-log-trusted-after-a-failed-flush:
   setting: defaults
-  fault: a flush of the leader's log fails, the member restarts, and it later loses power while a follower lags
+  fault: a flush of the leader's log fails, the member restarts without a reboot, and it later loses power while one
+    follower lags and the other is down
   documented: Completed operations are durable.
   source: https://etcd.io/docs/v3.4/learning/api_guarantees/
   verdict: failed

@@ -230,7 +230,7 @@
   setting: synchronous_commit=remote_apply, both standbys
   fault: a standby is cloned while a commit waits
   documented: With remote_apply an acknowledged commit is visible on the synchronous standbys. The clone hides it
-    until the next commit.
+    until the next commit, or for about 15 seconds.
   source: https://www.postgresql.org/docs/15/runtime-config-wal.html#GUC-SYNCHRONOUS-COMMIT
   verdict: failed
   loses: false

@@ -1,0 +1,91 @@
+"""The field `auto_da_alloc` reaches the disks and the reports, or is refused."""
+
+from pathlib import Path
+
+import pytest
+
+from harness.api.capabilities import PowerControl
+from harness.report import summary_text
+from harness.run import capabilities
+from harness.scenario import scenario_file
+from harness.verdict import Verdict
+from tests.support.command import acked
+from tests.support.fakes.batch import entry
+
+SCENARIO = "name: disks\nmode: async\nauto_da_alloc: true\n"
+
+ADAPTER = """
+from pathlib import Path
+from nodes.systems.sqlite.system import SqliteSystem
+
+class Mounts(SqliteSystem):
+    async def start(self, machine):
+        mount = await machine.run(["findmnt", "-no", "FSTYPE,OPTIONS", "-T", machine.directory])
+        with Path(__file__).with_name("mounts").open("ab") as mounts:
+            mounts.write(mount.stdout)
+        await super().start(machine)
+"""
+
+
+@pytest.fixture(autouse=True)
+def _directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+@pytest.mark.needs("power cuts", "sqlite3")
+@pytest.mark.parametrize("auto_da_alloc", [False, True])
+def test_the_disks_have_the_model_that_the_reports_name(auto_da_alloc: bool) -> None:
+    Path("adapter.py").write_text(ADAPTER)
+    system = ("--system=./adapter.py:Mounts", "--nodes=1")
+    choice = ["--set=auto_da_alloc=true"] if auto_da_alloc else []
+    code, out, err = acked("verify", *system, "--scenario=all-lose-power", "-v", *choice, separate=True)
+    assert code == 0, out + err
+    mounts = Path("mounts").read_text().splitlines()
+    assert len(mounts) > 1, "the disk was mounted again after the power cut"
+    for mount in mounts:
+        assert mount.startswith("ext4")
+        assert ("noauto_da_alloc" in mount) != auto_da_alloc
+    sentence = "The disk model was ext4 with " + ("its default" if auto_da_alloc else "noauto")
+    assert sentence in out
+    for directory in ("runs/latest", "runs/latest/test_cases/async-all-lose-power"):
+        for report in ("report.html", "summary.md"):
+            assert sentence in Path(directory, report).read_text()
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "run disks.yaml",
+        "verify disks.yaml",
+        "verify --quick --set auto_da_alloc=true",
+        "fuzz --seed 1 --seeds 1 --set auto_da_alloc=true",
+    ],
+)
+def test_the_simulator_refuses_the_option(command: str) -> None:
+    Path("disks.yaml").write_text(SCENARIO)
+    code, _, err = acked(*command.split(), "--backend=sim")
+    assert code == 64
+    assert "the backend sim has no ext4 disks; remove auto_da_alloc" in err
+
+
+def test_the_option_needs_disks_that_can_lose_power() -> None:
+    assert capabilities.of_fields(scenario_file.parse(SCENARIO, "")) == {PowerControl: "auto_da_alloc"}
+
+
+def test_a_report_says_which_runs_had_which_model() -> None:
+    models = {"a": False, "b": True, "simulated": None}
+    runs = [entry(name, auto_da_alloc=model).summary for name, model in models.items()]
+    strict, default = summary_text.disk_models(runs)
+    assert strict.startswith("The disk model of a was ext4 with noauto_da_alloc")
+    assert default.startswith("The disk model of b was ext4 with its default")
+
+
+@pytest.mark.parametrize(
+    ("auto_da_alloc", "verdict", "shown"),
+    [(False, Verdict.PASSED, False), (False, Verdict.FAILED, True), (True, Verdict.PASSED, True)],
+)
+def test_short_output_names_a_model_that_may_explain_the_verdict(
+    auto_da_alloc: bool, verdict: Verdict, shown: bool
+) -> None:
+    run = entry("a", verdict, auto_da_alloc=auto_da_alloc).summary
+    assert bool(summary_text.disk_models([run], short=True)) == shown

@@ -1,0 +1,33 @@
+"""The programs that reproduce two findings without Acked lose writes under exactly the documented conditions."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+pytestmark = pytest.mark.needs("disk faults")
+
+PROGRAMS = Path(__file__).parents[3] / "docs/examples/failed-flush"
+
+
+def check(program: str, option: str, directory: Path, *, lost: int) -> None:
+    argv = [sys.executable, str(PROGRAMS / program), *option.split()]
+    environment = {**os.environ, "TMPDIR": str(directory), "ETCD_WAL_DIR": str(directory / "real-data")}
+    done = subprocess.run(argv, cwd=directory, env=environment, capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stderr) == (0, "")
+    assert f"Failed disk writes: {0 if option == '--no-error' else 1}\nLost {lost} of 7" in done.stdout
+    assert not list(directory.iterdir())
+    assert str(directory) not in Path("/proc/mounts").read_text()
+
+
+@pytest.mark.parametrize("option", ["", "--no-error", "--close", "--reboot", "--rollback-journal"])
+def test_sqlite_loses_writes_unless_an_option_removes_a_condition(option: str, tmp_path: Path) -> None:
+    check("sqlite_loss.py", option, tmp_path, lost=0 if option else 50)
+
+
+@pytest.mark.needs("disk faults", "etcd")
+@pytest.mark.parametrize("option", ["", "--reboot", pytest.param("--no-error", marks=pytest.mark.long)])
+def test_etcd_loses_writes_unless_an_option_removes_a_condition(option: str, tmp_path: Path) -> None:
+    check("etcd_loss.py", option, tmp_path, lost=0 if option else 50)

@@ -305,7 +305,7 @@ class Explanation(Struct, frozen=True, kw_only=True):
     trial: str
     trial_directory: str | None
     is_recognized: bool = False
-    """Whether a finding of the run resembles a known issue."""
+    """Whether each violation of the run resembles a known issue."""
 
 
 class Snippet(Struct, frozen=True):

@@ -37,7 +37,7 @@ ANSWER = "Which scenarios lose acknowledged writes"
 GAPS = "Why the result is incomplete"
 
 _WITHOUT_FIX = (
-    "If your application tolerates this, accept it with the entry below. "
+    "If your application tolerates this, accept it as a known finding. "
     "If these faults cannot occur in your deployment, leave out the scenario with --exclude."
 )
 
@@ -95,12 +95,14 @@ def caveats(result: BatchResult) -> tuple[str, ...]:
 def reasons(explanation: Explanation) -> Iterator[tuple[str, str]]:
     """Yield (label, text) lines that explain a loss. Causes that are fixed by the same change are grouped."""
     for change in dict.fromkeys(cause.change for cause in explanation.causes):
+        if explanation.is_recognized and not change:  # the known issue gives the cause
+            continue
         for cause in (cause for cause in explanation.causes if cause.change == change):
             yield "why", ": ".join(filter(None, (cause.setting, cause.effect)))
             if cause.log:
                 yield "log", cause.log
         yield "fix", change or "no setting prevents this"
-        if not (change or explanation.is_recognized):
+        if not change:
             yield "next", _WITHOUT_FIX
     if not (explanation.causes or explanation.is_recognized):
         yield "fix", "Acked knows of no setting that causes this"

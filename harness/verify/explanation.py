@@ -188,7 +188,7 @@ class Explainer:
             too_few_copies=_lacks_copies(run),
             outcome=outcome,
             causes=tuple(causes),
-            is_recognized=any(cause.resembles for cause in run.causes),
+            is_recognized=_is_recognized(run),
             trial=_trial(run, tried) if tried else "",
             trial_directory=tried.directory if tried else None,
         )
@@ -236,6 +236,11 @@ def plan_trial(planned: VerifyRun, scenario: Scenario) -> VerifyRun:
 
 def _exposes(run: RunSummary, risk: Risk) -> bool:
     return not set(risk.faults).isdisjoint(run.fault_patterns)
+
+
+def _is_recognized(run: RunSummary) -> bool:
+    violations = [cause for cause in run.causes if cause.verdict is Verdict.FAILED]
+    return bool(violations) and all(cause.resembles for cause in violations)
 
 
 def _was_checked(run: RunSummary) -> bool:

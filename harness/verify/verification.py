@@ -103,7 +103,7 @@ class Verification(ListedRuns[VerifyRun]):
         ]
         configured = [run.scenario for run in tests if run.scenario.config and run.scenario.config.answers]
         if configured and not self._explainer:
-            self._explainer = Explainer(replace(configured[0], faults=()))
+            self._explainer = Explainer(configured[0])
         runs = self._divide_crash_points(tests)
         self._require_runs(runs, scenario_ids)
         super().__init__(runs, rank=VerifyRun.rank_for_failure if fail_fast else VerifyRun.rank_for_speed)

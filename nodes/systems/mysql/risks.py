@@ -22,11 +22,7 @@ from msgspec.structs import replace
 
 from harness.api.configuration import Copy, FaultPattern, Fix, Procedure, Risk
 from harness.api.servers import timeout_s
-from nodes.systems.configuration import (
-    FLUSH_INSTRUCTION,
-    is_on,
-    parameters_of,
-)
+from nodes.systems.configuration import FLUSH_INSTRUCTION, is_on, parameters_of
 from nodes.systems.mysql.configuration import GALERA, MYSQL
 from nodes.systems.mysql.settings import NEVER_MS, BaseSettings, BinlogSettings
 

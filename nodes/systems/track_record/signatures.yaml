@@ -30,21 +30,19 @@ mysql-log-trusted-after-a-failed-flush:
   loses: later writes
   cause: After a failed flush, MySQL restarted and read its logs from the page cache, so a power cut left a gap on the disk
     and removed later transactions.
-  fix: No tested fix is known. The issue needs a restart of the server without a reboot after a disk error.
+  fix: After a disk error, power-cycle the machine before MySQL starts again, instead of restarting only the process.
+    `acked run 13i-mysql-rebooted-after-a-failed-flush` tests this.
 
-zookeeper-log-trusted-after-a-failed-flush:
+zookeeper-continues-after-a-failed-flush:
   system: zookeeper
   settings: {forceSync: "yes"}
   events:
     - faults: [flush-error]
-    - log: Severe unrecoverable error
-    - log: Reading configuration from
+    - log: "Severe unrecoverable error, from thread : SyncThread"
     - faults: [power-cut]
-  outage: true
-  loses: later writes
-  cause: After a failed flush, ZooKeeper restarted and probably read its log from the page cache, so a power cut left a gap
-    on the disk.
-  fix: No tested fix is known. The issue was seen after a restart of the server without a reboot.
+  loses: earlier writes
+  cause: ZooKeeper kept running after a failed flush of its log, and writes from before the next power cut were then lost.
+  fix: No tested fix is known. See https://github.com/apache/zookeeper/pull/2268 for a related problem.
 
 sqlite-log-trusted-after-a-failed-flush:
   system: sqlite
@@ -102,7 +100,8 @@ mariadb-partial-binlog-event:
   system: mariadb
   events:
     - faults: [disk-full]
-    - {log: bogus data in log event|binlog truncated in the middle of event, any_node: true}
+    - log: bogus data in log event|binlog truncated in the middle of event|read_log_event.*Event (invalid|truncated)
+      any_node: true
   outage: true
   cause: A full disk left a partial event in the primary's binary log, at which the replicas stop, so semi-sync commits block.
   fix: No fix is known. Keep the disk of the binary log from filling up.
@@ -126,3 +125,23 @@ mariadb-relay-log-missing:
   outage: true
   cause: ZooKeeper does not flush its first snapshot, so it cannot start after a power cut that soon follows its first start.
   fix: Run `sync` on each machine after the first start, as Acked does in its other scenarios.
+
+galera-state-transfer-unflushed:
+  system: galera
+  events:
+    - log: wsrep_sst_rsync --role 'joiner'
+    - faults: [power-cut]
+    - log: Can't open and lock privilege tables
+  outage: true
+  crash: SIGABRT
+  cause: Galera does not flush the files of an rsync state transfer, so the joiner cannot start after a power cut.
+  fix: Run `sync` on the joiner after the transfer, as Acked does after the setup of its other scenarios.
+
+garage-metadata-unflushed:
+  system: garage
+  events:
+    - faults: [power-cut]
+    - log: Corrupt node_key file|Unable to decode persisted data file
+  outage: true
+  cause: Garage does not flush its node key or its cluster layout, so a power cut can leave such a file empty.
+  fix: No tested fix is known. The issue needs a power cut soon after a node was added or replaced.

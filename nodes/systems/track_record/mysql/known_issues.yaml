@@ -75,6 +75,14 @@
   verdict: failed
   checker: liveness
 
+13i-mysql-rebooted-after-a-failed-flush:
+  setting: semi-sync, all logs flushed
+  fault: a flush fails on the primary, which is power-cycled before the server restarts, and later loses power
+  documented: With innodb_flush_log_at_trx_commit=1 a crash loses no committed transaction.
+  source: https://dev.mysql.com/doc/refman/8.4/en/innodb-parameters.html#sysvar_innodb_flush_log_at_trx_commit
+  verdict: passed
+  loses: false
+
 25a-mysql-repeatable-read:
   setting: repeatable read (the default), checked against the model repeatable-read (Adya's PL-2.99)
   fault: none

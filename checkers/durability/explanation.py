@@ -381,7 +381,7 @@ def _describe_required_copy(facts: RunFacts, loss: Attribution) -> str:
     all_crashed = loss.destroyer and set(loss.destroyer.targets).issuperset(contract.nodes)
     may_be_election = (loss.successor or loss.failovers) and len(loss.required) > 1 and not all_crashed
     if loss.destroyer is None:
-        text += ", and no crash explains the loss"
+        text += ", and no crash permits the loss"
     elif loss.destroyer.has_effect(Effect.MEMORY_LOST) and may_be_election:
         text += ". Either a node without the write became the primary, or no copy survived"
     elif loss.destroyer.has_effect(Effect.MEMORY_LOST):

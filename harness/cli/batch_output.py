@@ -280,6 +280,8 @@ def _test_case(test_case: TestCaseResult, result: BatchResult) -> Iterator[_Fiel
         yield "error" if test_case.state is TestCaseState.ERROR else "result", test_case.headline
     if not (explanation and explanation.causes):
         yield "why", test_case.why
+    elif run and overview.logged(run):  # the setting alone does not explain what a server's error led to
+        yield "how", test_case.why
     if run:
         yield from (("log", line) for line in overview.logged(run))
     if explanation:

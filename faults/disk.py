@@ -119,7 +119,8 @@ _RECENT_WRITES = 200
 class BitRot(NodeFault):
     """Flips bits in data that is already on disk.
 
-    Healing does not repair the data. If the server refuses to work, Acked rebuilds the node from the others.
+    Healing does not repair the data. If the server refuses to work, Acked rebuilds the node from the others
+    after the heal. In `steps`, this fault is healed at once unless it has a name.
     """
 
     needs = (RottingDisk,)

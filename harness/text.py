@@ -28,7 +28,7 @@ _SYNONYMS = {
     "every_s": ("interval", "period", "repeat"),
     "operation_timeout_s": ("timeout",),
     "target": ("node", "nodes", "host", "hosts", "selector"),
-    "faults": ("nemesis", "steps"),
+    "faults": ("nemesis",),
     "clients": ("concurrency", "threads", "workers"),
     "system": ("db", "database"),
     "as": ("name", "id"),

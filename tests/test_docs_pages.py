@@ -6,9 +6,9 @@ from pathlib import Path
 import click
 
 from harness import plugins
-from harness.api.steps import Condition
+from harness.api.steps import Unmet
 from harness.cli.command_line import cli
-from harness.scenario import scenario_file
+from harness.scenario import scenario_file, step_file
 from harness.scenario.builtin.fault_scenarios import BUILT_IN
 from harness.scenario.scenario import ROLES
 from tests.support.pages import reference
@@ -102,9 +102,14 @@ def test_the_written_tables_name_everything_that_the_code_has() -> None:
         "checkers.md": plugins.installed("acked.checkers"),
         "faults.md": plugins.installed("acked.faults"),
         "matrix.md": BUILT_IN,
-        "scenarios.md": (*plugins.import_builtin("expectations"), *ROLES, *Condition),
+        "scenarios.md": (*plugins.import_builtin("expectations"), *ROLES, *Unmet),
         "systems.md": plugins.installed("acked.systems"),
     }
     for page, names in expected.items():
         written = re.sub(r"<!-- make.*?end -->", "", PAGES[ROOT / "docs/reference" / page], flags=re.DOTALL)
         assert set(names) - set(code(written)) == set(), page
+
+
+def test_the_table_of_steps_has_every_kind() -> None:
+    listed = re.findall(r"^\| `\{?(\w+):", PAGES[ROOT / "docs/reference/scenarios.md"], re.MULTILINE)
+    assert set(step_file.KINDS) <= set(listed)

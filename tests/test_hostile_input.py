@@ -19,8 +19,9 @@ from hypothesis import strategies as st
 
 from harness import host
 from harness.analysis import run_analysis
+from harness.api.conditions import Condition, ConditionKind
 from harness.api.contract import Mode
-from harness.api.steps import FaultStep
+from harness.api.steps import Heal, Inject, Sleep, Wait
 from harness.errors import AckedError
 from harness.record.recording import Recording
 from harness.report import run_page
@@ -90,7 +91,13 @@ def recorded(tmp_path_factory: pytest.TempPathFactory) -> Path:
         clients=2,
         rate=20,
         time_limit_s=1.5,
-        faults=(FaultStep(fault="kill", target="primary", at_s=0.4, for_s=0.8),),
+        steps=(
+            Sleep(0.4),
+            Wait(Condition(ConditionKind.NEXT_WRITE)),
+            Inject("kill", "primary", name="old"),
+            Sleep(0.8),
+            Heal(("old",)),
+        ),
     )
     lifecycle.perform(Recording(directory, scenario))
     return directory
@@ -98,7 +105,8 @@ def recorded(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "name", ["history.jsonl", "injections.jsonl", "evidence/n1.jsonl", "course.json", "scenario.json"]
+    "name",
+    ["history.jsonl", "injections.jsonl", "steps.jsonl", "evidence/n1.jsonl", "course.json", "scenario.json"],
 )
 def test_a_tampered_run_directory_is_checked_or_refused_in_one_line(
     name: str, recorded: Path, tmp_path: Path
@@ -124,7 +132,8 @@ def test_a_tampered_run_directory_is_checked_or_refused_in_one_line(
 
 
 @pytest.mark.parametrize(
-    "name", ["results.json", "run.json", "history.jsonl", "injections.jsonl", "starvation.jsonl"]
+    "name",
+    ["results.json", "run.json", "history.jsonl", "injections.jsonl", "steps.jsonl", "starvation.jsonl"],
 )
 def test_a_tampered_result_is_rendered_or_refused_in_one_line(
     name: str, recorded: Path, tmp_path: Path
@@ -160,7 +169,9 @@ def _encoded(value: Any) -> bytes:
         [
             b"name: x\nmode: sync\nsettings: {k: 1}\nworkload: {name: append, rate: 5}\nfaults:\n"
             b"  - {kill: {}, target: $cut, at_s: 2}\n  - {pause: {}, target: n1+n2, at_s: 1, as: cut}\n"
-            b"checkers: [transfers]\nexpect: {lost: 0}\n"
+            b"checkers: [transfers]\nexpect: {lost: 0}\n",
+            b"name: x\nmode: sync\nsteps:\n- {kill: {}, as: a}\n- wait: {acknowledged: 2, since: a}\n"
+            b"- {repeat: {times: 2}, steps: [{parallel: [{sleep: 1}, {heal: [a]}]}]}\n",
         ]
     )
 )

@@ -19,15 +19,19 @@ effect (`shown`), rules one out (`idle`), or does neither. This module uses thes
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
+from msgspec.structs import replace
+
 from harness.api.capabilities import SETUP, STARTING, CrashPoint, Point
 from harness.api.checker import CheckResult, Finding, Uncertainty, inconclusive_finding, result_of
-from harness.api.injection import Effect, Evidence, Injection
+from harness.api.injection import RUN_ENDED, Effect, Evidence, Injection
 from harness.api.machine import describe_unexpected_exits
 from harness.api.run_state import RunState
 from harness.api.runbook import SWITCHOVER
-from harness.api.steps import FaultStep
+from harness.api.steps import Check, Inject, Sleep, Step, Steps, injection_ids, is_precondition, walk
 from harness.api.system import OPERATOR_WAITS
 from harness.record.result import FaultTally, PreconditionResult
+from harness.record.run_directory import STEPS_FILE
+from harness.record.step_log import WHOLE, StepOutcome, StepState
 from harness.text import plural
 
 NAME = "preconditions"
@@ -61,6 +65,7 @@ def check_preconditions(
             for precondition in preconditions
             if precondition.applies and not precondition.met
         ),
+        *_without_effect(state, injections, may_be_idle=generated or bool(optional)),
         *_recovery_findings(state, expected=recovery_expected),
     )
     faults = [injection for injection in injections if not injection.compared]
@@ -76,6 +81,64 @@ def check_preconditions(
         summary += f", and {len(findings) - 1} more"
     counts = {"injections": len(injections), "proved": healed, "idle": idle}
     return result_of(NAME, summary, findings, statistics={"acknowledged_by_clients": acknowledged, **counts})
+
+
+def of_steps(steps: Steps, outcomes: Sequence[StepOutcome]) -> Iterator[PreconditionResult]:
+    """Yield the results of the waits and checks without which the run cannot pass, in time order.
+
+    Unless a wait has stopped the scenario, a last result says if the steps were not executed to their end.
+    """
+    required = {number: step for number, step in walk(steps) if is_precondition(step)}
+    evaluated = [outcome for outcome in outcomes if outcome.number in required]
+    met = {required[outcome.number] for outcome in evaluated if outcome.state is StepState.DONE}
+    for outcome in evaluated:
+        step = required[outcome.number]
+        result = outcome.result
+        is_met_elsewhere = _needs_one_round(step) and step in met
+        if result and outcome.state is StepState.STOPPED:
+            yield replace(result, text=f"{result.text}, so the scenario stopped at step {outcome.number}")
+        elif result and (result.met or not is_met_elsewhere):
+            yield result
+    if steps and not _has_stopped(evaluated) and (why := _why_incomplete(steps, outcomes)):
+        yield PreconditionResult(that="steps", met=False, text=why)
+
+
+def _why_incomplete(steps: Steps, outcomes: Sequence[StepOutcome]) -> str | None:
+    """Return why the log does not show that all necessary steps were executed, or None if it does."""
+    if not outcomes or outcomes[-1].number != WHOLE:
+        return f"{STEPS_FILE} does not show how the steps ended"
+    unfinished = {outcome.number for outcome in outcomes if outcome.state is StepState.UNFINISHED}
+    # A workload may run out of operations during a final sleep, as it may before the time limit.
+    in_final_sleep = isinstance(steps[-1], Sleep) and str(len(steps)) in unfinished
+    if WHOLE in unfinished and not in_final_sleep:
+        return "the clients stopped before the steps had ended"
+    required = {number: step for number, step in walk(steps) if is_precondition(step)}
+    ended = {outcome.number for outcome in outcomes if outcome.state is not StepState.UNFINISHED}
+    evaluated = {required.get(outcome.number) for outcome in outcomes if outcome.result}
+    for number, step in required.items():
+        if number not in ended:
+            return f"the run ended before step {number} had ended"
+        if _needs_one_round(step) and step not in evaluated:
+            return f"step {number} was skipped in every round"
+    return None
+
+
+def _needs_one_round(step: Step) -> bool:
+    return isinstance(step, Check) and step.any_round
+
+
+def optional_injections(steps: Steps, outcomes: Sequence[StepOutcome]) -> set[int]:
+    """Return the ids of the injections that may have no effect: optional ones, and those that a wait prevented."""
+    begun = {outcome.number for outcome in outcomes if outcome.injections}
+    skipped = {outcome.number for outcome in outcomes if outcome.state is StepState.SKIPPED}
+    ids = injection_ids(steps)
+    prevented = (set(ids) if _has_stopped(outcomes) else skipped) - begun
+    injections = ((number, step) for number, step in walk(steps) if isinstance(step, Inject))
+    return {ids[number] for number, step in injections if step.optional or number in prevented}
+
+
+def _has_stopped(outcomes: Sequence[StepOutcome]) -> bool:
+    return any(outcome.state is StepState.STOPPED for outcome in outcomes)
 
 
 def count_moments(points: Iterable[CrashPoint]) -> tuple[int, int]:
@@ -115,7 +178,7 @@ def of_crash_points(points: Sequence[CrashPoint]) -> PreconditionResult:
 
 
 def tally(
-    planned: Sequence[FaultStep], injections: Sequence[Injection], optional: Collection[int] = ()
+    planned: Sequence[Inject], injections: Sequence[Injection], optional: Collection[int] = ()
 ) -> FaultTally:
     """Count the planned faults by outcome.
 
@@ -167,13 +230,13 @@ def _plan_findings(
     generated: bool,
 ) -> Iterator[Finding]:
     """Yield a finding for each fault that is missing, failed, or lacks evidence of its effect or its heal."""
-    stopped_ns = None if state is None else state.final_cut_ns or state.stopped_ns
+    stopped_ns = _stopped_ns(state)
     for injection in injections:
         if generated and _is_disrupted_switchover(injection, injections, stopped_ns):
             continue
-        if not (injection.idle and (generated or injection.step in optional)):
+        may_miss = generated or injection.step in optional
+        if not (injection.idle and may_miss) and not _is_surplus_round(injection, stopped_ns):
             late = _is_late(injection, stopped_ns)
-            may_miss = generated or injection.step in optional
             yield from _injection_findings(injection, late=late, generated=generated, may_miss=may_miss)
         if injection.injected_ns is not None and not injection.heal_proven:
             title = f"nothing shows that {_label(injection)} was healed"
@@ -184,16 +247,27 @@ def _plan_findings(
                 uncertainty=Uncertainty.TIMEOUT,
             )
     faults = [injection for injection in injections if not injection.compared]
-    all_ineffective = all(fault.idle or _is_late(fault, stopped_ns) for fault in faults)
-    if (generated or optional) and faults and all_ineffective:
-        missed = (what for injection in faults for what in _negative_evidence(injection.injected))
-        yield inconclusive_finding(
-            "no fault had any effect while the clients ran", *missed, uncertainty=Uncertainty.UNTESTED
-        )
     if (missing := planned - sum(fault.repeats is None for fault in faults)) > 0:
         yield inconclusive_finding(
             f"{missing} of {planned} faults were never injected", uncertainty=Uncertainty.UNTESTED
         )
+
+
+def _without_effect(
+    state: RunState | None, injections: Sequence[Injection], *, may_be_idle: bool
+) -> Iterator[Finding]:
+    """Yield a finding if single faults were allowed to have no effect, but none of them had one."""
+    faults = [injection for injection in injections if not injection.compared]
+    all_ineffective = all(fault.idle or _is_late(fault, _stopped_ns(state)) for fault in faults)
+    if may_be_idle and faults and all_ineffective:
+        missed = (what for injection in faults for what in _negative_evidence(injection.injected))
+        yield inconclusive_finding(
+            "no fault had any effect while the clients ran", *missed, uncertainty=Uncertainty.UNTESTED
+        )
+
+
+def _stopped_ns(state: RunState | None) -> int | None:
+    return None if state is None else state.final_cut_ns or state.stopped_ns
 
 
 def _is_disrupted_switchover(switch: Injection, faults: Sequence[Injection], stopped_ns: int | None) -> bool:
@@ -204,6 +278,13 @@ def _is_disrupted_switchover(switch: Injection, faults: Sequence[Injection], sto
     until_ns = switch.until_ns or 0
     others = (other for other in faults if other.injection_proven and not _is_late(other, stopped_ns))
     return any(other.from_ns <= until_ns and from_ns <= (other.until_ns or 0) for other in others)
+
+
+def _is_surplus_round(injection: Injection, stopped_ns: int | None) -> bool:
+    """Return whether a step in the background began a further round just as the run ended."""
+    if injection.repeats is None:
+        return False
+    return injection.error == RUN_ENDED if injection.error else _is_late(injection, stopped_ns)
 
 
 def _is_late(injection: Injection, stopped_ns: int | None) -> bool:

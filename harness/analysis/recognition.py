@@ -131,8 +131,7 @@ def _explains(signature: Signature, events: Sequence[_Event], cause: RootCause, 
     """Return whether a cause is a symptom of the issue, and did not appear before the issue's faults."""
     if not (_needs_explanation(cause) and _is_symptom(signature, cause)):
         return False
-    acknowledged_ns = _return_times(cause.lost, run)
-    if acknowledged_ns and not _can_lose(signature, events, min(acknowledged_ns)):
+    if not all(_can_lose(signature, events, at_ns) for at_ns in _return_times(cause.lost, run)):
         return False
     last_fault_ns = max(event.at_ns for event in events if event.fault)
     times_ns = (cause.lost_ns, *(line.at_ns for line in cause.lines), *_return_times(cause.operations, run))

@@ -38,7 +38,6 @@ from harness.analysis import (
     recognition,
     servers,
     statistics,
-    step_preconditions,
 )
 from harness.analysis.checking import detect_damaged_history, out_of_memory, run_catching_errors
 from harness.analysis.grouping import explanation_lines
@@ -134,7 +133,7 @@ def unchecked_result(scenario: Scenario, state: RunState, verdict: Verdict) -> R
         guarantee=scenario.guarantee,
         backend=scenario.backend,
         nodes=scenario.nodes,
-        faults=preconditions.tally(scenario.faults if state.skipped else (), ()),
+        faults=preconditions.tally(scenario.injections if state.skipped else (), ()),
         applies=not scenario.does_not_apply,
         setup_failed=setup_failed,
         seconds=state.seconds,
@@ -165,9 +164,9 @@ def build_recorded_run(recording: Recording, state: RunState, limits: Limits) ->
     others_possible = assembly.is_endpoints(scenario.backend) or assembly.is_deployment(scenario.system)
     only_server = contract.nodes[0] if scenario.nodes == 1 and not others_possible else None
     impossible_effects = {
-        effect: state.left_out[number]
-        for number, step in enumerate(scenario.faults)
-        if number in state.left_out
+        effect: state.left_out[id_]
+        for id_, step in enumerate(scenario.injections)
+        if id_ in state.left_out
         for effect in assembly.fault(step, recording.system).effects or ()
     }
     cut_short = state.cut_short or state.stopped_ns is None
@@ -226,18 +225,20 @@ def _run_checks(run: RecordedRun, recording: Recording, *, killed: bool) -> RunR
     scenario = recording.scenario
     state = recording.state
     checks_before_limit = _check_before_truncation(run, recording)
-    precondition_results = tuple(dict.fromkeys(step_preconditions.of_run(run, recording)))
+    steps = scenario.steps  # the short form has no preconditions and no optional faults
+    precondition_results = tuple(dict.fromkeys(preconditions.of_steps(steps, recording.step_outcomes)))
     if scenario.crash_points_s and state:
         precondition_results += (preconditions.of_crash_points(state.crash_points),)
     measured = statistics.measure(run.history, run.workload, run.injections, state)
-    optional = {number for number, step in enumerate(recording.steps) if step.optional}
+    optional = preconditions.optional_injections(steps, recording.step_outcomes)
+    left_out = state.left_out if state else {}
     final_steps = (FINAL_CUT,) if run.state.final_cut_ns else ()
     precondition_check = preconditions.check_preconditions(
         state,
         run.injections,
         acknowledged=measured.by_clients,
         preconditions=precondition_results,
-        planned=len(recording.steps) + len(final_steps),
+        planned=len(scenario.injections) - len(left_out) + len(final_steps),
         optional=optional,
         generated=scenario.generated,
         recovery_expected=run.recovery_expected,
@@ -274,7 +275,7 @@ def _run_checks(run: RecordedRun, recording: Recording, *, killed: bool) -> RunR
     why = next((precondition.text for precondition in precondition_results if not precondition.applies), "")
     if why and result.verdict is Verdict.PASSED:
         result = replace(result, verdict=Verdict.INCONCLUSIVE, skipped=why, applies=False)
-    faults = preconditions.tally(scenario.faults + final_steps, run.injections, optional)
+    faults = preconditions.tally(scenario.injections + final_steps, run.injections, optional)
     # Only the statistics of this expectation are used. It does not affect the verdict.
     failovers = check_expectations({"failover": "shown"}, run, ()).statistics
     result = replace(
@@ -310,7 +311,7 @@ def _conclude(
         latency=measured.latency,
         measurement=msgspec.convert(measurement, Measurement | None),
         stretches=measured.stretches,
-        injections=tuple(run.injections),
+        injections=tuple(sorted(run.injections, key=lambda injection: injection.id)),
         warnings=(*state.warnings, *truncation_warning),
     )
     if run.state.absences:  # the other checks only repeat that they lack a server

@@ -5,9 +5,10 @@ Acked defines its own scenarios in `harness.scenario.builtin`. An adapter adds s
 and a fault declares those that `acked verify --fault` runs in `Fault.in_matrix`. For example:
 
     def slow_replicas(timing):
-        end_s = destroyed_at_s(timing.calm_s)
-        yield FaultStep(fault="slow-disk", target="replicas", at_s=0, for_s=end_s, bind="slow")
-        yield from destroy_primary(timing, timing.calm_s, writes_attempted("slow", timing.bound_s))
+        yield timing.require(NEXT_WRITE)
+        yield Inject("slow-disk", "replicas", name="slow")
+        yield timing.require(writes_attempted(timing.bound_s, since="slow"))
+        yield from destroy_primary(timing, heal("slow"))
 
     SLOW_REPLICAS = FaultScenario(
         what="the replicas' disks are slow, and the primary is destroyed",
@@ -17,8 +18,7 @@ and a fault declares those that `acked verify --fault` runs in `Fault.in_matrix`
         failover=True,
     )
 
-A *step* injects one fault. A *precondition* must be met for a run to be a valid test. A *contract* describes the
-guarantees of a system's replication mode.
+`harness.api.steps` defines the steps. A *contract* describes the guarantees of a system's replication mode.
 """
 
 import enum
@@ -29,9 +29,20 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
+from harness.api.conditions import Condition, ConditionKind
 from harness.api.contract import Contract, Failover
 from harness.api.runbook import PROMOTE
-from harness.api.steps import MOST_ADVANCED, Condition, FaultStep, Precondition, PreconditionKind
+from harness.api.steps import (
+    MOST_ADVANCED,
+    Block,
+    Check,
+    Heal,
+    Inject,
+    Sleep,
+    Step,
+    Unmet,
+    Wait,
+)
 from harness.randomness import Draws
 
 THIS_FAULT = "this fault"
@@ -43,8 +54,8 @@ DELAY = "flaky"
 PIN = "pin-clients"
 """The fault that makes some clients write to its targets, whatever their roles."""
 
-STEP_GAP_S = 0.05
-"""A short delay that keeps consecutive steps in order."""
+MOMENT_S = 0.05
+"""A time in which the messages and requests that are under way arrive."""
 
 BRIEF_S = 0.3
 """The downtime of a node that restarts immediately. It is shorter than any leader lease."""
@@ -55,8 +66,8 @@ LAG_S = 0.5
 SOME_WRITES = 5
 """The number of writes that is enough to show that a server keeps working during a fault."""
 
-TOOK_EFFECT = (Precondition(PreconditionKind.TOOK_EFFECT),)
-"""The precondition that a fault took effect."""
+NEXT_WRITE = Condition(ConditionKind.NEXT_WRITE)
+"""A scenario requires this before its first fault, so that the fault meets writes that are in progress."""
 
 
 class Group(enum.StrEnum):
@@ -103,7 +114,7 @@ class ScenarioTiming(Struct, frozen=True, kw_only=True):
 
     @property
     def alone_s(self) -> float:
-        """The minimum time for which a primary must run without replicas. Preconditions may extend it."""
+        """The minimum time for which a primary must run without replicas. A wait may extend it."""
         return self.calm_s if self.failover_timeout_s else self.beyond_s
 
     @property
@@ -126,23 +137,38 @@ class ScenarioTiming(Struct, frozen=True, kw_only=True):
         """Whether only an operator replaces the primary."""
         return self.contract.failover.kind is Failover.MANUAL
 
+    @property
+    def generous_s(self) -> float:
+        """The longest time that a step waits for a condition without which the run is inconclusive."""
+        return self.bound_s if self.failover_timeout_s else self.bound_s + self.start_s / 4
+
+    def require(self, condition: Condition, within_s: float | None = None) -> Wait:
+        """Return a wait that stops the scenario if it is not met.
+
+        Its limit is the time that the condition itself requires, plus `within_s` or by default `generous_s`.
+        """
+        return Wait(condition, round(condition.seconds + (within_s or self.generous_s), 3))
+
+    def prefer(self, condition: Condition, within_s: float | None = None) -> Wait:
+        """Return a wait after which the scenario continues in any case. `within_s` defaults to `bound_s`."""
+        return replace(self.require(condition, within_s or self.bound_s), otherwise=Unmet.CONTINUE)
+
 
 class FaultScenario(Struct, frozen=True, kw_only=True):
     """A sequence of faults that `acked verify` runs against each replication mode.
 
-    Acked delays the steps until the clients are writing, limits their waits, and makes the run long enough for
-    them. It also shortens the system's timeouts if they are too long to wait for.
+    Acked lets the clients work without faults before and after the steps. It also shortens the system's timeouts
+    if they are too long to wait for.
     """
 
     what: str
     """A description of what happens."""
     asks: str
     """The question about the system that the scenario answers."""
-    steps: Callable[[ScenarioTiming], Iterator[FaultStep]]
-    """Yields the steps. Their times are relative to the first fault."""
+    steps: Callable[[ScenarioTiming], Iterator[Step]]
+    """Yields the steps in the order in which they are executed."""
     verbatim: bool = False
-    """If true, Acked adjusts neither the steps nor the cluster, and ignores the fields below. The times of the
-    steps are then relative to the start of the clients."""
+    """If true, Acked adds no steps, does not adjust the cluster, and ignores the fields below."""
     group: Group = Group.CRASHES
     nodes: int = 1
     """The minimum number of nodes that store data."""
@@ -180,15 +206,14 @@ def single_fault(
     If `target` is None, the fault's default target is used. With `seeded`, the fault also gets the option `seed`.
     """
 
-    def steps(timing: ScenarioTiming) -> Iterator[FaultStep]:
+    def steps(timing: ScenarioTiming) -> Iterator[Step]:
         start_share = 0.25 + random.Random(timing.seed ^ 1).uniform(0.0, 0.1)
-        yield FaultStep(
-            fault=THIS_FAULT,
-            target=target,
-            at_s=round(start_share * timing.time_limit_s, 3),
-            for_s=round(0.4 * timing.time_limit_s, 3),
-            options={**options, "seed": timing.seed % 2**31} if seeded else options,
-        )
+        all_options = {**options, "seed": timing.seed % 2**31} if seeded else options
+        yield sleep(start_share * timing.time_limit_s)
+        yield Inject(THIS_FAULT, target, name="fault", options=all_options)
+        yield sleep(0.4 * timing.time_limit_s)
+        yield heal("fault")
+        yield sleep((0.6 - start_share) * timing.time_limit_s)
 
     return FaultScenario(
         what="one fault is injected and healed", asks="does the guarantee hold?", steps=steps, verbatim=True
@@ -211,81 +236,92 @@ def without_successor(contract: Contract) -> str:
     return ""
 
 
-def writes_attempted(since: str | None, seconds: float, of: str | None = None) -> Precondition:
-    """Return a precondition: after step `since`, clients attempted several writes or blocked for `seconds`."""
-    return Precondition(
-        PreconditionKind.TRIED, of=of, since=since, count=SOME_WRITES, seconds=round(seconds, 3)
-    )
+def sleep(seconds: float) -> Sleep:
+    """Return a step that sleeps for this time, rounded to milliseconds."""
+    return Sleep(round(seconds, 3))
 
 
-def writes_acknowledged(*, since: str | None = None, after: str | None = None) -> Precondition:
-    """Return a precondition: several writes were acknowledged `since` a step began, or `after` it ended."""
-    return Precondition(PreconditionKind.ACKNOWLEDGED, since=since, after=after, count=SOME_WRITES)
+def heal(*names: str) -> Heal:
+    """Return a step that heals the named injections concurrently."""
+    return Heal(names)
 
 
-def pin(until_s: float, *preconditions: Precondition) -> FaultStep:
-    """Return a step named `old` that keeps some clients connected to the current primary."""
-    return FaultStep(
-        fault=PIN,
-        target="primary",
-        at_s=-STEP_GAP_S,
-        for_s=until_s + STEP_GAP_S,
-        bind="old",
-        during=preconditions,
-    )
+def took_effect(name: str, count: int = 1) -> Check:
+    """Return a check that a healed injection took effect on at least `count` nodes."""
+    return Check(Condition(ConditionKind.TOOK_EFFECT, (name,), count=count))
+
+
+def writes_attempted(
+    seconds: float,
+    *,
+    of: str | None = None,
+    since: str | None = None,
+    after: str | None = None,
+    count: int = SOME_WRITES,
+) -> Condition:
+    """Return the condition that `count` writes were acknowledged, or that writes were blocked for `seconds`."""
+    subjects = (of,) if of else ()
+    return Condition(ConditionKind.TRIED, subjects, since, after, count, round(seconds, 3))
+
+
+def writes_acknowledged(
+    *, since: str | None = None, after: str | None = None, count: int = SOME_WRITES
+) -> Condition:
+    """Return the condition that writes were acknowledged `since` an injection began, or `after` it ended."""
+    return Condition(ConditionKind.ACKNOWLEDGED, since=since, after=after, count=count)
+
+
+def restart(crash: Inject, down_s: float = BRIEF_S) -> Iterator[Step]:
+    """Yield steps that inject a named fault, heal it after `down_s`, and check that it took effect."""
+    assert crash.name, "only a named injection can be healed"
+    yield crash
+    yield sleep(down_s)
+    yield heal(crash.name)
+    yield took_effect(crash.name)
+
+
+def rejoin(timing: ScenarioTiming, *names: str, within_s: float | None = None) -> Iterator[Step]:
+    """Wait until, after the heal of the last named injection, writes resume and all their nodes catch up."""
+    yield timing.require(writes_acknowledged(after=names[-1]), within_s)
+    yield timing.require(Condition(ConditionKind.CAUGHT_UP, names, after=names[-1]), within_s)
 
 
 def destroy_primary(
-    timing: ScenarioTiming,
-    at_s: float,
-    *preconditions: Precondition,
-    primary: str = "last-primary",
-    replicas_down: bool = False,
-) -> Iterator[FaultStep]:
-    """Yield steps that cut the primary's power and erase its disk.
+    timing: ScenarioTiming, *meanwhile: Step, primary: str = "last-primary", replicas_down: str | None = None
+) -> Iterator[Step]:
+    """Yield steps that cut the primary's power, erase its disk, and restart it once a new primary accepts writes.
 
-    The node restarts once a new primary accepts writes. The caller should heal its other faults at
-    `destroyed_at_s(at_s)`. If failover is manual, a replica is promoted shortly after that time.
+    The steps `meanwhile` come before the failover, and usually heal the other faults. If failover is manual, a
+    replica is then promoted. The power cut is named `destroyed`.
 
-    A user's deployment keeps the disk unless it fails over, because an empty primary would always lose writes.
-    With `replicas_down`, its manager may refuse to promote a replica that the step named `alone` took down.
+    A user's deployment keeps the disk unless it fails over, because an empty primary would always lose writes. Its
+    manager may refuse to promote a replica that the injection named by `replicas_down` took down.
     """
-    cut = FaultStep(
-        fault="power-cut",
-        otherwise="kill",
-        target=primary,
-        at_s=at_s,
-        for_s=LAG_S,
-        before=preconditions,
-        bind="lost",
-    )
-    wipe = FaultStep(
-        fault="disk-loss",
-        target="$lost",
-        at_s=at_s + STEP_GAP_S,
-        for_s=LAG_S - 2 * STEP_GAP_S,
-        until=Condition.ACKNOWLEDGED,
-    )
-    # `failover_timeout_s` is set for a user's deployment. Its disk is erased only once there is a new primary.
+    erase = Inject("disk-loss", "$destroyed", name="erased")
+    # The sleep keeps a late reply of the old primary from ending the wait.
+    await_successor = (sleep(BRIEF_S), timing.prefer(NEXT_WRITE), heal("erased"))
     if timing.failover_timeout_s:
-        replaced = Precondition(PreconditionKind.REPLACED, of="lost")
+        replaced = Condition(ConditionKind.REPLACED, ("destroyed",), since="destroyed")
         if replicas_down and not timing.manual:
-            # With `count=0`, a run without a failover is not applicable instead of inconclusive.
-            replaced = replace(replaced, since="alone", count=0)
-        cut = replace(cut, otherwise=None, for_s=3 * LAG_S, during=(replaced,))
-        wipe = replace(wipe, at_s=at_s + LAG_S, when=Condition.NEW_PRIMARY, optional=True)
-    yield from (cut, wipe)
+            replaced = Condition(ConditionKind.REPLACED_IF_SAFE, ("destroyed",), since=replicas_down)
+        failover = Wait(Condition(ConditionKind.NEW_PRIMARY), timing.bound_s, Unmet.SKIP)
+        yield Inject("power-cut", primary, name="destroyed")
+        yield from meanwhile
+        yield from _promote_most_advanced(timing)
+        yield Block((failover, replace(erase, optional=True), *await_successor))
+        yield sleep(LAG_S)  # the check needs a sample of the new primary's status
+        yield Check(replaced)
+    else:
+        yield Inject("power-cut", primary, name="destroyed", otherwise="kill")
+        yield erase
+        yield from meanwhile
+        yield from _promote_most_advanced(timing)
+        yield from await_successor
+    yield heal("destroyed")
+
+
+def _promote_most_advanced(timing: ScenarioTiming) -> Iterator[Step]:
     if timing.manual:
-        yield FaultStep(
-            fault=PROMOTE,
-            target=MOST_ADVANCED,
-            at_s=destroyed_at_s(at_s) + 2 * STEP_GAP_S,
-            when=Condition.REPLICAS_RECOVERED,
-            wait_s=timing.start_s,
-            optional=True,
-        )
-
-
-def destroyed_at_s(at_s: float) -> float:
-    """Return the time at which the primary is fully destroyed, if its destruction begins at `at_s`."""
-    return at_s + 2 * STEP_GAP_S
+        recovered = Wait(Condition(ConditionKind.REPLICAS_RECOVERED), timing.start_s, Unmet.SKIP)
+        yield sleep(2 * MOMENT_S)
+        yield Block((recovered, Inject(PROMOTE, MOST_ADVANCED, optional=True)))

@@ -70,6 +70,9 @@ DAMAGE = (Effect.DISK_DAMAGED, Effect.BIT_FLIPPED)
 UNRELIABLE_DISK = (*DAMAGE, Effect.FLUSHES_LIED)
 """After these effects, a node may refuse to use its disk."""
 
+RUN_ENDED = "the run ended before its targets were found"
+"""The `error` of an injection that had only just begun, or still waited for its trigger, when the steps ended."""
+
 BLANK_DISK = "on a blank disk"
 """The `Evidence.remark` of a heal that replaced the disk of `Evidence.node`."""
 

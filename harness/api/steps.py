@@ -1,12 +1,26 @@
-"""Defines `FaultStep`, which is one entry of a scenario's fault plan, and the conditions that it can wait for."""
+"""Defines the steps of a scenario, which Acked executes in order while the clients work.
+
+For example, these steps keep the primary down until another node has taken over:
+
+    Inject("kill", "primary", name="old")
+    Wait(Condition(ConditionKind.NEW_PRIMARY))
+    Heal(("old",))
+
+A name refers to the latest injection that has it, so a name can be used again once its fault has been healed.
+Steps are plain data. `harness.run.sequencer` executes them, and `harness.scenario.step_file` reads and writes
+them.
+"""
 
 import enum
+import math
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Annotated, Any
 
 from msgspec import Struct
+from msgspec.structs import replace
 
+from harness.api.conditions import Condition
 from harness.api.options import Range
 
 MOST_ADVANCED = "most-advanced"
@@ -17,152 +31,209 @@ SUCCESSOR = "successor"
 """The fault target that selects the most advanced replica, once enough replicas have intact logs."""
 
 NOTHING = "nothing"
-"""A value for `FaultStep.otherwise`: if the backend does not support the fault, the step is skipped."""
+"""A value for `Inject.otherwise`: if the backend does not support the fault, the step is skipped."""
 
-
-class Condition(enum.StrEnum):
-    """What a step can wait for. `docs/reference/scenarios.md` defines each condition."""
-
-    ACKNOWLEDGED = "acknowledged"
-    NEW_PRIMARY = "new-primary"
-    VOTED = "voted"
-    CATCHING_UP = "catching-up"
-    CAUGHT_UP = "caught-up"
-    REPLICAS_RECOVERED = "replicas-recovered"
-    OVERDUE = "overdue"
-
-
-class PreconditionKind(enum.StrEnum):
-    """What a precondition can require. `docs/reference/scenarios.md` defines each kind."""
-
-    ACKNOWLEDGED = "acknowledged"
-    WRITING = "writing"
-    TRIED = "tried"
-    SUCCESSOR = "successor"
-    REPLACED = "replaced"
-    RETURNED = "returned"
-    RAN = "ran"
-    CAUGHT_UP = "caught-up"
-    REBUILDING = "rebuilding"
-    TOOK_EFFECT = "took-effect"
-    NEEDED_ROOM = "needed-room"
-    JUST_VOTED = "just-voted"
-    LONGER_LOG = "longer-log"
-    KEPT_WAITING = "kept-waiting"
-
-
-class Precondition(Struct, frozen=True, omit_defaults=True):
-    """Something that must happen for a run to be a valid test. If it does not happen, the run is inconclusive."""
-
-    that: PreconditionKind
-    of: str | None = None
-    """The name of a step. The precondition applies to the nodes that this step targets."""
-    since: str | None = None
-    """The name of a step. Only events after that step's fault was injected count."""
-    after: str | None = None
-    """The name of a step. Only events after that step's fault was healed count."""
-    count: Annotated[int, Range(least=0, most=10**9)] = 1
-    """How many events are required."""
-    seconds: Annotated[float, Range(least=0)] = 0.0
-    """How much time is required, for the kinds that involve a duration."""
-
-    @property
-    def names(self) -> tuple[str, ...]:
-        """The names of the steps to which the precondition refers."""
-        return tuple(filter(None, (self.of, self.since, self.after)))
-
-    @property
-    def sampled(self) -> bool:
-        """Whether the precondition is checked by sampling a node's status."""
-        return self.that in (
-            PreconditionKind.REPLACED,
-            PreconditionKind.RAN,
-            PreconditionKind.CAUGHT_UP,
-            PreconditionKind.REBUILDING,
-        )
-
-    @property
-    def by_chance(self) -> bool:
-        """Whether the precondition depends on timing, so that a plan needs to meet it in only one of its steps."""
-        return self.that in (
-            PreconditionKind.JUST_VOTED,
-            PreconditionKind.LONGER_LOG,
-            PreconditionKind.KEPT_WAITING,
-            PreconditionKind.NEEDED_ROOM,
-        )
-
-    @property
-    def awaited(self) -> bool:
-        """Whether a step can wait for the precondition. Some can be checked only after the fault is healed."""
-        return not self.by_chance and self.that not in (
-            PreconditionKind.REPLACED,
-            PreconditionKind.TOOK_EFFECT,
-        )
-
+ANONYMOUS = "_"
+"""A name with this prefix is not a target, does not affect the targets `others` and `next`, and is not
+reported."""
 
 MOST_REPETITIONS = 10_000
 
-WAIT_S = 5.0
-"""How long a step waits for a condition, unless it has a `wait_s`."""
+
+class _Step(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True, tag=str.lower):
+    """The options that all steps share when they are saved as JSON."""
 
 
-class Repeat(Struct, frozen=True, kw_only=True):
-    """Injects a step's fault again after each heal. The scenario's clock is paused meanwhile."""
+class Inject(_Step, frozen=True):
+    """Injects a fault, and ends when the fault is in effect. The fault lasts until it is healed or the run ends.
 
-    times: Annotated[int, Range(least=1, most=MOST_REPETITIONS)]
-    """The maximum number of repetitions."""
-    within_s: Annotated[float, Range(above=0, most=3600)]
-    """No repetition begins later than this after the first injection."""
-    pause_s: Annotated[float, Range(least=0)] = 0.0
-    """How long the clients work before each repetition."""
-
-
-class FaultStep(Struct, frozen=True, kw_only=True):
-    """One entry of the fault plan: a fault, with its targets and its timing."""
+    If the fault has a trigger, the step ends once the targets are being watched, and the fault is injected when
+    one of them reaches the trigger.
+    """
 
     fault: str
+    target: str | None = None
+    """A role, a node, `$name` for the targets of an earlier injection, or several of these joined by "+".
+    Each target that follows " - " is left out."""
+    name: str | None = None
+    """The name by which later steps refer to this injection (`as` in YAML)."""
+    options: Mapping[str, Any] = {}
     otherwise: str | None = None
     """The fault to inject if the backend does not support `fault` (`or` in YAML). It gets no options."""
-    target: str | None = None
-    """A role, a node, `$name` for the targets of an earlier step, or several of these joined by "+".
-    Each target that follows " - " is left out."""
-    at_s: Annotated[float, Range(least=0)]
-    """The time of the injection, relative to the start of the clients."""
-    for_s: Annotated[float | None, Range(above=0)] = None
-    """How long the fault lasts. If it is None, the fault is healed at the end of the run."""
-    when: Condition | None = None
-    """A condition that the injection waits for."""
-    until: Condition | None = None
-    """A condition that must be true before the fault is healed."""
-    before: tuple[Precondition, ...] = ()
-    """The preconditions that the injection waits for, before it waits for `when`."""
-    during: tuple[Precondition, ...] = ()
-    """The preconditions to meet between injecting the fault and healing it."""
-    wait_s: Annotated[float | None, Range(above=0, most=3600)] = None
-    """The maximum duration of each wait. The scenario's clock is paused while a step waits."""
     optional: bool = False
-    """Whether to skip the step if `when` never becomes true. The fault may also find nothing to act on."""
+    """Whether the fault may find nothing to act on."""
     quiet: bool = False
     """Whether the clients finish their calls and pause until the fault has been injected."""
-    punctual: bool = False
-    """Whether `for_s` keeps running while other steps wait. Later steps then do not wait for the heal either."""
-    repeat: Repeat | None = None
-    bind: str | None = None
-    """The name by which other steps refer to this step (`as` in YAML)."""
-    options: Mapping[str, Any] = {}
 
     @property
     def target_parts(self) -> list[str]:
-        """The roles, nodes and names of steps that `target` mentions."""
+        """The roles, nodes and names of injections that `target` mentions."""
         return [part.strip() for part in re.split(r"\+| - ", self.target)] if self.target else []
 
-    @property
-    def longest_wait_s(self) -> float:
-        """The longest time by which the step's conditions, preconditions and repetitions can delay the plan."""
-        conditions_s = sum(self.wait_s or WAIT_S for condition in (self.when, self.until) if condition)
-        repeats_s = self.repeat.within_s + (self.for_s or 0) if self.repeat else 0
-        return conditions_s + repeats_s + self.bound_s(self.before) + self.bound_s(self.during)
 
-    def bound_s(self, preconditions: tuple[Precondition, ...]) -> float:
-        """Return how long the step waits for these preconditions."""
-        return max((condition.seconds + (self.wait_s or WAIT_S) for condition in preconditions), default=0.0)
+class Heal(_Step, frozen=True):
+    """Heals the named injections concurrently, and ends when all of them have been healed."""
+
+    names: tuple[str, ...]
+
+
+class Sleep(_Step, frozen=True):
+    """Lets time pass."""
+
+    seconds: float
+
+
+class Unmet(enum.StrEnum):
+    """What happens if a wait reaches its time limit."""
+
+    STOP = "stop"
+    """All steps end, all faults are healed, and the run cannot pass."""
+    CONTINUE = "continue"
+    SKIP = "skip"
+    """The remaining steps of the same list are skipped, except those that heal."""
+
+
+class Wait(_Step, frozen=True):
+    """Waits until a condition is met."""
+
+    condition: Condition
+    within_s: Annotated[float | None, Range(above=0)] = None
+    otherwise: Unmet = Unmet.STOP
+    """`else` in YAML."""
+
+    def limit_s(self, default_s: float) -> float:
+        """Return `within_s`, or else `default_s` plus the time that the condition itself requires."""
+        return self.within_s or default_s + self.condition.seconds
+
+
+class Check(_Step, frozen=True):
+    """Evaluates a condition without waiting. If it is not met, the steps continue, but the run cannot pass."""
+
+    condition: Condition
+    any_round: bool = False
+    """Whether it is enough that one such check of an equal condition is met, at any time in the run."""
+
+
+class Block(_Step, frozen=True):
+    """Executes its steps in order. It forms a branch of `Parallel`, or limits what a wait can skip."""
+
+    steps: "Steps"
+
+
+class Repeat(_Step, frozen=True):
+    """Executes its steps in several *rounds*.
+
+    It ends early after a round in which a fault could not be injected or healed, or if the backend supports none
+    of its faults.
+    """
+
+    steps: "Steps"
+    times: Annotated[int, Range(least=1, most=MOST_REPETITIONS)] = MOST_REPETITIONS
+    within_s: Annotated[float | None, Range(above=0)] = None
+    """No round begins later than this after the first."""
+
+
+class Parallel(_Step, frozen=True):
+    """Starts all of its steps at once, and ends when all of them have ended."""
+
+    steps: "Steps"
+
+
+class Background(_Step, frozen=True):
+    """Executes its steps in order while the following steps proceed. The run does not wait for it."""
+
+    steps: "Steps"
+
+
+Compound = Block | Repeat | Parallel | Background
+Step = Inject | Heal | Sleep | Wait | Check | Compound
+Steps = tuple[Step, ...]
+
+
+def numbered(steps: Iterable[Step], parent: str = "") -> Iterator[tuple[str, Step]]:
+    """Yield each step of one list with its number. The second step within step 3 has the number "3.2"."""
+    prefix = f"{parent}." if parent else ""
+    for position, step in enumerate(steps, 1):
+        yield f"{prefix}{position}", step
+
+
+def walk(steps: Iterable[Step], parent: str = "") -> Iterator[tuple[str, Step]]:
+    """Yield all steps with their numbers, including nested steps, from top to bottom."""
+    for number, step in numbered(steps, parent):
+        yield number, step
+        if isinstance(step, Compound):
+            yield from walk(step.steps, number)
+
+
+def injections_in(steps: Iterable[Step]) -> tuple[Inject, ...]:
+    """Return all steps that inject a fault. The index of each is the id of its first `Injection`."""
+    return tuple(step for _, step in walk(steps) if isinstance(step, Inject))
+
+
+def injection_ids(steps: Iterable[Step]) -> Mapping[str, int]:
+    """Map the number of each step that injects a fault to the id of its first `Injection`."""
+    numbers = (number for number, step in walk(steps) if isinstance(step, Inject))
+    return {number: id_ for id_, number in enumerate(numbers)}
+
+
+def conditions_in(steps: Iterable[Step]) -> tuple[Condition, ...]:
+    """Return the conditions of all waits and checks."""
+    return tuple(step.condition for _, step in walk(steps) if isinstance(step, Wait | Check))
+
+
+def is_precondition(step: Step) -> bool:
+    """Return whether a step has a condition without which the run cannot pass."""
+    return isinstance(step, Check) or (isinstance(step, Wait) and step.otherwise is Unmet.STOP)
+
+
+def rewrite(steps: Iterable[Step], change: Callable[[Step], Step | None]) -> Steps:
+    """Apply `change` to each step that contains no others, from top to bottom.
+
+    A step for which it returns None is dropped, and so is a compound step that becomes empty.
+    """
+    rewritten = list[Step]()
+    for step in steps:
+        if isinstance(step, Compound):
+            if nested := rewrite(step.steps, change):
+                rewritten.append(replace(step, steps=nested))
+        elif changed := change(step):
+            rewritten.append(changed)
+    return tuple(rewritten)
+
+
+def least_s(step: Step) -> float:
+    """Return how long a step takes if no injection, heal or wait takes any time."""
+    match step:
+        case Sleep(seconds):
+            return seconds
+        case Repeat(steps, times, None):
+            return times * least_s(Block(steps))
+        case Repeat(steps, times, within_s) if within_s and times == MOST_REPETITIONS:
+            return max(within_s, least_s(Block(steps)))
+        case Block(steps) | Repeat(steps):
+            return sum(map(least_s, steps))
+        case Parallel(steps):
+            return max(map(least_s, steps), default=0.0)
+    return 0.0
+
+
+def longest_s(step: Step, *, wait_s: float, action_s: float) -> float:
+    """Return how long a step takes if each wait reaches its limit, which is `wait_s` by default.
+
+    Each injection and each heal is assumed to take `action_s`.
+    """
+    nested = step.steps if isinstance(step, Compound) else ()
+    nested_s = [longest_s(inner, wait_s=wait_s, action_s=action_s) for inner in nested]
+    match step:
+        case Inject() | Heal():
+            return action_s
+        case Wait():
+            return step.limit_s(wait_s)
+        case Repeat(_, times, within_s):
+            round_s = sum(nested_s)
+            return min(times * round_s, (within_s or math.inf) + round_s)
+        case Block():
+            return sum(nested_s)
+        case Parallel():
+            return max(nested_s, default=0.0)
+    return least_s(step)

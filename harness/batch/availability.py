@@ -188,9 +188,9 @@ class _MachineTrial:
             )
             return next(map(str, reasons), None)
         system = assembly.system(subject)
-        plan = [(step, assembly.fault(step, system)) for step in subject.faults]
+        plan = {id_: (step, assembly.fault(step, system)) for id_, step in enumerate(subject.injections)}
         chosen = capabilities.apply_fallbacks(plan, cluster=cluster, system=system)
-        return capabilities.lacking(chosen, cluster=cluster, system=system)
+        return capabilities.lacking(chosen.values(), cluster=cluster, system=system)
 
     async def _start(self, scenario: Scenario | None) -> str | None:
         """Start the machines and set up the system. Return an error message, or None on success."""
@@ -230,7 +230,7 @@ def fit(fuzz_target: FuzzTarget, named: Collection[str] = ()) -> FuzzTarget:
         for need in (*capabilities.BUILT_IN, *needed)
         if not issubclass(need, plugins.Interface)
     }
-    sample = replace(scenarios.scenario(0, fuzz_target), faults=())
+    sample = replace(scenarios.scenario(0, fuzz_target), steps=(), faults=())
     # The subject "" is a scenario without faults, which shows whether the system runs on the backend at all.
     answers = on_backend(backend, {"": sample, **subjects})
     if answers[""].works is False:

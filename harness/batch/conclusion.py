@@ -19,10 +19,10 @@ from msgspec.structs import replace
 
 from harness import files
 from harness.analysis import log_patterns, problems
+from harness.api.conditions import ConditionKind
 from harness.api.configuration import Measurement
 from harness.api.fault_scenario import FaultScenario, Group
 from harness.api.machine import describe_unexpected_exits
-from harness.api.steps import PreconditionKind
 from harness.batch import batch_directory, verdict
 from harness.batch.batch_directory import FAILED_SCENARIOS
 from harness.batch.known_findings import KnownFinding, suggest_entry
@@ -288,7 +288,7 @@ def probes(runs: Sequence[RunSummary], suffix: str = "") -> Iterator[ProbeAnswer
             answer = ProbeAnswer(title=title + suffix, directory=run.directory, measurement=run.measurement)
             alike = (peer for peer in runs if (peer.mode, peer.backend) == (run.mode, run.backend))
             facts = (fact for peer in alike if peer.fault == "replicas-down" for fact in peer.preconditions)
-            tried = next((fact for fact in facts if fact.that == PreconditionKind.TRIED and fact.met), None)
+            tried = next((fact for fact in facts if fact.that == ConditionKind.TRIED and fact.met), None)
             if tried and any(copy.guaranteed for copy in run.measurement.copies[1:]):
                 text = f"With all replicas down, the primary {_describe_wait(tried)}."
                 answer = replace(answer, without_replicas=text, gave_up_s=tried.gave_up_s)

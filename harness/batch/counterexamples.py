@@ -240,4 +240,4 @@ class _Trials:
 
 
 def _count_faults(scenario: Scenario) -> int:
-    return len(scenario.faults) + (1 if scenario.final_power_cut else 0)
+    return len(scenario.injections) + (1 if scenario.final_power_cut else 0)

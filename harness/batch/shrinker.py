@@ -3,11 +3,13 @@
 For a simulated run, the shrinker first turns the client operations into a script with fixed times, so that
 dropping one operation does not change when the others start. It keeps each smaller scenario in which the violation
 recurs with the same root cause. Runs on real machines are slow and never repeat exactly, so for those runs the
-shrinker only removes faults and lowers the time limit.
+shrinker only removes faults and shortens the run.
 
-A *step* is one entry in the scenario's list of faults. The *script* is a workload whose option `calls` lists each
-operation with its time. A *candidate* is a smaller variant of `best`, the smallest scenario known to fail. The
-first candidates keep only the *suspects*, which are the steps that the explanation of the violation names.
+The *script* is a workload whose option `calls` lists each operation with its time. A *candidate* is a smaller
+variant of `best`, the smallest scenario known to fail. `harness.scenario.editing` builds candidates from steps and
+from their short form. The first candidates keep only the *suspects*, which are the injections that the explanation
+of the violation names. A *delay* is a sleep, or a wait after which the steps continue in any case. Other waits are
+removed only with their injections, because the shrunk scenario could otherwise pass without testing anything.
 
 Candidates may run concurrently, but `_Shrinker._attempt` takes the first failing one in its list, and uses up no
 tries for those after it. The result of simulated shrinking therefore does not depend on the concurrency.
@@ -25,13 +27,16 @@ from msgspec.structs import replace
 from harness import files
 from harness.api.injection import Injection
 from harness.api.planning import BUG
-from harness.api.steps import FaultStep
+from harness.api.steps import Inject, Sleep, Step, Unmet, Wait, rewrite, walk
+from harness.errors import UsageError
 from harness.history.recorder import Line
 from harness.record import run_state
 from harness.record.recording import read_injections
 from harness.record.run_directory import HISTORY_FILE, INJECTIONS_FILE
-from harness.scenario import assembly
-from harness.scenario.scenario import Scenario
+from harness.scenario import assembly, editing
+from harness.scenario.editing import Span
+from harness.scenario.scenario import Scenario, numbered_replicas
+from harness.scenario.timed_faults import TimedFault
 
 TAIL_S = 0.2
 """The smallest number of seconds by which the shrinker attempts to shorten a simulated run."""
@@ -45,7 +50,6 @@ PAUSE_S = 0.05
 SCRIPT = "script"
 
 T = TypeVar("T")
-Steps = tuple[FaultStep, ...]
 
 
 class Trials(Protocol):
@@ -61,10 +65,10 @@ class Trials(Protocol):
 async def shrink(scenario: Scenario, suspects: Collection[int], trials: Trials, tries: int) -> Scenario:
     """Return the smallest failing scenario found within `tries` runs. The given scenario must fail.
 
-    `suspects` has the ids of injections. The id of a step's first injection is the index of that step.
+    `suspects` has the ids of injections. A step's first injection has its index in `scenario.injections`.
     """
     shrinker = _Shrinker(scenario, trials, tries)
-    selections = _select_suspects(scenario.faults, suspects)
+    selections = _select_suspects(scenario, suspects)
     if assembly.is_simulator(scenario.backend):
         await shrinker.shrink_simulated(selections)
     else:
@@ -103,9 +107,9 @@ class _Shrinker:
         self._trials = trials
         self._left = tries
 
-    async def shrink_simulated(self, selections: Sequence[Steps]) -> None:
+    async def shrink_simulated(self, selections: Sequence[set[int]]) -> None:
         """Drop faults, replace the workload with a script, and then make two passes of all reductions."""
-        await self._attempt([replace(self.best, faults=steps) for steps in selections])
+        await self._attempt([editing.with_injections(self.best, ids) for ids in selections])
         await self._drop_faults()
         if self.best.workload != SCRIPT:
             for scripted in as_script(self.best, await self._trials.record(self.best)):
@@ -116,30 +120,29 @@ class _Shrinker:
                 await self._cut_script()
                 await self._minimize(_calls(self.best), _with_calls)
             await self._drop_faults()
+            await self._drop_delays()
             await self._simplify()
 
-    async def shrink_real(self, selections: Sequence[Steps]) -> None:
-        """Try the suspects, drop whole groups of faults, lower the time limit, and then drop single faults."""
+    async def shrink_real(self, selections: Sequence[set[int]]) -> None:
+        """Try the suspects, drop whole groups of faults, shorten the run, and then drop single steps."""
         # A violation often recurs only in some real runs, so each selection is tried twice.
-        await self._attempt([_with_steps(self.best, steps) for steps in selections] * 2)
+        await self._attempt([_condensed(self.best, ids) for ids in selections] * 2)
         # Shorten the run first, because that makes all later runs faster.
-        groups = group_steps(self.best.faults)
-        if 1 < len(groups) < len(self.best.faults):
-            await self._minimize(groups, lambda whole, kept: _with_steps(whole, [*itertools.chain(*kept)]))
+        groups = group_injections(self.best)
+        if 1 < len(groups) < len(self.best.injections):
+            await self._minimize(groups, _with_groups)
         await self._cut_tail()
-        faults = self.best.faults
-        await self._drop_faults()
-        if self.best.faults != faults:
-            await self._cut_tail()
+        for drop in (self._drop_faults, self._drop_delays):
+            earlier = self.best
+            await drop()
+            if (self.best.steps, self.best.faults) != (earlier.steps, earlier.faults):
+                await self._cut_tail()
 
     async def _cut_tail(self) -> None:
-        """Lower the time limit to the first of the `REAL_TAILS_S` with which the violation recurs."""
-        last_s = max((step.at_s for step in self.best.faults), default=0.0)
-        ends_s = (round(last_s + tail_s, 3) for tail_s in REAL_TAILS_S)
-        shorter = [
-            replace(self.best, time_limit_s=end_s) for end_s in ends_s if end_s < self.best.time_limit_s
-        ]
-        await self._attempt(shorter)
+        """End the run after the first of the `REAL_TAILS_S` with which the violation recurs."""
+        last_s = max((span.from_s for span in editing.spans(self.best)), default=0.0)
+        shorter = (editing.without_period(self.best, last_s + tail_s, math.inf) for tail_s in REAL_TAILS_S)
+        await self._attempt([candidate for candidate in shorter if candidate != self.best])
 
     async def _attempt(self, candidates: Sequence[Scenario]) -> int | None:
         """Make the first candidate that fails the new `best`, and return its index, or None."""
@@ -153,22 +156,26 @@ class _Shrinker:
         return index
 
     async def _minimize(
-        self, items: Sequence[T], build: Callable[[Scenario, tuple[T, ...]], Scenario]
+        self, items: Sequence[T], build: Callable[[Scenario, tuple[T, ...]], Scenario | None]
     ) -> None:
-        """Drop as many items as possible. `build` returns a scenario with only the given items."""
+        """Drop as many items as possible. `build` returns a scenario with only the given items, or None."""
         whole = self.best
 
         async def first_failing(subsets: Iterable[tuple[T, ...]]) -> tuple[T, ...] | None:
-            valid = (subset for subset in subsets if _keeps_references(whole, build(whole, subset)))
+            valid = ((subset, candidate) for subset in subsets if (candidate := build(whole, subset)))
             tried = list(itertools.islice(valid, self._left))
-            index = await self._attempt([build(whole, subset) for subset in tried])
-            return None if index is None else tried[index]
+            index = await self._attempt([candidate for _, candidate in tried])
+            return None if index is None else tried[index][0]
 
         await minimize(items, first_failing)
 
     async def _drop_faults(self) -> None:
         await self._try(final_power_cut=False)
-        await self._minimize(self.best.faults, lambda whole, kept: replace(whole, faults=kept))
+        await self._minimize(range(len(self.best.injections)), _with_injections)
+
+    async def _drop_delays(self) -> None:
+        count = sum(_is_delay(step) for _, step in walk(self.best.steps))
+        await self._minimize(range(count), _with_delays)
 
     async def _cut_script(self) -> None:
         """End the script earlier. Try to cut half of its time, and halve the cut if the violation is gone."""
@@ -184,99 +191,120 @@ class _Shrinker:
         for name in sorted(self.best.settings.keys() - {BUG}):
             await self._try(settings={key: value for key, value in self.best.settings.items() if key != name})
         await self._try(nodes=min(3, self.best.nodes))
-        for index, step in enumerate(self.best.faults):
-            rounded = replace(step, at_s=round(step.at_s, 1))
+        for index, fault in enumerate(self.best.faults):
+            rounded = replace(fault, at_s=round(fault.at_s, 1))
             await self._try(faults=(*self.best.faults[:index], rounded, *self.best.faults[index + 1 :]))
 
     async def _try(self, **changes: Any) -> None:
-        """Run `best` with these fields changed, unless that changes nothing or no try is left."""
+        """Run `best` with these fields changed, unless that changes nothing or makes the scenario invalid."""
         changed = replace(self.best, **changes)
-        if changed != self.best:
+        if changed != self.best and _is_valid(changed, self.best) and _has_valid_settings(changed):
             await self._attempt([changed])
 
 
-def _select_suspects(steps: Steps, suspects: Collection[int]) -> list[Steps]:
-    """Return the selections of steps to try first, except those that are empty or have all steps.
+def _has_valid_settings(scenario: Scenario) -> bool:
+    """Return whether the system accepts its settings. The default of one may conflict with another."""
+    try:
+        assembly.system(scenario)
+    except (UsageError, ValueError):
+        return False
+    return True
 
-    They are the suspects, the suspects with the steps that overlap them, and the groups that contain a suspect.
-    Each also has the steps to which its steps refer.
+
+def _is_valid(changed: Scenario, original: Scenario) -> bool:
+    """Return whether all targets still exist when they are needed, and all timed faults are within the run."""
+    removed = {*original.machine_names, *numbered_replicas(original.nodes)}
+    removed -= {*changed.machine_names, *numbered_replicas(changed.nodes)}
+    names = set[str | None]()
+    for fault in sorted(changed.faults, key=lambda fault: fault.at_s):
+        if fault.at_s >= changed.time_limit_s or not names.issuperset(editing.references(fault.step)):
+            return False
+        names.add(fault.name)
+    return all(removed.isdisjoint(step.target_parts) for step in changed.injections)
+
+
+def _select_suspects(scenario: Scenario, suspects: Collection[int]) -> list[set[int]]:
+    """Return the selections of injections to try first, except those that are empty or have all injections.
+
+    They are the suspects, the suspects with the faults that overlap them, and the groups that contain a suspect.
+    Each also has the injections to which its targets refer.
     """
-    named = [step for index, step in enumerate(steps) if index in suspects]
-    overlapping = [step for step in steps if any(_overlap(step, suspect) for suspect in named)]
-    grouped = [step for group in group_steps(steps) if any(step in group for step in named) for step in group]
+    spans = editing.spans(scenario)
+    named = [span for span in spans if span.id in suspects]
+    overlapping = [span for span in spans if any(_overlap(span, suspect) for suspect in named)]
+    groups = [group for group in group_injections(scenario) if any(span in group for span in named)]
     selections = []
-    for selected in (named, overlapping, grouped):
-        kept = _with_references(steps, selected)
-        if 0 < len(kept) < len(steps) and kept not in selections:
-            selections.append(kept)
+    for selected in (named, overlapping, itertools.chain(*groups)):
+        ids = editing.with_needed(scenario, {span.id for span in selected})
+        if 0 < len(ids) < len(spans) and ids not in selections:
+            selections.append(ids)
     return selections
 
 
-def _overlap(first: FaultStep, second: FaultStep) -> bool:
-    earlier, later = sorted((first, second), key=lambda step: step.at_s)
-    return earlier.for_s is None or later.at_s <= earlier.at_s + earlier.for_s
+def _overlap(first: Span, second: Span) -> bool:
+    return first.from_s <= second.until_s and second.from_s <= first.until_s
 
 
-def _with_references(steps: Steps, selected: Sequence[FaultStep]) -> Steps:
-    names = _references(selected)
-    kept = tuple(step for step in steps if step in selected or step.bind in names)
-    return kept if _references(kept) == names else _with_references(steps, kept)
-
-
-def _references(steps: Sequence[FaultStep]) -> set[str]:
-    """Return the names of the steps to which the targets and preconditions of these steps refer."""
-    names = set[str]()
-    for step in steps:
-        names.update(part[1:] for part in step.target_parts if part.startswith("$"))
-        for precondition in (*step.before, *step.during):
-            names.update(precondition.names)
-    return names
-
-
-def _keeps_references(whole: Scenario, candidate: Scenario) -> bool:
-    dropped = {step.bind for step in whole.faults} - {step.bind for step in candidate.faults}
-    return dropped.isdisjoint(_references(candidate.faults))
-
-
-def group_steps(steps: Sequence[FaultStep]) -> list[list[FaultStep]]:
-    """Split a plan at each pause in which no fault is active."""
-    groups: list[list[FaultStep]] = []
+def group_injections(scenario: Scenario) -> list[list[Span]]:
+    """Split the injections at each pause in which no fault is active, apart from those that are never healed."""
+    groups: list[list[Span]] = []
     end_s = -1.0
-    for step in steps:
-        if step.at_s > end_s + PAUSE_S:
+    for span in sorted(editing.spans(scenario), key=lambda span: span.from_s):
+        if span.from_s > end_s + PAUSE_S:
             groups.append([])
-        groups[-1].append(step)
-        end_s = max(end_s, step.at_s + (step.for_s or 0))
+        groups[-1].append(span)
+        end_s = max(end_s, span.from_s if math.isinf(span.until_s) else span.until_s)
     return groups
 
 
-def _with_steps(scenario: Scenario, kept: Sequence[FaultStep]) -> Scenario:
-    """Return the scenario with only these steps, and without the time of the groups that have none of them."""
-    faults = list[FaultStep]()
-    saved_s = 0.0
-    # A dropped group saves the time until the next group begins, or until its last step if it is the last group.
-    for group, following in itertools.pairwise((*group_steps(scenario.faults), scenario.faults[-1:])):
-        if steps := [step for step in group if step in kept]:
-            faults += (replace(step, at_s=round(step.at_s - saved_s, 3)) for step in steps)
-        else:
-            saved_s += following[0].at_s - group[0].at_s
-    return replace(scenario, faults=tuple(faults), time_limit_s=round(scenario.time_limit_s - saved_s, 3))
+def _with_injections(scenario: Scenario, ids: Collection[int]) -> Scenario | None:
+    return editing.with_injections(scenario, ids) if editing.with_needed(scenario, ids) == set(ids) else None
+
+
+def _with_groups(scenario: Scenario, groups: Sequence[Sequence[Span]]) -> Scenario | None:
+    ids = {span.id for group in groups for span in group}
+    return _condensed(scenario, ids) if editing.with_needed(scenario, ids) == ids else None
+
+
+def _condensed(scenario: Scenario, ids: set[int]) -> Scenario:
+    """Return the scenario with only these injections, and without the time of the groups that have none."""
+    groups = group_injections(scenario)
+    # A dropped group saves the time until the next group begins, or else until its own last injection.
+    until_s = groups[-1][-1].from_s
+    for group in reversed(groups):
+        if ids.isdisjoint(span.id for span in group):
+            scenario = editing.without_period(scenario, group[0].from_s, until_s)
+        until_s = group[0].from_s
+    return editing.with_injections(scenario, ids)
+
+
+def _is_delay(step: Step) -> bool:
+    return isinstance(step, Sleep) or (isinstance(step, Wait) and step.otherwise is Unmet.CONTINUE)
+
+
+def _with_delays(scenario: Scenario, kept: Collection[int]) -> Scenario:
+    indexes = itertools.count()
+    steps = rewrite(
+        scenario.steps, lambda step: step if not _is_delay(step) or next(indexes) in kept else None
+    )
+    return replace(scenario, steps=editing.simplified(steps))
 
 
 def as_script(scenario: Scenario, recording: Path) -> tuple[Scenario, ...]:
-    """Return two variants of a scenario that replay the recorded client operations, or () if no client started.
+    """Return up to two variants of a scenario that replay the recorded client operations.
 
     In the first variant, each fault names the nodes that it hit in the recording, so that removing one fault does
     not change the targets of the others. That change can prevent the violation from recurring, so the second
-    variant leaves the faults unchanged.
+    variant leaves the faults unchanged. The first variant is always in the short form.
     """
     state = run_state.read(recording)
     if state is None or state.started_ns is None or state.stopped_ns is None:
         return ()
     calls = list(_read_calls(recording / HISTORY_FILE, state.started_ns, scenario.clients))
     injections = {injection.id: injection for injection in read_injections(recording / INJECTIONS_FILE)}
-    waits = any(step.longest_wait_s for step in scenario.faults)
-    until_s = round((state.stopped_ns - state.started_ns) / 1e9, 6) if waits else scenario.time_limit_s
+    until_s = (
+        round((state.stopped_ns - state.started_ns) / 1e9, 6) if scenario.steps else scenario.time_limit_s
+    )
     options = {
         "of": scenario.workload,
         "with": dict(scenario.workload_options),
@@ -284,45 +312,44 @@ def as_script(scenario: Scenario, recording: Path) -> tuple[Scenario, ...]:
         "calls": calls,
     }
     scripted = replace(scenario, workload=SCRIPT, workload_options=options, rate=0.0, quiet_s=0.0)
-    if waits:
-        timed = _without_waits(scenario, injections, state.started_ns)
-        return replace(scripted, faults=timed, time_limit_s=until_s), scripted
-    faults = tuple(
-        _pin_step(step, injections.get(index), state.started_ns) for index, step in enumerate(scenario.faults)
-    )
-    return replace(scripted, faults=faults), scripted
+    if scenario.steps:
+        faults = _recorded_faults(scenario, injections, state.started_ns)
+    else:
+        faults = _pinned_faults(scenario, injections, state.started_ns)
+    in_time = tuple(fault for fault in faults if fault.at_s < until_s)
+    pinned = replace(scripted, steps=(), faults=in_time, time_limit_s=until_s)
+    return (pinned, scripted) if _is_valid(pinned, scenario) else (scripted,)
 
 
-def _pin_step(step: FaultStep, injection: Injection | None, started_ns: int) -> FaultStep:
-    """Pin a fault step to the nodes and the start time that were recorded for it, unless it has a trigger."""
-    if injection is None or not injection.intended_targets or assembly.fault(step).trigger:
-        return step
-    at_s = round((injection.from_ns - started_ns) / 1e9, 6)
-    return replace(step, target="+".join(injection.intended_targets), at_s=at_s, bind=None)
-
-
-def _without_waits(
+def _pinned_faults(
     scenario: Scenario, injections: Mapping[int, Injection], started_ns: int
-) -> tuple[FaultStep, ...]:
-    """Return the fault steps that were injected, with the recorded nodes and times instead of wait conditions."""
-    steps = []
-    for _, injection in sorted(injections.items()):
+) -> Iterator[TimedFault]:
+    """Yield the faults that found targets. Each gets its recorded nodes and time, unless it has a trigger."""
+    for id_, fault in enumerate(scenario.faults):
+        if assembly.fault(fault.step).trigger:
+            yield fault
+        elif id_ in injections and not injections[id_].never_injected:
+            yield _pin(fault.step, injections[id_], started_ns, fault.for_s)
+
+
+def _recorded_faults(
+    scenario: Scenario, injections: Mapping[int, Injection], started_ns: int
+) -> Iterator[TimedFault]:
+    """Yield the faults that the steps have injected, with the recorded nodes, times and durations."""
+    steps = scenario.injections
+    for injection in injections.values():
         if (
-            injection.step >= len(scenario.faults)
-            or injection.injected_ns is None
-            or injection.healing_ns is None
+            injection.step < len(steps)
+            and injection.injected_ns is not None
+            and injection.healing_ns is not None
         ):
-            continue
-        step = replace(
-            scenario.faults[injection.step],
-            target="+".join(injection.intended_targets) or None,
-            at_s=round((injection.from_ns - started_ns) / 1e9, 6),
-            for_s=round((injection.healing_ns - injection.injected_ns) / 1e9, 6) or None,
-        )
-        steps.append(
-            replace(step, when=None, until=None, before=(), during=(), wait_s=None, repeat=None, bind=None)
-        )
-    return tuple(steps)
+            for_s = round((injection.healing_ns - injection.injected_ns) / 1e9, 6)
+            yield _pin(steps[injection.step], injection, started_ns, max(for_s, 1e-6))
+
+
+def _pin(step: Inject, injection: Injection, started_ns: int, for_s: float | None) -> TimedFault:
+    pinned = replace(step, target="+".join(injection.intended_targets) or None, name=None)
+    return TimedFault.of(pinned, round((injection.from_ns - started_ns) / 1e9, 6), for_s)
 
 
 def _read_calls(path: Path, started_ns: int, clients: int) -> Iterator[dict[str, Any]]:
@@ -347,6 +374,7 @@ def _with_calls(scenario: Scenario, calls: tuple[Mapping[str, Any], ...]) -> Sce
 
 def _ending_at(scenario: Scenario, at_s: float) -> Scenario:
     calls = [call for call in _calls(scenario) if call["at"] < at_s]
-    faults = tuple(step for step in scenario.faults if step.at_s < at_s)
+    ids = editing.with_needed(scenario, {span.id for span in editing.spans(scenario) if span.from_s < at_s})
+    shortened = editing.without_period(editing.with_injections(scenario, ids), at_s, math.inf)
     options = {**scenario.workload_options, "calls": calls, "until": at_s}
-    return replace(scenario, time_limit_s=at_s, workload_options=options, faults=faults)
+    return replace(shortened, time_limit_s=at_s, workload_options=options)

@@ -116,7 +116,12 @@ def unchecked_result(
 
 def digest(directory: Path) -> str:
     """Hash the files of a simulated run that must be identical whenever the same seed is run again."""
-    names = (run_directory.HISTORY_FILE, run_directory.INJECTIONS_FILE, run_directory.RESULTS_FILE)
+    names = (
+        run_directory.HISTORY_FILE,
+        run_directory.INJECTIONS_FILE,
+        run_directory.STEPS_FILE,
+        run_directory.RESULTS_FILE,
+    )
     paths = [directory / name for name in names]
     for name in (node_events.DIRECTORY, run_directory.LOGS):
         paths += sorted((directory / name).rglob("*"))

@@ -21,7 +21,6 @@ from harness.analysis.checking import HARNESS_CHECK_DESCRIPTIONS
 from harness.api.contract import TEXTS, Mode
 from harness.api.fault import Fault
 from harness.api.options import OptionField, OptionSurvey
-from harness.api.steps import WAIT_S, Condition
 from harness.api.workload import Workload
 from harness.batch import availability
 from harness.batch.availability import BackendSupport, Subject
@@ -47,43 +46,29 @@ SYSTEM = "only with"
 """The key in `CatalogEntry.facts` under which a fault lists what it requires of the system under test."""
 
 COMMON_STEP_FIELDS = (
+    OptionField("as", meaning="a name by which later steps heal the fault, or target its nodes as $name"),
     OptionField(
-        "at_s", required=True, meaning="when to inject the fault, in seconds after the clients start"
+        "or", meaning="another fault, or `nothing`, to use if the backend does not support this fault"
     ),
     OptionField(
-        "for_s",
-        meaning="how long the fault lasts once Acked has confirmed it; by default, until the clients stop",
-    ),
-    OptionField(
-        "when", meaning="a condition to wait for after at_s, before injecting", allowed=tuple(Condition)
-    ),
-    OptionField("until", meaning="a condition to wait for after for_s, before healing"),
-    OptionField(
-        "before",
-        meaning="preconditions to wait for before injecting; if one is not met, the run is inconclusive",
-    ),
-    OptionField("during", meaning="preconditions to wait for before healing"),
-    OptionField("wait_s", WAIT_S, meaning="the longest wait for each condition"),
-    OptionField(
-        "optional", False, meaning="skip the step if its wait times out, or if it has nothing to act on"
+        "optional",
+        False,
+        meaning="in `steps`: the run can pass although this fault has no target or no effect",
     ),
     OptionField(
         "quiet",
         False,
-        meaning="let the clients finish their operations, and pause them until the fault is injected",
+        meaning="in `steps`: the clients finish their operations, and pause until the fault is injected",
     ),
-    OptionField("punctual", False, meaning="heal after for_s, even if another step is waiting"),
-    OptionField("every_s", meaning="repeat the fault with this period"),
     OptionField(
-        "repeat",
-        meaning="`{times, within_s, pause_s}`: inject again after each heal, until either limit is reached",
+        "at_s",
+        required=True,
+        meaning="in `faults`: when to inject the fault, in seconds after the clients start",
     ),
-    OptionField("as", meaning="a name for this step's nodes, which later steps can target as $name"),
-    OptionField(
-        "or", meaning="another fault, or `nothing`, to use if the backend does not support this fault"
-    ),
+    OptionField("for_s", meaning="in `faults`: how long the fault lasts; by default, until the clients stop"),
+    OptionField("every_s", meaning="in `faults`: repeat the fault with this period"),
 )
-"""The fields that every step in a scenario's `faults` list accepts, apart from the fault and its target."""
+"""The fields that a scenario can give next to every fault, apart from its target."""
 
 
 class CatalogEntry(Struct, frozen=True, kw_only=True):
@@ -232,7 +217,11 @@ def _list_scenarios(name: str | None) -> list[CatalogEntry]:
 
 def _describe_fault_scenario(name: str) -> _Draft:
     definition = BUILT_IN[name]
-    facts = {"tests": definition.asks, "run it": f"`acked verify --scenario {name}`"}
+    facts = {
+        "tests": definition.asks,
+        "run it": f"`acked verify --scenario {name}`",
+        "print it": f"`acked verify --scenario {name} --mode MODE --print`",
+    }
     return CatalogEntry(name=name, description=[f"A fault scenario: {definition.what}."], facts=facts), None
 
 

@@ -10,7 +10,7 @@ _HEADINGS = {
     "Where to run": "--backend --nodes-file --node --accept-new-host-keys --ask-password --ask-sudo-password "
     "--scheduler --shard --history",
     "How to run": "--seed --seeds --repeat --times --time-limit --budget"
-    " --fail-fast --jobs --shrink --resume --trust --list",
+    " --fail-fast --jobs --shrink --resume --trust --list --print",
     "Verdict and exit code": "--expect-no-loss --known --allow-skipped --fail-on --exit-codes",
     "Output": "--verbose --json --results --directory --name --max-size --help",
 }

@@ -238,6 +238,10 @@ class _MatrixTestCase(NamedTuple):
 
     def load(self, changes: Sequence[Override], *, optional: bool = False) -> Scenario:
         """Raise UsageError if the system cannot run the test case, unless it is `optional`."""
+        if any(change.path[0] in ("steps", "faults") for change in changes):
+            raise UsageError(
+                f"{self.scenario_id.title} has its own steps; to change them, use a scenario file"
+            )
         base_scenario = self._base_scenario(matrix.Plan(), changes)
         inapplicable = matrix.lacks(base_scenario, self.scenario_id)
         if why := inapplicable or matrix.why_unsupported(base_scenario, self.scenario_id):

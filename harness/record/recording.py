@@ -17,7 +17,6 @@ from harness import plugins
 from harness.api.injection import Injection
 from harness.api.progress import FlushedSample, ProgressHooks, StatusSample
 from harness.api.run_state import RunState
-from harness.api.steps import FaultStep
 from harness.api.system import System
 from harness.api.workload import Workload
 from harness.errors import DamagedError, DirectoryError, SettingError, UsageError
@@ -33,10 +32,19 @@ from harness.record.run_directory import (
     INJECTIONS_FILE,
     SCENARIO_FILE,
     STATUS_FILE,
+    STEPS_FILE,
 )
+from harness.record.step_log import StepOutcome
 from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
 from harness.scenario.trust import ONLY_HARMLESS, Trust
+
+
+class _StepFields(msgspec.Struct):
+    """A saved scenario has both of these fields, unless it dates from before the introduction of `steps`."""
+
+    steps: object = None
+    faults: object = None
 
 
 class Recording:
@@ -74,6 +82,12 @@ class Recording:
         if not path.exists():
             raise UsageError(
                 f"{self.directory}: not the directory of a run: there is no {SCENARIO_FILE} in it"
+            )
+        fields = json_lines.read_record(path, _StepFields)
+        if fields.faults is not None and fields.steps is None:
+            raise DamagedError(
+                f"{self.directory}: recorded by an older Acked, whose runs this version cannot read; "
+                "use the version that run.json names, or run the scenario again"
             )
         return json_lines.read_record(path, Scenario)
 
@@ -114,15 +128,15 @@ class Recording:
         """The operations of all clients."""
         return read_recorded(self.directory / HISTORY_FILE)
 
-    @property
-    def steps(self) -> list[FaultStep]:
-        """The scenario's fault steps, except skipped ones. The index in this list is the step's injection id."""
-        left_out = self.state.left_out if self.state else {}
-        return [step for number, step in enumerate(self.scenario.faults) if number not in left_out]
+    @cached_property
+    def step_outcomes(self) -> tuple[StepOutcome, ...]:
+        """How each execution of a step ended, in time order."""
+        path = self.directory / STEPS_FILE
+        return tuple(outcome for _, outcome in json_lines.read(path, StepOutcome)) if path.exists() else ()
 
     @cached_property
     def injections(self) -> tuple[Injection, ...]:
-        """The fault injections, ordered by id."""
+        """The fault injections, in the order in which they began."""
         return read_injections(self.directory / INJECTIONS_FILE)
 
     @cached_property
@@ -200,8 +214,12 @@ class InjectionLog:
 
     @property
     def injections(self) -> tuple[Injection, ...]:
-        """Return all injections, in the order of their ids."""
-        return tuple(self._newest[id_] for id_ in sorted(self._newest))
+        """Return all injections, in the order in which they began."""
+        return _in_time_order(self._newest)
+
+    def get(self, id_: int) -> Injection | None:
+        """Return the injection with this id, if it has been recorded."""
+        return self._newest.get(id_)
 
     def record(self, injection: Injection) -> None:
         """Store the new state of an injection, with its secrets masked."""
@@ -224,6 +242,11 @@ class InjectionLog:
 
 
 def read_injections(path: Path) -> tuple[Injection, ...]:
-    """Return the injections by id. An incomplete last line is ignored, and other damage raises DamagedError."""
+    """Return the injections by time. An incomplete last line is ignored, and other damage raises DamagedError."""
     newest = {injection.id: injection for _, injection in json_lines.read(path, Injection)}
-    return tuple(newest[id_] for id_ in sorted(newest))
+    return _in_time_order(newest)
+
+
+def _in_time_order(by_id: dict[int, Injection]) -> tuple[Injection, ...]:
+    """Sort injections by their start. The later rounds of a repeat have higher ids than the steps after it."""
+    return tuple(sorted(by_id.values(), key=lambda injection: (injection.from_ns, injection.id)))

@@ -21,7 +21,7 @@ from harness.record import run_directory, summary
 from harness.record.recording import Recording, check_command
 from harness.record.result import RunResult
 from harness.record.run_directory import PROGRESS_FILE, RESULTS_FILE, RunInfo
-from harness.report import confidence, junit, markdown, pages, sequence
+from harness.report import confidence, junit, markdown, pages, sequence, step_table
 from harness.report.sequence import Chart
 from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
@@ -97,6 +97,8 @@ class RunPage(Struct, frozen=True, kw_only=True):
     knows_mode: bool = True
     files: RunFiles = RunFiles()
     in_batch: bool = False
+    steps: tuple[step_table.StepRow, ...] = ()
+    """Empty for the short form of a scenario, for which the table of faults says everything."""
     sequence: Chart | None = None
     """The sequence chart. Only a failed run has one."""
     sequence_error: str | None = None
@@ -153,6 +155,7 @@ def load(recording: Recording, result: RunResult | None = None) -> RunPage:
     info = json_lines.read_record(info_path, RunInfo) if info_path.is_file() else None
     contract = system.contract() if system else None
     started_ns = state.started_ns if state else None
+    steps = recording.mask.record(scenario.steps) if scenario else ()
     return RunPage(
         result=result,
         scenario=recording.mask.record(scenario),
@@ -164,6 +167,7 @@ def load(recording: Recording, result: RunResult | None = None) -> RunPage:
         commands=tuple(commands(directory, scenario)),
         files=files_of(directory),
         in_batch=(directory.parent.parent / PROGRESS_FILE).exists(),
+        steps=tuple(step_table.rows(steps, recording.step_outcomes, result.injections)),
         sequence=chart,
         sequence_error=sequence_error,
     )

@@ -1,7 +1,6 @@
 """Checks that the machines and the system have the capabilities that a scenario's faults need.
 
-A scenario lists its faults as *steps*. A *plan* pairs each step with the `Fault` object that implements it. A step
-may name a fallback, which is injected instead if the step's own fault is unsupported.
+A step that injects a fault may name a fallback, which is injected instead if its own fault is unsupported.
 """
 
 from collections.abc import Iterable, Mapping
@@ -15,8 +14,9 @@ from harness.api.builtin_interfaces import Simulated
 from harness.api.fault import Fault
 from harness.api.interfaces import ManagedService, ManualFailover, Switchover
 from harness.api.machine import Capability, Cluster, MissingCapability
-from harness.api.steps import NOTHING, FaultStep
+from harness.api.steps import NOTHING, Inject
 from harness.api.system import System
+from harness.run.nemesis import Plan
 from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
 
@@ -56,7 +56,7 @@ def of_fields(scenario: Scenario) -> Mapping[Capability, str]:
     return needs
 
 
-def needed(plan: Iterable[tuple[FaultStep, Fault]], system: System) -> frozenset[Capability]:
+def needed(plan: Iterable[tuple[Inject, Fault]], system: System) -> frozenset[Capability]:
     """Return the capabilities that the faults of a plan and their fallbacks need."""
     capabilities: set[Capability] = set()
     for step, fault in plan:
@@ -66,31 +66,29 @@ def needed(plan: Iterable[tuple[FaultStep, Fault]], system: System) -> frozenset
     return frozenset(capabilities)
 
 
-def apply_fallbacks(
-    plan: Iterable[tuple[FaultStep, Fault]], *, cluster: Cluster, system: System
-) -> tuple[tuple[FaultStep, Fault], ...]:
+def apply_fallbacks(plan: Plan, *, cluster: Cluster, system: System) -> Plan:
     """Return the plan with each unsupported fault replaced by the fallback of its step, if there is one."""
-    steps = []
-    for step, fault in plan:
+    supported = {}
+    for id_, (step, fault) in plan.items():
         if step.otherwise is None or not lacking([(step, fault)], cluster=cluster, system=system):
-            steps.append((step, fault))
+            supported[id_] = (step, fault)
         elif step.otherwise != NOTHING:
-            steps.append(_fallback(step, system))
-    return tuple(steps)
+            supported[id_] = _fallback(step, system)
+    return supported
 
 
-def left_out(steps: Iterable[FaultStep], *, cluster: Cluster, system: System) -> dict[int, str]:
-    """Return the index of each step that `apply_fallbacks` omits, mapped to the reason."""
+def left_out(plan: Plan, *, cluster: Cluster, system: System) -> dict[int, str]:
+    """Return the id of each injection that `apply_fallbacks` omits, mapped to the reason."""
     reasons = {}
-    for index, step in enumerate(steps):
+    for id_, (step, fault) in plan.items():
         if step.otherwise != NOTHING:
             continue
-        if reason := lacking([(step, assembly.fault(step, system))], cluster=cluster, system=system):
-            reasons[index] = reason
+        if reason := lacking([(step, fault)], cluster=cluster, system=system):
+            reasons[id_] = reason
     return reasons
 
 
-def lacking(plan: Iterable[tuple[FaultStep, Fault]], *, cluster: Cluster, system: System) -> str | None:
+def lacking(plan: Iterable[tuple[Inject, Fault]], *, cluster: Cluster, system: System) -> str | None:
     """Return one line that explains which faults are unsupported and why, or None if all are supported."""
     reasons = (why_lacking(step.fault, need, cluster, system) for step, fault in plan for need in fault.needs)
     return "; ".join(dict.fromkeys(filter(None, reasons))) or None
@@ -129,7 +127,7 @@ def is_impossible(capability: Capability, cluster: Cluster, system: System) -> b
     return not is_supported(capability, cluster, system) and not isinstance(why, str)
 
 
-def _fallback(step: FaultStep, system: System) -> tuple[FaultStep, Fault]:
+def _fallback(step: Inject, system: System) -> tuple[Inject, Fault]:
     assert step.otherwise is not None, "the step has a fallback"
     fallback = replace(step, fault=step.otherwise, otherwise=None, options={})
     return fallback, assembly.fault(fallback, system)

@@ -18,11 +18,11 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
+from harness.api.conditions import ConditionKind
 from harness.api.generator import Blocked, Context, Generator, Source, lift
 from harness.api.injection import Effect
 from harness.api.interfaces import ClientRouting
 from harness.api.run_state import Saturation
-from harness.api.steps import Condition
 from harness.api.system import primary_of
 from harness.history.history import Invocation, Outcome
 from harness.run.context import RunContext
@@ -124,9 +124,8 @@ class ClientRunner:
         """Perform one worker's calls until the runner stops."""
         backoff_s = 0.0
         # `Traffic` must see every call if a step pauses the clients or waits for a write to become overdue.
-        watched = any(
-            step.quiet or Condition.OVERDUE in (step.when, step.until) for step, _ in self._run.plan
-        )
+        pauses = any(step.quiet for step, _ in self._run.plan.values())
+        watched = pauses or ConditionKind.OVERDUE in self._run.condition_kinds
         perform = partial(self._perform_watched, session) if watched else session.perform
         while (invocation := await self._next(worker, session.process)) is not None:
             try:

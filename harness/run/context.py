@@ -1,8 +1,4 @@
-"""The state that all phases of a run share.
-
-A *step* is one entry in the scenario's list of faults, and an *injection* is the record of one execution of a
-step. A *plan* pairs each step with the `Fault` that implements it, and a `FaultSchedule` executes a plan.
-"""
+"""The state that all phases of a run share."""
 
 import asyncio
 import contextlib
@@ -21,6 +17,7 @@ from msgspec.structs import replace
 from harness import files
 from harness.api import Cluster
 from harness.api.capabilities import Moment, RottingDisk, TracesFiles
+from harness.api.conditions import EVENTS
 from harness.api.deployed_system import DeployedSystem
 from harness.api.fault import Fault
 from harness.api.injection import UNRELIABLE_DISK, Effect
@@ -36,7 +33,7 @@ from harness.api.machine import (
 from harness.api.progress import ProgressHooks, StatusSample
 from harness.api.run_state import RunState
 from harness.api.server_failures import with_exit
-from harness.api.steps import FaultStep
+from harness.api.steps import Inject, conditions_in
 from harness.api.system import NodeStatus, Repair
 from harness.errors import AckedError, DirectoryError
 from harness.history.history import HOST_TIME, Clock, Invocation, Operation, Origin
@@ -49,13 +46,16 @@ from harness.record.run_directory import (
     HISTORY_FILE,
     INJECTIONS_FILE,
     LOG_TIMES_FILE,
+    STEPS_FILE,
 )
+from harness.record.step_log import StepOutcome
 from harness.run import capabilities
 from harness.run.blocking import LoopWatchdog
 from harness.run.fault_coordinator import FaultCoordinator
 from harness.run.hangs import Watchdog
 from harness.run.interrupts import Interrupts, unless
-from harness.run.nemesis import FaultSchedule
+from harness.run.nemesis import Nemesis, Plan
+from harness.run.sequencer import Sequencer
 from harness.run.traffic import Traffic
 from harness.scenario import assembly
 from harness.scenario.scenario import FINAL_CUT
@@ -80,6 +80,10 @@ class RunContext:
     """The last write with which Acked itself tested the system, and that the primary acknowledged."""
     rejoined_late = False
     """Whether a node was still down when the clients stopped."""
+    nemesis: Nemesis | None = None
+    """It exists once the clients have started."""
+    sequencer: Sequencer | None = None
+    """It exists from the start of the clients until the steps are ended."""
     _actions: LineFile | None = None
     _log_times: LineFile | None = None
 
@@ -102,7 +106,9 @@ class RunContext:
         self.hooks = hooks
         self.mask = recording.mask
         """Removes secrets. Apply it to all text from the system before recording that text."""
-        self.plan = tuple(zip(self.scenario.faults, faults, strict=True))
+        self.plan: Plan = dict(enumerate(zip(self.scenario.injections, faults, strict=True)))
+        self.condition_kinds = {condition.kind for condition in conditions_in(self.scenario.steps)}
+        self._injection_ids = itertools.count(_STEERED_IDS if steering else len(self.plan))
         self.nodes = self.system.contract().nodes
         """The nodes that store data, which are all machines except a witness."""
         self.state = RunState()
@@ -139,8 +145,6 @@ class RunContext:
             injections=lambda: self.injections.injections,
             refusable=(*UNRELIABLE_DISK, Effect.DISK_FAILED) if self.supervises_servers else UNRELIABLE_DISK,
         )
-        self.schedules: list[FaultSchedule] = []
-        """The fault schedules that have been started and not yet healed."""
         self.own_processes = itertools.count(-1, -1)
         """The harness makes its own calls under negative process ids."""
         # Acked reserves writes to test the system at the start, after the faults, and at the end of recovery.
@@ -149,11 +153,9 @@ class RunContext:
         self.last_writes: deque[Invocation] = deque()
         self.sampled: dict[str, NodeStatus | None] = {}
         """The latest sampled status of each node, or None for a node that did not answer."""
-        self.has_preconditions = any(step.before or step.during for step in self.scenario.faults)
         # The clients' writes by operation id, including those that are still pending.
         self.writes: dict[int, Operation] = {}
         self.samples: list[StatusSample] = []
-        """All status samples. `samples` and `writes` are filled only if a fault has preconditions."""
         self.readable: set[str] = set()
         """The nodes that have answered all final reads."""
 
@@ -162,15 +164,21 @@ class RunContext:
         """For each moment, the number of rounds in which the search waited for it and it did not occur."""
         return Counter()
 
+    @property
+    def planned_faults(self) -> list[tuple[Inject, Fault]]:
+        """The injections of the plan, and the power cut that a scenario can request at the end of the run."""
+        final_cut = [(FINAL_CUT, assembly.fault(FINAL_CUT))] if self.scenario.final_power_cut else []
+        return [*self.plan.values(), *final_cut]
+
     @cached_property
-    def final_plan(self) -> tuple[tuple[FaultStep, Fault], ...]:
-        """The power cut that a scenario can request at the end of the run, or an empty plan."""
-        return ((FINAL_CUT, assembly.fault(FINAL_CUT)),) if self.scenario.final_power_cut else ()
+    def keeps_observations(self) -> bool:
+        """Whether `writes` and `samples` are filled, because a condition needs them."""
+        return not self.condition_kinds.issubset(EVENTS)
 
     @cached_property
     def records_keys(self) -> bool:
         """Whether `written_keys` is filled. In a simulation, only bit rot needs it."""
-        return self.observed or any(RottingDisk in fault.needs for _, fault in self.plan)
+        return self.observed or any(RottingDisk in fault.needs for _, fault in self.plan.values())
 
     @cached_property
     def traffic(self) -> Traffic:
@@ -201,9 +209,8 @@ class RunContext:
         return not self.simulated
 
     def next_injection_id(self) -> int:
-        """Return an unused id for an injection that is not a step of the plan."""
-        first = _STEERED_IDS if self.steering else len(self.plan)
-        return first + sum(injection.id >= first for injection in self.injections.injections)
+        """Return an unused id for an injection that is not the first one of a step."""
+        return next(self._injection_ids)
 
     def open_files(self, spool: Spool) -> None:
         """Start recording. Raises DirectoryError if a file cannot be created.
@@ -219,6 +226,7 @@ class RunContext:
         )
         self.history_file = spool.open(self.directory / HISTORY_FILE)
         self.injections = InjectionLog(spool.open(self.directory / INJECTIONS_FILE), self.hooks, self.mask)
+        self._step_log = spool.open(self.directory / STEPS_FILE)
         if not self.simulated:
             self._actions = spool.open(self.directory / ACTIONS_FILE)
             self._log_times = spool.open(self.directory / LOG_TIMES_FILE)
@@ -279,6 +287,11 @@ class RunContext:
         if error is not None:
             self.save_traceback(error)
 
+    def record_step(self, outcome: StepOutcome) -> None:
+        """Record how a step has ended."""
+        with contextlib.suppress(DirectoryError):  # a full disk is reported when the history is written
+            self._step_log.append(msgspec.json.encode(outcome))
+
     def record_repair(self, node: str, what: str, *, expected: bool = False) -> None:
         """Record an operator's step that the adapter or Acked has just performed on a node."""
         repair = Repair(node=node, at_ns=self.clock.now_ns(), what=self.mask.text(what), expected=expected)
@@ -326,7 +339,7 @@ class RunContext:
         return watchdog
 
     def _needs(self) -> frozenset[Capability]:
-        needs = capabilities.needed(self.plan + self.final_plan, self.system)
+        needs = capabilities.needed(self.planned_faults, self.system)
         return needs.union(capabilities.of_fields(self.scenario))
 
     def _on_line(self, node: str, monotonic_ns: int, line: bytes) -> None:

@@ -30,7 +30,7 @@ Invariants
 3. If no write was acknowledged before the node was caught, the same nodes restart instead. A node that returned
    now could repair earlier damage before it has had any effect. This does not apply to a trap with `after`.
    Because all these nodes restart, each of them may be caught at a moment of its own in the same round.
-4. Each node's power cut is an injection of its own, and is registered in `RunContext.schedules` before it starts.
+4. Each node's power cut is an injection of its own, which the nemesis heals at the end of the run.
    The nodes that are down when the search ends or fails thus return in the run's `heal` phase.
 5. A round removes its trap before it ends, so no node stays frozen.
 6. Without a primary, any intact node repairs the others. The other nodes therefore get some time to be caught in
@@ -55,7 +55,6 @@ won the election and repaired n3, and the run would have passed.
 
 import asyncio
 import contextlib
-import dataclasses
 import math
 import posixpath
 from collections import Counter
@@ -67,11 +66,11 @@ from msgspec.structs import replace
 from harness.api import Failover, Mode, Role
 from harness.api.capabilities import SETUP, STARTING, CrashPoint, Moment, Point
 from harness.api.runbook import POWER_CUT
-from harness.api.steps import FaultStep
+from harness.api.steps import Inject
 from harness.api.system import shortest_timeout_s
 from harness.randomness import derive
 from harness.run.context import RunContext
-from harness.run.nemesis import FaultSchedule
+from harness.run.nemesis import ActiveFault, Nemesis
 from harness.run.status import ask
 from harness.scenario import assembly
 from harness.scenario.builtin import timeouts
@@ -227,11 +226,11 @@ def _trap_for_lost_vote(points: Sequence[CrashPoint], nodes: int) -> Trap | None
 
 
 class Search:
-    """Performs the rounds of one run. `schedule` is a template that is copied for each power cut."""
+    """Performs the rounds of one run."""
 
-    def __init__(self, run: RunContext, schedule: FaultSchedule) -> None:
+    def __init__(self, run: RunContext, nemesis: Nemesis) -> None:
         self._run = run
-        self._schedule = schedule
+        self._nemesis = nemesis
         self._now_s = asyncio.get_running_loop().time
         self._end_s = self._now_s() + run.scenario.crash_points_s
         contract = run.system.contract()
@@ -249,7 +248,7 @@ class Search:
         """The number of unexpected exits before the current round."""
         self._head_start_s = 0.0
         """How much later the caught node restarts, so that another node asks for its vote first."""
-        self._cuts: dict[str, FaultSchedule] = {}
+        self._cuts: dict[str, ActiveFault] = {}
         """The nodes without power, in the order in which they will restart."""
 
     async def run(self) -> None:
@@ -278,7 +277,7 @@ class Search:
             run.warn(
                 f"suspicious file operations, which alone are no violation: {first_few(list(suspicions), 2)}"
             )
-        await together(self._cuts.pop(node).heal_all() for node in self._next_nodes())
+        await together(self._cuts.pop(node).heal() for node in self._next_nodes())
         with contextlib.suppress(TimeoutError):
             run.writing.clear()
             await asyncio.wait_for(run.writing.wait(), 2 * _WAIT_S)
@@ -364,7 +363,7 @@ class Search:
 
         async def start(node: str) -> None:
             await asyncio.sleep(self._head_start_s if node == nodes[0] else 0)
-            await self._cuts.pop(node).heal_all()
+            await self._cuts.pop(node).heal()
 
         started = asyncio.ensure_future(together(start(node) for node in nodes if node in self._cuts))
         awaited: list[asyncio.Future[Any]] = [started, *freezes.values()]
@@ -397,13 +396,8 @@ class Search:
 
     async def _cut(self, moments: dict[str, Moment | None]) -> None:
         """Cut the power of each node in an injection of its own, because the nodes return at different times."""
-        run = self._run
-        step = FaultStep(fault=POWER_CUT, at_s=0)
-        for id_, (node, moment) in enumerate(moments.items(), run.next_injection_id()):
+        for node, moment in moments.items():
             # The node is frozen already, so the options only describe the moment in the record.
-            described = replace(step, target=node, options=moment._asdict() if moment else {})
-            cut = dataclasses.replace(self._schedule, plan=[(described, assembly.fault(step))], first_id=id_)
-            self._cuts[node] = cut
-            run.schedules.append(cut)
-            cut.start(run.clock.now_ns())
-        await together(self._cuts[node].wait_for_faults(due_by_s=math.inf) for node in moments)
+            described = Inject(POWER_CUT, node, options=moment._asdict() if moment else {})
+            self._cuts[node] = self._nemesis.begin(described, assembly.fault(Inject(POWER_CUT)))
+        await together(self._cuts[node].wait() for node in moments)

@@ -36,7 +36,9 @@ async def refuse_erased_replicas(run: RunContext) -> None:
 
     Acked erases the primary's disk only after a failover, so it records the replicas instead of the lost writes.
     """
-    if not is_watched(run) or not any(Effect.DISK_LOST in (effects_of(fault) or ()) for _, fault in run.plan):
+    if not is_watched(run) or not any(
+        Effect.DISK_LOST in (effects_of(fault) or ()) for _, fault in run.plan.values()
+    ):
         return
     if erased := await cast(DeployedSystem, run.system).find_erased_replicas():
         _record(run, erased)

@@ -28,6 +28,7 @@ from harness.analysis import checking
 from harness.analysis.run_analysis import analyze, unchecked_result
 from harness.api.backend import Backend, Hosts
 from harness.api.capabilities import SealedDisk
+from harness.api.conditions import SAMPLED
 from harness.api.machine import DetectsUnreachableMachines
 from harness.api.progress import ProgressHooks
 from harness.api.run_state import RunState
@@ -64,7 +65,7 @@ def perform(
     recording.scenario = replace(
         scenario, ready_s=scenario.ready_s + patience_s, recovery_s=scenario.recovery_s + patience_s
     )
-    faults = [assembly.fault(step, recording.system) for step in scenario.faults]
+    faults = [assembly.fault(step, recording.system) for step in scenario.injections]
 
     async def main() -> RunResult:
         run = RunContext(
@@ -172,10 +173,10 @@ async def _execute_phases(run: RunContext, stack: contextlib.ExitStack) -> None:
     if clients_have_started and not run.state.port_conflict:
         await _recover_and_read(run)
         with _continue_after_errors(run):
-            if run.final_plan and await _passes_so_far(run):
+            if run.scenario.final_power_cut and await _passes_so_far(run):
                 await recovery.cut_power(run)
                 await _recover_and_read(run)
-            elif run.final_plan and run.interrupts.stop.is_set():
+            elif run.scenario.final_power_cut and run.interrupts.stop.is_set():
                 run.state.interrupted = True
     servers_were_started = "start" in run.state.seconds
     if servers_were_started:
@@ -253,16 +254,15 @@ def _continue_after_errors(run: RunContext) -> Iterator[None]:
 async def _run_background_tasks(run: RunContext, spool: Spool) -> AsyncIterator[None]:
     """Run background tasks that sample node status, detect CPU starvation, and simulate an on-call operator.
 
-    A simulation has no such tasks, except those that its preconditions or its storage faults need.
+    A simulation has no such tasks, except those that its conditions or its storage faults need.
     """
-    preconditions = (condition for step in run.scenario.faults for condition in (*step.before, *step.during))
     tasks = {}
     offsets = None
     if run.observed and run.system.contract().storage.flushed_survives_restart:
         offsets = FlushedOffsets(run.system, run.clock, spool.open(run.directory / FLUSHED_FILE))
         run.world.listener = offsets
         tasks["flushed-sampling"] = asyncio.create_task(offsets.run())
-    if run.observed or any(condition.sampled for condition in preconditions):
+    if run.observed or run.condition_kinds.intersection(SAMPLED):
         samples = progress.sample(run, spool.open(run.directory / STATUS_FILE), offsets)
         tasks["status-sampling"] = asyncio.create_task(samples)
     if rebuilds.is_needed(run):

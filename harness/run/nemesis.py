@@ -1,32 +1,25 @@
-"""The nemesis, which injects and heals the faults of a scenario at their planned times.
+"""The nemesis, which injects and heals faults on request. `harness.run.sequencer` decides when.
 
-A fault plan is a list of steps. Each step injects one fault, and is recorded as an `Injection`. The steps run in
-separate tasks, so faults can overlap. Once an injection has begun, its fault is always healed, even after an error
-or an interrupt. An error in a fault is recorded and does not stop the run, but that fault does not count as having
-taken effect.
+Each injection runs in a task of its own, so faults can overlap. Once an injection has begun, its fault is always
+healed, even after an error or an interrupt. An error in a fault is recorded and does not stop the run, but that
+fault does not count as having taken effect.
 
-On slow backends, and in plans that wait for conditions, one step can take so long that later steps would overtake
-it. In those runs, `StepOrder` postpones the later steps until the slow step has finished. A step with a
-trigger postpones nothing, because a later step may be what causes the trigger. The heal of a `punctual` step
-neither postpones other steps nor is postponed by them.
+The task of an injection proceeds as follows:
 
-A step proceeds as follows:
-
-1. It waits for its time `at_s`, for its preconditions `before`, and for its condition `when`.
-2. It resolves its target to nodes. If the fault has a *trigger*, which is a point at which a simulated node is
-   stopped, the step waits until one of these nodes reaches that point, and targets only that node.
-3. It injects the fault. With `quiet`, the clients are paused meanwhile.
-4. It waits for `for_s`, for its preconditions `during`, and for its condition `until`.
-5. It collects *evidence*, which consists of observations of whether the fault took effect.
-6. It heals the fault. With `repeat`, it then resolves its target again and continues at 3.
+1. It resolves its target to nodes. If the fault has a *trigger*, which is a point at which a simulated node is
+   stopped, it waits until one of these nodes reaches that point, and targets only that node.
+2. It injects the fault. With `quiet`, the clients are paused during 1 and 2.
+3. It waits until the heal is requested. A promotion or a switchover has no duration, and does not wait.
+4. It collects *evidence*, which consists of observations of whether the fault took effect.
+5. It heals the fault.
 
 An `Injection` is immutable, so each change is recorded in the log as a new version with the same id.
 """
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Coroutine, Hashable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, TypeVar
 
@@ -35,8 +28,8 @@ from msgspec.structs import replace
 from harness import plugins
 from harness.api.capabilities import StopsAtTriggers, Trigger
 from harness.api.fault import Fault, World, effects_of
-from harness.api.injection import Effect, Evidence, Injection, idle
-from harness.api.steps import WAIT_S, Condition, FaultStep, Precondition, PreconditionKind
+from harness.api.injection import DAMAGE, RUN_ENDED, Effect, Evidence, Injection, idle
+from harness.api.steps import ANONYMOUS, Inject
 from harness.errors import AckedError, NodeError
 from harness.history.history import Clock
 from harness.masking import Mask
@@ -44,7 +37,6 @@ from harness.randomness import Draws, derive
 from harness.record.recording import InjectionLog
 from harness.run.interrupts import Interrupted, unless
 from harness.run.targets import ResolvedTargets, Targets
-from harness.scenario import assembly
 from harness.tasks import cancel_and_wait, refuse_stray_cancellation
 from harness.text import plural
 
@@ -54,295 +46,223 @@ HEAL_S = 30.0
 
 HEAL_ATTEMPTS = 3
 HEAL_PAUSE_S = 0.5
-POLL_S = 0.05
-_POLL_SHARE = 0.02
-
-MOST_SINGLE_WRITES = 4
-"""A step with `quiet` and `until: overdue` first admits up to this many writes. The number is random, so that a
-repeated fault cannot stay in phase with something that the system does on every n-th write."""
-
-_MISSED = {
-    Condition.ACKNOWLEDGED: "no write was acknowledged",
-    Condition.NEW_PRIMARY: "no new primary took over",
-    Condition.VOTED: "no majority voted",
-    Condition.CATCHING_UP: "the slowest replica did not start to catch up",
-    Condition.OVERDUE: "no write became overdue",
-    Condition.CAUGHT_UP: "not all replicas caught up",
-    Condition.REPLICAS_RECOVERED: "not all replicas came back",
-}
 
 _UNITS = {"s": "s", "ms": "ms", "kb": "KiB", "kbps": "kbit/s"}
 
 T = TypeVar("T")
 
 
-class _NotRecoveredError(NodeError):
-    """Nodes did not catch up within the time for which a step waits."""
+Plan = Mapping[int, tuple[Inject, Fault]]
+"""The steps of a scenario that inject a fault, each with that fault, by the id of the step's first injection."""
+
+
+@dataclass(eq=False)
+class ActiveFault:
+    """An injection that the nemesis has begun. Canceling a call of its methods does not affect the injection."""
+
+    id: int
+    step: Inject
+    fault: Fault
+    log: InjectionLog
+    resolved: asyncio.Event = field(default_factory=asyncio.Event)
+    """Set when the search for targets has ended, or when the nodes are being watched for the trigger."""
+    injected: asyncio.Event = field(default_factory=asyncio.Event)
+    """Set when the fault is in effect, or when the injection has failed."""
+    heal_requested: asyncio.Event = field(default_factory=asyncio.Event)
+    ended: asyncio.Event = field(default_factory=asyncio.Event)
+
+    @property
+    def injection(self) -> Injection | None:
+        """The latest record of the injection. There is none during the search for targets."""
+        return self.log.get(self.id)
+
+    @property
+    def went_wrong(self) -> bool:
+        """Whether the fault could not be injected, or has ended without evidence of its heal."""
+        injection = self.injection
+        may_be_omitted = self.step.optional or self.fault.trigger
+        if injection is None or (injection.never_injected and may_be_omitted):
+            return False
+        return bool(injection.error) or (self.ended.is_set() and not injection.heal_proven)
+
+    async def wait(self) -> None:
+        """Wait until the fault is in effect, or until the injection has failed."""
+        await self.injected.wait()
+
+    async def heal(self) -> None:
+        """Heal the fault, and wait for the result. If it has no targets yet, it is never injected."""
+        self.heal_requested.set()
+        await self.ended.wait()
 
 
 @dataclass
-class FaultSchedule:
-    """Executes a fault plan. Step i of the plan becomes the injection with the id `first_id` + i."""
+class Nemesis:
+    """Injects and heals the faults of one run."""
 
-    plan: Sequence[tuple[FaultStep, Fault]]
     world: World
     targets: Targets
     clock: Clock
     log: InjectionLog
     seed: int
-    wait_for: Callable[[Condition], Coroutine[Any, Any, None]]
-    """Waits until a condition is true."""
     next_id: Callable[[], int]
-    """Returns an unused id for a repetition of a step."""
+    """Returns an unused id for an injection."""
     patience_s: float = 0.0
     """The time that is added to timeouts on slow backends."""
     restart_s: float = 0.0
     """The time that is added to the timeout of a heal, because an adapter may wait for its server to start."""
-    first_id: int = 0
     on_promoted: Callable[[str], Coroutine[Any, Any, None]] | None = None
-    """Awaited for each node that a step has promoted."""
-    meets: Callable[[Precondition, Injection], bool] | None = None
-    """Returns whether an injection can stop waiting for a precondition."""
-    rest: Callable[[int], contextlib.AbstractAsyncContextManager[object]] = contextlib.nullcontext
-    """Pauses the clients during an injection whose step sets `quiet`. See `Traffic.rest`."""
+    """Awaited for each node that an injection has promoted."""
+    pause_clients: Callable[[Draws], contextlib.AbstractAsyncContextManager[object]] = contextlib.nullcontext
+    """Pauses the clients during an injection whose step sets `quiet`."""
 
     def __post_init__(self) -> None:
         self._inject_s = INJECT_S + self.patience_s
         self._heal_s = HEAL_S + max(self.patience_s, self.restart_s)
-        waits = any(step.longest_wait_s and not fault.trigger for step, fault in self.plan)
-        self._in_order = bool(self.patience_s) or waits
-        """Whether the steps wait for `StepOrder` instead of only for the clock."""
-        self._steps = dict(enumerate(self.plan, self.first_id))
-        self._injected = {id_: asyncio.Event() for id_ in self._steps}
-        """For each step, an event that is set when its fault has been injected or the step has ended."""
-        self._resolved = {id_: asyncio.Event() for id_ in self._steps}
-        """For each step, an event that is set when its targets are known or the step has ended."""
-        self._ending = asyncio.Event()
-        """Set when all faults must be healed. It ends the waits of all steps."""
-        self._tasks: list[asyncio.Task[None]] = []
+        self._tasks: dict[ActiveFault, asyncio.Task[None]] = {}
         self._inject_tasks: set[asyncio.Task[tuple[Evidence, ...]]] = set()
+        self._ending = asyncio.Event()
+        """Set while all faults are being healed."""
 
-    def start(self, start_ns: int) -> None:
-        """Start all injections. The `at_s` of each step counts from `start_ns`."""
-        now_s = (self.clock.now_ns() - start_ns) / 1e9
-        moments = dict[Hashable, float]()
-        for id_, (step, fault) in self._steps.items():
-            if fault.trigger:
-                continue
-            moments[id_, "inject"] = step.at_s
-            if step.for_s is not None and not step.punctual:
-                moments[id_, "heal"] = _heal_at_s(step)
-        self._order = StepOrder(moments, now_s=now_s)
-        self._tasks = [asyncio.create_task(self._run_step(id_, start_ns)) for id_ in self._steps]
+    @property
+    def has_faults(self) -> bool:
+        """Whether an injection has begun since the last complete call of `heal_all`."""
+        return bool(self._tasks)
 
-    async def wait_for_faults(self, *, due_by_s: float) -> None:
-        """Wait until each fault that is planned before `due_by_s` has been injected or has failed."""
-        for id_, (step, _) in self._steps.items():
-            if step.at_s < due_by_s:
-                await self._injected[id_].wait()
+    def begin(
+        self, step: Inject, fault: Fault, *, id_: int | None = None, repeats: int | None = None
+    ) -> ActiveFault:
+        """Begin to inject a fault. By default it gets a new id. `Injection` explains `repeats`."""
+        active = ActiveFault(self.next_id() if id_ is None else id_, step, fault, self.log)
+        self._tasks[active] = asyncio.create_task(self._run(active, repeats))
+        return active
 
-    async def reach(self, at_s: float) -> None:
-        """Wait for the injections planned before `at_s`. With `StepOrder`, also wait for heals before `at_s`."""
-        if self._in_order:
-            await self._order.reach(at_s)
-        else:
-            await self.wait_for_faults(due_by_s=at_s)
+    def record_omission(self, id_: int, step: Inject, fault: Fault, why: str) -> None:
+        """Record that a step never began to inject its fault."""
+        self.log.record(_never_injected(self._planned(id_, step, fault), why))
+
+    def begin_healing(self) -> None:
+        """Request the heal of all faults, without waiting for it."""
+        self._ending.set()
+        for active in self._tasks:
+            active.heal_requested.set()
 
     async def heal_all(self) -> None:
-        """Start no more faults, and heal all active faults concurrently.
+        """Heal all active faults concurrently.
 
         An injection in progress finishes first, unless `interrupt` cancels it. If the caller is cancelled, healing
         continues in the background. Call this method again to wait for it to finish.
         """
-        self._ending.set()
+        self.begin_healing()
         if self._tasks:
-            await asyncio.wait(self._tasks)
-        for task in self._tasks:
+            await asyncio.wait(self._tasks.values())
+        self._ending.clear()
+        tasks = tuple(self._tasks.values())
+        self._tasks.clear()
+        for task in tasks:
             task.result()
 
     def interrupt(self) -> None:
         """Cancel the injections in progress, so that healing starts immediately."""
-        self._ending.set()
+        self.begin_healing()
         for injection in self._inject_tasks:
             injection.cancel()
 
-    async def _run_step(self, id_: int, start_ns: int) -> None:
-        """Perform a step. However it ends, release the tasks that wait for its injection or its heal."""
-        try:
-            await self._perform_step(id_, *self._steps[id_], start_ns)
-        finally:
-            self._resolved[id_].set()
-            self._injected[id_].set()
-            self._order.end((id_, "inject"))
-            self._order.end((id_, "heal"))
-
-    async def _perform_step(self, id_: int, step: FaultStep, fault: Fault, start_ns: int) -> None:
-        """Wait until a step is due, find its targets, and inject and heal its fault.
-
-        A step that cannot inject its fault is still recorded, with the reason. If `when` does not become true in
-        time, an optional step is skipped, and any other step proceeds and notes that in its record.
-        """
-        due_s = step.at_s - (self.clock.now_ns() - start_ns) / 1e9
-        ended = await self._ends_before(step.at_s, due_s)
-        planned = Injection(
+    def _planned(self, id_: int, step: Inject, fault: Fault) -> Injection:
+        return Injection(
             id=id_,
-            name=step.bind,
+            name=_public_name(step),
             fault=step.fault,
             targets=(),
             detail=", ".join(_describe_options(step, fault)),
             effects=effects_of(fault),
             from_ns=self.clock.now_ns(),
         )
-        if ended:
-            self.log.record(_never_injected(planned, "the run ended before the fault was due"))
-            return
+
+    async def _run(self, active: ActiveFault, repeats: int | None) -> None:
+        """Perform an injection. However it ends, release the tasks that wait for it."""
+        try:
+            planned = replace(self._planned(active.id, active.step, active.fault), repeats=repeats)
+            await self._inject_and_heal(active, planned)
+        finally:
+            active.resolved.set()
+            active.injected.set()
+            active.ended.set()
+
+    async def _inject_and_heal(self, active: ActiveFault, planned: Injection) -> None:
+        """Inject a fault, keep it active, and collect its evidence. Heal it even if the injection fails."""
+        draws = Draws(derive(self.seed, "targets", active.id))
+        injection = None
+        try:
+            async with self.pause_clients(draws) if active.step.quiet else contextlib.nullcontext():
+                injection = await self._resolve(active, planned, draws)
+                if injection is None:
+                    return
+                self.log.record(injection)
+                injection = await self._inject(injection, active.fault)
+            if injection.injected_ns is None:
+                return
+            active.injected.set()
+            if injection.has_effect(Effect.PROMOTED) and injection.injection_proven:
+                await self._after_promotion(injection)
+            elif _lasts_until_healed(active.step, planned.effects or ()):
+                await active.heal_requested.wait()
+            injection = await self._collect_evidence(injection, active.fault)
+        finally:
+            if injection is not None:
+                await self._heal(injection, active.fault)
+
+    async def _resolve(self, active: ActiveFault, planned: Injection, draws: Draws) -> Injection | None:
+        """Return the injection with its targets. If it has none, record the reason and return None."""
+        step = active.step
+        fault = active.fault
         try:
             if {"others", "next"}.intersection(step.target_parts):
-                await self._await_names(id_, step)
-            await self._await_turn(step, planned)
-            if not await self._await_condition(step.when, step):
-                if step.optional:
-                    raise NodeError(_describe_miss(step, step.when))
-                planned = _note_miss(planned, step, step.when)
+                await unless(active.heal_requested.wait(), self._await_names(active))
             target = fault.target() if step.target is None else step.target
-            draws = Draws(derive(self.seed, "targets", id_))
-            # Writes during the search could undo what the preconditions have established.
-            paused = step.quiet and step.before and not step.when
-            async with self.rest(0) if paused else contextlib.nullcontext():
-                with refuse_stray_cancellation("the search for targets"):
-                    resolved = await unless(self._ending.wait(), self._find_targets(target, fault, draws))
+            with refuse_stray_cancellation("the search for targets"):
+                resolved = await unless(
+                    active.heal_requested.wait(), self._find_targets(target, active, draws)
+                )
         except Interrupted:
-            self.log.record(_never_injected(planned, "the run ended before its targets were found"))
-            return
-        except _NotRecoveredError as error:
-            self.log.record(_never_injected(planned, str(error)))
-            return
+            why = RUN_ENDED if self._ending.is_set() else "it was healed before its targets were found"
+            self.log.record(_never_injected(planned, why))
+            return None
         except NodeError as error:
             self.log.record(_never_injected(planned, f"no target: {error}"))
-            return
+            return None
         except Exception as error:
             self.log.record(replace(planned, error=f"no target: {_describe_error(error)}"))
-            return
-        if step.bind is not None:
-            self.targets.bind(step.bind, resolved.nodes)
-        self._resolved[id_].set()
-        began_ns = self.clock.now_ns()
-        first = _with_targets(replace(planned, aim=resolved.nodes[0] if fault.trigger else target), resolved)
-        await self._inject_and_heal(first, step, fault, draws)
-        with contextlib.suppress(Interrupted, NodeError, TimeoutError):
-            await self._repeat(first, step, draws, began_ns)
+            return None
+        if planned.name:
+            self.targets.bind(planned.name, resolved.nodes)
+        active.resolved.set()
+        return replace(
+            planned,
+            aim=resolved.nodes[0] if fault.trigger else target,
+            targets=resolved.nodes,
+            primary=resolved.primary,
+            candidates=resolved.candidates,
+            still_primary=resolved.still_primary,
+            from_ns=self.clock.now_ns(),
+        )
 
-    async def _repeat(self, first: Injection, step: FaultStep, draws: Draws, began_ns: int) -> None:
-        """Repeat a step. Raises TimeoutError when its time is up, and NodeError if there is no target."""
-        repeat = step.repeat
-        if not repeat:
-            return
+    async def _await_names(self, active: ActiveFault) -> None:
+        """Wait until the concurrent injections that precede this one have bound their names."""
+        for other in tuple(self._tasks):
+            if other.id < active.id and _public_name(other.step) and not other.fault.trigger:
+                await other.resolved.wait()
 
-        async def prepare(fault: Fault) -> ResolvedTargets:
-            if step.when:  # the pause begins only when the system has recovered
-                await self.wait_for(step.when)
-            await asyncio.sleep(repeat.pause_s)
-            if step.when:
-                await self.wait_for(step.when)
-            return await self._find_targets(first.aim, fault, draws)
-
-        for _ in range(repeat.times):
-            left_s = repeat.within_s - (self.clock.now_ns() - began_ns) / 1e9
-            last = [logged for logged in self.log.injections if logged.step == first.id][-1]
-            if left_s <= 0 or last.error or not last.heal_proven or self._ending.is_set():
-                return
-            fault = assembly.fault(step, self.world.system)
-            search = _within(left_s, partial(prepare, fault), "the search for targets")
-            resolved = await unless(self._ending.wait(), search)
-            again = replace(first, id=self.next_id(), repeats=first.id, name=None)
-            await self._inject_and_heal(_with_targets(again, resolved), step, fault, draws)
-
-    async def _inject_and_heal(self, planned: Injection, step: FaultStep, fault: Fault, draws: Draws) -> None:
-        """Inject a fault, keep it active, and collect its evidence. Heal it even if the injection fails."""
-        injection = replace(planned, from_ns=self.clock.now_ns())
-        self.log.record(injection)
-        single_writes = 1 + draws.below(MOST_SINGLE_WRITES) if step.until is Condition.OVERDUE else 0
-        try:
-            async with self.rest(single_writes) if step.quiet else contextlib.nullcontext():
-                if step.quiet:
-                    injection = replace(injection, from_ns=self.clock.now_ns())
-                injection = await self._inject(injection, fault)
-            if injection.injected_ns is not None:
-                self._injected[injection.step].set()
-                self._order.end((injection.step, "inject"))
-                if injection.has_effect(Effect.PROMOTED) and injection.injection_proven:
-                    await self._after_promotion(injection)  # a promotion has no duration
-                elif Effect.SWITCHED_OVER not in (planned.effects or ()):
-                    on_schedule = planned.repeats is None and not (fault.trigger or step.punctual)
-                    await self._ends_before(_heal_at_s(step) if on_schedule else None, step.for_s)
-                observed = await self._keep_active(injection, step)
-                injection = await self._collect_evidence(observed, fault)
-        finally:
-            await self._heal(injection, fault)
-
-    async def _await_condition(self, condition: Condition | None, step: FaultStep) -> bool:
-        """Wait for a condition, and return whether it became true in time. Raises Interrupted if the run ends."""
-        with contextlib.suppress(TimeoutError):
-            if condition is not None:
-                async with asyncio.timeout(step.wait_s or WAIT_S):
-                    await unless(self._ending.wait(), self.wait_for(condition))
-            return True
-        return False
-
-    async def _await_preconditions(
-        self, preconditions: tuple[Precondition, ...], step: FaultStep, injection: Injection
-    ) -> bool:
-        """Wait a limited time for preconditions, and return whether they were met."""
-        began_ns = self.clock.now_ns()
-        end_ns = began_ns + step.bound_s(preconditions) * 1e9
-        while self.meets and self.clock.now_ns() < end_ns:
-            if all(self.meets(condition, injection) for condition in preconditions if condition.awaited):
-                return True
-            # Each evaluation reads all writes so far, so it is repeated less often in a long wait.
-            pause_s = max(POLL_S, _POLL_SHARE * (self.clock.now_ns() - began_ns) / 1e9)
-            await unless(self._ending.wait(), asyncio.sleep(pause_s))
-        return not (self.meets and preconditions)
-
-    async def _await_names(self, id_: int, step: FaultStep) -> None:
-        """Wait until the preceding steps with the same time have bound their names."""
-        for other_id, (other, fault) in self._steps.items():
-            if other_id < id_ and other.at_s == step.at_s and other.bind and not fault.trigger:
-                await unless(self._ending.wait(), self._resolved[other_id].wait())
-
-    async def _await_turn(self, step: FaultStep, planned: Injection) -> None:
-        """Wait for a step's preconditions `before`. If they stay unmet, the run may still find a violation.
-
-        If the step needs nodes that have caught up, end the plan instead, and raise `_NotRecoveredError`. More
-        faults could destroy the last copy of a write, which would hide an earlier loss.
-        """
-        met = await self._await_preconditions(step.before, step, planned)
-        if not met and any(condition.that is PreconditionKind.CAUGHT_UP for condition in step.before):
-            self._ending.set()
-            raise _NotRecoveredError(
-                f"the cluster had not recovered {step.bound_s(step.before):g} s after earlier faults"
-            )
-
-    async def _keep_active(self, injection: Injection, step: FaultStep) -> Injection:
-        """Wait for the step's `during` and `until`. Note an error or a missed `until` in the returned record."""
-        try:
-            await self._await_preconditions(step.during, step, injection)
-            met = await self._await_condition(step.until, step)
-            return injection if met else _note_miss(injection, step, step.until)
-        except Interrupted:
-            return injection
-        except Exception as error:
-            return replace(injection, error=f"until: {_describe_error(error)}")
-
-    async def _find_targets(self, target: str | None, fault: Fault, draws: Draws) -> ResolvedTargets:
+    async def _find_targets(self, target: str | None, active: ActiveFault, draws: Draws) -> ResolvedTargets:
         """Resolve a target, preferring the nodes that suit the fault. By default, those are the running nodes."""
 
         async def is_alive(name: str) -> bool:
             return bool(await self.world.machine(name).alive())
 
+        fault = active.fault
         if fault.trigger:
-            return await self._await_trigger(
-                fault.trigger, await self.targets.resolve(target or "all", draws)
-            )
+            watched = await self.targets.resolve(target or "all", draws)
+            active.resolved.set()
+            return await self._await_trigger(fault.trigger, watched)
         if not plugins.implements(fault, Fault.suits):
             return await self.targets.resolve(target, draws, is_alive)
         suits = partial(fault.suits, self.world)
@@ -421,35 +341,12 @@ class FaultSchedule:
                 return
         self.log.record(replace(injection, error="; ".join(filter(None, dict.fromkeys(failures)))))
 
-    async def _ends_before(self, at_s: float | None, seconds: float | None) -> bool:
-        """Wait until the scenario's time is `at_s`, and return whether the run ended first.
 
-        `seconds` is the expected length of the wait. If it is None, wait until the run ends. If `at_s` is
-        None, wait exactly `seconds`.
-        """
-        if self._in_order and at_s is not None and seconds is not None:
-            with contextlib.suppress(Interrupted):
-                await unless(self._ending.wait(), self._order.reach(at_s))
-            return self._ending.is_set()
-        try:
-            async with asyncio.timeout(seconds):  # `wait_for` rounds virtual time differently in Python 3.11
-                await self._ending.wait()
-        except TimeoutError:
-            return False
-        return True
+def _public_name(step: Inject) -> str | None:
+    return None if step.name is None or step.name.startswith(ANONYMOUS) else step.name
 
 
-def _with_targets(injection: Injection, resolved: ResolvedTargets) -> Injection:
-    return replace(
-        injection,
-        targets=resolved.nodes,
-        primary=resolved.primary,
-        candidates=resolved.candidates,
-        still_primary=resolved.still_primary,
-    )
-
-
-def _describe_options(step: FaultStep, fault: Fault) -> Iterator[str]:
+def _describe_options(step: Inject, fault: Fault) -> Iterator[str]:
     for option, value in Mask().record(step.options).items():
         if option in fault.internal_options:
             continue
@@ -461,23 +358,16 @@ def _describe_options(step: FaultStep, fault: Fault) -> Iterator[str]:
             yield f"{what}: {value} {_UNITS[unit]}" if what and unit in _UNITS else f"{name}: {value}"
 
 
-def _note_miss(injection: Injection, step: FaultStep, condition: Condition | None) -> Injection:
-    details = (injection.detail, _describe_miss(step, condition))
-    return replace(injection, detail=", ".join(filter(None, details)))
-
-
-def _describe_miss(step: FaultStep, condition: Condition | None) -> str:
-    assert condition is not None, "a wait without a condition cannot time out"
-    return f"{_MISSED[condition]} within {step.wait_s or WAIT_S:g} s"
+def _lasts_until_healed(step: Inject, effects: tuple[Effect, ...]) -> bool:
+    """Return False for a switchover, and for damage that no step can heal, which would prevent a rebuild."""
+    only_damages = bool(effects) and all(effect in DAMAGE for effect in effects)
+    if only_damages:
+        return step.name is not None
+    return Effect.SWITCHED_OVER not in effects
 
 
 def _never_injected(injection: Injection, why: str) -> Injection:
     return replace(injection, error=why, injected=(idle(why),))
-
-
-def _heal_at_s(step: FaultStep) -> float:
-    """Return a time just before the fault's planned end, so that a heal precedes a simultaneous injection."""
-    return max(step.at_s, round(step.at_s + (step.for_s or 0), 6) - 1e-7)
 
 
 def _without_spared(injection: Injection) -> Injection:
@@ -503,27 +393,3 @@ async def _within(seconds: float, action: Callable[[], Awaitable[T]], what: str)
 
 def _describe_error(error: Exception) -> str:
     return str(error) if isinstance(error, AckedError | TimeoutError) else f"{type(error).__name__}: {error}"
-
-
-class StepOrder:
-    """Keeps actions in their planned order. `moments` maps each action to its planned time in seconds."""
-
-    def __init__(self, moments: Mapping[Hashable, float], *, now_s: float) -> None:
-        self._loop = asyncio.get_running_loop()
-        self._moments = moments
-        self._ended = {action: asyncio.Event() for action in moments}
-        self._origin_s = self._loop.time() - now_s
-        """The loop time that corresponds to time 0 of the plan. It moves forward whenever an action ends late."""
-
-    async def reach(self, at_s: float) -> None:
-        """Wait for all actions planned before `at_s`, and then until `at_s`. Late actions postpone that time."""
-        for action, planned_s in self._moments.items():
-            if planned_s < at_s:
-                await self._ended[action].wait()
-        await asyncio.sleep(self._origin_s + at_s - self._loop.time())
-
-    def end(self, action: Hashable) -> None:
-        """Record that an action has ended or will not take place. Idempotent."""
-        if action in self._ended and not self._ended[action].is_set():
-            self._origin_s = max(self._origin_s, self._loop.time() - self._moments[action])
-            self._ended[action].set()

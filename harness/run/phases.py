@@ -1,8 +1,7 @@
 """One function for each phase of a run. The phases `recover` and `read` are in `recovery` and `final_reads`.
 
-A *plan* pairs each fault step of the scenario with the `Fault` that implements it, and a `FaultSchedule` injects
-and heals the faults of a plan. `unless(event, work)` awaits `work`, but cancels it and raises `Interrupted` if
-`event` happens first. A run is *steered* if another process, such as pytest, injects its faults and ends it.
+`unless(event, work)` awaits `work`, but cancels it and raises `Interrupted` if `event` happens first. A run is
+*steered* if another process, such as pytest, injects its faults and ends it.
 """
 
 import asyncio
@@ -15,29 +14,36 @@ from harness import files, host, plugins
 from harness.api import Machine, System, runbook, wait_for_roles
 from harness.api.backend import Backend
 from harness.api.capabilities import PowerControl
+from harness.api.conditions import ConditionKind
 from harness.api.deployed_system import DeployedSystem
 from harness.api.generator import Generator, by_turns, rate, time_limit
 from harness.api.interfaces import ColdStandby, Diagnostics, NodeEvents, ServerConfiguration
 from harness.api.machine import LOG_CUT
+from harness.api.steps import injection_ids
 from harness.api.system import STATUS_S, find_unready, primary_of, set_up
 from harness.api.workload import MOST_ATTEMPTS, SetWorkload, reserve
 from harness.errors import NodeError
-from harness.randomness import derive
+from harness.randomness import Draws, derive
 from harness.record.run_directory import CONTRACT_FILE, LOGS
-from harness.run import capabilities, clients, conditions, crash_points, final_reads
+from harness.run import capabilities, clients, crash_points, final_reads
 from harness.run.clients import ClientRunner
 from harness.run.context import RunContext
 from harness.run.interrupts import Interrupted, unless
-from harness.run.nemesis import FaultSchedule
+from harness.run.nemesis import Nemesis
 from harness.run.readiness import wait_for_copies, write_through_all, write_until_acknowledged
+from harness.run.sequencer import Sequencer
 from harness.run.session import Session, harness_session
 from harness.run.status import ask, describe_status_errors
 from harness.run.steering import Steering
 from harness.run.targets import SILENT_S, Targets
+from harness.run.traffic import MOST_SINGLE_WRITES
+from harness.run.waiting import RunConditions
+from harness.scenario import timed_faults
 from harness.tasks import together
 
 LATE_S = 15.0
-"""The clients run up to this much longer if a fault is injected late, for example on a busy host."""
+"""The clients run up to this much longer if a fault of the short form is injected late, for example on a busy
+host."""
 
 WRITEBACK_S = 30.0
 """By default, Linux flushes a file by itself after this time (`vm.dirty_expire_centisecs`)."""
@@ -48,23 +54,24 @@ DOWN_S = 60.0
 
 def check_capabilities(run: RunContext) -> bool:
     """Return whether the machines and the system support all faults. If not, mark the run as skipped."""
-    run.state.left_out = capabilities.left_out(run.scenario.faults, cluster=run.cluster, system=run.system)
+    left_out = capabilities.left_out(run.plan, cluster=run.cluster, system=run.system)
+    run.state.left_out = {**run.state.left_out, **left_out}
     run.plan = capabilities.apply_fallbacks(run.plan, cluster=run.cluster, system=run.system)
     run.state.skipped = run.scenario.does_not_apply or capabilities.lacking(
-        run.plan + run.final_plan, cluster=run.cluster, system=run.system
+        run.planned_faults, cluster=run.cluster, system=run.system
     )
     for capability, field in capabilities.of_fields(run.scenario).items():
         run.state.skipped = run.state.skipped or capabilities.why_lacking(
             field, capability, run.cluster, run.system
         )
-    needs = [need for _, fault in run.plan + run.final_plan for need in fault.needs]
+    needs = [need for _, fault in run.planned_faults for need in fault.needs]
     needs += capabilities.of_fields(run.scenario)
     run.state.unsupported = any(capabilities.is_impossible(need, run.cluster, run.system) for need in needs)
-    if run.final_plan and isinstance(run.system, ColdStandby):
+    if run.scenario.final_power_cut and isinstance(run.system, ColdStandby):
         run.state.skipped = (
             f"final_power_cut needs reads from running replicas, which {run.system.name} does not support"
         )
-    if run.final_plan and isinstance(run.workload, SetWorkload) and run.workload.drains:
+    if run.scenario.final_power_cut and isinstance(run.workload, SetWorkload) and run.workload.drains:
         run.state.skipped = "final_power_cut repeats the final reads, but a queue can be drained only once"
     return run.state.skipped is None
 
@@ -178,20 +185,17 @@ async def _first_write(run: RunContext, session: Session) -> str | None:
 
 
 async def run_clients(run: RunContext, generator: Generator) -> None:
-    """Run the clients and inject the faults, until the time limit."""
+    """Run the clients and execute the steps, until the steps have ended and the time limit has passed."""
     scenario = run.scenario
     state = run.state
     with run.phase("run"):
-        schedule = new_schedule(run)
-        run.schedules.append(schedule)
-        # `_stop_after_faults` stops the clients once the time limit has passed and the faults have been injected.
-        # The generator's own limit is later by `overtime_s`, which is the most by which steps may be delayed.
-        waits_s = sum(step.longest_wait_s for step in scenario.faults) + scenario.crash_points_s
-        late_s = LATE_S if waits_s or (scenario.faults and not run.simulated) else 0.0
-        overtime_s = waits_s + (len(scenario.faults) * run.patience_s or late_s)
-        paced = by_turns(rate(generator, scenario.rate), int(scenario.quiet_s * 1e9))
-        source = time_limit(paced, int((scenario.time_limit_s + overtime_s) * 1e9))
-        runner = ClientRunner(paced if run.steering else source, run=run, workers=scenario.clients)
+        nemesis = run.nemesis = _new_nemesis(run)
+        sequencer = _new_sequencer(run, nemesis)
+        source = by_turns(rate(generator, scenario.rate), int(scenario.quiet_s * 1e9))
+        overtime_s = _overtime_s(run)
+        if overtime_s is not None:
+            source = time_limit(source, int((scenario.time_limit_s + overtime_s) * 1e9))
+        runner = ClientRunner(source, run=run, workers=scenario.clients)
         watchers = [asyncio.create_task(_when(run.interrupts.stop, runner.stop))]
         observers = {}
         if not run.simulated:
@@ -199,12 +203,13 @@ async def run_clients(run: RunContext, generator: Generator) -> None:
         state.started_ns = run.clock.now_ns()
         state.cut_short = True  # remains true if the clients end with an exception
         run.started.set()
-        schedule.start(state.started_ns)
+        sequencer.start()
+        run.sequencer = sequencer
         # Hung clients never check the time limit, so a separate task stops them.
-        if (overtime_s or not run.simulated) and not run.steering:
-            watchers.append(asyncio.create_task(_stop_after_faults(run, runner, schedule)))
+        if (overtime_s != 0 or not run.simulated) and not run.steering:
+            watchers.append(asyncio.create_task(_stop_after_steps(run, runner, sequencer, nemesis)))
         try:
-            work = Steering(run, schedule).steer(runner, run.steering) if run.steering else runner.run()
+            work = Steering(run, nemesis).steer(runner, run.steering) if run.steering else runner.run()
             await unless(run.interrupts.abort.wait(), work)
             state.cut_short = run.interrupts.stop.is_set()
         finally:
@@ -217,8 +222,32 @@ async def run_clients(run: RunContext, generator: Generator) -> None:
             await run.with_grace(_find_last_primary(run))
 
 
-def new_schedule(run: RunContext) -> FaultSchedule:
-    """Return a schedule for the run's fault plan. The schedule has not been started."""
+def _overtime_s(run: RunContext) -> float | None:
+    """Return how long the clients may work beyond the time limit, or None if only the steps determine that."""
+    scenario = run.scenario
+    if scenario.steps or run.steering:
+        return None
+    may_be_late = scenario.crash_points_s or (scenario.faults and not run.simulated)
+    late_s = LATE_S if may_be_late else 0.0
+    return scenario.crash_points_s + (len(scenario.faults) * run.patience_s or late_s)
+
+
+def _new_sequencer(run: RunContext, nemesis: Nemesis) -> Sequencer:
+    scenario = run.scenario
+    steps = scenario.steps
+    ids = injection_ids(steps)
+    if scenario.faults:
+        steps, ids = timed_faults.translate(scenario.faults, scenario.time_limit_s, slow=bool(run.patience_s))
+    conditions = RunConditions(run, nemesis.targets)
+    return Sequencer(steps, ids, run.plan, nemesis, conditions, record=run.record_step)
+
+
+def _new_nemesis(run: RunContext) -> Nemesis:
+    def pause_clients(draws: Draws) -> contextlib.AbstractAsyncContextManager[None]:
+        needs_latency = ConditionKind.OVERDUE in run.condition_kinds
+        single_writes = 1 + draws.below(MOST_SINGLE_WRITES) if needs_latency else 0
+        return run.traffic.rest(run.scenario.operation_timeout_s, single_writes)
+
     targets = Targets(
         run.system,
         tuple(run.cluster.machines),
@@ -229,31 +258,30 @@ def new_schedule(run: RunContext) -> FaultSchedule:
         sampled=run.sampled.items,
         damaged=lambda: runbook.affected_nodes(run.injections.injections, runbook.DESTROYS_DATA),
     )
-    return FaultSchedule(
-        run.plan,
+    return Nemesis(
         run.world,
         targets,
         run.clock,
         run.injections,
         run.scenario.seed,
-        partial(conditions.wait_for, run, targets),
         run.next_injection_id,
         run.patience_s,
         restart_s=2 * (run.state.first_start_s or 0),
-        meets=partial(conditions.meets, run),
-        rest=partial(run.traffic.rest, run.scenario.operation_timeout_s),
+        pause_clients=pause_clients,
         on_promoted=partial(final_reads.read_promoted, run) if run.observed else None,
     )
 
 
-async def _stop_after_faults(run: RunContext, runner: ClientRunner, schedule: FaultSchedule) -> None:
-    """Stop the clients after the time limit, any late steps, and the search for crash points, if requested."""
+async def _stop_after_steps(
+    run: RunContext, runner: ClientRunner, sequencer: Sequencer, nemesis: Nemesis
+) -> None:
+    """Stop the clients after the time limit, the steps, and the search for crash points, if requested."""
     await asyncio.sleep(run.scenario.time_limit_s)
-    await schedule.reach(run.scenario.time_limit_s)
+    completed = await sequencer.wait()
     try:
-        if run.scenario.crash_points_s:
-            await schedule.heal_all()
-            await crash_points.Search(run, schedule).run()
+        if completed and run.scenario.crash_points_s:
+            await _end_steps(run, nemesis)
+            await crash_points.Search(run, nemesis).run()
     except Exception as error:  # nothing awaits this task
         run.fail(error)
     runner.stop()
@@ -270,14 +298,25 @@ async def _find_last_primary(run: RunContext) -> None:
 
 async def heal(run: RunContext) -> None:
     """Heal every fault that is still active. A second Ctrl-C cancels any injection that is in progress."""
-    while run.schedules:
-        watcher = asyncio.create_task(_when(run.interrupts.abort, run.schedules[-1].interrupt))
-        try:
-            with run.phase("heal"):
-                await run.schedules[-1].heal_all()
-            run.schedules.pop()
-        finally:
-            watcher.cancel()
+    if run.nemesis is None or not (run.sequencer or run.nemesis.has_faults):
+        return
+    watcher = asyncio.create_task(_when(run.interrupts.abort, run.nemesis.interrupt))
+    try:
+        with run.phase("heal"):
+            await _end_steps(run, run.nemesis)
+    finally:
+        watcher.cancel()
+
+
+async def _end_steps(run: RunContext, nemesis: Nemesis) -> None:
+    """End the steps, if they are still running, and heal all faults."""
+    sequencer = run.sequencer
+    run.sequencer = None
+    try:
+        if sequencer:
+            await sequencer.close()
+    finally:
+        await nemesis.heal_all()
 
 
 async def fetch_logs(run: RunContext) -> None:

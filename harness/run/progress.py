@@ -128,7 +128,7 @@ class ProgressLog(ProgressHooks):
         self._written_s = time.monotonic()
         now_ns = self._clock.now_ns()
         scenario = self._run.scenario
-        left_s = max(0.0, scenario.time_limit_s + scenario.crash_points_s - (now_ns - self._phase_ns) / 1e9)
+        left_s = max(0.0, scenario.workload_s + scenario.crash_points_s - (now_ns - self._phase_ns) / 1e9)
         recent = sorted(took_ns / 1e9 for at_ns, took_ns in self._latencies if at_ns >= now_ns - _WINDOW_NS)
         p50, p99 = (recent[int(share * len(recent))] if recent else None for share in (0.5, 0.99))
         faults = (f"{fault.fault} of {'+'.join(fault.targets)}" for fault in self._faults.values())
@@ -286,7 +286,7 @@ async def sample(run: RunContext, file: LineFile, offsets: FlushedOffsets | None
 def _record(run: RunContext, file: LineFile, sample: StatusSample) -> None:
     if sample.role and sample.node in run.traced:
         run.traced[sample.node].set_role(sample.role)
-    if run.has_preconditions:
+    if run.keeps_observations:
         bisect.insort(run.samples, sample, key=lambda recorded: recorded.at_ns)
     with contextlib.suppress(DirectoryError):  # a full disk is reported when the history is written
         file.append(msgspec.json.encode(sample))

@@ -23,8 +23,6 @@ another queue.
 
 import asyncio
 import contextlib
-import dataclasses
-import math
 from collections import deque
 from collections.abc import Mapping
 from functools import partial
@@ -38,7 +36,7 @@ from harness.api.fault import effects_of
 from harness.api.injection import Injection
 from harness.api.interfaces import LogComparison, ManualFailover
 from harness.api.server_failures import AbsenceKind
-from harness.api.steps import MOST_ADVANCED, FaultStep
+from harness.api.steps import MOST_ADVANCED, Inject
 from harness.api.system import primary_of
 from harness.errors import PluginError
 from harness.history.history import Invocation
@@ -61,6 +59,7 @@ from harness.run.readiness import (
 from harness.run.session import Session, harness_session
 from harness.run.status import ask, describe_status_errors, extremes
 from harness.scenario import assembly
+from harness.scenario.scenario import FINAL_CUT
 
 REACH_S = 10.0
 """How long the operator waits for all nodes to answer before it chooses one to promote."""
@@ -123,13 +122,10 @@ async def cut_power(run: RunContext) -> None:
     state.inspections = {}
     run.rejoined_late = True
     _forget_recovery(run)
-    schedule = dataclasses.replace(
-        phases.new_schedule(run), plan=run.final_plan, first_id=run.next_injection_id()
-    )
-    run.schedules.append(schedule)
-    schedule.start(run.clock.now_ns())
+    assert run.nemesis, "the clients have run"
+    cut = run.nemesis.begin(FINAL_CUT, assembly.fault(FINAL_CUT))
     try:
-        await run.with_grace(schedule.wait_for_faults(due_by_s=math.inf))
+        await run.with_grace(cut.wait())
         await asyncio.sleep(_PAUSE_S)
         state.final_cut_ns = run.clock.now_ns()
     finally:
@@ -412,7 +408,7 @@ async def promote_most_advanced(run: RunContext, nodes: tuple[str, ...], detail:
         for node in nodes:
             if node not in (*reached, *damaged) and await run.world.runs(node):
                 raise NodeError(f"{node} does not answer, and may have the data that {chosen} has lost")
-    fault = assembly.fault(FaultStep(fault=runbook.PROMOTE, at_s=0, options={"force": True}))
+    fault = assembly.fault(Inject(runbook.PROMOTE, options={"force": True}))
     injection = Injection(
         id=run.next_injection_id(),
         fault=runbook.PROMOTE,

@@ -78,7 +78,7 @@ class Session:
         absent = False
         call_ns = run.clock.now_ns()
         id_ = run.recorder.call(invocation, process=self.process, call_ns=call_ns)
-        if run.has_preconditions and self.process >= 0 and run.workload.writes(invocation):
+        if run.keeps_observations and self.process >= 0 and run.workload.writes(invocation):
             run.writes[id_] = Operation(
                 id=id_, process=self.process, f=invocation.f, node=invocation.node, call_ns=call_ns
             )

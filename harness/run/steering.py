@@ -6,7 +6,6 @@ simulation does not advance between requests, so the same requests always produc
 
 import asyncio
 import contextlib
-import dataclasses
 import socket
 from collections.abc import Mapping
 from typing import Final
@@ -18,13 +17,13 @@ from msgspec.structs import replace
 from harness import files
 from harness.api import NodeStatus
 from harness.api.injection import Injection
-from harness.api.steps import FaultStep
 from harness.record.run_directory import SCENARIO_FILE
 from harness.run import capabilities, status
 from harness.run.clients import ClientRunner
 from harness.run.context import RunContext
-from harness.run.nemesis import FaultSchedule
+from harness.run.nemesis import ActiveFault, Nemesis
 from harness.scenario import assembly, scenario_file
+from harness.scenario.timed_faults import TimedFault
 from harness.tasks import cancel_and_wait
 
 PACKET_BYTES: Final = 1 << 17
@@ -39,7 +38,7 @@ SHORTEST_S: Final = 0.001
 class InjectRequest(Struct, frozen=True, tag=True):
     """Inject a fault now."""
 
-    step: FaultStep
+    fault: TimedFault
 
 
 class HealRequest(Struct, frozen=True, tag=True):
@@ -70,14 +69,14 @@ class SteeringReply(Struct, frozen=True, kw_only=True):
 
 
 class Steering:
-    """Serves the requests of one run. `schedule` is a template that is copied for each requested fault."""
+    """Serves the requests of one run."""
 
-    def __init__(self, run: RunContext, schedule: FaultSchedule) -> None:
+    def __init__(self, run: RunContext, nemesis: Nemesis) -> None:
         self._run = run
-        self._schedule = schedule
+        self._nemesis = nemesis
         self._started_ns = run.clock.now_ns()
-        self._steps: list[FaultStep] = []
-        self._schedules: list[FaultSchedule] = []
+        self._faults: list[TimedFault] = []
+        self._active: list[ActiveFault] = []
 
     async def steer(self, runner: ClientRunner, channel: socket.socket) -> None:
         """Run the clients until the socket closes. Then save the injected faults as a scenario file."""
@@ -108,38 +107,38 @@ class Steering:
 
     async def _perform(self, request: SteeringRequest) -> SteeringReply:
         match request:
-            case InjectRequest(step):
-                return await self._inject(replace(step, at_s=self._since_s(self._started_ns)))
+            case InjectRequest(timed):
+                return await self._inject(replace(timed, at_s=self._since_s(self._started_ns)))
             case HealRequest(id_):
-                injection = self._run.injections.injections[id_]
-                lasted_s = self._steps[id_].for_s or self._since_s(injection.injected_ns or injection.from_ns)
-                self._steps[id_] = replace(self._steps[id_], for_s=lasted_s)
-                await self._schedules[id_].heal_all()
-                return SteeringReply(injection=self._run.injections.injections[id_])
+                injection = self._active[id_].injection
+                assert injection, "an injection is recorded before the other process learns its id"
+                lasted_s = self._faults[id_].for_s or self._since_s(
+                    injection.injected_ns or injection.from_ns
+                )
+                self._faults[id_] = replace(self._faults[id_], for_s=lasted_s)
+                await self._active[id_].heal()
+                return SteeringReply(injection=self._active[id_].injection)
             case WaitRequest(seconds):
                 await asyncio.sleep(seconds)
                 return SteeringReply()
             case StatusRequest():
                 return SteeringReply(statuses=await status.ask(self._run.system, self._run.nodes))
 
-    async def _inject(self, step: FaultStep) -> SteeringReply:
+    async def _inject(self, timed: TimedFault) -> SteeringReply:
         run = self._run
-        id_ = len(self._steps)
-        plan = [(step, assembly.fault(step, run.system))]
-        if lacking := capabilities.lacking(plan, cluster=run.cluster, system=run.system):
+        fault = assembly.fault(timed.step, run.system)
+        if lacking := capabilities.lacking([(timed.step, fault)], cluster=run.cluster, system=run.system):
             return SteeringReply(lacking=lacking)
-        schedule = dataclasses.replace(self._schedule, plan=plan, first_id=id_)
-        run.schedules.append(schedule)
-        self._steps.append(step)
-        self._schedules.append(schedule)
-        schedule.start(self._started_ns)
-        await schedule.wait_for_faults(due_by_s=float("inf"))
-        return SteeringReply(injection=run.injections.injections[id_])
+        active = self._nemesis.begin(timed.step, fault, id_=len(self._faults))
+        self._faults.append(timed)
+        self._active.append(active)
+        await active.wait()
+        return SteeringReply(injection=active.injection)
 
     def _save(self) -> None:
         run = self._run
         limit_s = round(self._since_s(self._started_ns) + 2 * SHORTEST_S, 3)  # with a margin for rounding
-        scenario = replace(run.scenario, faults=tuple(self._steps), time_limit_s=limit_s)
+        scenario = replace(run.scenario, faults=tuple(self._faults), time_limit_s=limit_s)
         run.scenario = run.recording.scenario = scenario
         files.write_json(run.directory / SCENARIO_FILE, scenario)
         files.write(run.directory / "scenario.yaml", scenario_file.dump(scenario).encode())

@@ -96,6 +96,10 @@ class Targets:
         """Name targets, so that later steps can refer to them as `$name`."""
         self._bound[name] = targets
 
+    def unbind(self, name: str) -> None:
+        """Forget a name, if it is bound."""
+        self._bound.pop(name, None)
+
     async def statuses(self) -> Mapping[str, NodeStatus]:
         """Return the statuses of the nodes that answer promptly, and update `primary` and `epoch`."""
         within_s = STATUS_S if self.primary is None else self.silent_s

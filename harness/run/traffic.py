@@ -1,4 +1,4 @@
-"""Pauses and times the clients' calls, for the steps of a fault plan that use `quiet` or `overdue`."""
+"""Pauses and times the clients' calls, for the steps that use `quiet` or `overdue`."""
 
 import asyncio
 import contextlib
@@ -12,6 +12,10 @@ SETTLE_S = 0.02
 
 SINGLE_WRITES_S = 0.5
 """A pause admits single writes for at most this long, so that a slow system gets fewer of them."""
+
+MOST_SINGLE_WRITES = 4
+"""If a scenario waits for `overdue`, each pause first admits up to this many writes. The number is random, so that
+a repeated fault cannot stay in phase with something that the system does on every n-th write."""
 
 OVERDUE = 5
 """A write is overdue once it has taken this many times the median latency of a write to the idle system."""

@@ -25,7 +25,7 @@ from harness.api.leaderless import LeaderlessSystem
 from harness.api.options import is_port
 from harness.api.planning import FuzzSpec
 from harness.api.protocol import ProtocolSimulator
-from harness.api.steps import FaultStep
+from harness.api.steps import Inject
 from harness.api.system import INSTANCE_TRAITS, System, Timeout, Traits
 from harness.api.workload import SetWorkload, Workload
 from harness.errors import SettingError, UsageError
@@ -251,7 +251,7 @@ def workload(scenario: Scenario, system: System | None = None) -> Workload:
     return built
 
 
-def fault(step: FaultStep, system: System | None = None) -> Fault:
+def fault(step: Inject, system: System | None = None) -> Fault:
     """Build the fault for a step of a scenario, and bind the fault to the system if one is given."""
     instance = plugins.make(Fault, step.fault, step.options)
     if system is not None:

@@ -13,6 +13,11 @@ from msgspec import Struct
 from harness.scenario import yaml_document
 from harness.scenario.yaml_document import InvalidValue, Problem, ScenarioError, YamlNode
 
+_ADVICE_FOR_LISTS = {
+    "faults": "change one field of one fault at a time, as in --set faults.0.at_s=1.5",
+    "steps": "change one step at a time, as in --set steps.0.sleep=1.5",
+}
+
 
 class Override(Struct, frozen=True, kw_only=True):
     """A value for the field at `path`. `label` is the option as the user typed it."""
@@ -39,9 +44,8 @@ def of_set(text: str) -> Override:
     path, equals, value = text.partition("=")
     if not equals or not all(path.split(".")):
         raise ScenarioError([Problem(label, "", "expected key=value, as in --set workload.rate=500")])
-    if path == "faults":
-        advice = "change one field of one fault at a time, as in --set faults.0.at_s=1.5"
-        raise ScenarioError([Problem(label, path, advice)])
+    if path in _ADVICE_FOR_LISTS:
+        raise ScenarioError([Problem(label, path, _ADVICE_FOR_LISTS[path])])
     node = yaml_document.read(value, label, lines=False)
     return Override(label=label, path=tuple(path.split(".")), node=node)
 

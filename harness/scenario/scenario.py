@@ -14,10 +14,11 @@ from harness.api.contract import Guarantee, Mode
 from harness.api.machine import LOG_LIMIT_MB
 from harness.api.options import Range
 from harness.api.runbook import POWER_CUT
-from harness.api.steps import FaultStep
+from harness.api.steps import Block, Inject, Steps, injections_in, least_s
 from harness.api.system import SystemConfig
 from harness.plugins import is_file
 from harness.scenario import fields
+from harness.scenario.timed_faults import TimedFault
 
 DEFAULT_SYSTEM = "reference"
 DEFAULT_BACKEND = "local"
@@ -63,7 +64,7 @@ def numbered_replicas(nodes: int) -> tuple[str, ...]:
     return tuple(f"replica-{number}" for number in range(1, nodes))
 
 
-FINAL_CUT = FaultStep(fault=POWER_CUT, target="all", at_s=0)
+FINAL_CUT = Inject(POWER_CUT, "all")
 """The step that is injected if a scenario sets `final_power_cut`."""
 
 
@@ -76,7 +77,7 @@ class CheckerSpec(Struct, frozen=True, kw_only=True):
 
 def plugin_files(scenario: "Scenario") -> tuple[str, ...]:
     """Return the names of the scenario's plugins that are files."""
-    faults = (name for step in scenario.faults for name in (step.fault, step.otherwise or ""))
+    faults = (name for step in scenario.injections for name in (step.fault, step.otherwise or ""))
     checkers = (checker.name for checker in scenario.checkers)
     names = (scenario.backend, scenario.system, scenario.workload, *faults, *checkers)
     return tuple(filter(is_file, names))
@@ -128,7 +129,7 @@ class Scenario(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     quiet_s: Annotated[float, Range(least=0)] = 0.0
     """clients alternately work and pause for this long; 0 means no pauses"""
     time_limit_s: Annotated[float, Range(above=0)] = 5.0
-    """how long the clients work; the run is extended if a step waits or is injected late"""
+    """how long the clients work at least; they stop only when all steps have ended"""
     operation_timeout_s: Annotated[float, Range(above=0, most=3600)] = 1.0
     """how long a client waits for an answer; after that, the outcome is unknown"""
     keep_clients: bool = False
@@ -141,8 +142,10 @@ class Scenario(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """the maximum size of each log file, and of the events that each node records"""
     seed: Annotated[int, Range(least=0, most=2**63 - 1)] = 0
     """the seed of all random choices"""
-    faults: tuple[FaultStep, ...] = ()
-    """the fault plan: a list of steps"""
+    steps: Steps = ()
+    """what Acked does while the clients work, in order"""
+    faults: tuple[TimedFault, ...] = ()
+    """the short form of `steps`: a list of faults with times"""
     final_power_cut: bool = False
     """if the run passes, cut the power of all nodes, and then repeat the recovery, final reads and checks"""
     unflushed_setup: bool = False
@@ -161,6 +164,16 @@ class Scenario(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """additional checkers, with their options"""
     expect: Mapping[str, Any] = {}
     """what the run must show, beyond the guarantee of its mode"""
+
+    @property
+    def injections(self) -> tuple[Inject, ...]:
+        """The steps that inject a fault, in either form. The index of each is the id of its first `Injection`."""
+        return (*injections_in(self.steps), *(fault.step for fault in self.faults))
+
+    @property
+    def workload_s(self) -> float:
+        """The least time for which the clients work."""
+        return max(self.time_limit_s, least_s(Block(self.steps)))
 
     @property
     def mode_name(self) -> str:

@@ -3,13 +3,9 @@
 Every command gets its scenarios from `parse` or `build`. They alone decide that overrides take precedence over the
 given fields, and those over the system's defaults. The matrix and the fuzzer then supply what they vary.
 
-This module checks the fields against the types and ranges that `Scenario` and `FaultStep` declare. Each plugin
-checks its own options when it is built, so parsing a scenario also builds its system and its workload.
-
-The field `faults` is a list of steps. Each step is one fault with its target and times:
-
-- {partition: {shape: primary-isolated}, target: primary, at_s: 1.5, for_s: 2, as: cut}
-- {pause: {}, target: $cut, at_s: 2}
+This module checks the fields against the types and ranges that `Scenario` declares. Each plugin checks
+its own options when it is built, so parsing a scenario also builds its system and its workload.
+`harness.scenario.step_file` handles the fields `steps` and `faults`.
 
 A `YamlNode` is a value with its position in the file. A `Validator` records errors at those positions, and raises
 them all in `finish`. `validator.plugin(build, named, *options)` calls `build`, and returns None if the plugin is
@@ -20,9 +16,8 @@ Two fields let users test their own setup. `config` names a server's configurati
 derived. `compose` describes a *deployment* of containers, and implies the system and the backend.
 """
 
-import bisect
 import re
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -37,30 +32,18 @@ from harness.api.compose import COMPOSE, Compose
 from harness.api.configuration import Configuration
 from harness.api.contract import Failover, Guarantee, Mode
 from harness.api.interfaces import ServerConfiguration
-from harness.api.leaderless import LeaderlessSystem
-from harness.api.steps import (
-    MOST_REPETITIONS,
-    NOTHING,
-    FaultStep,
-    Precondition,
-    PreconditionKind,
-    Repeat,
-)
 from harness.api.system import System
 from harness.api.workload import Workload
 from harness.errors import UsageError
-from harness.scenario import assembly, fields, overrides, yaml_document
+from harness.scenario import assembly, fields, overrides, step_file, yaml_document
 from harness.scenario.fields import Readers, Validator
 from harness.scenario.overrides import Override
 from harness.scenario.scenario import (
     DEFAULT_SYSTEM,
     DEFAULT_WORKLOAD,
-    ROLES,
-    ROLES_BY_COUNT,
     WORKLOAD_FIELDS,
     CheckerSpec,
     Scenario,
-    numbered_replicas,
 )
 from harness.scenario.yaml_document import InvalidValue, YamlNode, hint
 
@@ -140,8 +123,8 @@ def build(
     if validator.valid("workload"):
         node = root["workload"]
         workload = validator.plugin(partial(assembly.workload, scenario, system), node, node, also=_WORKLOAD)
-    scenario = replace(scenario, faults=read(root["faults"], validator, scenario, system))
-    if validator.valid("faults"):
+    scenario = step_file.read(root, validator, scenario, system)
+    if validator.valid("steps", "faults"):
         _check_expectations(scenario, root["expect"], validator)
     validator.finish()
     assert system is not None and workload is not None, "a failed build always records an error"
@@ -150,7 +133,25 @@ def build(
 
 def dump(scenario: Scenario) -> str:
     """Return the scenario as the text of a file that `parse` reads back as an equal scenario."""
-    return yaml_document.quote(plain(scenario))
+    values = plain(scenario)
+    values["workload"] = _compact(values["workload"])
+    # The steps come last, because they are the longest part.
+    for name in ("settings", "steps", "faults"):
+        if name in values:
+            values[name] = _compact(values.pop(name))
+    return yaml_document.quote(values)
+
+
+def _compact(value: Any) -> Any:
+    """Mark each mapping to be written on one line, unless it contains a list of mappings."""
+    if isinstance(value, list):
+        return [_compact(element) for element in value]
+    if not isinstance(value, dict):
+        return value
+    lists = (nested for nested in value.values() if isinstance(nested, list))
+    if any(isinstance(element, dict) for nested in lists for element in nested):
+        return {key: _compact(nested) for key, nested in value.items()}
+    return yaml_document.OneLine(value)
 
 
 def plain(scenario: Scenario, *, mode: bool = True) -> dict[str, Any]:
@@ -165,7 +166,10 @@ def plain(scenario: Scenario, *, mode: bool = True) -> dict[str, Any]:
     values: dict[str, Any] = {
         **msgspec.to_builtins(scenario),
         "workload": {**workload, **scenario.workload_options},
-        "faults": [entry(step) for step in scenario.faults],
+        "steps": [step_file.entry(step) for step in scenario.steps],
+        "faults": [step_file.timed_entry(fault) for fault in scenario.faults],
+        "crash_points_s": scenario.crash_points_s or None,
+        "crash_point_share": scenario.crash_point_share or None,
         "checkers": [{spec.name: spec.options} if spec.options else spec.name for spec in scenario.checkers],
     }
     # `answers` holds the settings that a server has reported. It is empty until a server has run with `config`.
@@ -223,7 +227,7 @@ def deployment_overrides(scenario: Scenario) -> tuple[Override, ...]:
 
 
 def _read_fields(root: YamlNode, validator: Validator) -> Scenario:
-    """Read everything except the faults. An invalid field gets its default, so that validation can continue."""
+    """Read everything except the steps. An invalid field gets its default, so that validation can continue."""
     # For a workload's key at the top level, `homes` makes the error say that it belongs below `workload`.
     values = validator.table(root, _TOP_LEVEL, homes=dict.fromkeys(_WORKLOAD, "workload"))
     if "workload" in root.keys:
@@ -360,218 +364,10 @@ def _read_checker(validator: Validator, node: YamlNode) -> CheckerSpec:
 def _check_expectations(scenario: Scenario, node: YamlNode, validator: Validator) -> None:
     """Check the field `expect`. An expectation may refer to a step by its name or by its fault."""
     expectations = validator.plugin(partial(assembly.expectations, scenario.expect), node, node) or {}
-    injections = dict.fromkeys(step.bind or step.fault for step in scenario.faults)
-    known = {*injections, *(step.fault for step in scenario.faults)}
+    injections = dict.fromkeys(step.name or step.fault for step in scenario.injections)
+    known = {*injections, *(step.fault for step in scenario.injections)}
     for name, (_, value) in expectations.items():
         if isinstance(value, OfInjection) and value.injection not in known:
             listing = hint(value.injection, injections) or "; the scenario has no faults"
             message = f"no fault of this scenario is called '{value.injection}'{listing}"
             validator.reject_key(node[name], message)
-
-
-_STEP: Readers = {
-    **fields.readers_of(FaultStep, without=("fault", "options", "repeat", "bind", "otherwise")),
-    "every_s": fields.number(above=0),
-    "repeat": None,
-    "as": fields.name,
-    "or": fields.text,
-}
-"""The keys of a step, apart from the fault's name, in the order in which they are written."""
-
-_PRECONDITION = fields.readers_of(Precondition)
-_REPEAT = fields.readers_of(Repeat)
-"""The keys below `repeat`. Unlike `every_s`, `repeat` is not expanded into separate steps."""
-# The kinds of precondition that require the field `of`.
-_ABOUT_A_NODE = (
-    PreconditionKind.SUCCESSOR,
-    PreconditionKind.REPLACED,
-    PreconditionKind.RETURNED,
-    PreconditionKind.RAN,
-    PreconditionKind.CAUGHT_UP,
-    PreconditionKind.REBUILDING,
-)
-_ATTRIBUTES = {"as": "bind", "or": "otherwise"}
-"""Maps the YAML keys that are Python keywords to their attributes in FaultStep."""
-
-
-def read(
-    plan: YamlNode, validator: Validator, scenario: Scenario, system: System | None
-) -> tuple[FaultStep, ...]:
-    """Return the steps of a plan. Each repetition of a step with `every_s` becomes a step of its own."""
-    if not isinstance(plan.value, list | None):
-        validator.reject(plan, f"{plan} is not a list of faults")
-        return ()
-    steps = []
-    recurring = []
-    limit_s = scenario.time_limit_s
-    for node in plan.elements:
-        if (step := _read_step(node, validator, system)) is None:
-            continue
-        _check_step(step, node, validator, scenario, has_primary=not isinstance(system, LeaderlessSystem))
-        steps.append(step)
-        every_s = node["every_s"].value
-        if every_s and limit_s / every_s > MOST_REPETITIONS:
-            validator.reject(node["every_s"], f"a step can recur at most {MOST_REPETITIONS} times")
-        elif every_s:
-            # A step occurs at most once for each complete period that fits into the time limit.
-            times = (step.at_s + number * every_s for number in range(1, int(limit_s / every_s)))
-            recurring.append((step, [at_s for at_s in times if at_s < limit_s]))
-    if validator.valid("faults"):
-        _check_names(steps, plan.elements, validator)
-    return (*steps, *_repetitions(recurring))
-
-
-def entry(step: FaultStep) -> dict[str, Any]:
-    """Return a step in the form that it has in a file."""
-    values = msgspec.to_builtins(step)
-    values |= {key: list(values[key]) or None for key in ("before", "during")}
-    values |= {flag: values[flag] or None for flag in ("optional", "quiet", "punctual")}
-    by_key = {key: values.get(_ATTRIBUTES.get(key, key)) for key in _STEP}
-    written = {key: value for key, value in by_key.items() if value is not None}
-    return {step.fault: values["options"], **written}
-
-
-def _read_step(node: YamlNode, validator: Validator, system: System | None) -> FaultStep | None:
-    """Return one step of `faults`, or None if its fields are invalid. This also builds the step's fault."""
-    if not isinstance(node.value, dict):
-        validator.reject(node, f"{node} is not a step such as {{kill: {{}}}}")
-        return None
-    earlier_problems = len(validator.problems)
-    values = {_ATTRIBUTES.get(key, key): value for key, value in validator.read_all(node, _STEP).items()}
-    values |= {key: tuple(_read_preconditions(node[key], validator)) for key in ("before", "during")}
-    name = _fault_name(node, validator)
-    validator.require(node, "at_s", "give the time in seconds after the clients start")
-    repeated = node["repeat"].value is not None
-    if repeated:
-        repeat = validator.table(node["repeat"], _REPEAT)
-        validator.require(node["repeat"], "times", "give the maximum number of repetitions")
-        validator.require(node["repeat"], "within_s", "give the time limit of the repetitions")
-        validator.require(node, "for_s", "a fault must be healed before it can be repeated")
-    options = validator.read(node[name], fields.mapping)
-    if options is None or len(validator.problems) > earlier_problems:
-        return None
-    values.pop("every_s", None)
-    values["repeat"] = Repeat(**repeat) if repeated else None
-    step = FaultStep(fault=validator.plugin_name(name, node[name]), options=options, **values)
-    fault = validator.plugin(lambda: assembly.fault(step, system), node, node[name])
-    if fault and isinstance(system, LeaderlessSystem):  # the fault's default target may be a role
-        return replace(step, target=step.target or fault.target())
-    return step
-
-
-def _read_preconditions(preconditions: YamlNode, validator: Validator) -> Iterator[Precondition]:
-    if not isinstance(preconditions.value, list | None):
-        validator.reject(preconditions, f"{preconditions} is not a list of preconditions")
-    for node in preconditions.elements:
-        values = validator.table(node, _PRECONDITION)
-        validator.require(node, "that", f"allowed: {', '.join(PreconditionKind)}")
-        if values.get("that") in _ABOUT_A_NODE:
-            validator.require(node, "of", "name the step that targets the node")
-        if "that" in values:
-            yield Precondition(**values)
-
-
-def _fault_name(node: YamlNode, validator: Validator) -> str:
-    """Return the key that names the fault, or "" if there is none. Any further unknown key is a mistake."""
-    known = plugins.installed("acked.faults")
-    others = [key for key in node.keys if key not in _STEP]
-    faults = [key for key in others if key in known or ".py" in key]
-    if not others:
-        validator.reject(node, f"names no fault; allowed: {', '.join(known)}")
-    for key in others:
-        if not faults:
-            validator.reject_key(node[key], f"unknown fault{hint(key, (*known, *_STEP))}")
-        elif key not in faults:
-            validator.reject_key(node[key], f"unknown field{hint(key, _STEP)}")
-        elif key != faults[0]:
-            message = f"a step has only one fault, and this step already has {faults[0]}"
-            validator.reject_key(node[key], message)
-    return faults[0] if faults else ""
-
-
-def _check_step(
-    step: FaultStep, node: YamlNode, validator: Validator, scenario: Scenario, *, has_primary: bool
-) -> None:
-    """Check that a step's fields agree with each other, and with the scenario's time limit and nodes."""
-    if validator.valid("time_limit_s") and step.at_s >= scenario.time_limit_s:
-        message = f"{step.at_s:g} s is too late; it must be below time_limit_s ({scenario.time_limit_s:g})"
-        validator.reject(node["at_s"], message)
-    if step.until and step.for_s is None:
-        validator.reject(node["until"], "needs for_s, the minimum duration of the fault")
-    if step.wait_s and not step.longest_wait_s:
-        validator.reject(node["wait_s"], "needs a condition to wait for: when or until")
-    if step.otherwise:
-        known = plugins.installed("acked.faults")
-        if step.otherwise not in (NOTHING, *known):
-            validator.reject(node["or"], f"unknown fault{hint(step.otherwise, known)}")
-    # `others` is None until Acked has inspected the deployment, so the targets cannot be checked before then.
-    if scenario.compose and scenario.compose.others is None:
-        return
-    allowed = (*ROLES, *scenario.machine_names, "$name of an earlier step")
-    for token in step.target_parts:
-        known_role = token in allowed or token in numbered_replicas(scenario.nodes)
-        if not known_role and not token.startswith("$") and validator.valid("nodes"):
-            validator.reject(node["target"], f"'{token}' is neither a role nor a node{hint(token, allowed)}")
-        elif known_role and token not in (*ROLES_BY_COUNT, *scenario.machine_names) and not has_primary:
-            validator.reject(
-                node["target"], f"the system has no primary; use a node, or {', '.join(ROLES_BY_COUNT)}"
-            )
-
-
-def _check_names(steps: Sequence[FaultStep], nodes: Sequence[YamlNode], validator: Validator) -> None:
-    """Check that names are unique, and that every `$name` refers to an earlier step."""
-    bound: dict[str, tuple[float, int]] = {}  # the time and the index of the step that has each `$name`
-    for index, step in enumerate(steps):
-        if step.bind and bound.setdefault(f"${step.bind}", (step.at_s, index))[1] != index:
-            validator.reject(nodes[index]["as"], f"'{step.bind}' is already the name of an earlier step")
-    for index, step in enumerate(steps):
-        for name in (name for precondition in (*step.before, *step.during) for name in precondition.names):
-            if f"${name}" not in bound:
-                message = f"a precondition refers to '{name}', but no step has that name"
-                validator.reject(nodes[index], message)
-        target = nodes[index]["target"]
-        for token in step.target_parts:
-            if token.startswith("$") and token not in bound:
-                listing = hint(token, bound) or "; no step has a name (as: …)"
-                validator.reject(target, f"no step is called '{token}'{listing}")
-            elif token in bound and bound[token] >= (step.at_s, index):
-                validator.reject(
-                    target,
-                    f"'{token}' must be an earlier step, but it begins at {bound[token][0]:g} s "
-                    f"and this step begins at {step.at_s:g} s",
-                )
-
-
-def _repetitions(recurring: Sequence[tuple[FaultStep, Sequence[float]]]) -> list[FaultStep]:
-    """Return the repetitions of recurring steps. The second occurrence of a step named `x` is named `x.2`.
-
-    `recurring` pairs each step with the times of its repetitions. If a repetition refers to a recurring step, the
-    reference is changed to the latest occurrence of that step that does not begin after the repetition.
-    """
-    named = {f"${step.bind}": times for step, times in recurring if step.bind}
-
-    def latest(token: str, at_s: float) -> str:
-        repeats = bisect.bisect_right(named.get(token, ()), at_s)
-        return f"{token}.{repeats + 1}" if repeats else token
-
-    def retargeted(target: str, at_s: float) -> str:
-        return re.sub(r"\$[^\s+]+", lambda name: latest(name[0], at_s), target)
-
-    def renamed(precondition: Precondition, at_s: float) -> Precondition:
-        names = {"of": precondition.of, "since": precondition.since, "after": precondition.after}
-        changes = {key: latest(f"${name}", at_s)[1:] for key, name in names.items() if name}
-        return replace(precondition, **changes)
-
-    def repetition(step: FaultStep, number: int, at_s: float) -> FaultStep:
-        before = tuple(renamed(condition, at_s) for condition in step.before)
-        during = tuple(renamed(condition, at_s) for condition in step.during)
-        bind = step.bind and f"{step.bind}.{number}"
-        target = step.target and retargeted(step.target, at_s)
-        return replace(step, at_s=at_s, bind=bind, target=target, before=before, during=during)
-
-    later = [
-        repetition(step, number, at_s)
-        for step, times in recurring
-        for number, at_s in enumerate(times, start=2)
-    ]
-    return sorted(later, key=lambda step: step.at_s)

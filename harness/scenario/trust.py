@@ -32,7 +32,7 @@ _HARMLESS_FIELDS = frozenset(
 """The fields of a scenario that may have any value."""
 
 _PLUGIN_FIELDS = frozenset(
-    {"system", "settings", "backend", "workload", "workload_options", "faults", "checkers"}
+    {"system", "settings", "backend", "workload", "workload_options", "steps", "faults", "checkers"}
 )
 
 
@@ -74,7 +74,7 @@ def _values_needing_trust(scenario: Scenario) -> Iterator[_Value]:
 
     yield from _of_plugin(System, scenario.system, scenario.settings, system_config)
     yield from _of_plugin(Workload, scenario.workload, scenario.workload_options)
-    for step in scenario.faults:
+    for step in scenario.injections:
         yield from _of_plugin(Fault, step.fault, step.options)
         if step.otherwise:
             yield from _of_plugin(Fault, step.otherwise, {})

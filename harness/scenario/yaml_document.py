@@ -298,7 +298,11 @@ def _resolve(text: str) -> bool | int | float | str | None:
 
 def quote(value: Any) -> str:
     """Return YAML text that `read` parses back into `value`. The order of keys is preserved."""
-    return yaml.dump(value, Dumper=_Dumper, sort_keys=False, allow_unicode=True, width=100)
+    return yaml.dump(value, Dumper=_Dumper, sort_keys=False, allow_unicode=True, width=200)
+
+
+class OneLine(dict[str, Any]):
+    """A mapping that `quote` writes in braces."""
 
 
 class _Dumper(yaml.SafeDumper):
@@ -320,4 +324,9 @@ def _text(dumper: yaml.SafeDumper, text: str) -> yaml.ScalarNode:
     return dumper.represent_scalar("tag:yaml.org,2002:str", text, style=style)
 
 
+def _one_line(dumper: yaml.SafeDumper, mapping: OneLine) -> yaml.MappingNode:
+    return dumper.represent_mapping("tag:yaml.org,2002:map", mapping, flow_style=True)
+
+
 _Dumper.add_representer(str, _text)
+_Dumper.add_representer(OneLine, _one_line)

@@ -239,20 +239,21 @@ class Acked:
     def run(self, scenario: str | Path | None = None, **fields: Any) -> FinishedRun:
         """Run a scenario and return its result, whatever the verdict. An invalid scenario fails the test.
 
-        If `faults` comes from `fault_plans`, the verdict is `passed` or `failed`. Hypothesis discards a run that
+        If `steps` comes from `fault_plans`, the verdict is `passed` or `failed`. Hypothesis discards a run that
         tested nothing. A run that shows a problem or ends with an error fails the test.
         """
-        plan = fields.get("faults")
+        plan = fields.get("steps")
         if isinstance(plan, FaultPlan):
-            fields = {**plan.fields, **self.marked, **fields, "faults": list(plan)}
+            fields = {**plan.fields, **self.marked, "faults": [], **fields, "steps": list(plan)}
             return self._run_example(with_promotions(self._scenario(scenario, fields)))
         return self._spawn(self._scenario(scenario, fields), steered=False).result()
 
     def start(self, scenario: str | Path | None = None, **fields: Any) -> LiveCluster:
         """Start a cluster and its clients, and return when the system has acknowledged a client's write."""
         checked = self._scenario(scenario, fields)
-        if checked.faults:
-            pytest.fail("start() does not run a scenario's faults: pass faults=[], or use acked.run()")
+        if checked.steps or checked.faults:
+            name = "steps" if checked.steps else "faults"
+            pytest.fail(f"start() does not run a scenario's {name}: pass {name}=[], or use acked.run()")
         cluster = LiveCluster(self._spawn(checked, steered=True), self.base)
         self._clusters.append(cluster)
         cluster.wait(0)

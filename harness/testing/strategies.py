@@ -1,19 +1,19 @@
-"""The Hypothesis strategy `fault_plans`, which generates values for `acked.run(faults=...)`."""
+"""The Hypothesis strategy `fault_plans`, which generates values for `acked.run(steps=...)`."""
 
 from collections.abc import Sequence
-from typing import Any
 
 from hypothesis import HealthCheck, Phase, settings
 from hypothesis import strategies as st
 from hypothesis.errors import InvalidArgument
 
-from harness.api.steps import NOTHING, FaultStep
+from harness.api.steps import NOTHING
 from harness.randomness import Draws
-from harness.scenario import scenario_file
+from harness.scenario import step_file, timed_faults
 from harness.scenario.assembly import in_fuzzing
 from harness.scenario.generated import fault_steps
 from harness.scenario.generated.scenarios import NODES
 from harness.scenario.generated.target import one_of
+from harness.scenario.timed_faults import TimedFault
 from harness.testing.runs import FaultPlan
 
 RUN_SETTINGS = settings(
@@ -30,8 +30,8 @@ _LAST_TICK = 80
 """Faults begin in this range, so that the clients work both before and after them."""
 
 
-def fault_plans(*faults: str, max_steps: int = 5, time_limit_s: float = 5.0) -> st.SearchStrategy[FaultPlan]:
-    """Return a strategy for plans of 1 to `max_steps` faults, for any system and backend.
+def fault_plans(*faults: str, max_faults: int = 5, time_limit_s: float = 5.0) -> st.SearchStrategy[FaultPlan]:
+    """Return a strategy for the steps of 1 to `max_faults` faults, for any system and backend.
 
     `faults` are the names of the faults to choose from. The default is those that `acked fuzz` uses for every
     system. A run leaves out the steps that its backend does not support. `time_limit_s` is the length of the run
@@ -39,24 +39,25 @@ def fault_plans(*faults: str, max_steps: int = 5, time_limit_s: float = 5.0) -> 
 
     Raises UsageError for an unknown fault, and InvalidArgument for a number that is out of range.
     """
-    if max_steps < 1 or time_limit_s < 1:
-        raise InvalidArgument("max_steps and time_limit_s must be at least 1.")
+    if max_faults < 1 or time_limit_s < 1:
+        raise InvalidArgument("max_faults and time_limit_s must be at least 1.")
     kinds = [one_of(name, in_fuzzing(), "the fault") for name in faults]
     kinds = kinds or [kind for kind in fault_steps.usual() if not in_fuzzing()[kind].operated]
 
-    def build_plan(steps: list[dict[str, Any]]) -> FaultPlan:
-        plan = FaultPlan(sorted(steps, key=lambda step: step["at_s"]))
+    def build_plan(unordered: list[TimedFault]) -> FaultPlan:
+        ordered = sorted(unordered, key=lambda fault: fault.at_s)
+        plan = FaultPlan(map(step_file.entry, timed_faults.in_order(ordered, time_limit_s)))
         plan.fields = {"time_limit_s": time_limit_s, "generated": True}
         return plan
 
-    return st.lists(_steps(kinds, time_limit_s / _TICKS), min_size=1, max_size=max_steps).map(build_plan)
+    return st.lists(_faults(kinds, time_limit_s / _TICKS), min_size=1, max_size=max_faults).map(build_plan)
 
 
 @st.composite
-def _steps(draw: st.DrawFn, kinds: Sequence[str], tick_s: float) -> dict[str, Any]:
+def _faults(draw: st.DrawFn, kinds: Sequence[str], tick_s: float) -> TimedFault:
     kind = draw(st.sampled_from(kinds))
     injection = in_fuzzing()[kind].injection(_ShrinkableDraws(draw), NODES)
-    step = FaultStep(
+    return TimedFault(
         fault=kind,
         otherwise=NOTHING,
         target=injection.target,
@@ -64,7 +65,6 @@ def _steps(draw: st.DrawFn, kinds: Sequence[str], tick_s: float) -> dict[str, An
         at_s=round(tick_s * draw(st.integers(_FIRST_TICK, _LAST_TICK)), 3),
         for_s=injection.for_s or round(tick_s * draw(st.sampled_from((1, 5, 15, 30, 60))), 3),
     )
-    return scenario_file.entry(step)
 
 
 class _ShrinkableDraws(Draws):

@@ -4,15 +4,15 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
+from harness.api.conditions import ConditionKind
 from harness.api.contract import Failover
-from harness.api.steps import PreconditionKind
 from harness.record.summary import RunSummary
 from harness.scenario import assembly
 from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
 from harness.verdict import Verdict
 from harness.verify.verify_run import VerifyRun
 
-_FAILOVER = (PreconditionKind.REPLACED, PreconditionKind.SUCCESSOR)
+_FAILOVER = (ConditionKind.REPLACED, ConditionKind.REPLACED_IF_SAFE, ConditionKind.SUCCESSOR)
 
 
 class FailoverWatch:

@@ -101,6 +101,7 @@ class Verification(ListedRuns[VerifyRun]):
         tests = [
             _on_backend(backend, test_case, plan) for test_case in test_cases for backend in plan.backends
         ]
+        self._undivided_runs = tests
         configured = [run.scenario for run in tests if run.scenario.config and run.scenario.config.answers]
         if configured and not self._explainer:
             self._explainer = Explainer(configured[0])
@@ -110,6 +111,18 @@ class Verification(ListedRuns[VerifyRun]):
         self.positions = {run.test_case: _position(run, plan) for run in tests if run.fault}
         """The row and the column of each test case in the matrix."""
         self._watch = FailoverWatch(tests)
+
+    def only_scenario(self) -> Scenario:
+        """Return the scenario of the only test case. Raises UsageError if there are more, or if it cannot run."""
+        run, *others = self._undivided_runs
+        if others:
+            raise UsageError(
+                f"--print needs one test case, but {1 + len(others)} are selected. "
+                f"Give one --scenario and one --mode, such as --mode {others[-1].scenario.mode}."
+            )
+        if why := run.skipped or run.scenario.does_not_apply:
+            raise UsageError(f"{run.name} cannot run: {why}")
+        return run.scenario
 
     def protocol_runs(self, *, any_size: bool, shrink: bool) -> list[PlannedRun]:
         """Return a run of the protocol simulator for each mode. With `any_size`, it varies the number of nodes."""

@@ -3,19 +3,19 @@
 import pytest
 
 from harness.api import Mode
-from harness.api.steps import FaultStep
 from harness.history.history import Outcome
 from harness.record.recording import Recording
 from harness.run import lifecycle
 from harness.scenario.scenario import Scenario
+from harness.scenario.timed_faults import TimedFault
 from harness.verdict import Verdict
 
 pytestmark = pytest.mark.slow
 
 STEPS = (
-    FaultStep(fault="pin-clients", target="n1", at_s=0.5, for_s=4),
-    FaultStep(fault="partition", target="n1", at_s=0.6, for_s=5, options={"shape": "primary-isolated"}),
-    FaultStep(fault="promote", target="successor", at_s=1.5),
+    TimedFault(fault="pin-clients", target="n1", at_s=0.5, for_s=4),
+    TimedFault(fault="partition", target="n1", at_s=0.6, for_s=5, options={"shape": "primary-isolated"}),
+    TimedFault(fault="promote", target="successor", at_s=1.5),
 )
 
 

@@ -17,7 +17,6 @@ from harness.api.contract import Mode
 from harness.api.fault import Fault
 from harness.api.injection import Evidence
 from harness.api.machine import ClusterConfig
-from harness.api.steps import FaultStep
 from harness.api.system import NodeStatus
 from harness.errors import NodeError
 from harness.record.recording import Recording
@@ -25,6 +24,7 @@ from harness.record.result import RunResult
 from harness.run import lifecycle
 from harness.run.fault_coordinator import FaultCoordinator
 from harness.scenario.scenario import Scenario
+from harness.scenario.timed_faults import TimedFault
 from harness.verdict import Verdict
 from nodes.backends.local.backend import ELSEWHERE, LocalCluster
 from nodes.backends.local.machine import LocalMachine
@@ -44,7 +44,7 @@ NAMES = (
 
 def simulate(
     directory: Path,
-    *steps: FaultStep,
+    *steps: TimedFault,
     mode: Mode = Mode.QUORUM,
     failover: str = "automatic",
     seed: int = 1,
@@ -72,7 +72,7 @@ def simulate(
 def test_each_fault_takes_effect_heals_and_causes_no_false_positive(
     tmp_path: Path, name: str, target: str
 ) -> None:
-    result = simulate(tmp_path, FaultStep(fault=name, target=target, at_s=0.5, for_s=6), time_limit_s=8)
+    result = simulate(tmp_path, TimedFault(fault=name, target=target, at_s=0.5, for_s=6), time_limit_s=8)
     (injection,) = result.injections
     assert injection.injection_proven, injection
     assert injection.heal_proven, injection
@@ -83,8 +83,8 @@ def test_each_fault_takes_effect_heals_and_causes_no_false_positive(
 def test_no_write_is_called_and_acknowledged_while_all_flushes_are_stalled(
     tmp_path: Path, for_s: float
 ) -> None:
-    stall = FaultStep(fault="flush-stall", target="all", at_s=1, for_s=for_s)
-    kill = FaultStep(fault="kill", target="all", at_s=2, for_s=0.1)
+    stall = TimedFault(fault="flush-stall", target="all", at_s=1, for_s=for_s)
+    kill = TimedFault(fault="kill", target="all", at_s=2, for_s=0.1)
     injection = simulate(tmp_path, stall, kill, time_limit_s=8).injections[0]
     from_ns, until_ns = min(injection.flushes_stalled.values())
     assert (until_ns - from_ns) / 1e9 == pytest.approx(min(for_s, 1.1), abs=0.05)
@@ -107,13 +107,13 @@ def test_a_stall_takes_effect_though_nothing_is_flushed(tmp_path: Path) -> None:
 
 
 def test_a_killed_node_reports_nothing_more(tmp_path: Path) -> None:
-    result = simulate(tmp_path, FaultStep(fault="kill", target="n1", at_s=1, for_s=1))
+    result = simulate(tmp_path, TimedFault(fault="kill", target="n1", at_s=1, for_s=1))
     assert result.injections[0].injection_proven
     assert not list(tmp_path.glob("logs/n1/*.err"))
 
 
 def test_a_node_whose_flush_fails_stops_and_is_started_at_the_heal(tmp_path: Path) -> None:
-    result = simulate(tmp_path, FaultStep(fault="flush-error", target="n1", at_s=1, for_s=2))
+    result = simulate(tmp_path, TimedFault(fault="flush-error", target="n1", at_s=1, for_s=2))
     (injection,) = result.injections
     assert injection.injected[-1].what == "n1: flush error, 1 time"
     assert injection.healed[-1].what.startswith("n1 runs again")
@@ -123,7 +123,7 @@ def test_a_node_whose_flush_fails_stops_and_is_started_at_the_heal(tmp_path: Pat
 @pytest.mark.parametrize("fault", ["kill", "power-cut"])
 def test_a_crash_that_missed_its_step_leaves_the_node_alone(tmp_path: Path, fault: str) -> None:
     never = {"at": "flush", "count": 10_000, "within_s": 0.5}
-    result = simulate(tmp_path, FaultStep(fault=fault, options=never, target="n1", at_s=1, for_s=1))
+    result = simulate(tmp_path, TimedFault(fault=fault, options=never, target="n1", at_s=1, for_s=1))
     (injection,) = result.injections
     assert not injection.injection_proven
     assert injection.injected[0].what == "n1 did not reach step flush 10000 times within 0.5 s"
@@ -137,8 +137,8 @@ def test_a_node_that_another_fault_takes_down_meanwhile_is_started_in_the_end(
 ) -> None:
     never = {"at": "flush", "count": 10_000, "within_s": 0.5}
     steps = (
-        FaultStep(fault=fault, options=never, target="n1", at_s=1, for_s=3),
-        FaultStep(fault="kill", target="n1", at_s=1.2, for_s=1),
+        TimedFault(fault=fault, options=never, target="n1", at_s=1, for_s=3),
+        TimedFault(fault="kill", target="n1", at_s=1.2, for_s=1),
     )
     result = simulate(tmp_path, *steps, time_limit_s=6)
     assert result.injections[1].healed[-1].what == "n1 released; another fault still keeps it down"
@@ -152,8 +152,8 @@ def test_a_power_cut_that_missed_its_step_does_not_restore_the_power_of_another(
 ) -> None:
     never = {"at": "flush", "count": 10_000, "within_s": 0.5}
     steps = (
-        FaultStep(fault="power-cut", options=never, target="n1", at_s=1, for_s=1.5),
-        FaultStep(fault="power-cut", target="n1", at_s=at_s, for_s=3),
+        TimedFault(fault="power-cut", options=never, target="n1", at_s=1, for_s=1.5),
+        TimedFault(fault="power-cut", target="n1", at_s=at_s, for_s=3),
     )
     result = simulate(tmp_path, *steps, time_limit_s=7)
     assert [injection.injection_proven for injection in result.injections] == [False, True]
@@ -163,8 +163,8 @@ def test_a_power_cut_that_missed_its_step_does_not_restore_the_power_of_another(
 
 def test_a_node_that_refuses_its_disk_after_a_lying_flush_gets_a_blank_one(tmp_path: Path) -> None:
     steps = (
-        FaultStep(fault="lying-flush", target="n1", at_s=1, for_s=3),
-        FaultStep(fault="power-cut", target="n1", at_s=2, for_s=1),
+        TimedFault(fault="lying-flush", target="n1", at_s=1, for_s=3),
+        TimedFault(fault="power-cut", target="n1", at_s=2, for_s=1),
     )
     result = simulate(tmp_path, *steps, time_limit_s=6)
     assert result.verdict is Verdict.PASSED
@@ -181,14 +181,14 @@ def test_a_node_that_has_forgotten_its_epoch_begins_a_later_one_unless_its_clock
     """The node is promoted while the old primary is cut off, loses its disk, and is promoted again."""
     again = {"force": force}
     steps = [
-        FaultStep(fault="partition", options={"shape": "primary-cut-off"}, target="n1", at_s=1, for_s=3.7),
-        FaultStep(fault="promote", options=again, target="n2", at_s=1.2, for_s=0.1),
-        FaultStep(fault="kill", target="n3", at_s=4.4, for_s=4.1),
-        FaultStep(fault="disk-loss", target="n2", at_s=4.45, for_s=0.15),
-        FaultStep(fault="promote", options=again, target="n2", at_s=6.2, for_s=0.1),
+        TimedFault(fault="partition", options={"shape": "primary-cut-off"}, target="n1", at_s=1, for_s=3.7),
+        TimedFault(fault="promote", options=again, target="n2", at_s=1.2, for_s=0.1),
+        TimedFault(fault="kill", target="n3", at_s=4.4, for_s=4.1),
+        TimedFault(fault="disk-loss", target="n2", at_s=4.45, for_s=0.15),
+        TimedFault(fault="promote", options=again, target="n2", at_s=6.2, for_s=0.1),
     ]
     if set_back:
-        steps.append(FaultStep(fault="clock-jump", options={"by_s": -60}, target="n2", at_s=4.7, for_s=4))
+        steps.append(TimedFault(fault="clock-jump", options={"by_s": -60}, target="n2", at_s=4.7, for_s=4))
     result = simulate(tmp_path, *steps, mode=Mode.ASYNC, failover="manual", time_limit_s=11)
     assert all(injection.injection_proven for injection in result.injections)
     statistics = next(check.statistics for check in result.checks if check.checker == "durability")
@@ -198,7 +198,9 @@ def test_a_node_that_has_forgotten_its_epoch_begins_a_later_one_unless_its_clock
 
 
 def test_the_same_seed_gives_a_byte_identical_run(tmp_path: Path) -> None:
-    steps = tuple(FaultStep(fault=name, at_s=0.5 + index / 10, for_s=1.5) for index, name in enumerate(NAMES))
+    steps = tuple(
+        TimedFault(fault=name, at_s=0.5 + index / 10, for_s=1.5) for index, name in enumerate(NAMES)
+    )
     directories = (tmp_path / "a", tmp_path / "b")
     for directory in directories:
         directory.mkdir()
@@ -211,15 +213,15 @@ def test_the_same_seed_gives_a_byte_identical_run(tmp_path: Path) -> None:
     assert contents[0]
 
 
-def simulate_generated(directory: Path, *steps: FaultStep, **more: Any) -> RunResult:
+def simulate_generated(directory: Path, *steps: TimedFault, **more: Any) -> RunResult:
     """Run faults as if a search had generated them."""
     return simulate(directory, *steps, generated=True, **more)
 
 
 def test_of_two_generated_kills_the_one_that_found_nothing_is_idle(tmp_path: Path) -> None:
     kills = (
-        FaultStep(fault="kill", target="n1", at_s=1, for_s=6),
-        FaultStep(fault="kill", target="n1", at_s=1.5, for_s=0.2),
+        TimedFault(fault="kill", target="n1", at_s=1, for_s=6),
+        TimedFault(fault="kill", target="n1", at_s=1.5, for_s=0.2),
     )
     for name in ("generated", "named", "alone"):
         (tmp_path / name).mkdir()
@@ -229,7 +231,7 @@ def test_of_two_generated_kills_the_one_that_found_nothing_is_idle(tmp_path: Pat
     assert simulate(tmp_path / "named", *kills, time_limit_s=8).verdict is Verdict.INCONCLUSIVE
     never = {"at": "flush", "count": 10_000, "within_s": 0.5}
     alone = simulate_generated(
-        tmp_path / "alone", FaultStep(fault="kill", options=never, target="n1", at_s=1, for_s=1)
+        tmp_path / "alone", TimedFault(fault="kill", options=never, target="n1", at_s=1, for_s=1)
     )
     assert alone.verdict is Verdict.INCONCLUSIVE, "nothing bit"
 
@@ -238,8 +240,8 @@ def test_of_two_generated_kills_the_one_that_found_nothing_is_idle(tmp_path: Pat
 def test_a_node_that_is_down_is_targeted_as_soon_as_it_is_back(tmp_path: Path, name: str) -> None:
     first, again = simulate(
         tmp_path,
-        FaultStep(fault="power-cut", target="n1", bind="cut", at_s=1, for_s=1),
-        FaultStep(fault=name, target="$cut", at_s=1.2, for_s=0.5),
+        TimedFault(fault="power-cut", target="n1", name="cut", at_s=1, for_s=1),
+        TimedFault(fault=name, target="$cut", at_s=1.2, for_s=0.5),
     ).injections
     assert first.injection_proven and again.injection_proven
     assert 0 <= again.from_ns - (first.until_ns or 0) < 200_000_000
@@ -248,8 +250,8 @@ def test_a_node_that_is_down_is_targeted_as_soon_as_it_is_back(tmp_path: Path, n
 def test_a_power_cut_of_a_crashed_primary_takes_its_unflushed_data(tmp_path: Path) -> None:
     result = simulate(
         tmp_path,
-        FaultStep(fault="kill", target="primary", at_s=1, for_s=2),
-        FaultStep(fault="power-cut", target="primary", at_s=1.1, for_s=1),
+        TimedFault(fault="kill", target="primary", at_s=1, for_s=2),
+        TimedFault(fault="power-cut", target="primary", at_s=1.1, for_s=1),
     )
     assert [injection.targets for injection in result.injections] == [("n1",), ("n1",)]
     assert [(injection.primary, injection.still_primary) for injection in result.injections] == [
@@ -260,7 +262,7 @@ def test_a_power_cut_of_a_crashed_primary_takes_its_unflushed_data(tmp_path: Pat
 
 
 def test_a_flush_error_lasts_until_a_flush_has_met_it(tmp_path: Path) -> None:
-    result = simulate(tmp_path, FaultStep(fault="flush-error", target="n1", at_s=1, for_s=0.001))
+    result = simulate(tmp_path, TimedFault(fault="flush-error", target="n1", at_s=1, for_s=0.001))
     assert result.injections[0].injection_proven
     assert result.verdict is Verdict.PASSED
 
@@ -269,7 +271,7 @@ def test_two_drifts_of_one_clock_at_once_are_both_seen(tmp_path: Path) -> None:
     for ppm in (30_000, -30_000):
         (tmp_path / str(ppm)).mkdir()
         steps = [
-            FaultStep(fault="clock-drift", target="n1", options={"ppm": each}, at_s=at_s, for_s=0.5)
+            TimedFault(fault="clock-drift", target="n1", options={"ppm": each}, at_s=at_s, for_s=0.5)
             for each, at_s in ((30_000, 1), (ppm, 1.1), (ppm, 1.7))
         ]
         result = simulate(tmp_path / str(ppm), *steps)
@@ -279,8 +281,8 @@ def test_two_drifts_of_one_clock_at_once_are_both_seen(tmp_path: Path) -> None:
 @pytest.mark.parametrize("name", ["slow-disk", "flush-error", "lying-flush"])
 def test_a_full_disk_hides_no_other_fault_of_it(tmp_path: Path, name: str) -> None:
     steps = (
-        FaultStep(fault="disk-full", target="n2", at_s=1, for_s=5),
-        FaultStep(fault=name, target="n2", at_s=1.1, for_s=1),
+        TimedFault(fault="disk-full", target="n2", at_s=1, for_s=5),
+        TimedFault(fault=name, target="n2", at_s=1.1, for_s=1),
     )
     other = simulate(tmp_path, *steps, time_limit_s=8).injections[1]
     assert other.injection_proven and other.heal_proven, other
@@ -290,7 +292,7 @@ def test_a_full_disk_hides_no_other_fault_of_it(tmp_path: Path, name: str) -> No
 def test_a_nearly_full_disk_is_idle_if_its_room_was_enough(
     tmp_path: Path, free_kb: int, enough: bool
 ) -> None:
-    step = FaultStep(fault="disk-full", target="n2", at_s=0.5, for_s=6, options={"free_kb": free_kb})
+    step = TimedFault(fault="disk-full", target="n2", at_s=0.5, for_s=6, options={"free_kb": free_kb})
     (injection,) = simulate(tmp_path, step, time_limit_s=8).injections
     assert (injection.idle, injection.injection_proven, injection.heal_proven) == (enough, not enough, True)
 
@@ -299,8 +301,8 @@ def test_a_partition_is_confirmed_where_the_other_links_are_bad(tmp_path: Path) 
     worst = {"delay_ms": 400, "jitter_ms": 100, "loss": 0.3}
     result = simulate(
         tmp_path,
-        FaultStep(fault="flaky", target="n2", options=worst, at_s=1, for_s=3),
-        FaultStep(fault="partition", target="n1", options={"shape": "isolated"}, at_s=1.5, for_s=1),
+        TimedFault(fault="flaky", target="n2", options=worst, at_s=1, for_s=3),
+        TimedFault(fault="partition", target="n1", options={"shape": "isolated"}, at_s=1.5, for_s=1),
         time_limit_s=8,
     )
     assert all(injection.injection_proven and injection.heal_proven for injection in result.injections)
@@ -308,8 +310,8 @@ def test_a_partition_is_confirmed_where_the_other_links_are_bad(tmp_path: Path) 
 
 def test_a_refused_promotion_surely_did_nothing(tmp_path: Path) -> None:
     steps = (
-        FaultStep(fault="disk-loss", target="n3", at_s=1, for_s=0.1),
-        FaultStep(fault="promote", target="n3", at_s=1.1),
+        TimedFault(fault="disk-loss", target="n3", at_s=1, for_s=0.1),
+        TimedFault(fault="promote", target="n3", at_s=1.1),
     )
     refused = simulate(tmp_path, *steps, mode=Mode.ASYNC, failover="manual").injections[1]
     assert refused.idle, refused
@@ -477,7 +479,7 @@ def test_swizzled_nodes_are_clogged_one_by_one_and_released_in_another_order(tmp
 def test_a_swizzled_cluster_comes_together_again(tmp_path: Path) -> None:
     options = {"swizzle_ms": 300, "seed": 2}
     result = simulate(
-        tmp_path, FaultStep(fault="clog", target="all", at_s=1, for_s=0.5, options=options), time_limit_s=6
+        tmp_path, TimedFault(fault="clog", target="all", at_s=1, for_s=0.5, options=options), time_limit_s=6
     )
     (injection,) = result.injections
     assert injection.injection_proven and injection.heal_proven

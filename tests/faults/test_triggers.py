@@ -31,9 +31,11 @@ def step(fault: str, at: str, count: int = 1, **fields: Any) -> dict[str, Any]:
     }
 
 
-def simulate(directory: Path, *steps: dict[str, Any], **fields: Any) -> tuple[RunResult, list[NodeEvent]]:
+def simulate(directory: Path, *faults: dict[str, Any], **fields: Any) -> tuple[RunResult, list[NodeEvent]]:
     """Return the result of a run, and the node events from just before the first step's fault onward."""
-    recording = Recording(directory, scenario_file.parse({**FIELDS, "faults": list(steps), **fields}, "test"))
+    recording = Recording(
+        directory, scenario_file.parse({**FIELDS, "faults": list(faults), **fields}, "test")
+    )
     result = lifecycle.perform(recording)
     from_ns = result.injections[0].from_ns - 50e6
     return result, sorted((e for e in recording.reports.events if e.at_ns > from_ns), key=lambda e: e.at_ns)
@@ -81,8 +83,15 @@ def test_a_paused_node_continues_with_the_step_at_which_it_stopped(tmp_path: Pat
 
 
 def test_a_trigger_neither_blocks_a_plan_that_waits_nor_ends_at_a_restart(tmp_path: Path) -> None:
-    restart = {"kill": {}, "target": "n3", "at_s": 0.5, "for_s": 0.5, "when": "acknowledged"}
-    result, _ = simulate(tmp_path, step("pause", "after-report-started", for_s=0.3), restart)
+    steps = [
+        {"pause": {"at": "after-report-started"}, "target": "all", "as": "paused"},
+        {"background": [{"wait": {"triggered": "paused"}}, {"sleep": 0.3}, {"heal": "paused"}]},
+        {"wait": "next-write"},
+        {"kill": {}, "target": "n3", "as": "killed"},
+        {"sleep": 0.5},
+        {"heal": "killed"},
+    ]
+    result, _ = simulate(tmp_path, steps=steps)
     pause = result.injections[0]
     assert (pause.targets, pause.healing_ns) == (("n3",), pytest.approx(pause.from_ns + 300e6))
 
@@ -94,7 +103,14 @@ def test_a_node_can_be_killed_at_the_end_of_a_clean_shutdown(tmp_path: Path) -> 
 
 
 def test_messages_can_be_delayed_until_the_next_election(tmp_path: Path) -> None:
-    result, events = simulate(tmp_path, step("clog", "before-send-append", for_s=0.01, until="new-primary"))
+    steps = [
+        {"sleep": 0.2},
+        {"clog": {"at": "before-send-append"}, "target": "all", "as": "delayed"},
+        {"wait": {"triggered": "delayed"}},
+        {"wait": "new-primary"},
+        {"heal": "delayed"},
+    ]
+    result, events = simulate(tmp_path, steps=steps)
     elected = next(each for each in events if isinstance(each, Elected))
     assert elected.at_ns < (result.injections[0].healing_ns or 0) < elected.at_ns + 300e6
     assert result.verdict is Verdict.PASSED

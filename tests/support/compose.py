@@ -23,3 +23,14 @@ def result_of(test_case: str) -> Any:
     """Return the result of the last attempt at a test case of the latest batch."""
     attempts = Path("runs/latest/test_cases").glob(f"{test_case}*/results.json")
     return json.loads(max(attempts, key=lambda path: path.parent.name).read_text())
+
+
+def brief_fault(fault):
+    """Return steps that inject a fault into `db` for half a second, while writes are acknowledged."""
+    return [
+        {"wait": "next-write", "within_s": 60, "else": "continue"},
+        {**fault, "target": "db", "as": "fault"},
+        {"sleep": 0.5},
+        {"heal": "fault"},
+        {"sleep": 0.5},
+    ]

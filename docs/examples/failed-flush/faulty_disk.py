@@ -27,7 +27,8 @@ CLONE_NEWNS = 0x20000
 
 def isolate():
     """Restart the program in new namespaces, and change to an empty directory in memory."""
-    if directory := os.environ.get("FAULTY_DISK_DIRECTORY"):
+    directory = os.environ.get("FAULTY_DISK_DIRECTORY")
+    if directory and os.getpid() == 1:  # the variable alone does not show that the namespaces are new
         run("mount", "-t", "tmpfs", "-o", "mode=700", "tmpfs", directory)
         if " /dev devtmpfs " not in Path("/proc/mounts").read_text():
             run("mount", "-t", "devtmpfs", "devtmpfs", "/dev")  # a container's /dev lacks new loop devices

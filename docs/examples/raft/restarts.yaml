@@ -3,7 +3,19 @@ description: The leader is replaced twice, and then all nodes are killed and res
 system: ./system.py:RaftSystem
 mode: quorum
 time_limit_s: 7
-faults:
-  - {kill: {}, target: primary, at_s: 0.3, for_s: 0.1, until: new-primary}
-  - {kill: {}, target: primary, at_s: 1, for_s: 0.1, until: new-primary}
-  - {kill: {}, target: all, at_s: 4, for_s: 0.3}
+steps:
+  - sleep: 0.3
+  - {kill: {}, target: primary, as: first}
+  - sleep: 0.1
+  - {wait: new-primary, within_s: 5, else: continue}
+  - heal: first
+  - sleep: 0.6
+  - {kill: {}, target: primary, as: second}
+  - sleep: 0.1
+  - {wait: new-primary, within_s: 5, else: continue}
+  - heal: second
+  - sleep: 2.9
+  - {kill: {}, target: all, as: outage}
+  - sleep: 0.3
+  - heal: outage
+  - sleep: 2.7

@@ -5,6 +5,8 @@ compare several backends side by side. The default backend is local, or ssh if y
 matrix of the reference store also tests each mode in the protocol simulator.
 """
 
+import contextlib
+import sys
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
@@ -83,6 +85,12 @@ _ONLY_FOR_THIS_RUN = ("--resume", "--shard", "--budget")
 @click.option(
     "--full", is_flag=True, help="Also run the example scenarios, and each common fault on its own."
 )
+@click.option(
+    "--print",
+    "only_print",
+    is_flag=True,
+    help="Print the scenario file of one test case instead of running it. You can edit it for `acked run`.",
+)
 @options.config
 @options.deployment
 @batch_options.known
@@ -97,10 +105,13 @@ def command(
     faults: Sequence[str],
     time_limit_s: float | None,
     probe: bool,
+    only_print: bool,
     quick: bool | None,
     shard: Shard | None,
     **plan_fields: Any,
 ) -> int:
+    if only_print and (shard or batch.resume or batch.as_json):
+        raise UsageError("--print only prints a scenario, so leave out --shard, --resume and --json")
     if shard:
         bundles.clear_old(batch.results, shard)
     matrix.refuse_changes(batch.changes)
@@ -135,9 +146,10 @@ def command(
         outline.append(f"{too_slow} This is therefore a quick run.")
     plan = replace(plan, quick=bool(quick), time_limit_s=time_limit_s or plan.time_limit_s)
     try:
-        batch, configured = batches.with_server_settings(
-            batch, system=plan.system, backend=plan.backends[0], nodes=plan.nodes
-        )
+        with contextlib.redirect_stdout(sys.stderr if only_print else sys.stdout):
+            batch, configured = batches.with_server_settings(
+                batch, system=plan.system, backend=plan.backends[0], nodes=plan.nodes
+            )
         # `configured` is a scenario with the user's own configuration or deployment, if any. It determines
         # the default mode. With a configuration, any lost write fails a test case.
         if configured:
@@ -156,6 +168,9 @@ def command(
         raise common.with_traceback(
             error, common.new_directory(batch.results, "verify", plan.seed)
         ) from error
+    if only_print:
+        click.echo(scenario_file.dump(suite.only_scenario()), nl=False)
+        return 0
     # A search is one run of the protocol simulator. Without `--nodes`, it chooses the size of each cluster.
     any_size = click.get_current_context().get_parameter_source("nodes") is ParameterSource.DEFAULT
     searches = []

@@ -4,31 +4,39 @@ The scenarios know nothing about the protocol. They decide who can vote for whom
 isolated, and each step waits for the election or the writes that it depends on. Election timeouts are random, so a
 scenario that needs a particular order of events makes several attempts in one run.
 
-A step's `bind` names it, and the target `$name` means the nodes of that step. In a target, `+` adds nodes and ` -
-` leaves nodes out. `candidate` is the node that was collecting votes when the condition `VOTED` became true. A
-step waits for its preconditions in `before`, and those in `during` must be met before it is healed. With `quiet`,
-the clients finish their calls and pause until the fault has been injected. The scenario's clock stops while a step
-waits, so the times below mostly determine the order of the actions.
+The target `$name` means the nodes of the injection with that name. In a target, `+` adds nodes and ` - ` leaves
+nodes out. `candidate` is the node that was collecting votes when the condition `VOTED` became true. With `quiet`,
+the clients finish their calls and pause until the fault has been injected.
 """
 
 from collections.abc import Iterator, Mapping
 from functools import partial
-from typing import Any
 
 from msgspec.structs import replace
 
+from harness.api.conditions import Condition, ConditionKind
 from harness.api.contract import Contract, Mode
 from harness.api.fault_scenario import (
     BRIEF_S,
     DELAY,
-    STEP_GAP_S,
+    MOMENT_S,
+    NEXT_WRITE,
     FaultScenario,
     Group,
     ScenarioTiming,
+    heal,
+    rejoin,
+    sleep,
     writes_acknowledged,
     writes_attempted,
 )
-from harness.api.steps import NOTHING, Condition, FaultStep, Precondition, PreconditionKind
+from harness.api.steps import (
+    NOTHING,
+    Check,
+    Inject,
+    Repeat,
+    Step,
+)
 
 _ATTEMPTS_TIMEOUT_S = 8.0
 """A scenario makes at most as many attempts as the system's longest timeout fits into this time."""
@@ -45,8 +53,10 @@ _CLIENTS = 24
 _RATE = 50.0
 """At this rate, a successor acknowledges far fewer writes than there are clients before Acked has killed it."""
 
+_ISOLATED = {"shape": "isolated", "brief": True}
 
-def _voter_crashes(timing: ScenarioTiming) -> Iterator[FaultStep]:
+
+def _voter_crashes(timing: ScenarioTiming) -> Iterator[Step]:
     """Crash the voters between their vote and the winner's first entry, and let the old primary ask them next.
 
     A delay on all links makes that interval long enough to hit. The old primary was down during the election, so
@@ -56,116 +66,79 @@ def _voter_crashes(timing: ScenarioTiming) -> Iterator[FaultStep]:
     # A real server may give up an election in which several round trips exceed its shortest timeout.
     shortest_s = (timing.real and timing.shortest_timeout_s) or _timeout_s(timing)
     delay_ms = round(1000 * min(_timeout_s(timing) / 12, shortest_s / 6, _LONGEST_DELAY_S))
-    counted_s = 2 * (STEP_GAP_S + delay_ms / 1000)  # by then, the votes have reached the candidate
-    old_back_s = counted_s + 3 * STEP_GAP_S
-    voters_back_s = old_back_s + 0.3 * _timeout_s(timing)
-    end_s = voters_back_s + STEP_GAP_S
-    rejoined = tuple[Precondition, ...]()
-    for number in range(_attempts(timing, 6)):
-        old = f"old-{number + 1}"
-        voters = f"voters-{number + 1}"
-        winner = f"winner-{number + 1}"
-        steps = (
-            _step(DELAY, "all", 0, counted_s, before=rejoined, options={"delay_ms": delay_ms}),
-            _step("kill", "primary", STEP_GAP_S, old_back_s, bind=old, quiet=True),
-            _step(
-                "kill",
-                f"all - ${old} - candidate",
-                2 * STEP_GAP_S,
-                voters_back_s,
-                bind=voters,
-                when=Condition.VOTED,
-                during=(Precondition(PreconditionKind.JUST_VOTED, since=old),),
-            ),
-            _isolate("candidate", counted_s, end_s, bind=winner, during=(writes_acknowledged(after=voters),)),
-            # The kill alone keeps the voters down afterwards, so that a slow boot cannot delay their return.
-            _step(
-                "power-cut", f"${voters}", counted_s + STEP_GAP_S, old_back_s - STEP_GAP_S, otherwise=NOTHING
-            ),
-        )
-        yield from (replace(step, at_s=step.at_s + number * (end_s + STEP_GAP_S)) for step in steps)
-        rejoined = _rejoined(winner)
+    attempt = (
+        timing.require(NEXT_WRITE),
+        Inject(DELAY, "all", name="delay", options={"delay_ms": delay_ms}),
+        sleep(MOMENT_S),
+        Inject("kill", "primary", name="old", quiet=True),
+        timing.require(Condition(ConditionKind.VOTED)),
+        Inject("kill", "all - $old - candidate", name="voters"),
+        sleep(2 * delay_ms / 1000),  # by then, the votes have reached the candidate
+        heal("delay"),
+        Inject("partition", "candidate", name="winner", options=_ISOLATED),
+        # The kill alone keeps the voters down afterwards, so that a slow boot cannot delay their return.
+        Inject("power-cut", "$voters", name="off", otherwise=NOTHING),
+        heal("off"),
+        heal("old"),
+        sleep(0.3 * _timeout_s(timing)),
+        heal("voters"),
+        Check(Condition(ConditionKind.JUST_VOTED, ("voters",), since="old"), any_round=True),
+        timing.require(writes_acknowledged(after="voters")),
+        heal("winner"),
+        *rejoin(timing, "winner"),
+    )
+    yield Repeat(attempt, _attempts(timing, 6))
 
 
-def _majority_restarts(timing: ScenarioTiming) -> Iterator[FaultStep]:
+def _majority_restarts(timing: ScenarioTiming) -> Iterator[Step]:
     """Raise the epoch by two elections before all nodes restart. Only kills are used, so no flush is tested."""
-    turn_s = 2 * STEP_GAP_S
-    rejoined = tuple[Precondition, ...]()
-    for number, name in enumerate(("old-1", "old-2")):
-        replaced = writes_acknowledged(since=name)
-        at_s = number * turn_s
-        yield _step(
-            "kill", "primary", at_s, at_s + STEP_GAP_S, bind=name, before=rejoined, during=(replaced,)
-        )
-        rejoined = _rejoined(name)
-    yield from _change_majorities(timing, "kill", 4, 2 * turn_s, rejoined)
+    election = (
+        Inject("kill", "primary", name="old"),
+        timing.require(writes_acknowledged(since="old")),
+        heal("old"),
+        *rejoin(timing, "old"),
+    )
+    yield timing.require(NEXT_WRITE)
+    yield Repeat(election, 2)
+    yield from _change_majorities(timing, Inject("kill"), 4)
 
 
-def _longer_log_returns(timing: ScenarioTiming) -> Iterator[FaultStep]:
+def _longer_log_returns(timing: ScenarioTiming) -> Iterator[Step]:
     """Kill the successor of an isolated primary at its first write, so that an election needs the old one."""
-    healed_s = 2 * STEP_GAP_S
-    end_s = healed_s + STEP_GAP_S
-    attempts = _attempts(timing, 3)
-    rejoined = tuple[Precondition, ...]()
-    for number in range(attempts):
-        old = f"old-{number + 1}"
-        new = f"new-{number + 1}"
-        at_s = number * (end_s + STEP_GAP_S)
-        longer = Precondition(PreconditionKind.LONGER_LOG, seconds=round(_timeout_s(timing) / 2, 3))
-        yield _isolate("primary", at_s, at_s + healed_s, bind=old, before=rejoined, during=(longer,))
-        yield _step(
-            "kill",
-            f"{_minority(timing, 'new-primary')} - ${old}",
-            at_s + STEP_GAP_S,
-            at_s + end_s,
-            bind=new,
-            before=(Precondition(PreconditionKind.ACKNOWLEDGED, since=old),),
-            quiet=True,
-            during=(writes_acknowledged(after=old),),
-        )
-        rejoined = _rejoined(new)
-    yield from _change_majorities(timing, "power-cut", 3, attempts * (end_s + STEP_GAP_S), rejoined)
+    longer = Condition(ConditionKind.LONGER_LOG, ("old",), seconds=round(_timeout_s(timing) / 2, 3))
+    attempt = (
+        Inject("partition", "primary", name="old", options=_ISOLATED),
+        timing.require(writes_acknowledged(since="old", count=1)),
+        Inject("kill", f"{_minority(timing, 'new-primary')} - $old", name="new", quiet=True),
+        heal("old"),
+        Check(longer, any_round=True),
+        timing.require(writes_acknowledged(after="old")),
+        heal("new"),
+        *rejoin(timing, "new"),
+    )
+    yield timing.require(NEXT_WRITE)
+    yield Repeat(attempt, _attempts(timing, 3))
+    yield from _change_majorities(timing, Inject("power-cut", otherwise="kill"), 3)
 
 
-def _change_majorities(
-    timing: ScenarioTiming, fault: str, times: int, at_s: float, before: tuple[Precondition, ...]
-) -> Iterator[FaultStep]:
+def _change_majorities(timing: ScenarioTiming, crash: Inject, times: int) -> Iterator[Step]:
     """Crash all nodes several times. Each time, a minority with the primary stays down until the next time.
 
     Each majority includes the nodes that missed the last writes. They must not win with their old logs, and the
     next majority depends on what they store when they catch up. Once, they miss enough to need a snapshot.
     """
-    turn_s = BRIEF_S + STEP_GAP_S
-    still_down = ""
-    crash = partial(_step, fault, otherwise=None if fault == "kill" else "kill")
+    still_down: tuple[str, ...] = ()
     for number in range(1, times + 1):
         absent = f"absent-{number}"
-        majority = f"majority-{number}"
-        last = number == times
-        written = writes_acknowledged(after=majority)
-        yield _step(
-            "kill",
-            _minority(timing, "primary"),
-            at_s,
-            at_s + turn_s if last else at_s + turn_s + BRIEF_S,
-            bind=absent,
-            before=before,
-            during=(written,) if last else (),
-        )
-        yield crash(f"all - ${absent}{still_down}", at_s + STEP_GAP_S, at_s + BRIEF_S, bind=majority)
-        many = replace(writes_attempted(None, 4 * timing.calm_s), after=majority, count=_SNAPSHOT_WRITES)
-        # `before` delays the next turn, so it keeps this turn's `absent` nodes down while the clients write.
-        before = (written, many) if number == times - 2 else (written,)
-        at_s += turn_s
-        still_down = f" - ${absent}"
-
-
-def _step(fault: str, target: str, at_s: float, until_s: float, **fields: Any) -> FaultStep:
-    """Return a step that is injected at `at_s` and healed at `until_s`."""
-    return FaultStep(fault=fault, target=target, at_s=at_s, for_s=until_s - at_s, **fields)
-
-
-_isolate = partial(_step, "partition", options={"shape": "isolated", "brief": True})
+        yield Inject("kill", _minority(timing, "primary"), name=absent)
+        yield replace(crash, target=" - $".join(("all", absent, *still_down)), name="rest")
+        yield sleep(BRIEF_S)
+        yield heal("rest", *still_down)
+        yield timing.require(writes_acknowledged(after="rest"))
+        if number == times - 2:
+            yield timing.require(writes_attempted(4 * timing.calm_s, after="rest", count=_SNAPSHOT_WRITES))
+        still_down = (absent,)
+    yield heal(*still_down)
 
 
 def _timeout_s(timing: ScenarioTiming) -> float:
@@ -184,11 +157,6 @@ def _attempts(timing: ScenarioTiming, most: int) -> int:
 def _minority(timing: ScenarioTiming, primary: str) -> str:
     """Return a target for `primary` and as many replicas as the cluster can do without."""
     return "+".join((primary, *["replica"] * (timing.contract.spare - 1)))
-
-
-def _rejoined(name: str) -> tuple[Precondition, ...]:
-    """Return the preconditions that, after step `name` is healed, its nodes catch up and writes resume."""
-    return Precondition(PreconditionKind.CAUGHT_UP, of=name, after=name), writes_acknowledged(after=name)
 
 
 def _without_quorum(contract: Contract) -> str:

@@ -1,16 +1,15 @@
 """Defines the built-in fault scenarios, which are sequences of faults that try to lose an acknowledged write.
 
 A fault scenario has the same steps for every mode, system and backend, but its waits scale with the system's
-timeouts. If the system has no automatic failover, Acked promotes a replica as an operator would. The steps have
-*preconditions*, such as "clients wrote during the partition". If one is not met, the run is inconclusive.
+timeouts. If the system has no automatic failover, Acked promotes a replica as an operator would. Some steps wait
+for *preconditions*, such as "clients wrote during the partition". If one is not met, the run is inconclusive.
 
 An *isolated* node cannot reach the other nodes, but clients can still reach it. A *destroyed* node loses both its
 power and its disk. The scenario's other faults stay active until the node has been destroyed.
 
-Each function that takes a `ScenarioTiming` and yields `FaultStep`s defines the steps of one scenario. A step's
-`bind` names it, and the target `$name` means the nodes of that step. `pin` returns a step named `old`, which keeps
-some clients connected to the current primary. The step that leaves the primary without replicas is named `alone`.
-`docs/reference/scenarios.md` defines the other targets and the preconditions.
+Each function that takes a `ScenarioTiming` and yields steps defines one scenario. The target `$name` means the
+nodes of the injection with that name. The fault `PIN` keeps some clients connected to its targets.
+`docs/reference/scenarios.md` defines the other targets and the conditions.
 
 In a `ScenarioTiming`, `calm_s` is how long the clients work before the first fault, `beyond_s` outlasts all of the
 system's timeouts, and `alone_s` is how long a primary must run without replicas. `real` is false for a system that
@@ -22,30 +21,38 @@ number of replicas that can fail without blocking writes.
 from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 
-from msgspec.structs import replace
-
 from harness import plugins
+from harness.api.conditions import Condition, ConditionKind
 from harness.api.contract import Contract, Mode
 from harness.api.fault_scenario import (
     BRIEF_S,
     DELAY,
     LAG_S,
+    MOMENT_S,
+    NEXT_WRITE,
     PIN,
     SOME_WRITES,
-    STEP_GAP_S,
-    TOOK_EFFECT,
     FaultScenario,
     Group,
     ScenarioTiming,
     destroy_primary,
-    destroyed_at_s,
-    pin,
+    heal,
+    rejoin,
+    restart,
+    sleep,
+    took_effect,
     without_successor,
     writes_acknowledged,
     writes_attempted,
 )
 from harness.api.runbook import PROMOTE
-from harness.api.steps import NOTHING, SUCCESSOR, Condition, FaultStep, Precondition, PreconditionKind
+from harness.api.steps import (
+    NOTHING,
+    SUCCESSOR,
+    Check,
+    Inject,
+    Step,
+)
 from harness.api.system import System
 from harness.scenario import assembly
 from harness.scenario.builtin import latency, probe
@@ -88,6 +95,7 @@ BRIEF_FAILOVERS_S = 6.0
 """There are at most as many brief failovers as the system's longest timeout fits into this time."""
 
 _ISOLATED = {"shape": "isolated"}
+_PRIMARY_ISOLATED = {"shape": "primary-isolated", "brief": True}
 
 
 def of_system(system: str) -> Mapping[str, FaultScenario]:
@@ -123,245 +131,222 @@ def usual(offered: Iterable[str]) -> tuple[str, ...]:
     return tuple(name for name in offered if name != NONE)
 
 
-def _wrote_alone(timing: ScenarioTiming, seconds: float) -> Precondition:
-    """Return the precondition that clients wrote to the isolated primary, or were blocked for `seconds`.
+def _wrote_alone(timing: ScenarioTiming, seconds: float, primary: str = "old") -> Condition:
+    """Return the condition that, since the injection `alone`, clients wrote to the primary or were blocked.
 
     If the mode needs no replica to acknowledge a write, the primary should not block. In such a mode, a real
     database gets extra time to answer, and the reference store (Acked's test database) must acknowledge a write.
     """
     if timing.contract.copies.count > 1:
-        return writes_attempted("alone", seconds, "old")
+        return writes_attempted(seconds, of=primary, since="alone")
     if timing.real:
-        return writes_attempted("alone", max(seconds, 3 * timing.calm_s), "old")
-    return Precondition(PreconditionKind.ACKNOWLEDGED, of="old", since="alone")
+        return writes_attempted(max(seconds, 3 * timing.calm_s), of=primary, since="alone")
+    return Condition(ConditionKind.ACKNOWLEDGED, (primary,), since="alone")
 
 
-def _isolate_primary(for_s: float, *preconditions: Precondition) -> FaultStep:
-    options = {"shape": "primary-isolated", "brief": True}
-    return FaultStep(
-        fault="partition",
-        target="$old",
-        at_s=0,
-        for_s=for_s,
-        bind="alone",
-        during=preconditions,
-        options=options,
-    )
+def _blocked_s(timing: ScenarioTiming) -> float:
+    return max(timing.beyond_s, BLOCKED_S if timing.real else 0)
 
 
-def _old_primary_returned(timing: ScenarioTiming, after: str) -> Iterator[Precondition]:
-    """Yield the preconditions that the old primary has returned, and that clients have attempted writes on it."""
-    yield Precondition(PreconditionKind.RETURNED, of="old", after=after, count=2)
+def _successor_wrote(
+    *, since: str | None = None, after: str | None = None, count: int = SOME_WRITES
+) -> Condition:
+    return Condition(ConditionKind.SUCCESSOR, ("old",), since, after, count)
+
+
+def _pin_clients_to_primary(timing: ScenarioTiming) -> Iterator[Step]:
+    """Name the primary `old`, and keep some clients connected to it."""
+    yield Inject(PIN, "primary", name="old")
+    yield sleep(MOMENT_S)
+    yield timing.require(NEXT_WRITE)
+
+
+def _write_to_old_primary(timing: ScenarioTiming, after: str) -> Iterator[Step]:
+    """Let the pinned clients attempt writes on the old primary, which has returned, and then release them."""
+    yield sleep(BRIEF_S)
     if timing.real and timing.longest_timeout_s:
-        yield replace(writes_attempted(None, timing.beyond_s, "old"), after=after)
+        yield timing.require(writes_attempted(timing.beyond_s, of="old", after=after))
+    yield timing.require(Condition(ConditionKind.RETURNED, ("old",), after=after, count=2))
+    yield heal("old")
 
 
-def _nothing(timing: ScenarioTiming) -> Iterator[FaultStep]:
+def _nothing(timing: ScenarioTiming) -> Iterator[Step]:
     yield from ()
 
 
-def _primary_restarts(timing: ScenarioTiming) -> Iterator[FaultStep]:
-    yield FaultStep(fault="kill", target="primary", at_s=0, for_s=BRIEF_S, during=TOOK_EFFECT)
+def _primary_restarts(timing: ScenarioTiming) -> Iterator[Step]:
+    yield timing.require(NEXT_WRITE)
+    yield from restart(Inject("kill", "primary", name="crash"))
 
 
-def _early_power_cut(timing: ScenarioTiming) -> Iterator[FaultStep]:
+def _early_power_cut(timing: ScenarioTiming) -> Iterator[Step]:
     """Cut the power once, before the kernel has flushed the files of the first start by itself."""
-    yield FaultStep(
-        fault="power-cut",
-        options={"volatile_cache": True},
-        otherwise="power-cut",
-        target="all",
-        at_s=0,
-        for_s=BRIEF_S,
-        during=TOOK_EFFECT,
+    yield timing.require(NEXT_WRITE)
+    yield from restart(
+        Inject("power-cut", "all", name="crash", options={"volatile_cache": True}, otherwise="power-cut")
     )
 
 
-def _restart_all(timing: ScenarioTiming) -> Iterator[FaultStep]:
+def _restart_all(timing: ScenarioTiming) -> Iterator[Step]:
     """Restart all nodes, so that the traced file operations include those of a recovery and an election."""
-    yield FaultStep(fault="power-cut", target="all", at_s=0, for_s=BRIEF_S, during=TOOK_EFFECT)
+    yield timing.require(NEXT_WRITE)
+    yield from restart(Inject("power-cut", "all", name="crash"))
 
 
-def _primary_destroyed(timing: ScenarioTiming) -> Iterator[FaultStep]:
+def _primary_destroyed(timing: ScenarioTiming) -> Iterator[Step]:
     """Isolate the primary briefly, so that it has writes that no replica has, and then destroy it."""
     unsent_s = min(UNSENT_S, timing.shortest_timeout_s / 4) or UNSENT_S
-    yield replace(_isolate_primary(destroyed_at_s(unsent_s)), target="primary")
-    yield from destroy_primary(
-        timing, unsent_s, replace(_wrote_alone(timing, unsent_s), of="alone"), primary="$alone"
-    )
+    yield timing.require(NEXT_WRITE)
+    yield Inject("partition", "primary", name="alone", options=_PRIMARY_ISOLATED)
+    yield sleep(unsent_s)
+    yield timing.require(_wrote_alone(timing, unsent_s, primary="alone"))
+    yield from destroy_primary(timing, heal("alone"), primary="$alone")
 
 
-def _primary_isolated(timing: ScenarioTiming) -> Iterator[FaultStep]:
-    yield _isolate_primary(destroyed_at_s(timing.alone_s))
-    yield from _destroy_isolated_primary(timing)
+def _primary_isolated(timing: ScenarioTiming) -> Iterator[Step]:
+    yield from _pin_clients_to_primary(timing)
+    yield Inject("partition", "$old", name="alone", options=_PRIMARY_ISOLATED)
+    yield sleep(timing.alone_s)
+    yield timing.require(_wrote_alone(timing, _blocked_s(timing)))
+    yield from destroy_primary(timing, heal("old", "alone"), primary="$old")
 
 
-def _replicas_down(timing: ScenarioTiming) -> Iterator[FaultStep]:
-    yield FaultStep(
-        fault="kill",
-        target="replicas",
-        at_s=0,
-        for_s=destroyed_at_s(timing.alone_s),
-        bind="alone",
-        during=(Precondition(PreconditionKind.TOOK_EFFECT, count=len(timing.contract.nodes) - 1),),
-        options={"keep_coordinator": True},
-    )
-    yield from _destroy_isolated_primary(timing, replicas_down=True)
+def _replicas_down(timing: ScenarioTiming) -> Iterator[Step]:
+    yield from _pin_clients_to_primary(timing)
+    yield Inject("kill", "replicas", name="alone", options={"keep_coordinator": True})
+    yield sleep(timing.alone_s)
+    yield timing.require(_wrote_alone(timing, _blocked_s(timing)))
+    yield from destroy_primary(timing, heal("old", "alone"), primary="$old", replicas_down="alone")
+    yield took_effect("alone", len(timing.contract.nodes) - 1)
 
 
-def _destroy_isolated_primary(timing: ScenarioTiming, *, replicas_down: bool = False) -> Iterator[FaultStep]:
-    """Destroy the primary once clients have attempted writes on it. The caller must yield the step `alone`."""
-    yield pin(destroyed_at_s(timing.alone_s))
-    blocked_s = max(timing.beyond_s, BLOCKED_S if timing.real else 0)
-    yield from destroy_primary(
-        timing, timing.alone_s, _wrote_alone(timing, blocked_s), primary="$old", replicas_down=replicas_down
-    )
-
-
-def _replica_lags(timing: ScenarioTiming) -> Iterator[FaultStep]:
+def _replica_lags(timing: ScenarioTiming) -> Iterator[Step]:
     """Isolate replicas that a write does not need, or else any one replica, and then destroy the primary."""
     target = "spare" if timing.contract.spare and timing.contract.copies.count > 1 else "replica"
-    yield FaultStep(
-        fault="partition", target=target, at_s=0, for_s=destroyed_at_s(LAG_S), bind="lag", options=_ISOLATED
-    )
-    lagging = writes_acknowledged(since="lag")
+    yield timing.require(NEXT_WRITE)
+    yield Inject("partition", target, name="lag", options=_ISOLATED)
+    yield sleep(LAG_S)
     if timing.failover_timeout_s:
         # A deployment may wait for this replica, or need some seconds to choose another synchronous replica.
-        lagging = replace(writes_attempted("lag", timing.beyond_s), count=1000)
-    yield from destroy_primary(timing, LAG_S, lagging)
+        yield timing.require(writes_attempted(timing.beyond_s, since="lag", count=1000))
+    else:
+        yield timing.require(writes_acknowledged(since="lag"))
+    yield from destroy_primary(timing, heal("lag"))
 
 
-def _flush_pending(timing: ScenarioTiming) -> Iterator[FaultStep]:
+def _flush_pending(timing: ScenarioTiming) -> Iterator[Step]:
     """Slow down the replicas' flushes, cut their power after an acknowledgement, and destroy the primary.
 
     If writes wait for replicas, the spare ones are isolated first, so that only the slow replicas get the latest
     writes.
     """
-    slow_s = BRIEF_S
-    cut_s = 2 * BRIEF_S
-    end_s = destroyed_at_s(cut_s + 2 * STEP_GAP_S)
     waits = timing.contract.copies.count > 1
+    has_spares = waits and timing.contract.spare
     # The reference store gets a shorter flush delay, because its client times out within 1 s.
     delay_s = PENDING_MS / 1000 if timing.real else BRIEF_S
-    has_spares = waits and timing.contract.spare
+    write_s = 5 * PENDING_MS / 1000  # SQLite can need five flushes for each acknowledgment
+    yield timing.require(NEXT_WRITE)
     if has_spares:
-        yield FaultStep(fault="partition", target="spare", at_s=0, for_s=end_s, bind="lag", options=_ISOLATED)
-    yield FaultStep(
-        fault="slow-disk",
-        target="needed" if waits else "replicas",
-        at_s=slow_s,
-        for_s=cut_s + STEP_GAP_S - slow_s,
-        before=(writes_acknowledged(since="lag"),) if has_spares else (),
-        optional=True,  # no delay is needed if the replica never flushes
-        bind="slow",
-        options={"delay_ms": round(delay_s * 1000)},
-    )
+        yield Inject("partition", "spare", name="lag", options=_ISOLATED)
+        yield sleep(BRIEF_S)
+        yield timing.require(writes_acknowledged(since="lag"))
+    # The delay is optional, because none is needed if the replica never flushes.
+    delay = {"delay_ms": round(delay_s * 1000)}
+    yield Inject("slow-disk", "needed" if waits else "replicas", name="slow", options=delay, optional=True)
+    yield sleep(BRIEF_S)
+    tried = writes_attempted(2 * delay_s, since="slow")
+    yield timing.prefer(tried, write_s)
     # Cut the power right after a write is acknowledged, when any delayed flush of that write is still pending.
-    yield FaultStep(
-        fault="power-cut",
-        target="$slow",
-        at_s=cut_s,
-        for_s=end_s - cut_s,
-        before=(writes_attempted("slow", 2 * delay_s),),
-        when=Condition.ACKNOWLEDGED,
-        during=TOOK_EFFECT,
-        wait_s=5 * PENDING_MS / 1000,  # SQLite can need five flushes for each acknowledgment
-    )
-    yield from destroy_primary(timing, cut_s + 2 * STEP_GAP_S)
+    yield timing.prefer(NEXT_WRITE, write_s)
+    yield Check(tried)
+    yield Inject("power-cut", "$slow", name="off")
+    yield heal("slow")
+    yield sleep(2 * MOMENT_S)
+    yield from destroy_primary(timing, heal("lag", "off") if has_spares else heal("off"))
+    yield took_effect("off")
 
 
-def _primary_paused(timing: ScenarioTiming) -> Iterator[FaultStep]:
-    replaced = Precondition(PreconditionKind.SUCCESSOR, of="old", count=SOME_WRITES)
-    yield pin(LAG_S + BRIEF_S, *_old_primary_returned(timing, "paused"))
-    yield FaultStep(fault="pause", target="$old", at_s=0, for_s=LAG_S, bind="paused", during=(replaced,))
+def _primary_paused(timing: ScenarioTiming) -> Iterator[Step]:
+    yield from _pin_clients_to_primary(timing)
+    yield Inject("pause", "$old", name="paused")
+    yield sleep(BRIEF_S)
     if timing.manual:
-        yield FaultStep(fault=PROMOTE, target=SUCCESSOR, at_s=BRIEF_S)
+        yield Inject(PROMOTE, SUCCESSOR)
+    yield timing.require(_successor_wrote(since="paused"))
+    yield heal("paused")
+    yield from _write_to_old_primary(timing, after="paused")
 
 
-def _logs_diverge(timing: ScenarioTiming) -> Iterator[FaultStep]:
+def _logs_diverge(timing: ScenarioTiming) -> Iterator[Step]:
     """Let clients write to an isolated primary and to its successor, restart the successor, and then heal."""
-    replaced = Precondition(PreconditionKind.SUCCESSOR, of="old", count=SOME_WRITES)
-    heal_s = LAG_S + BRIEF_S + STEP_GAP_S
-    yield pin(heal_s + BRIEF_S, *_old_primary_returned(timing, "alone"))
-    yield _isolate_primary(heal_s, replace(replaced, after="restart"))
+    yield from _pin_clients_to_primary(timing)
+    yield Inject("partition", "$old", name="alone", options=_PRIMARY_ISOLATED)
+    yield sleep(BRIEF_S)
     if timing.manual:
-        yield FaultStep(fault=PROMOTE, target=SUCCESSOR, at_s=BRIEF_S)
-    yield FaultStep(
-        fault="kill",
-        target="new-primary",
-        at_s=LAG_S,
-        for_s=BRIEF_S,
-        before=(_wrote_alone(timing, BRIEF_S), replace(replaced, since="alone")),
-        bind="restart",
-    )
+        yield Inject(PROMOTE, SUCCESSOR)
+    yield timing.require(_wrote_alone(timing, BRIEF_S))
+    yield timing.require(_successor_wrote(since="alone"))
+    yield from restart(Inject("kill", "new-primary", name="restart"))
+    yield timing.require(_successor_wrote(after="restart"))
+    yield heal("alone")
+    yield from _write_to_old_primary(timing, after="alone")
 
 
-def _brief_failovers(timing: ScenarioTiming) -> Iterator[FaultStep]:
+def _brief_failovers(timing: ScenarioTiming) -> Iterator[Step]:
     """Remove the primary only until it has been replaced, so that its clients still wait when it returns."""
-    waiting = Precondition(PreconditionKind.KEPT_WAITING, seconds=timing.patient_s)
     elects = timing.contract.mode is Mode.QUORUM and not (timing.manual or timing.operated)
-    return _brief_elections(timing, waiting) if elects else _brief_isolation(timing, waiting)
+    return _brief_elections(timing) if elects else _brief_isolation(timing)
 
 
-def _brief_isolation(timing: ScenarioTiming, waiting: Precondition) -> Iterator[FaultStep]:
-    """Isolate the primary only once, because an operator may have to rebuild it when the fault `pin` ends."""
-    healed_s = BRIEF_S + STEP_GAP_S
-    isolation = _isolate_primary(healed_s, waiting)
+def _kept_waiting(timing: ScenarioTiming, name: str) -> Condition:
+    return Condition(ConditionKind.KEPT_WAITING, (name,), seconds=timing.patient_s)
+
+
+def _brief_isolation(timing: ScenarioTiming) -> Iterator[Step]:
+    """Isolate the primary only once, because an operator may have to rebuild it when its clients are released."""
+    yield from _pin_clients_to_primary(timing)
+    yield Inject("partition", "$old", name="alone", options=_PRIMARY_ISOLATED)
+    yield sleep(BRIEF_S)
     if timing.manual:
-        yield pin(healed_s + LAG_S)
-        yield isolation
-        yield FaultStep(fault=PROMOTE, target=SUCCESSOR, at_s=BRIEF_S, during=TOOK_EFFECT)
+        yield Inject(PROMOTE, SUCCESSOR, name="promotion")
+        yield sleep(MOMENT_S)
     else:
-        yield pin(healed_s + LAG_S, Precondition(PreconditionKind.SUCCESSOR, of="old", since="alone"))
-        yield replace(isolation, until=Condition.NEW_PRIMARY)
+        yield timing.prefer(Condition(ConditionKind.NEW_PRIMARY), timing.generous_s)
+    yield heal("alone")
+    yield Check(_kept_waiting(timing, "alone"))
+    yield sleep(LAG_S)
+    if timing.manual:
+        yield took_effect("promotion")
+    else:
+        yield timing.require(_successor_wrote(since="alone", count=1))
+    yield heal("old")
 
 
-def _brief_elections(timing: ScenarioTiming, waiting: Precondition) -> Iterator[FaultStep]:
+def _brief_elections(timing: ScenarioTiming) -> Iterator[Step]:
     """Isolate and pause the primary by turns, while some clients write through the replicas.
 
     The replicas may forward and retry those writes. A packet delay leaves more of them replicated but not yet
     acknowledged when the primary fails, and lets their retries arrive before the successor's first commit.
     """
     attempts = max(1, int(BRIEF_FAILOVERS_S / (timing.longest_timeout_s or timing.calm_s)))
-    removals = ["partition", "pause", "partition", "pause"][:attempts]
-    turn_s = 2 * BRIEF_S
+    isolate = Inject("partition", "primary", name="old", options={**_ISOLATED, "brief": True})
+    pause = Inject("pause", "primary", name="old")
     delay_ms = max(1, round(min(20, 1000 * timing.shortest_timeout_s / 20)))
-    yield FaultStep(
-        fault=DELAY,
-        otherwise=NOTHING,
-        target="all",
-        at_s=-STEP_GAP_S,
-        for_s=len(removals) * turn_s,
-        options={"delay_ms": delay_ms},
-    )
-    rejoined = tuple[Precondition, ...]()
-    for number, fault in enumerate(removals):
-        old = f"old-{number + 1}"
-        at_s = number * turn_s
-        replaced = Precondition(PreconditionKind.SUCCESSOR, of=old, since=old)
-        yield FaultStep(
-            fault=PIN,
-            target="replicas",
-            at_s=at_s - BRIEF_S,
-            for_s=turn_s - STEP_GAP_S,
-            before=rejoined,
-            during=(replaced,),
-        )
-        yield FaultStep(
-            fault=fault,
-            target="primary",
-            at_s=at_s,
-            for_s=STEP_GAP_S,
-            when=Condition.ACKNOWLEDGED,
-            until=Condition.NEW_PRIMARY,
-            during=(waiting,),
-            bind=old,
-            options={**_ISOLATED, "brief": True} if fault == "partition" else {},
-        )
-        rejoined = (
-            Precondition(PreconditionKind.CAUGHT_UP, of=old, after=old),
-            writes_acknowledged(after=old),
-        )
+    yield Inject(DELAY, "all", name="delay", options={"delay_ms": delay_ms}, otherwise=NOTHING)
+    for number, removal in enumerate([isolate, pause, isolate, pause][:attempts]):
+        if number:
+            yield from rejoin(timing, "old")
+        yield Inject(PIN, "replicas", name="pinned")
+        yield sleep(BRIEF_S)
+        yield timing.require(NEXT_WRITE)
+        yield removal
+        yield timing.prefer(Condition(ConditionKind.NEW_PRIMARY), timing.generous_s)
+        yield heal("old")
+        yield Check(_kept_waiting(timing, "old"), any_round=True)
+        yield sleep(BRIEF_S)
+        yield timing.require(_successor_wrote(since="old", count=1))
+        yield heal("pinned")
+    yield heal("delay")
 
 
 _failover = partial(FaultScenario, nodes=2, failover=True)

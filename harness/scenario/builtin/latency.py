@@ -9,13 +9,19 @@ from collections.abc import Iterator
 
 from harness.api.fault_scenario import (
     DELAY,
-    STEP_GAP_S,
+    MOMENT_S,
+    NEXT_WRITE,
     FaultScenario,
     Group,
     ScenarioTiming,
+    heal,
+    sleep,
     writes_attempted,
 )
-from harness.api.steps import FaultStep
+from harness.api.steps import (
+    Inject,
+    Step,
+)
 
 LATENCY = "latency"
 
@@ -29,35 +35,32 @@ LEAST_MODES = 2
 HEALTHY = "healthy"
 SLOW = "slow"
 DEAD = "dead"
-"""The names of the steps during which the writes are measured."""
+"""The names of the injections during which the writes are measured."""
 
 _RATE = 50.0
 _CLIENTS = 24
 """With this many clients at `_RATE`, a write that waits for a slow replica does not delay the next one."""
 
 
-def _steps(timing: ScenarioTiming) -> Iterator[FaultStep]:
+def _steps(timing: ScenarioTiming) -> Iterator[Step]:
     period_s = timing.calm_s
-    dead_s = timing.beyond_s  # a system may stop waiting for the replica when a timeout expires
-    turn_s = period_s + 2 * STEP_GAP_S
     delay = {"delay_ms": ROUND_TRIP_MS // 2}
-    slowdown = {"share": 0.8, "period_s": 0.25}
-    writing = (writes_attempted(HEALTHY, period_s),)
-    yield FaultStep(
-        fault=DELAY, target="all", at_s=0, for_s=period_s, during=writing, bind=HEALTHY, options=delay
-    )
-    # The first delay has ended, so that its statistics cover only healthy nodes. A second one takes its place.
-    yield FaultStep(
-        fault=DELAY,
-        target="all",
-        at_s=turn_s - STEP_GAP_S,
-        for_s=turn_s + dead_s + 2 * STEP_GAP_S,
-        options=delay,
-    )
-    yield FaultStep(
-        fault="slow", target="replica-1", at_s=turn_s, for_s=period_s, bind=SLOW, options=slowdown
-    )
-    yield FaultStep(fault="kill", target=f"${SLOW}", at_s=2 * turn_s, for_s=dead_s, bind=DEAD)
+    yield timing.require(NEXT_WRITE)
+    yield Inject(DELAY, "all", name=HEALTHY, options=delay)
+    yield sleep(period_s)
+    yield timing.require(writes_attempted(period_s, since=HEALTHY))
+    # The first delay ends, so that its statistics cover only healthy nodes. A second one takes its place.
+    yield heal(HEALTHY)
+    yield Inject(DELAY, "all", name="delay", options=delay)
+    yield sleep(MOMENT_S)
+    yield Inject("slow", "replica-1", name=SLOW, options={"share": 0.8, "period_s": 0.25})
+    yield sleep(period_s)
+    yield heal(SLOW)
+    yield sleep(2 * MOMENT_S)
+    yield Inject("kill", f"${SLOW}", name=DEAD)
+    yield sleep(timing.beyond_s)  # a system may stop waiting for the replica when a timeout expires
+    yield heal(DEAD)
+    yield heal("delay")
 
 
 SCENARIO = FaultScenario(

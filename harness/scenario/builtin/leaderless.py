@@ -5,24 +5,39 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
+from harness.api.conditions import Condition, ConditionKind
 from harness.api.contract import Contract
 from harness.api.fault_scenario import (
-    BRIEF_S,
     LAG_S,
-    SOME_WRITES,
-    TOOK_EFFECT,
+    NEXT_WRITE,
     FaultScenario,
     Group,
     ScenarioTiming,
+    heal,
+    restart,
+    sleep,
+    took_effect,
+    writes_acknowledged,
     writes_attempted,
 )
 from harness.api.runbook import POWER_CUT
-from harness.api.steps import Condition, FaultStep, Precondition, PreconditionKind
+from harness.api.steps import (
+    Inject,
+    Step,
+    Wait,
+)
 from harness.scenario import assembly
 from harness.scenario.builtin.storage import STORAGE
 
 _ONE_BY_ROLE = re.compile(r"\b((last-|new-)?primary|replica|holder|slowest)\b")
 """Matches the roles with which single faults and generated plans choose one node."""
+
+_ABOUT_ROLES = (
+    ConditionKind.NEW_PRIMARY,
+    ConditionKind.VOTED,
+    ConditionKind.CATCHING_UP,
+    ConditionKind.REPLICAS_RECOVERED,
+)
 
 
 def without_roles(text: str) -> str:
@@ -30,58 +45,52 @@ def without_roles(text: str) -> str:
     return _ONE_BY_ROLE.sub("minority", text).replace("replicas", "majority")
 
 
-def by_count(step: FaultStep) -> FaultStep:
-    """Return a step that was made for a system with a primary, without its roles and its waits for them."""
+def by_count(step: Step) -> Step | None:
+    """Return a step that was made for a system with a primary without its roles, or None if it waits for one."""
+    if isinstance(step, Wait) and step.condition.kind in _ABOUT_ROLES:
+        return None
+    return injection_by_count(step) if isinstance(step, Inject) else step
+
+
+def injection_by_count(step: Inject) -> Inject:
+    """Return an injection that was made for a system with a primary, without its roles."""
     target = step.target or assembly.fault(step).target()
-    if target:
-        target = without_roles(target)
     options = dict(step.options)
     if _ONE_BY_ROLE.match(options.get("shape", "")):
         options["shape"] = "isolated"
-    when = step.when if step.when is Condition.ACKNOWLEDGED else None
-    until = step.until if step.until is Condition.ACKNOWLEDGED else None
-    step = replace(step, target=target, options=options, when=when, until=until)
-    return step if step.longest_wait_s else replace(step, wait_s=None)
+    return replace(step, target=target and without_roles(target), options=options)
 
 
-def _minority_destroyed(timing: ScenarioTiming) -> Iterator[FaultStep]:
+def _minority_destroyed(timing: ScenarioTiming) -> Iterator[Step]:
     """Destroy fewer nodes than a write has copies, if possible, so that no loss is permitted."""
     contract = timing.contract
     count = max(1, min(contract.copies.count - 1, (len(contract.nodes) - 1) // 2))
     minority = "+".join(timing.shuffled_nodes[:count])
-    yield FaultStep(
-        fault="partition",
-        options={"shape": "halves"},
-        target=minority,
-        at_s=0,
-        for_s=timing.beyond_s + BRIEF_S,
-        bind="alone",
-    )
-    attempted = writes_attempted("alone", timing.beyond_s, "alone")
-    erasure = _erase(minority, timing.beyond_s, (attempted,))
-    yield erasure if contract.storage.tolerates_erasure else replace(erasure, fault=POWER_CUT)
+    yield timing.require(NEXT_WRITE)
+    yield Inject("partition", minority, name="alone", options={"shape": "halves"})
+    yield sleep(timing.beyond_s)
+    yield timing.require(writes_attempted(timing.beyond_s, of="alone", since="alone"))
+    yield Inject("disk-loss" if contract.storage.tolerates_erasure else POWER_CUT, minority, name="destroyed")
+    yield sleep(LAG_S)
+    yield heal("alone")
+    yield heal("destroyed")
+    yield took_effect("destroyed")
 
 
-def _all_killed(timing: ScenarioTiming) -> Iterator[FaultStep]:
-    yield FaultStep(fault="kill", target="all", at_s=0, for_s=BRIEF_S, when=Condition.ACKNOWLEDGED)
+def _all_killed(timing: ScenarioTiming) -> Iterator[Step]:
+    yield timing.require(NEXT_WRITE)
+    yield from restart(Inject("kill", "all", name="crash"))
 
 
-def _nodes_replaced(timing: ScenarioTiming) -> Iterator[FaultStep]:
-    rejoined = tuple[Precondition, ...]()
+def _nodes_replaced(timing: ScenarioTiming) -> Iterator[Step]:
+    rejoined = Condition(ConditionKind.CAUGHT_UP, ("erased",), after="erased")
+    yield timing.require(NEXT_WRITE)
     for number, node in enumerate(timing.shuffled_nodes):
-        name = f"turn-{number + 1}"
-        erasure = _erase(node, number * (LAG_S + timing.beyond_s), rejoined)
-        yield replace(erasure, bind=name, wait_s=timing.start_s)
-        rejoined = (
-            Precondition(PreconditionKind.CAUGHT_UP, of=name, after=name),
-            Precondition(PreconditionKind.ACKNOWLEDGED, of=name, after=name, count=SOME_WRITES),
-        )
-
-
-def _erase(target: str, at_s: float, before: tuple[Precondition, ...]) -> FaultStep:
-    return FaultStep(
-        fault="disk-loss", target=target, at_s=at_s, for_s=LAG_S, before=before, during=TOOK_EFFECT
-    )
+        if number:
+            yield sleep(timing.beyond_s)
+            yield timing.require(rejoined, timing.start_s)
+            yield timing.require(replace(writes_acknowledged(after="erased"), of=("erased",)), timing.start_s)
+        yield from restart(Inject("disk-loss", node, name="erased"), LAG_S)
 
 
 def _without_erasure(contract: Contract) -> str:

@@ -4,7 +4,8 @@ Acked, an adapter or a fault defines each `FaultScenario`. It uses the same faul
 so that the modes can be compared. Its faults are added to a base scenario, which has none.
 
 A *verbatim* fault scenario, such as a single fault from `--fault`, runs with its steps and the base scenario
-unchanged. For any other, `scenario` adjusts the system's timeouts, the clients and the times of the steps.
+unchanged. For any other, `scenario` adjusts the system's timeouts and the clients, and lets the clients work
+without faults before and after the steps.
 
 A test case can be ruled out in three ways. If `lacks` gives a reason, the fault scenario makes no sense for the
 cluster. If `scenario` sets `does_not_apply`, the test case is reported as not applicable. If `why_unsupported`
@@ -24,11 +25,25 @@ from harness import plugins
 from harness.api.backend import Backend
 from harness.api.builtin_interfaces import UnknownReplication
 from harness.api.contract import Contract, Failover, Mode
-from harness.api.fault_scenario import THIS_FAULT, FaultScenario, Group, ScenarioTiming
+from harness.api.fault_scenario import (
+    THIS_FAULT,
+    FaultScenario,
+    Group,
+    ScenarioTiming,
+    sleep,
+    writes_acknowledged,
+)
 from harness.api.interfaces import ManualFailover, Switchover
 from harness.api.planning import KnownBadConfiguration
 from harness.api.replica_group import ReplicaGroup
-from harness.api.steps import Condition, FaultStep, Precondition, PreconditionKind
+from harness.api.steps import (
+    Block,
+    Inject,
+    Step,
+    Steps,
+    least_s,
+    rewrite,
+)
 from harness.api.system import System, shortest_timeout_s
 from harness.errors import UsageError
 from harness.scenario import assembly, scenario_file
@@ -52,7 +67,7 @@ from harness.text import suggest
 FULL_MATRIX_FAULTS = ("partition", "kill", "pause", "power-cut", "disk-loss")
 """The single faults that `acked verify --full` adds, in order. Most backends support all of them."""
 
-OWN_FIELDS = ("name", "mode", "system", "backend", "seed", "faults")
+OWN_FIELDS = ("name", "mode", "system", "backend", "seed", "steps", "faults")
 """The scenario fields that the matrix sets for each test case."""
 
 ENOUGH_WRITES = 50
@@ -369,9 +384,9 @@ def scenario(
     if fault_scenario.verbatim:
         steps = _steps(scenario_id, base_scenario, _timing(base_scenario, seed, outlast_s))
         if not assembly.has_primary(base_scenario.system):
-            steps = tuple(map(leaderless.by_count, steps))
+            steps = rewrite(steps, leaderless.by_count)
         description = f"Mode {base_scenario.mode_name} under {scenario_id.title}."
-        return replace(base_scenario, seed=seed, faults=steps, description=description)
+        return replace(base_scenario, seed=seed, steps=steps, description=description)
     base_scenario = timeouts.shorten(base_scenario)
     if scenario_id.name == probe.PROBE:
         base_scenario = probe.prepare(base_scenario)
@@ -390,7 +405,7 @@ def scenario(
         _with_load(base_scenario, fault_scenario, timing),
         description=f"Mode {base_scenario.mode_name}: {fault_scenario.what} ({fault_scenario.asks})",
         seed=seed,
-        faults=placed.faults,
+        steps=placed.steps,
         crash_points_s=crash_points_s,
         unflushed_setup=base_scenario.unflushed_setup or fault_scenario.unflushed_setup,
         time_limit_s=placed.time_limit_s,
@@ -403,16 +418,21 @@ def scenario(
     )
 
 
-def with_steps(base_scenario: Scenario, steps: Callable[[ScenarioTiming], Iterator[FaultStep]]) -> Scenario:
+def with_steps(base_scenario: Scenario, steps: Callable[[ScenarioTiming], Iterator[Step]]) -> Scenario:
     """Return `base_scenario` with these steps, timed as in a fault scenario. It keeps its settings and load."""
     timing = _timing(base_scenario, base_scenario.seed, 0)
-    return _with_steps(base_scenario, sorted(steps(timing), key=lambda step: step.at_s), timing)
+    return _with_steps(base_scenario, tuple(steps(timing)), timing)
 
 
-def _with_steps(base_scenario: Scenario, steps: Sequence[FaultStep], timing: ScenarioTiming) -> Scenario:
-    placed = tuple(_place(steps, timing, base_scenario))
-    end_s = max((step.at_s + (step.for_s or 0) for step in placed), default=timing.calm_s)
-    return replace(base_scenario, faults=placed, time_limit_s=round(end_s + 1.5 * timing.calm_s, 3))
+def _with_steps(base_scenario: Scenario, steps: Sequence[Step], timing: ScenarioTiming) -> Scenario:
+    """Return the scenario with these steps, between two periods in which the clients work without faults."""
+    # Require a quarter of the writes that fit into `calm_s`, up to `ENOUGH_WRITES`. A rate of 0 means no limit.
+    least_writes = min(ENOUGH_WRITES, math.ceil(base_scenario.rate * timing.calm_s / 4) or ENOUGH_WRITES)
+    warmed_up = timing.require(writes_acknowledged(count=least_writes), timing.bound_s + timing.start_s)
+    writing_s = min(timing.calm_s, least_writes / (base_scenario.rate or math.inf))
+    all_steps = (warmed_up, sleep(timing.calm_s - writing_s), *steps, sleep(1.5 * timing.calm_s))
+    time_limit_s = round(writing_s + least_s(Block(all_steps)), 3)
+    return replace(base_scenario, steps=all_steps if steps else (), time_limit_s=time_limit_s)
 
 
 def _with_load(base_scenario: Scenario, fault_scenario: FaultScenario, timing: ScenarioTiming) -> Scenario:
@@ -453,14 +473,14 @@ def _timing(base_scenario: Scenario, seed: int, outlast_s: float) -> ScenarioTim
     )
 
 
-def _steps(
-    scenario_id: FaultScenarioId, base_scenario: Scenario, timing: ScenarioTiming
-) -> tuple[FaultStep, ...]:
-    """Return the fault scenario's steps in time order, with `THIS_FAULT` replaced by the fault's name."""
-    steps = sorted(scenario_id.fault_scenario(base_scenario.system).steps(timing), key=lambda step: step.at_s)
-    return tuple(
-        replace(step, fault=scenario_id.name) if step.fault == THIS_FAULT else step for step in steps
-    )
+def _steps(scenario_id: FaultScenarioId, base_scenario: Scenario, timing: ScenarioTiming) -> Steps:
+    """Return the fault scenario's steps, with `THIS_FAULT` replaced by the fault's name."""
+
+    def name_fault(step: Step) -> Step:
+        is_placeholder = isinstance(step, Inject) and step.fault == THIS_FAULT
+        return replace(step, fault=scenario_id.name) if is_placeholder else step
+
+    return rewrite(scenario_id.fault_scenario(base_scenario.system).steps(timing), name_fault)
 
 
 def _large_writes(base_scenario: Scenario, fault_scenario: FaultScenario) -> Mapping[str, Any]:
@@ -502,43 +522,6 @@ def _client_timeouts(base_scenario: Scenario, fault_scenario: FaultScenario) -> 
     """Return settings that keep the adapter's clients from giving up early, unless the user has set them."""
     longer = assembly.system(base_scenario).traits.probe_settings if fault_scenario.patient_clients else {}
     return {name: value for name, value in longer.items() if name not in base_scenario.settings}
-
-
-def _place(
-    steps: Sequence[FaultStep], timing: ScenarioTiming, base_scenario: Scenario
-) -> Iterator[FaultStep]:
-    """Delay the steps so that the run starts without faults. Add wait limits and the common preconditions.
-
-    `steps` must be sorted by time. The first fault has the time 0, and a step with a negative time prepares for
-    it, for example by pinning clients to the primary. All times are shifted so that the earliest step begins after
-    `timing.calm_s`. That step waits until enough writes have been acknowledged. The first fault waits until writes
-    are being acknowledged, and by default is injected right after an acknowledgement.
-    """
-    # Require a quarter of the writes that fit into `calm_s`, up to `ENOUGH_WRITES`. A rate of 0 means no limit.
-    least_writes = min(ENOUGH_WRITES, math.ceil(base_scenario.rate * timing.calm_s / 4) or ENOUGH_WRITES)
-    first_fault_s = min((step.at_s for step in steps if step.at_s >= 0), default=0)
-    for step in steps:
-        before = step.before
-        when = step.when
-        extra_wait_s = 0.0 if timing.failover_timeout_s else timing.start_s / 4
-        if step.at_s == first_fault_s:
-            writing = Precondition(
-                PreconditionKind.WRITING, seconds=max(timing.calm_s, base_scenario.operation_timeout_s)
-            )
-            before = (writing, *before)
-            when = when or Condition.ACKNOWLEDGED
-        if step.at_s == steps[0].at_s:
-            before = (Precondition(PreconditionKind.ACKNOWLEDGED, count=least_writes), *before)
-            extra_wait_s = timing.start_s
-        # An unmet precondition makes the run inconclusive, so a step with preconditions gets extra time.
-        wait_s = timing.bound_s + (extra_wait_s if before or step.during else 0)
-        waiting = replace(step, before=before, when=when)
-        yield replace(
-            waiting,
-            at_s=round(timing.calm_s + step.at_s - min(0, steps[0].at_s), 3),
-            for_s=step.for_s and round(step.for_s, 3),
-            wait_s=step.wait_s or (round(wait_s, 3) if waiting.longest_wait_s else None),
-        )
 
 
 def seed_of(seed: int, name: str) -> int:

@@ -17,14 +17,28 @@ In a system without a primary, all nodes take the place of the replicas, and onl
 
 import math
 from collections.abc import Iterator, Sequence
-from itertools import combinations, product
+from itertools import combinations
 
 from msgspec.structs import replace
 
+from harness.api.conditions import Condition, ConditionKind
 from harness.api.contract import Contract, Mode
 from harness.api.events import Medium
-from harness.api.fault_scenario import ScenarioTiming
-from harness.api.steps import NOTHING, Condition, FaultStep, Repeat
+from harness.api.fault_scenario import (
+    NEXT_WRITE,
+    ScenarioTiming,
+    heal,
+    sleep,
+)
+from harness.api.steps import (
+    NOTHING,
+    Inject,
+    Repeat,
+    Step,
+    Steps,
+    Unmet,
+    Wait,
+)
 from harness.scenario import assembly
 from harness.scenario.builtin import timeouts
 from harness.scenario.scenario import CheckerSpec, Scenario, numbered_replicas
@@ -67,6 +81,8 @@ _FLOW_S = 0.1
 _RESEND_S = 0.2
 """The time that TCP gets to retransmit after a partition."""
 
+_STALL = Inject("flush-stall", name="stall", otherwise=NOTHING, quiet=True)
+
 
 def prepare(base_scenario: Scenario) -> Scenario:
     """Return the scenario with the `waits` checker, a light load, and timeouts that are longer than a stall."""
@@ -89,22 +105,14 @@ def notes(base_scenario: Scenario) -> Iterator[str]:
         yield f"The probe ran with {', '.join(changed)}, so that these timeouts outlast a stall."
 
 
-def steps(timing: ScenarioTiming) -> Iterator[FaultStep]:
-    """Yield the long stalls, the partitions, and then the short stalls. Times are relative to the first stall."""
+def steps(timing: ScenarioTiming) -> Iterator[Step]:
+    """Yield the long stalls, the partitions, and then the short stalls."""
     contract = timing.contract
     copies = contract.copies
-    for_s = min(max(timing.shortest_timeout_s / 8, _SHORTEST_S), _LONGEST_S)
-    stall = FaultStep(
-        fault="flush-stall",
-        otherwise=NOTHING,
-        at_s=0,
-        until=Condition.OVERDUE,
-        wait_s=TIMEOUT_S,
-        quiet=True,
-    )
+    long_s = min(max(timing.shortest_timeout_s / 8, _SHORTEST_S), _LONGEST_S)
     # The shape `primary-cut-off` separates any targets from the other nodes and from the clients.
     shape = "primary-cut-off" if copies.client_replicates else "isolated"
-    partition = replace(stall, fault="partition", options={"shape": shape, "brief": True})
+    partition = replace(_STALL, fault="partition", options={"shape": shape, "brief": True})
     if contract.has_primary:
         replicas = numbered_replicas(len(contract.nodes))
         sets, critical = _replica_sets(contract, replicas, copies.count - 1)
@@ -117,36 +125,48 @@ def steps(timing: ScenarioTiming) -> Iterator[FaultStep]:
         sets, critical = _replica_sets(contract, contract.nodes, disks)
         isolated_sets = []
         with_primary = []
-    at_s = 0.0
-    # The long stalls and the partitions.
-    for step, targets, pause_s in (
-        (stall, with_primary + sets, _FLOW_S),
-        (partition, isolated_sets, for_s + _RESEND_S),
-    ):
-        for target in targets:
-            for _ in range(_ROUNDS):
-                yield replace(step, target=target, at_s=at_s, for_s=for_s, when=Condition.ACKNOWLEDGED)
-                at_s += for_s + pause_s
-    # The short stalls. Each series is one step that repeats, with a proportional share of the time limit.
+    yield timing.require(NEXT_WRITE)
+    for target in with_primary + sets:
+        yield _long_stalls(replace(_STALL, target=target), long_s, _FLOW_S)
+    for target in isolated_sets:
+        yield _long_stalls(replace(partition, target=target), long_s, long_s + _RESEND_S)
     limit_s = _SLOW_SAMPLING_S if timing.slow_backend else _SAMPLING_S
-    # A write that waits for a replica's disk also waits for its memory, so one kind of stall is enough.
-    replica_step = partition if copies.replica_storage is Medium.MEMORY else stall
     primary_targets = with_primary[-1:] if copies.any_majority else ["primary"]
-    for step, targets, within_s in (
-        (stall, primary_targets, limit_s),
-        (replica_step, critical, 2 * limit_s),
-    ):
-        # TCP must retransmit between two partitions, or a connection could starve until a timeout expires.
-        pause_s = _RESEND_S if step is partition else 0.0
-        series = [(partition, SHORT_STALLS)]
-        if step is stall:
-            counts = {1: SHORT_STALLS} | dict.fromkeys(_LATER_FLUSHES, _LATER_STALLS)
-            series = [(replace(stall, options={"release_flush": flush}), counts[flush]) for flush in counts]
-        total = len(targets) * sum(count for _, count in series)
-        for target, (short, count) in product(targets, series):
-            repeat = Repeat(times=count - 1, within_s=within_s * count / total, pause_s=pause_s)
-            yield replace(short, target=target, at_s=at_s, for_s=_SHORT_STALL_S, repeat=repeat, optional=True)
-            at_s += _FLOW_S + pause_s
+    for target in primary_targets:
+        yield from _short_flush_stalls(target, limit_s)
+    for target in critical:
+        share_s = 2 * limit_s / len(critical)
+        # A write that waits for a replica's disk also waits for its memory, so one kind of stall is enough.
+        if copies.replica_storage is Medium.MEMORY:
+            yield _short_partitions(replace(partition, target=target), share_s)
+        else:
+            yield from _short_flush_stalls(target, share_s)
+
+
+def _stall(injection: Inject, least_s: float) -> Steps:
+    """Return the steps of one stall, which lasts until a write that does not depend on it would have ended."""
+    overdue = Wait(Condition(ConditionKind.OVERDUE), TIMEOUT_S, Unmet.CONTINUE)
+    return injection, sleep(least_s), overdue, heal("stall")
+
+
+def _long_stalls(injection: Inject, least_s: float, pause_s: float) -> Repeat:
+    flowing = Wait(NEXT_WRITE, TIMEOUT_S, Unmet.CONTINUE)
+    return Repeat((flowing, *_stall(injection, least_s), sleep(pause_s)), _ROUNDS)
+
+
+def _short_flush_stalls(target: str, within_s: float) -> Iterator[Repeat]:
+    """Yield a series of stalls for each flush that is released, with a proportional share of the time limit."""
+    counts = {1: SHORT_STALLS} | dict.fromkeys(_LATER_FLUSHES, _LATER_STALLS)
+    for flush, count in counts.items():
+        injection = replace(_STALL, target=target, options={"release_flush": flush}, optional=True)
+        share_s = round(within_s * count / sum(counts.values()), 3)
+        yield Repeat(_stall(injection, _SHORT_STALL_S), count, share_s)
+
+
+def _short_partitions(partition: Inject, within_s: float) -> Repeat:
+    stall = _stall(replace(partition, optional=True), _SHORT_STALL_S)
+    # TCP must retransmit between two partitions, or a connection could starve until a timeout expires.
+    return Repeat((*stall, sleep(_RESEND_S)), SHORT_STALLS, round(within_s, 3))
 
 
 def _replica_sets(contract: Contract, replicas: Sequence[str], needed: int) -> tuple[list[str], list[str]]:

@@ -14,8 +14,7 @@ For example, a damaged record on a replica gives these steps in a cluster with e
 4. n1 returns with the only intact copy. Its disk is slow, so that it does not win an election by speed alone.
 5. Acked rebuilds n2 if it has refused to start. The clients write again, and then all nodes lose power.
 
-The steps of an entry are numbered by *turns*, which only determine their order, because the scenario's clock stops
-while a step waits. They refer to each other by these names:
+The injections of an entry have these names:
 
 - `lagging` keeps down the replicas that a write does not need.
 - `failed` makes the disk of a running server fail.
@@ -29,7 +28,6 @@ See Alagappan and others, "Protocol-Aware Recovery for Consensus-Based Storage" 
 """
 
 import enum
-import re
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any
@@ -37,23 +35,37 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
+from harness.api.conditions import Condition, ConditionKind
 from harness.api.contract import Contract, Failover
 from harness.api.events import Medium
 from harness.api.fault_scenario import (
     BRIEF_S,
     LAG_S,
+    MOMENT_S,
+    NEXT_WRITE,
     SOME_WRITES,
-    STEP_GAP_S,
-    TOOK_EFFECT,
     FaultScenario,
     Group,
     ScenarioTiming,
     destroy_primary,
+    heal,
+    rejoin,
+    restart,
+    sleep,
+    took_effect,
     writes_acknowledged,
     writes_attempted,
 )
 from harness.api.runbook import POWER_CUT
-from harness.api.steps import NOTHING, Condition, FaultStep, Precondition, PreconditionKind, Repeat
+from harness.api.steps import (
+    NOTHING,
+    Check,
+    Inject,
+    Repeat,
+    Step,
+    Unmet,
+    Wait,
+)
 
 FILLING_S = 20
 """How long to wait for the system to need more space after its disk has been filled."""
@@ -70,10 +82,21 @@ _WARM_UP_WRITES = 1000
 _LONGEST_FLUSH_S = 0.4
 """The longest delay of a flush on the intact node. A restart needs many flushes."""
 
-_LAGGED = Precondition(PreconditionKind.ACKNOWLEDGED, since="lagging", count=4 * SOME_WRITES)
+_LAGGED = writes_acknowledged(since="lagging", count=4 * SOME_WRITES)
 """The lagging replicas miss this many writes, so that they lack the recent record that is damaged."""
 
-_DATABASE = {"keep_coordinator": True}
+_DOWN_S = 0.2
+"""How long a crashed node stays down if nothing else happens meanwhile."""
+
+_POWER_CUTS = 5
+_POWER_CUTS_S = 8.0
+"""All nodes lose power at most this often, and only within this time."""
+
+_TEARING_CUT = Inject(
+    POWER_CUT, "all", name="affected", options={"volatile_cache": True}, otherwise=POWER_CUT
+)
+
+_kill = partial(Inject, "kill", options={"keep_coordinator": True})
 
 
 class StorageFault(enum.Enum):
@@ -115,6 +138,8 @@ class Entry(Struct, frozen=True):
     continues: bool = False
     """Whether the disk works again before the crash, so that the server appends after the failed write. A server
     that has exited is restarted, and finds the unflushed data in the page cache."""
+    must_fill: bool = False
+    """Whether the scenario is applicable only if, in one such entry, the server needs space on its full disk."""
 
     @property
     def needs_second_copy(self) -> bool:
@@ -154,34 +179,30 @@ def why_not_covered(entry: Entry, contract: Contract) -> str:
     return ""
 
 
-def plan(entries: Sequence[Entry], timing: ScenarioTiming) -> Iterator[FaultStep]:
+def plan(entries: Sequence[Entry], timing: ScenarioTiming) -> Iterator[Step]:
     """Yield the steps of the entries, one entry after another. The guarantees must cover all of them.
 
     Each recovery is followed by more writes and by another crash, because a bad repair often shows only then.
     """
-    start_s = 0.0
-    recovered = tuple[Precondition, ...]()
-    for number, entry in enumerate(entries, 1):
-        first, *rest = sorted(_steps(entry, timing), key=lambda step: step.at_s)
-        steps = [_numbered(step, number) for step in (first, *rest)]
-        steps[0] = _after_recovery(steps[0], recovered, timing)
-        for step in steps:
-            yield replace(step, at_s=start_s + step.at_s - first.at_s)
-        start_s += max(map(_ends_at_s, steps)) - first.at_s + STEP_GAP_S
-        recovered = _recovered(steps)
+    yield timing.require(NEXT_WRITE)
+    for entry in entries:
+        yield from _steps(entry, timing)
     # A virtual machine needs a minute to boot, and a cluster whose quorum shrinks needs an operator.
     fault = "kill" if timing.slow_backend else POWER_CUT
     target = "primary" if timing.contract.copies.quorum_shrinks else "all"
-    crash = FaultStep(fault=fault, target=target, at_s=start_s, for_s=BRIEF_S, when=Condition.ACKNOWLEDGED)
-    yield _after_recovery(crash, recovered, timing)
+    yield timing.prefer(NEXT_WRITE, _recovery_s(timing))
+    yield Inject(fault, target, name="last")
+    yield sleep(BRIEF_S)
+    yield heal("last")
 
 
-def _steps(entry: Entry, timing: ScenarioTiming) -> Iterator[FaultStep]:
-    """Yield the steps of one entry."""
+def _steps(entry: Entry, timing: ScenarioTiming) -> Iterator[Step]:
+    """Yield the steps of one entry. They end when the cluster has recovered."""
     if entry.situation is Situation.EVERY_NODE:
-        yield from _hit(entry, timing, "all")
+        yield from _crash_and_restart(entry, timing, "all")
+        yield from _recover(timing, "affected")
     elif not timing.contract.has_primary:
-        yield from _hit_peer(entry, timing)
+        yield from _depend_on_peer(entry, timing)
     elif _has_elections(timing.contract):
         yield from _return_before_intact_nodes(entry, timing)
     elif entry.situation is Situation.PRIMARY:
@@ -192,48 +213,180 @@ def _steps(entry: Entry, timing: ScenarioTiming) -> Iterator[FaultStep]:
         yield from _outlive_primary(entry, timing)
 
 
-def _hit(entry: Entry, timing: ScenarioTiming, target: str, *before: Precondition) -> Iterator[FaultStep]:
-    """Yield the steps that inject the storage fault, and keep its nodes down from turn 3 until turn 7.
+def _return_before_intact_nodes(entry: Entry, timing: ScenarioTiming) -> Iterator[Step]:
+    """Let the affected node and the lagging ones try to elect a primary, before the intact nodes return."""
+    returning = ("affected", "lagging") if _can_lag(entry, timing) else ("affected",)
+    yield from _crash_up_to_date_node(entry, timing)
+    yield _kill(" - $".join(("all", *returning)), name="intact")
+    yield from _destroy_copy(entry)
+    yield from map(heal, returning)
+    if entry.fault.destroys_copy:
+        # A node that has lost its state may wait for all other nodes, and only then try to become the primary.
+        delay_s = min(_LONGEST_FLUSH_S, timing.shortest_timeout_s or _LONGEST_FLUSH_S)
+        delay = {"delay_ms": round(1000 * delay_s)}
+        yield Inject("slow-disk", "$intact", name="slow", options=delay, otherwise=NOTHING, optional=True)
+    yield _await_election(timing, returning[-1])
+    yield heal("intact")
+    if entry.fault.destroys_copy:
+        yield _await_election(timing, "intact")
+        yield heal("slow")
+    yield from _recover(timing, *returning, "intact")
 
-    The first step waits for `before`. Turn 4 is free for the caller to take down other nodes.
+
+def _depend_on_peer(entry: Entry, timing: ScenarioTiming) -> Iterator[Step]:
+    """Make a cluster without a primary depend on the affected node, while a minority lags.
+
+    All entries of a plan destroy copies only on the same nodes, which are too few to permit a loss.
     """
-    fault = entry.fault
-    crash = _step(POWER_CUT, target, 3, 7, bind="affected", before=before, when=Condition.ACKNOWLEDGED)
-    if fault is StorageFault.TORN_WRITES:
-        yield replace(crash, options={"volatile_cache": True}, otherwise=POWER_CUT, during=TOOK_EFFECT)
-    elif fault.destroys_copy:
-        yield replace(crash, fault="kill", options=_DATABASE)
-        options = {"record": True} if fault is StorageFault.DAMAGED_RECORD else {}
-        yield _step(fault.value, "$affected", 5, 6, options=options, during=TOOK_EFFECT)
+    nodes = timing.shuffled_nodes
+    copies = timing.contract.copies.count
+    erases_others = entry.situation is Situation.REPLICA
+    lagging = nodes[max(copies, len(nodes) // 2 + 1) :]
+    affected = nodes[1] if entry.fault.destroys_copy else nodes[0]
+    intact = (
+        nodes[1:copies] if erases_others else [node for node in nodes if node not in (affected, *lagging)]
+    )
+    returned = ["affected", "lagging"] if lagging else ["affected"]
+    if lagging:
+        yield _kill("+".join(lagging), name="lagging")
+        yield timing.require(_LAGGED)
+    yield from _crash(entry, timing, affected)
+    if intact:
+        yield _kill("+".join(intact), name="intact")
+    yield from _destroy_copy(entry)
+    if erases_others:
+        yield from restart(Inject("disk-loss", "$intact", name="erased"), MOMENT_S)
+    yield from map(heal, returned)
+    if intact:
+        if not erases_others:
+            yield _await_election(timing, "affected")
+        yield heal("intact")
+        returned.append("intact")
+    yield from _recover(timing, *returned)
+
+
+def _restart_as_primary(entry: Entry, timing: ScenarioTiming) -> Iterator[Step]:
+    """Restart the affected primary without a failover. An erased one is replaced after it has run for a while."""
+    yield from _crash_and_restart(entry, timing, "primary")
+    if entry.fault is StorageFault.ERASED_DISK:
+        # The store's primary resumes by an election. An erased one needs two, because it has lost its epoch.
+        elections = 1 if timing.real else 2
+        yield _await_election(timing, "affected", elections * timing.beyond_s)
+        yield from destroy_primary(timing, primary="$affected")
+        yield from _recover(timing, "destroyed")
     else:
-        failure = _step(fault.value, target, 1, 2 if entry.continues else 4, bind="failed", before=before)
-        if fault is StorageFault.FULL_DISK:
-            during = (writes_attempted(None, LAG_S),)
-            yield replace(failure, options={"within_s": FILLING_S}, during=during, optional=True)
-        else:
-            # If a correct primary stops at its error, its replicas have nothing more to flush.
-            yield replace(failure, during=TOOK_EFFECT, optional=entry.situation is Situation.EVERY_NODE)
-        # The crash comes soon, because a snapshot could replace the damaged part of the log.
-        crash = replace(crash, target="$failed", when=None)
-        if not entry.continues:
-            yield replace(crash, before=(writes_attempted("failed", LAG_S),))
-        elif timing.real and not timing.failover_timeout_s:
-            # A correct server may keep running after the error, and refuse all writes until it is restarted.
-            refused_s = round(timing.bound_s + timing.start_s / 4, 3)
-            wrote_or_refused = replace(_had_time_to_elect("failed", timing), seconds=refused_s)
-            yield replace(crash, before=(wrote_or_refused,), wait_s=_recovery_s(timing))
-        else:
-            yield replace(crash, before=(writes_acknowledged(after="failed"),))
+        yield from _recover(timing, "affected")
 
 
-def _hit_up_to_date_node(entry: Entry, timing: ScenarioTiming, *, lagging_until: int) -> Iterator[FaultStep]:
-    """Take down the replicas that a write does not need, and then inject the fault on an up-to-date node."""
-    role = "primary" if entry.situation is Situation.PRIMARY else "holder"
+def _outlive_primary(entry: Entry, timing: ScenarioTiming) -> Iterator[Step]:
+    """Destroy the primary while the affected replica is down, and no other replica has the latest writes."""
+    returning = ("affected", "lagging") if _can_lag(entry, timing) else ("affected",)
+    yield from _crash_up_to_date_node(entry, timing)
+    yield from destroy_primary(timing, heal(*returning))
+    yield from _recover(timing, *returning, "destroyed")
+
+
+def _rejoin_and_outlive_primary(entry: Entry, timing: ScenarioTiming) -> Iterator[Step]:
+    """Let the affected replica rejoin, and destroy the primary when no other replica has the latest writes.
+
+    The guarantees do not cover the loss of two copies, so the replica must first catch up.
+    """
+    spares = timing.contract.spare
+    yield from _crash_and_restart(entry, timing, "holder - spare" if spares else "holder")
+    yield from _recover(timing, "affected")
+    if spares:
+        yield _kill("spare", name="lagging")
+        yield timing.require(_LAGGED, _recovery_s(timing))
+        yield from destroy_primary(timing, heal("lagging"))
+        yield from _recover(timing, "affected", "lagging", "destroyed")
+    else:
+        yield from destroy_primary(timing)
+        yield from _recover(timing, "affected", "destroyed")
+
+
+def _crash_up_to_date_node(entry: Entry, timing: ScenarioTiming) -> Iterator[Step]:
+    """Take down the replicas that a write does not need, and then crash an up-to-date node."""
+    target = "primary" if entry.situation is Situation.PRIMARY else "holder"
     if _can_lag(entry, timing):
-        yield _kill("spare", 0, lagging_until, bind="lagging")
-        yield from _hit(entry, timing, f"{role} - $lagging", _LAGGED)
+        yield _kill("spare", name="lagging")
+        yield timing.require(_LAGGED)
+        target += " - $lagging"
+    yield from _crash(entry, timing, target)
+
+
+def _crash_and_restart(entry: Entry, timing: ScenarioTiming, target: str) -> Iterator[Step]:
+    yield from _crash(entry, timing, target)
+    yield from _destroy_copy(entry)
+    yield sleep(_DOWN_S)
+    yield heal("affected")
+
+
+def _crash(entry: Entry, timing: ScenarioTiming, target: str) -> Iterator[Step]:
+    """Crash `target` under the name `affected`. If the fault affects a running server, inject it first."""
+    if entry.fault.fails_requests:
+        yield from _fail_disk_and_crash(entry, timing, target)
+        return
+    yield timing.prefer(NEXT_WRITE)
+    if entry.fault.destroys_copy:
+        yield _kill(target, name="affected")
     else:
-        yield from _hit(entry, timing, role)
+        yield replace(_TEARING_CUT, target=target)
+        yield took_effect("affected")
+
+
+def _fail_disk_and_crash(entry: Entry, timing: ScenarioTiming, target: str) -> Iterator[Step]:
+    """Make a disk fail, and cut its power soon, because a snapshot could replace the damaged part of the log."""
+    is_full = entry.fault is StorageFault.FULL_DISK
+    options = {"within_s": FILLING_S} if is_full else {}
+    # If a correct primary stops at its flush error, its replicas have nothing more to flush.
+    optional = is_full or entry.situation is Situation.EVERY_NODE
+    cut = Inject(POWER_CUT, "$failed", name="affected")
+    yield Inject(entry.fault.value, target, name="failed", options=options, optional=optional)
+    yield sleep(2 * MOMENT_S)
+    if is_full or not entry.continues:
+        yield timing.require(writes_attempted(LAG_S, since="failed"))
+    if entry.continues:
+        yield heal("failed")
+        yield from _await_further_writes(timing)
+        yield cut
+    else:
+        yield cut
+        yield heal("failed")
+    if entry.must_fill:
+        yield Check(Condition(ConditionKind.NEEDED_ROOM, ("failed",), count=SOME_WRITES), any_round=True)
+    elif not is_full:
+        yield took_effect("failed")
+
+
+def _await_further_writes(timing: ScenarioTiming) -> Iterator[Step]:
+    yield sleep(MOMENT_S)
+    if timing.real and not timing.failover_timeout_s:
+        # A correct server may keep running after the error, and refuse all writes until it is restarted.
+        yield _await_election(timing, "failed", timing.generous_s)
+    else:
+        # Without further writes the run cannot pass, but the power cut may still reveal a loss.
+        yield timing.prefer(writes_acknowledged(after="failed"), timing.generous_s)
+        yield Check(writes_acknowledged(after="failed"))
+
+
+def _destroy_copy(entry: Entry) -> Iterator[Step]:
+    """If the fault affects a disk at rest, inject it on the crashed node. Its heal does not undo the damage."""
+    if entry.fault.destroys_copy:
+        options = {"record": True} if entry.fault is StorageFault.DAMAGED_RECORD else {}
+        yield Inject(entry.fault.value, "$affected", name="damage", options=options)
+        yield heal("damage")
+        yield took_effect("damage")
+
+
+def _await_election(timing: ScenarioTiming, name: str, seconds: float | None = None) -> Wait:
+    """Return a wait until, after the heal of `name`, writes resume or its nodes have outlasted all timeouts."""
+    seconds = round(seconds or timing.beyond_s, 3)
+    ran = Condition(ConditionKind.RAN, (name,), after=name, count=SOME_WRITES, seconds=seconds)
+    return timing.require(ran, _recovery_s(timing))
+
+
+def _recover(timing: ScenarioTiming, *names: str) -> Iterator[Step]:
+    return rejoin(timing, *names, within_s=_recovery_s(timing))
 
 
 def _can_lag(entry: Entry, timing: ScenarioTiming) -> bool:
@@ -245,108 +398,10 @@ def _can_lag(entry: Entry, timing: ScenarioTiming) -> bool:
     return contract.spare > 0
 
 
-def _return_before_intact_nodes(entry: Entry, timing: ScenarioTiming) -> Iterator[FaultStep]:
-    """Let the affected node and the lagging ones try to elect a primary, before the intact nodes return."""
-    yield from _hit_up_to_date_node(entry, timing, lagging_until=8)
-    lags = _can_lag(entry, timing)
-    others = "all - $affected - $lagging" if lags else "all - $affected"
-    had_time = _had_time_to_elect("lagging" if lags else "affected", timing)
-    wait_s = _recovery_s(timing)
-    yield _kill(others, 4, 11, bind="intact", during=(had_time,), wait_s=wait_s)
-    if entry.fault.destroys_copy:
-        # A node that has lost its state may wait for all other nodes, and only then try to become the primary.
-        delay_s = min(_LONGEST_FLUSH_S, timing.shortest_timeout_s or _LONGEST_FLUSH_S)
-        slow = _step("slow-disk", "$intact", 10, 12, otherwise=NOTHING, optional=True, wait_s=wait_s)
-        during = (_had_time_to_elect("intact", timing),)
-        yield replace(slow, options={"delay_ms": round(1000 * delay_s)}, during=during)
-
-
-def _hit_peer(entry: Entry, timing: ScenarioTiming) -> Iterator[FaultStep]:
-    """Make a cluster without a primary depend on the affected node, while a minority lags.
-
-    All entries of a plan destroy copies only on the same nodes, which are too few to permit a loss.
-    """
-    nodes = timing.shuffled_nodes
-    copies = timing.contract.copies.count
-    lagging = nodes[max(copies, len(nodes) // 2 + 1) :]
-    affected = nodes[1] if entry.fault.destroys_copy else nodes[0]
-    if lagging:
-        yield _kill("+".join(lagging), 0, 8, bind="lagging")
-        yield from _hit(entry, timing, affected, _LAGGED)
-    else:
-        yield from _hit(entry, timing, affected)
-    intact = [node for node in nodes if node not in (affected, *lagging)]
-    if entry.situation is Situation.REPLICA:
-        yield _kill("+".join(nodes[1:copies]), 4, 9, bind="intact")
-        yield _step("disk-loss", "$intact", 5, 6, during=TOOK_EFFECT)
-    elif intact:
-        during = (_had_time_to_elect("affected", timing),)
-        yield _kill("+".join(intact), 4, 9, bind="intact", during=during, wait_s=_recovery_s(timing))
-
-
-def _restart_as_primary(entry: Entry, timing: ScenarioTiming) -> Iterator[FaultStep]:
-    """Restart the affected primary without a failover. An erased one is replaced after it has run for a while."""
-    yield from _hit(entry, timing, "primary")
-    if entry.fault is StorageFault.ERASED_DISK:
-        cut, *rest = destroy_primary(timing, 8 * STEP_GAP_S, primary="$affected")
-        had_time = _had_time_to_elect("affected", timing)
-        if not timing.real:
-            # The store's primary resumes by an election. An erased one needs two, because it has lost its epoch.
-            had_time = replace(had_time, seconds=2 * had_time.seconds)
-        yield _after_recovery(cut, (had_time,), timing)
-        yield from rest
-
-
-def _outlive_primary(entry: Entry, timing: ScenarioTiming) -> Iterator[FaultStep]:
-    """Destroy the primary while the affected replica is down, and no other replica has the latest writes."""
-    yield from _hit_up_to_date_node(entry, timing, lagging_until=7)
-    yield from destroy_primary(timing, 4 * STEP_GAP_S)
-
-
-def _rejoin_and_outlive_primary(entry: Entry, timing: ScenarioTiming) -> Iterator[FaultStep]:
-    """Let the affected replica rejoin, and destroy the primary when no other replica has the latest writes.
-
-    The guarantees do not cover the loss of two copies, so the replica must first catch up.
-    """
-    spares = timing.contract.spare
-    hit = list(_hit(entry, timing, "holder - spare" if spares else "holder"))
-    yield from hit
-    ready = _recovered(hit)
-    if spares:
-        yield _after_recovery(_kill("spare", 8, 12, bind="lagging"), ready, timing)
-        ready = (_LAGGED,)
-    cut, *rest = destroy_primary(timing, 9 * STEP_GAP_S)
-    yield _after_recovery(cut, ready, timing)
-    yield from rest
-
-
 def _has_elections(contract: Contract) -> bool:
     """Return whether a fixed majority of the nodes replaces the primary with a node that has its writes."""
     replicates = contract.copies.count > 1 and not contract.copies.quorum_shrinks
     return replicates and contract.failover.kind is Failover.AUTOMATIC
-
-
-def _had_time_to_elect(name: str, timing: ScenarioTiming) -> Precondition:
-    """Return a precondition: since step `name` ended, writes have resumed, or its nodes outlasted all timeouts."""
-    seconds = round(timing.beyond_s, 3)
-    return Precondition(PreconditionKind.RAN, of=name, after=name, count=SOME_WRITES, seconds=seconds)
-
-
-def _recovered(steps: Sequence[FaultStep]) -> tuple[Precondition, ...]:
-    """Return the preconditions that, after the last of these steps, writes resume and their nodes catch up."""
-    named = [step for step in steps if step.bind]
-    last = max(named, key=_ends_at_s).bind
-    crashes = [step for step in named if step.fault in ("kill", POWER_CUT)]
-    caught_up = [Precondition(PreconditionKind.CAUGHT_UP, of=step.bind, after=last) for step in crashes]
-    return writes_acknowledged(after=last), *caught_up
-
-
-def _after_recovery(
-    step: FaultStep, recovered: tuple[Precondition, ...], timing: ScenarioTiming
-) -> FaultStep:
-    if not recovered:
-        return step
-    return replace(step, before=(*recovered, *step.before), wait_s=_recovery_s(timing))
 
 
 def _recovery_s(timing: ScenarioTiming) -> float:
@@ -357,54 +412,24 @@ def _recovery_s(timing: ScenarioTiming) -> float:
     return round(start_s + timing.bound_s + reconnect_s, 3)
 
 
-def _numbered(step: FaultStep, number: int) -> FaultStep:
-    """Append a number to the name of a step, and to each name that the step refers to."""
-
-    def number_name(name: str | None) -> str | None:
-        return name and f"{name}-{number}"
-
-    def number_names(preconditions: tuple[Precondition, ...]) -> tuple[Precondition, ...]:
-        return tuple(
-            replace(old, of=number_name(old.of), since=number_name(old.since), after=number_name(old.after))
-            for old in preconditions
-        )
-
-    return replace(
-        step,
-        bind=number_name(step.bind),
-        target=step.target and re.sub(r"\$\w+", rf"\g<0>-{number}", step.target),
-        before=number_names(step.before),
-        during=number_names(step.during),
-    )
-
-
-def _step(fault: str, target: str, turn: int, until_turn: int, **fields: Any) -> FaultStep:
-    """Return a step that is injected in one turn and healed in another."""
-    for_s = (until_turn - turn) * STEP_GAP_S
-    return FaultStep(fault=fault, target=target, at_s=turn * STEP_GAP_S, for_s=for_s, **fields)
-
-
-_kill = partial(_step, "kill", options=_DATABASE)
-
-
-def _ends_at_s(step: FaultStep) -> float:
-    return step.at_s + (step.for_s or 0)
-
-
-def _all_lose_power(timing: ScenarioTiming) -> Iterator[FaultStep]:
+def _all_lose_power(timing: ScenarioTiming) -> Iterator[Step]:
     """Cut the power repeatedly. One cut tests only the last writes, because a flush also covers earlier ones."""
-    warmed_up = replace(writes_attempted(None, 3 * timing.calm_s), count=_WARM_UP_WRITES)
-    (cut,) = _hit(Entry(StorageFault.TORN_WRITES, Situation.EVERY_NODE), timing, "all", warmed_up)
-    # A deployment gets one cut, because a second can leave it unable to start, which would hide the loss.
-    repeat = None if timing.failover_timeout_s else Repeat(times=4, within_s=8, pause_s=BRIEF_S)
-    yield replace(cut, at_s=0, for_s=BRIEF_S, repeat=repeat)
+    yield timing.require(writes_attempted(2 * timing.calm_s, count=_WARM_UP_WRITES))
+    yield timing.require(NEXT_WRITE)
+    if timing.failover_timeout_s:
+        # A deployment gets one cut, because a second can leave it unable to start, which would hide the loss.
+        yield from restart(_TEARING_CUT)
+        return
+    # If this wait is not met, the time for further cuts is up.
+    recovered = Wait(NEXT_WRITE, _POWER_CUTS_S, Unmet.SKIP)
+    yield Repeat((*restart(_TEARING_CUT), recovered, sleep(BRIEF_S), recovered), _POWER_CUTS, _POWER_CUTS_S)
 
 
-def _covered_steps(entries: Sequence[Entry], timing: ScenarioTiming) -> Iterator[FaultStep]:
+def _covered_steps(entries: Sequence[Entry], timing: ScenarioTiming) -> Iterator[Step]:
     """Yield the steps of the entries that the guarantees cover."""
     if timing.failover_timeout_s:  # the guarantees of a deployment are unknown
-        steps = list(_hit(entries[0], timing, "primary"))
-        yield from (replace(step, at_s=step.at_s - steps[0].at_s) for step in steps)
+        yield timing.require(NEXT_WRITE)
+        yield from _crash_and_restart(entries[0], timing, "primary")
         return
     covered = [entry for entry in entries if not why_not_covered(entry, timing.contract)]
     if timing.slow_backend:
@@ -413,7 +438,7 @@ def _covered_steps(entries: Sequence[Entry], timing: ScenarioTiming) -> Iterator
         yield from plan(covered, timing)
 
 
-def _disk_fills(timing: ScenarioTiming) -> Iterator[FaultStep]:
+def _disk_fills(timing: ScenarioTiming) -> Iterator[Step]:
     """Fill disks. If the system never needs more space, the scenario is not applicable."""
     entries = [
         Entry(StorageFault.FULL_DISK, Situation.PRIMARY),
@@ -422,10 +447,7 @@ def _disk_fills(timing: ScenarioTiming) -> Iterator[FaultStep]:
     if not timing.contract.has_primary:
         # Peers restore what one node has lost, and a server may store its failed writes once it has space again.
         entries.append(Entry(StorageFault.FULL_DISK, Situation.EVERY_NODE))
-    needed_room = Precondition(PreconditionKind.NEEDED_ROOM, count=SOME_WRITES)
-    for step in _covered_steps(entries, timing):
-        fills = step.fault == StorageFault.FULL_DISK.value
-        yield replace(step, during=(needed_room, *step.during)) if fills else step
+    yield from _covered_steps([replace(entry, must_fill=True) for entry in entries], timing)
 
 
 def _why_none_is_covered(entries: Sequence[Entry], contract: Contract) -> str:

@@ -6,37 +6,55 @@ are too slow to wait for it. A plan therefore consists of *rounds*. Each round m
 then removes other nodes, so that the cluster depends on the ones that lagged or crashed. A round ends when a write
 has been acknowledged. The steps wait for events, so a plan suits both short and long timeouts.
 
-A wait stops the scenario's clock, and so prolongs all active faults. A round must therefore not wait for a write
-while its own faults leave no majority. Faults that the round does not depend on are `punctual`.
+A round must not wait for a write while its own faults leave no majority. A fault that the round does not depend on
+is healed in the background, so that the waits do not prolong it.
 
 A *brief* plan has rounds of another type. Each removes the primary only until it has been replaced, so that the
 requests that were in progress are still waiting when it returns. Such a plan needs clients that wait that long.
 Those clients would slow down the other rounds, because they stay with an isolated primary.
 
-`Rounds` builds the plan in time order. `_begin` adds a step at the current planned time and returns its index, and
-`_end` later sets that step's duration. Both advance the time. A step is *active* between the two calls. To
-*remove* a node is to kill, pause or isolate it. A *crash point* is an operation of the server, such as a flush, at
-which the crash is injected. In a target, `+` adds nodes, ` - ` leaves nodes out, and `$name` means the nodes of a
-named step. `last-primary` is the most recent primary, even if it is down.
+`Rounds` appends the steps from top to bottom. Each method that injects a fault returns the name of the injection.
+To *remove* a node is to kill, pause or isolate it. A *crash point* is an operation of the server, such as a flush,
+at which the crash is injected. In a target, `+` adds nodes, ` - ` leaves nodes out, and `$name` means the nodes of
+an injection. `last-primary` is the most recent primary, even if it is down.
 """
 
+import itertools
 from collections.abc import Mapping, Sequence
 from typing import Any
 
 from msgspec.structs import replace
 
 from harness.api.capabilities import FILE_OPERATIONS, CrashPoints, Point, TracesFiles
-from harness.api.fault_scenario import DELAY, PIN
+from harness.api.conditions import Condition, ConditionKind
+from harness.api.fault_scenario import DELAY, NEXT_WRITE, PIN, heal, sleep
 from harness.api.injection import Effect
-from harness.api.steps import Condition, FaultStep
+from harness.api.steps import (
+    Background,
+    Block,
+    Inject,
+    Sleep,
+    Step,
+    Steps,
+    Unmet,
+    Wait,
+    injections_in,
+)
 from harness.scenario.assembly import in_fuzzing
-from harness.scenario.generated.fault_steps import StepGenerator, effects, ends_at_s, possible
+from harness.scenario.generated.fault_steps import (
+    ALL_CAUGHT_UP,
+    CATCHING_UP,
+    NEW_PRIMARY,
+    FaultGenerator,
+    effects,
+    possible,
+)
 from harness.scenario.scenario import numbered_replicas
 
 GAP_S = 0.01
-"""The time between two actions that follow each other at once."""
+"""The time that is planned for an injection or a heal. So short a time needs no sleep."""
 
-RANDOM_STEP = 0.4
+RANDOM_FAULT = 0.4
 """The fraction of rounds that begin with a random fault other than a crash."""
 
 SUCCESSION = 0.3
@@ -58,11 +76,11 @@ class Rounds:
     only at the end of the plan, when all nodes have caught up.
     """
 
-    def __init__(self, generator: StepGenerator, *, named: bool) -> None:
+    def __init__(self, generator: FaultGenerator, *, named: bool) -> None:
         self._generator = generator
         self._draws = generator.draws
         self._timeout_s = max(generator.timeouts_s)
-        self.wait_s = 1 + 2 * self._timeout_s
+        self.wait_s = round(1 + 2 * self._timeout_s, 3)
         """The longest time that a step waits for an event. It is long enough for two elections."""
         self._erasing = [kind for kind in generator.kinds if Effect.DISK_LOST in effects(kind) and not named]
         kinds = [kind for kind in generator.kinds if kind not in self._erasing]
@@ -72,10 +90,14 @@ class Rounds:
         self._may_delay = DELAY in (kinds if named else possible(generator.lacking))
         self._may_pin = not named
         self._isolating = list(generator.isolating) or self._removing
-        self._plan: list[FaultStep] = []
+        self._numbers = itertools.count(1)
+        self._steps: list[Step] = [Sleep(0.2)]
         self._now_s = 0.2
+        """The time that the steps so far take if no wait takes any time."""
+        self._background_s = 0.0
+        """The time until the last heal in the background is due."""
 
-    def plan(self) -> tuple[FaultStep, ...]:
+    def plan(self) -> Steps:
         """Return the steps of as many rounds as fit into the run, but of at least one."""
         draws = self._draws
         # Each round begins with one of these methods. A method that is listed twice is twice as likely.
@@ -83,31 +105,41 @@ class Rounds:
             *(self._isolate_primary, self._isolate_primary, self._crash_replicas),
             *(self._crash_voters, self._crash_holder, self._interrupt_catch_up, self._crash_all) * 2,
         )
-        while not self._plan or self._now_s < self._generator.end_s:
-            if draws.chance(RANDOM_STEP):
-                step = self._generator.step_of(
-                    draws.choice(self._other_kinds), self._now_s, self._generator.duration_s()
-                )
-                self._plan.append(replace(step, for_s=min(2.0, step.for_s or GAP_S), punctual=True))
-                self._advance(GAP_S, self._plan[-1].for_s or GAP_S)
+        while self._has_room():
+            if draws.chance(RANDOM_FAULT):
+                self._inject_random_fault()
             absent = draws.choice(openings)()
             while draws.chance(SUCCESSION):
                 absent = self._remove_successor(absent)
-            self._end(absent, until=Condition.ACKNOWLEDGED)
+            self._heal_after(NEXT_WRITE, absent)
             self._advance(*CALM_S)
+        self._sleep(self._background_s + CALM_S[0])
         for kind in self._erasing:
-            self._now_s = max(self._now_s, *(round(ends_at_s(step) + GAP_S, 3) for step in self._plan))
-            erased = self._begin(kind, draws.choice(("primary", "replica")), when=Condition.CAUGHT_UP)
-            self._plan[erased] = replace(self._plan[erased], optional=True)
-            self._end(erased, until=Condition.ACKNOWLEDGED)
-        return tuple(self._plan)
+            erased = self._inject(kind, draws.choice(("primary", "replica")))
+            self._only_after(ALL_CAUGHT_UP)
+            self._heal_after(NEXT_WRITE, erased)
+        return tuple(self._steps)
 
-    def brief_plan(self) -> tuple[FaultStep, ...]:
+    def brief_plan(self) -> Steps:
         """Return the steps of as many brief rounds as fit into the run, but of at least one."""
-        while not self._plan or self._now_s < self._generator.end_s:
+        while self._has_room():
             self._interrupt_primary()
             self._advance(0.2, 0.7)
-        return tuple(self._plan)
+        return tuple(self._steps)
+
+    def _has_room(self) -> bool:
+        return not injections_in(self._steps) or self._now_s < self._generator.end_s
+
+    def _inject_random_fault(self) -> None:
+        """Inject a fault other than a crash. The round begins either at once or when that fault ends."""
+        kind = self._draws.choice(self._other_kinds)
+        timed = self._generator.fault_of(kind, self._now_s, self._generator.duration_s())
+        for_s = min(2.0, timed.for_s or GAP_S)
+        name = self._new_name()
+        self._steps.append(replace(timed.step, name=name))
+        self._steps.append(Background((sleep(for_s), heal(name))))
+        self._background_s = max(self._background_s, for_s)
+        self._advance(GAP_S, for_s)
 
     def _interrupt_primary(self) -> None:
         """Remove the primary right after a write, and bring it back as soon as it has been replaced.
@@ -118,36 +150,36 @@ class Rounds:
         draws = self._draws
         preparations = []
         if self._may_pin and draws.chance(0.75):
-            preparations.append(self._begin(PIN, "replicas"))
+            preparations.append(self._inject(PIN, "replicas"))
         if self._may_delay and draws.chance(0.6):
             delay_ms = draws.choice((5, 20))
-            preparations.append(self._begin(DELAY, "all", {"delay_ms": delay_ms}))
+            preparations.append(self._inject(DELAY, "all", {"delay_ms": delay_ms}))
         self._advance(0.2)
         kinds = draws.choice((self._isolating, self._removing))
-        primary = self._remove("last-primary", kinds, when=Condition.ACKNOWLEDGED)
-        self._end(primary, until=Condition.NEW_PRIMARY)
+        self._wait(NEXT_WRITE)
+        primary = self._remove("last-primary", kinds)
+        self._heal_after(NEW_PRIMARY, primary)
         self._advance(0.2)
-        for step in preparations:
-            self._end(step)
+        for name in preparations:
+            self._heal(name)
 
-    # Each of the following methods returns the index of the only step that it leaves active.
+    # Each of the following methods returns the name of the only injection that it leaves active.
 
-    def _isolate_primary(self) -> int:
+    def _isolate_primary(self) -> str:
         """Let the primary collect writes that it cannot replicate, and bring it back when its successor fails."""
         return self._remove_successor(self._remove(self._minority("last-primary"), self._isolating))
 
-    def _remove_successor(self, absent: int) -> int:
-        """Remove the primary soon after its election or its first write, and end the step `absent`."""
+    def _remove_successor(self, absent: str) -> str:
+        """Remove the primary soon after its election or its first write, and heal `absent`."""
         self._advance(0.1)
-        when = self._draws.choice((Condition.NEW_PRIMARY, Condition.ACKNOWLEDGED, Condition.ACKNOWLEDGED))
-        successor = self._remove("last-primary", when=when)
-        quiet = when is Condition.ACKNOWLEDGED  # its log must stay short, even if the injection is slow
-        # If there is no successor, the round ends without waiting any longer.
-        self._plan[successor] = replace(self._plan[successor], quiet=quiet, optional=True)
-        self._end(absent)
+        event = self._draws.choice((NEW_PRIMARY, NEXT_WRITE, NEXT_WRITE))
+        # After a write, its log must stay short, even if the injection is slow.
+        successor = self._remove("last-primary", quiet=event is NEXT_WRITE)
+        self._only_after(event)
+        self._heal(absent)
         return successor
 
-    def _crash_voters(self) -> int:
+    def _crash_voters(self) -> str:
         """Crash the primary, and then nodes that take part in the election. These must then elect a primary.
 
         A packet delay lets the voters crash after their votes, but before they hear from the winner.
@@ -158,18 +190,17 @@ class Rounds:
                 primary, self._crash(self._except("minority", primary), crash_point_chance=1)
             )
         delay_ms = min(250, round(80 * self._timeout_s))
-        delay = self._begin(DELAY, "all", {"delay_ms": delay_ms})
-        primary = self._remove(self._minority("last-primary"), self._crashing[:1])  # a kill is quickest
-        self._plan[primary] = replace(self._plan[primary], quiet=True)  # its log must be as recent as theirs
-        voters = self._remove(
-            f"{self._except('all', primary)} - candidate", self._crashing, when=Condition.VOTED
-        )
+        delay = self._inject(DELAY, "all", {"delay_ms": delay_ms})
+        # A kill is quickest. The clients pause, because the primary's log must be as recent as the voters'.
+        primary = self._remove(self._minority("last-primary"), self._crashing[:1], quiet=True)
+        self._wait(Condition(ConditionKind.VOTED))
+        voters = self._remove(f"{self._except('all', primary)} - candidate", self._crashing)
         self._advance(2 * delay_ms / 1000)  # the votes must reach the candidate
         winner = self._depend_on(primary, voters)
-        self._end(delay)
+        self._heal(delay)
         return winner
 
-    def _crash_holder(self) -> int:
+    def _crash_holder(self) -> str:
         """Make a minority lag, and crash some of the other nodes, on whose logs the cluster must then rely."""
         lagging = self._remove(self._minority("replica"))
         self._advance(0.1, 0.5, 1.5)
@@ -177,42 +208,43 @@ class Rounds:
             lagging, self._crash(self._except("minority", lagging), crash_point_chance=0.7)
         )
 
-    def _crash_replicas(self) -> int:
+    def _crash_replicas(self) -> str:
         """Crash all replicas at once, and let them continue without the primary."""
         return self._depend_on(self._crash("replicas", crash_point_chance=0.2))
 
-    def _crash_all(self) -> int:
+    def _crash_all(self) -> str:
         """Crash all nodes, either at once or each at its own crash point. Then remove the next primary."""
         crash = self._crash("all", crash_point_chance=0.8)
         self._advance(GAP_S, 0.1, 0.3)
-        self._end(crash)
+        self._heal(crash)
         self._advance(0.1)
-        return self._remove("last-primary", when=Condition.ACKNOWLEDGED)
+        self._wait(NEXT_WRITE)
+        return self._remove("last-primary")
 
-    def _interrupt_catch_up(self) -> int:
+    def _interrupt_catch_up(self) -> str:
         """Crash a node while it catches up or discards entries, and then remove the primary."""
         lagging = self._remove(self._draws.choice(("replica", "last-primary")))
         self._advance(0.3, 1.0, 2.0)
-        self._end(lagging, until=Condition.ACKNOWLEDGED)
-        crash = self._crash(self._name(lagging), crash_point_chance=0.8, when=Condition.CATCHING_UP)
-        self._end(crash)
+        self._heal_after(NEXT_WRITE, lagging)
+        crash = self._crash(f"${lagging}", crash_point_chance=0.8, event=CATCHING_UP)
+        self._heal(crash)
         self._advance(GAP_S, 0.3)
         return self._remove("last-primary")
 
-    def _depend_on(self, *absent: int) -> int:
-        """Remove all nodes that the steps `absent` have spared, and then end those steps in the given order."""
+    def _depend_on(self, *absent: str) -> str:
+        """Remove all nodes that the injections `absent` have spared, and then heal those in the given order."""
         # A node that is only isolated still reports its role and still answers clients.
         kinds = self._isolating if self._draws.chance(0.75) else self._removing
         others = self._remove(self._except("all", *absent), kinds)
         # With a lead, the first node that returns is the first to start an election.
         lead_s = self._timeout_s * self._draws.choice((0.0, 0.2, 0.3))
-        for step in absent:
-            self._advance(0.0 if step == absent[0] else lead_s)
-            self._end(step)
+        for name in absent:
+            self._advance(0.0 if name == absent[0] else lead_s)
+            self._heal(name)
         return others
 
-    def _crash(self, target: str, *, crash_point_chance: float, when: Condition | None = None) -> int:
-        """Crash `target` at a crash point with the given probability, and otherwise when `when` is true."""
+    def _crash(self, target: str, *, crash_point_chance: float, event: Condition | None = None) -> str:
+        """Crash `target` at a crash point with the given probability, and otherwise after `event`."""
         draws = self._draws
         lacking = self._generator.lacking
         kind = draws.choice(self._crashing)
@@ -220,7 +252,9 @@ class Rounds:
         if CrashPoints.__name__ in lacking or not (
             in_fuzzing()[kind].crash and draws.chance(crash_point_chance)
         ):
-            return self._remove(target, [kind], when=when)
+            if event:
+                self._wait(event)
+            return self._remove(target, [kind])
         frequent = draws.choice(_FREQUENT).value
         rare = draws.choice(_RARE)
         points = [{"at": frequent}]
@@ -230,44 +264,57 @@ class Rounds:
             points += ({"at": rare.value}, {"at": done}, {"at": frequent, "after": done})
         count = 1 + draws.below(draws.choice((1, 2, 2, 5)))
         within_s = min(20.0, 2 + self._timeout_s)
-        return self._begin(kind, target, {**draws.choice(points), "count": count, "within_s": within_s})
+        return self._inject(kind, target, {**draws.choice(points), "count": count, "within_s": within_s})
 
-    def _remove(self, target: str, kinds: Sequence[str] = (), *, when: Condition | None = None) -> int:
+    def _remove(self, target: str, kinds: Sequence[str] = (), *, quiet: bool = False) -> str:
         """Make `target` unavailable with one of `kinds`, or by default with any fault that can do so."""
         kind = self._draws.choice(kinds or self._removing)
         options = dict(self._generator.isolating.get(kind, {}))
         if "shape" in options:  # the next step must not wait for the pings that confirm the partition
             options["brief"] = True
-        return self._begin(kind, target, options, when=when)
+        return self._inject(kind, target, options, quiet=quiet)
 
-    def _begin(
-        self, kind: str, target: str, options: Mapping[str, Any] = {}, when: Condition | None = None
-    ) -> int:
-        """Add a step that begins now, and return its index. It stays active until `_end` is called."""
-        self._plan.append(FaultStep(fault=kind, target=target, at_s=self._now_s, when=when, options=options))
+    def _inject(self, kind: str, target: str, options: Mapping[str, Any] = {}, *, quiet: bool = False) -> str:
+        name = self._new_name()
+        self._steps.append(Inject(kind, target, name, options, quiet=quiet))
         self._advance(GAP_S)
-        return len(self._plan) - 1
+        return name
 
-    def _end(self, index: int, until: Condition | None = None) -> None:
-        """Make a step end now, or as soon as `until` is true."""
-        if until:  # replies that were on their way when the last action was taken must not end the wait
-            self._advance(0.1)
-        step = replace(self._plan[index], for_s=round(self._now_s - self._plan[index].at_s, 3), until=until)
-        self._plan[index] = replace(step, wait_s=self.wait_s) if step.when or until else step
+    def _only_after(self, condition: Condition) -> None:
+        """Make the injection that was just added wait for a condition, and skip it if that is not met."""
+        injection = self._steps.pop()
+        assert isinstance(injection, Inject)
+        injection = replace(injection, optional=True)
+        self._steps.append(Block((Wait(condition, self.wait_s, Unmet.SKIP), injection)))
+
+    def _wait(self, condition: Condition) -> None:
+        self._steps.append(Wait(condition, self.wait_s, Unmet.CONTINUE))
+
+    def _heal(self, name: str) -> None:
+        self._steps.append(heal(name))
         self._advance(GAP_S)
+
+    def _heal_after(self, condition: Condition, name: str) -> None:
+        self._advance(0.1)  # replies that were on their way during the last action must not end the wait
+        self._wait(condition)
+        self._heal(name)
 
     def _advance(self, *choices_s: float) -> None:
-        """Advance the plan's current time by one of these durations."""
-        self._now_s = round(self._now_s + self._draws.choice(choices_s), 3)
+        """Let one of these durations pass."""
+        self._sleep(self._draws.choice(choices_s))
 
-    def _name(self, index: int) -> str:
-        """Give a step a name, and return the target that stands for its nodes."""
-        self._plan[index] = replace(self._plan[index], bind=f"f{index}")
-        return f"$f{index}"
+    def _sleep(self, seconds: float) -> None:
+        self._now_s = round(self._now_s + seconds, 3)
+        if seconds > GAP_S:
+            self._steps.append(sleep(seconds))
+            self._background_s = max(0.0, self._background_s - seconds)
 
-    def _except(self, role: str, *indexes: int) -> str:
-        """Return a target that consists of `role` without the nodes of these steps."""
-        return " - ".join((role, *map(self._name, indexes)))
+    def _new_name(self) -> str:
+        return f"f{next(self._numbers)}"
+
+    def _except(self, role: str, *names: str) -> str:
+        """Return a target that consists of `role` without the nodes of these injections."""
+        return " - $".join((role, *names))
 
     def _minority(self, role: str) -> str:
         """Return a target that consists of `role` and of as many replicas as the cluster can also spare."""

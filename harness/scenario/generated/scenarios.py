@@ -23,21 +23,22 @@ from harness import plugins
 from harness.api.builtin_interfaces import Simulated
 from harness.api.capabilities import TracesFiles
 from harness.api.contract import Failover, Mode
+from harness.api.fault_scenario import sleep
 from harness.api.injection import Effect
 from harness.api.interfaces import ColdStandby, ManualFailover, NodeEvents
 from harness.api.planning import ONE, Setup, SetupConstraints
 from harness.api.runbook import POWER_CUT
-from harness.api.steps import FaultStep
+from harness.api.steps import Background, Block, Inject, Sleep, Step, least_s, rewrite
 from harness.api.system import System
 from harness.errors import SettingError, UsageError
 from harness.randomness import Draws, derive
-from harness.scenario import assembly
+from harness.scenario import assembly, editing
 from harness.scenario.assembly import in_fuzzing
-from harness.scenario.builtin.leaderless import by_count
+from harness.scenario.builtin.leaderless import by_count, injection_by_count
 from harness.scenario.generated.fault_plans import Planner
 from harness.scenario.generated.fault_steps import (
     FAILOVER_S,
-    StepGenerator,
+    FaultGenerator,
     Timing,
     careful_promotion,
     effects,
@@ -49,6 +50,7 @@ from harness.scenario.generated.fault_steps import (
 from harness.scenario.generated.rounds import Rounds
 from harness.scenario.generated.storage_plans import with_storage_faults
 from harness.scenario.scenario import DEFAULT_SYSTEM, SIMULATOR, Scenario
+from harness.scenario.timed_faults import TimedFault
 
 SPAN_S = 10.0
 """How long the clients work in one run, in simulated seconds."""
@@ -170,56 +172,68 @@ def scenario(seed: int, fuzz_target: FuzzTarget) -> Scenario:
             return with_rounds
     # A real run is costly to start, so its plan fills it. Many careless promotions would make it inconclusive.
     long = long or (timing.careful and not simulated)
-    faults = Planner(_steps(draws, generated, timing, fuzz_target, kinds)).plan(long=long)
+    planner = Planner(_generator(draws, generated, timing, fuzz_target, kinds))
+    faults = planner.plan(long=long)
     if faults and simulated and not fuzz_target.faults:
-        faults = Planner(_steps(draws, generated, timing, fuzz_target)).enrich(faults)
+        faults = Planner(_generator(draws, generated, timing, fuzz_target)).enrich(faults)
     if timing.careful and not simulated and not fuzz_target.faults:
         faults = _erase_at_most_one_disk(faults, generated, timing)
-    if not assembly.has_primary(fuzz_target.system):
-        faults = tuple(map(by_count, faults))
-    if faults and (simulated or any(step.longest_wait_s for step in faults)):
+    if faults and (simulated or planner.has_waits):
         # End the run soon after its last fault, because the remaining time would test little.
         last_s = fuzz_target.last_s * timing.scale
         end_s = round(max(faults[-1].at_s + last_s, max(map(ends_at_s, faults)) + last_s / 4), 3)
         generated = fuzz_target.applied_to(replace(generated, time_limit_s=min(span_s, end_s)))
-    return replace(generated, faults=faults)
+    steps = planner.as_steps(faults, generated.time_limit_s)
+    generated = replace(generated, steps=steps, faults=() if steps else faults)
+    return generated if assembly.has_primary(fuzz_target.system) else _without_roles(generated)
 
 
 def with_promotions(scenario: Scenario) -> Scenario:
     """If failover is manual, promote the most advanced replica during each long enough crash of the primary."""
     if not _timing(scenario, FuzzTarget()).manual:
         return scenario
-    promotions = (
-        careful_promotion(step.at_s)
-        for step in scenario.faults
-        if step.target == "primary"
-        and Effect.KILLED in effects(step.fault)
-        and (step.for_s or 0) >= FAILOVER_S
+    spans = iter(editing.spans(scenario))
+    promotion = careful_promotion(0.0)
+
+    def add_promotion(step: Step) -> Step:
+        if not isinstance(step, Inject):
+            return step
+        span = next(spans)
+        is_long = span.until_s - span.from_s >= FAILOVER_S
+        if is_long and step.target == "primary" and Effect.KILLED in effects(step.fault):
+            return Block((step, Background((Sleep(promotion.at_s), promotion.step))))
+        return step
+
+    return replace(scenario, steps=editing.simplified(rewrite(scenario.steps, add_promotion)))
+
+
+def _without_roles(scenario: Scenario) -> Scenario:
+    faults = (
+        TimedFault.of(injection_by_count(fault.step), fault.at_s, fault.for_s) for fault in scenario.faults
     )
-    in_time = (step for step in promotions if step.at_s < scenario.time_limit_s)
-    return replace(scenario, faults=(*scenario.faults, *in_time))
+    return replace(scenario, steps=rewrite(scenario.steps, by_count), faults=tuple(faults))
 
 
 def _erase_at_most_one_disk(
-    faults: Sequence[FaultStep], scenario: Scenario, timing: Timing
-) -> tuple[FaultStep, ...]:
-    """Replace each step that would erase a second disk with a crash.
+    faults: Sequence[TimedFault], scenario: Scenario, timing: Timing
+) -> tuple[TimedFault, ...]:
+    """Replace each fault that would erase a second disk with a crash.
 
     A real server can take longer to copy its data than the plan lasts. Further erasures could then destroy every
     copy, and such a run can neither recover nor be checked.
     """
     crashes = [kind for kind in usual(timing.lacking) if in_fuzzing()[kind].crash]
-    steps = []
+    plan = []
     erased = False
-    for step in faults:
-        if Effect.DISK_LOST not in effects(step.fault):
-            steps.append(step)
-        elif not erased and step.target in (*ONE, *scenario.machine_names):
-            steps.append(step)
+    for fault in faults:
+        if Effect.DISK_LOST not in effects(fault.fault):
+            plan.append(fault)
+        elif not erased and fault.target in (*ONE, *scenario.machine_names):
+            plan.append(fault)
             erased = True
         elif crashes:
-            steps.append(replace(step, fault=crashes[0], options={}))
-    return tuple(steps)
+            plan.append(replace(fault, fault=crashes[0], options={}))
+    return tuple(plan)
 
 
 def _from_storage_table(
@@ -248,25 +262,27 @@ def _with_rounds(
     preferred = fuzz_target.faults or (*basic, *draws.shuffled(kinds)[: draws.below(4)])
     scenario = fuzz_target.applied_to(replace(scenario, time_limit_s=ROUNDS_SHARE * fuzz_target.span_s))
     lacking = timing.lacking if scenario.trace_files else (*timing.lacking, TracesFiles.__name__)
-    steps = _steps(draws, scenario, replace(timing, scale=1.0, lacking=lacking), fuzz_target, preferred)
-    if not steps.removing:
+    generator = _generator(
+        draws, scenario, replace(timing, scale=1.0, lacking=lacking), fuzz_target, preferred
+    )
+    if not generator.removing:
         return None
-    rounds = Rounds(steps, named=bool(fuzz_target.faults))
+    rounds = Rounds(generator, named=bool(fuzz_target.faults))
     if draws.chance(BRIEF_PLANS):
-        faults = rounds.brief_plan()
+        steps = rounds.brief_plan()
         scenario = replace(
             scenario,
             clients=BRIEF_CLIENTS,
             rate=BRIEF_PACE * fuzz_target.rate,
             quiet_s=0.0,
-            operation_timeout_s=round(rounds.wait_s, 3),
+            operation_timeout_s=rounds.wait_s,
             trace_files=False,  # tracing slows the servers down, and this plan has no crash points
         )
     else:
-        faults = rounds.plan()
-    end_s = round(max(map(ends_at_s, faults)) + fuzz_target.last_s / 2, 3)
-    scenario = fuzz_target.applied_to(replace(scenario, time_limit_s=end_s))
-    return replace(scenario, faults=tuple(step for step in faults if step.at_s < scenario.time_limit_s))
+        steps = rounds.plan()
+    steps = editing.simplified((*steps, sleep(fuzz_target.last_s / 4)))
+    scenario = fuzz_target.applied_to(replace(scenario, time_limit_s=round(least_s(Block(steps)), 3)))
+    return replace(scenario, steps=steps)
 
 
 def _few_kinds(draws: Draws, mode: Mode, kinds: Sequence[str]) -> Sequence[str]:
@@ -337,9 +353,9 @@ def _timing(scenario: Scenario, fuzz_target: FuzzTarget) -> Timing:
     )
 
 
-def _steps(
+def _generator(
     draws: Draws, scenario: Scenario, timing: Timing, fuzz_target: FuzzTarget, preferred: Sequence[str] = ()
-) -> StepGenerator:
+) -> FaultGenerator:
     """Return a generator for the `preferred` faults. If none is supported, use all faults of the fuzz target."""
     # An `operated` fault, such as `promote`, needs manual failover. A `careful` plan adds its own safe promotions,
     # so it gets random ones only if the user has named the faults.
@@ -353,4 +369,4 @@ def _steps(
             f"with these options"
         )
     chosen = [kind for kind in kinds if kind in preferred] or kinds
-    return StepGenerator(draws, chosen, scenario, timing, fuzz_target.last_s)
+    return FaultGenerator(draws, chosen, scenario, timing, fuzz_target.last_s)

@@ -28,7 +28,7 @@ NEAREST = 6
 REAL_PATIENCE = {"ready_s": 180.0, "recovery_s": 60.0}
 """The startup and recovery limits for real servers. They are generous because several runs share the host."""
 
-_GENERATED = ("name", "system", "mode", "nodes", "backend", "seed", "faults", "generated")
+_GENERATED = ("name", "system", "mode", "nodes", "backend", "seed", "steps", "faults", "generated")
 
 
 def fuzz_target(

@@ -33,11 +33,21 @@ from harness import api
 from harness.api.compose import Compose
 from harness.api.contract import Guarantee
 from harness.api.deployed_system import DeployedSystem, RecoveryWait
-from harness.api.fault_scenario import TOOK_EFFECT, FaultScenario, Group, ScenarioTiming
+from harness.api.fault_scenario import (
+    MOMENT_S,
+    NEXT_WRITE,
+    FaultScenario,
+    Group,
+    ScenarioTiming,
+    restart,
+)
 from harness.api.machine import CLIENTS
 from harness.api.server_failures import Absence
 from harness.api.servers import asking, until
-from harness.api.steps import FaultStep
+from harness.api.steps import (
+    Inject,
+    Step,
+)
 from harness.tasks import cancel_and_wait
 from nodes.backends.compose.backend import ComposeCluster
 from nodes.backends.compose.container import data_paths
@@ -74,16 +84,10 @@ _NOT_WITH_OPERATOR = dict.fromkeys(
 )
 
 
-def _containers_recreated(timing: ScenarioTiming) -> Iterator[FaultStep]:
-    yield FaultStep(
-        fault="operate",
-        target="primary",
-        at_s=0,
-        for_s=0.1,
-        during=TOOK_EFFECT,
-        bind="before-1",
-        options={"method": "recreate", "within_s": 600},
-    )
+def _containers_recreated(timing: ScenarioTiming) -> Iterator[Step]:
+    options = {"method": "recreate", "within_s": 600}
+    yield timing.require(NEXT_WRITE)
+    yield from restart(Inject("operate", "primary", name="recreation", options=options), 2 * MOMENT_S)
 
 
 _FAULT_SCENARIOS = {

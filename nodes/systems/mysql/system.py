@@ -18,16 +18,22 @@ from msgspec.structs import replace
 from harness import api
 from harness.api.configuration import Deployment, Fix, Procedure, Risk
 from harness.api.fault_scenario import (
-    STEP_GAP_S,
-    TOOK_EFFECT,
+    MOMENT_S,
+    NEXT_WRITE,
     FaultScenario,
     ScenarioTiming,
     destroy_primary,
-    destroyed_at_s,
+    heal,
+    restart,
+    sleep,
+    took_effect,
     writes_attempted,
 )
 from harness.api.servers import WAIT_S, server_timeout, until
-from harness.api.steps import FaultStep
+from harness.api.steps import (
+    Inject,
+    Step,
+)
 from nodes.systems.mysql.configuration import MARIADB, MYSQL, REFUSAL, Flavor
 from nodes.systems.mysql.risks import find_risks, procedure
 from nodes.systems.mysql.server import BaseServer, BinlogServer, SettingsT
@@ -38,15 +44,15 @@ from nodes.systems.sql.system import BACKUP_OPERATIONS, BackedUpServer, BackedUp
 ServerT = TypeVar("ServerT", bound=BinlogServer)
 
 
-def _lagging_replicas_crash(fault: str, timing: ScenarioTiming) -> Iterator[FaultStep]:
+def _lagging_replicas_crash(fault: str, timing: ScenarioTiming) -> Iterator[Step]:
     """Keep the replicas from applying their relay logs, destroy the primary, and crash them with `fault`."""
-    end_s = destroyed_at_s(timing.calm_s)
-    on_replicas = partial(FaultStep, target="replicas", during=TOOK_EFFECT)
-    yield on_replicas(
-        fault="operate", at_s=0, for_s=end_s, bind="before-1", options={"method": "stop_applying"}
-    )
-    yield on_replicas(fault=fault, at_s=end_s, for_s=STEP_GAP_S)
-    yield from destroy_primary(timing, timing.calm_s, writes_attempted("before-1", timing.bound_s))
+    crash = restart(Inject(fault, "replicas", name="crash"), MOMENT_S)
+    yield timing.require(NEXT_WRITE)
+    yield Inject("operate", "replicas", name="lag", options={"method": "stop_applying"})
+    yield sleep(timing.calm_s)
+    yield timing.require(writes_attempted(timing.bound_s, since="lag"))
+    yield from destroy_primary(timing, heal("lag"), *crash)
+    yield took_effect("lag")
 
 
 _FAULT_SCENARIOS = {

@@ -18,6 +18,8 @@ CONSECUTIVE_SEEDS = size(60, 260)
 SEEDS = sorted({*range(CONSECUTIVE_SEEDS), 107, 119, 175, 189, 195, 199})
 """The further seeds are those for which a test below expects a finding. They would distort a rate."""
 
+FORBIDDEN_SEEDS = [57, 107, 119, 189]
+
 INVISIBLE = {
     ViolationKind.TOO_FEW_COPIES,
     ViolationKind.VOTER_HELD,
@@ -54,15 +56,13 @@ def test_the_black_box_analysis_misses_only_losses_that_it_cannot_observe(compar
     assert set().union(*(each.missed for each in compared)) <= INVISIBLE
 
 
-@pytest.mark.parametrize(
-    ("named", "forbidden"), [(True, [57, 107, 119, 189, 195]), (False, [57, 107, 119, 189])]
-)
-def test_the_black_box_analysis_finds_what_it_found_before(compared, named, forbidden):
+@pytest.mark.parametrize("named", [True, False])
+def test_the_black_box_analysis_finds_what_it_found_before(compared, named):
     """A change of the store, its bugs or the search gives other runs. Then renew the seeds."""
     runs = [each for each in compared if each.named == named and each.seed < 200]
     agreed = (LossStatus.FORBIDDEN, LossStatus.FORBIDDEN)
-    assert [each.seed for each in runs if any(loss[:2] == agreed for loss in each.losses)] == forbidden
-    assert [each.seed for each in runs if each.missed] == [5, 199]
+    assert [each.seed for each in runs if any(loss[:2] == agreed for loss in each.losses)] == FORBIDDEN_SEEDS
+    assert [each.seed for each in runs if each.missed] == [5, 195, 199]
     assert [each.seed for each in runs if each.found] == [9, 23, 27, 37, 53, 175]
 
 

@@ -9,6 +9,11 @@ from checkers.durability.copies import CopiesAtAck
 from checkers.durability.waits import measure
 from checkers.evidence.facts import RunFacts
 from harness.api import Mode
+from harness.api.steps import (
+    Repeat,
+    injections_in,
+    walk,
+)
 from harness.record.recording import Recording
 from harness.run import lifecycle
 from harness.run.session import Session
@@ -117,7 +122,7 @@ def test_what_the_machines_cannot_measure_does_not_change_the_verdict(
 
 
 def test_the_cost_of_a_large_cluster_grows_with_the_nodes_and_not_with_their_subsets():
-    small, medium, large = (len(probe("quorum", nodes).faults) for nodes in (9, 11, 13))
+    small, medium, large = (len(probe("quorum", nodes).injections) for nodes in (9, 11, 13))
     assert large - medium == medium - small
 
 
@@ -132,7 +137,8 @@ def test_the_cost_of_a_large_cluster_grows_with_the_nodes_and_not_with_their_sub
     ],
 )
 def test_every_smallest_set_that_must_block_writes_gets_many_stalls(mode, nodes, fault, sets):
-    repeated = (step for step in probe(mode, nodes).faults if step.repeat and step.repeat.times > 90)
+    repeats = (step for _, step in walk(probe(mode, nodes).steps) if isinstance(step, Repeat))
+    repeated = injections_in(repeat for repeat in repeats if repeat.times > 90)
     found = [(step.fault, step.target.replace("replica-", "")) for step in repeated]
     assert found == [("flush-stall", "primary"), *((fault, each) for each in sets)]
 

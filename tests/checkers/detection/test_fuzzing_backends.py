@@ -17,9 +17,9 @@ def draw_scenarios(fuzz_target: FuzzTarget, seeds: int) -> list[Scenario]:
 
 def test_a_search_on_real_machines_draws_only_the_faults_that_they_support() -> None:
     early = replace(LOCAL, faults=("power-cut", "reset"))
-    assert {step.fault for each in draw_scenarios(early, 20) for step in each.faults} == {"power-cut"}
+    assert {step.fault for each in draw_scenarios(early, 20) for step in each.injections} == {"power-cut"}
     everything = draw_scenarios(LOCAL, 80)
-    assert {step.fault for each in everything for step in each.faults} == {
+    assert {step.fault for each in everything for step in each.injections} == {
         "kill",
         "pause",
         "power-cut",
@@ -50,7 +50,7 @@ def test_a_bug_is_skipped_only_on_machines_that_lack_its_fault() -> None:
         "segment-without-directory-fsync"
     }
     fuzz_target = replace(virtual, faults=("flush-error", "clock-jump", "flaky"))
-    assert {step.fault for each in draw_scenarios(fuzz_target, 40) for step in each.faults} == {
+    assert {step.fault for each in draw_scenarios(fuzz_target, 40) for step in each.injections} == {
         "flush-error",
         "clock-jump",
     }
@@ -58,7 +58,7 @@ def test_a_bug_is_skipped_only_on_machines_that_lack_its_fault() -> None:
 
 def test_machines_without_crash_points_get_crashes_without_them() -> None:
     virtual = FuzzTarget(backend="vagrant", lacking=("CrashPoints",), faults=("kill",))
-    steps = [step for each in draw_scenarios(virtual, 20) for step in each.faults]
+    steps = [step for each in draw_scenarios(virtual, 20) for step in each.injections]
     assert steps and not any(step.options for step in steps)
 
 

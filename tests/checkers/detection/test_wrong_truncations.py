@@ -8,7 +8,6 @@ import pytest
 
 from harness.api.checker import CheckResult
 from harness.api.contract import Mode
-from harness.api.steps import FaultStep
 from harness.record.recording import Recording
 from harness.record.result import RunResult
 from harness.run import lifecycle
@@ -16,6 +15,7 @@ from harness.scenario.generated import scenarios
 from harness.scenario.generated.scenarios import FuzzTarget
 from harness.scenario.generated.target import planted
 from harness.scenario.scenario import Scenario
+from harness.scenario.timed_faults import TimedFault
 from harness.verdict import Verdict
 from nodes.reference.bugs import BUGS
 from tests.support.effort import size
@@ -77,12 +77,12 @@ def test_correctly_truncated_entries_may_come_back_in_a_second_failover(tmp_path
         rate=100.0,
         time_limit_s=7.0,
         faults=(
-            FaultStep(fault="partition", options={"shape": "isolated"}, target="n2", at_s=1.5, for_s=0.8),
-            FaultStep(fault="kill", target="n1", at_s=2.2, for_s=1.0),
-            FaultStep(fault="kill", target="n3", at_s=2.25, for_s=2.0),
-            FaultStep(fault="promote", target="n2", at_s=2.5),
-            FaultStep(fault="kill", target="n2", at_s=4.0, for_s=2.0),
-            FaultStep(fault="promote", target="n3", at_s=4.5),
+            TimedFault(fault="partition", options={"shape": "isolated"}, target="n2", at_s=1.5, for_s=0.8),
+            TimedFault(fault="kill", target="n1", at_s=2.2, for_s=1.0),
+            TimedFault(fault="kill", target="n3", at_s=2.25, for_s=2.0),
+            TimedFault(fault="promote", target="n2", at_s=2.5),
+            TimedFault(fault="kill", target="n2", at_s=4.0, for_s=2.0),
+            TimedFault(fault="promote", target="n3", at_s=4.5),
         ),
     )
     result = lifecycle.perform(Recording(tmp_path, scenario))

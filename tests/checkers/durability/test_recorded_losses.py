@@ -2,6 +2,7 @@
 
 `recorded_losses.tar.xz` contains run directories without their logs and reports. The runs named `sim-SEED` are
 simulated (`tests.support.campaigns.black_box.scenario`), and the others reproduce known issues of real databases.
+The saved scenarios omit their waits, which no classification depends on.
 `recorded_losses.json` has the number of lost writes by run, view and classification.
 """
 

@@ -3,7 +3,7 @@ from msgspec.structs import replace
 from harness.analysis.preconditions import check_preconditions, tally
 from harness.api.injection import Effect, Evidence, Injection, idle
 from harness.api.run_state import RunState
-from harness.api.steps import FaultStep
+from harness.api.steps import Inject
 from harness.record.result import FaultTally
 from harness.verdict import Verdict
 
@@ -153,7 +153,7 @@ def test_a_requested_fault_must_have_an_effect_on_all_its_targets() -> None:
         "nothing shows that kill on n1, n2 took effect | not on n2"
     ]
     assert problems(FINISHED, INJECTION, NEVER) == ["kill was never injected: no target"]
-    assert tally([FaultStep(fault="kill", at_s=1)], [NEVER]) == FaultTally(skipped=("kill",))
+    assert tally([Inject("kill")], [NEVER]) == FaultTally(skipped=("kill",))
     assert problems(FINISHED, half, generated=True) == []
 
 
@@ -182,7 +182,7 @@ def test_a_generated_switchover_may_remain_unfinished_only_during_another_fault(
 
 
 def test_a_fault_that_happened_only_once_of_twice_is_partial() -> None:
-    planned = [FaultStep(fault="kill", at_s=1)] * 2
+    planned = [Inject("kill")] * 2
     assert tally(planned, [INJECTION, replace(NEVER, id=1)]).partial == ("kill",)
 
 

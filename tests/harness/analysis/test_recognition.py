@@ -108,6 +108,7 @@ def test_an_issue_that_loses_nothing_explains_no_loss(tmp_path, cause, name):
     [
         ("5", "all is well", True),
         ("15", "all is well", False),
+        ("5-15", "all is well", False),
         ("5", "Timeout waiting for reply of binlog", False),
     ],
 )

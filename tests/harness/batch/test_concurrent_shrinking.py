@@ -8,7 +8,6 @@ import pytest
 from msgspec.structs import replace
 
 from harness.api import Mode
-from harness.api.steps import FaultStep
 from harness.batch import batch_directory
 from harness.batch.records import JournalEntry
 from harness.batch.suite import PlannedRun, Purpose
@@ -16,10 +15,11 @@ from harness.fuzz.search import Fuzzing
 from harness.scenario import assembly, scenario_file
 from harness.scenario.generated import scenarios
 from harness.scenario.scenario import Scenario
+from harness.scenario.timed_faults import TimedFault
 from tests.support.fakes.fuzz_runs import LOST, RuledRuns, run_suite
 
 FAULTS = tuple(
-    FaultStep(fault="kill", target="n1", at_s=float(at_s), for_s=at_s / 100) for at_s in range(1, 17)
+    TimedFault(fault="kill", target="n1", at_s=float(at_s), for_s=at_s / 100) for at_s in range(1, 17)
 )
 
 

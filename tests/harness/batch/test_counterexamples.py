@@ -10,7 +10,6 @@ import pytest
 from msgspec.structs import replace
 
 from harness.api.contract import Mode
-from harness.api.steps import FaultStep
 from harness.batch import attempts, batch_directory, shrinker
 from harness.batch.counterexamples import ShrinkRequest
 from harness.batch.records import JournalEntry, failed_causes
@@ -26,6 +25,7 @@ from harness.run.interrupts import Interrupts
 from harness.scenario import scenario_file
 from harness.scenario.generated import scenarios
 from harness.scenario.scenario import Scenario
+from harness.scenario.timed_faults import TimedFault
 from harness.verdict import Verdict
 
 pytestmark = pytest.mark.slow
@@ -76,28 +76,28 @@ def test_a_run_converted_to_a_script_still_fails_and_round_trips_through_yaml(fa
 
 def test_a_run_converted_to_a_script_keeps_its_quiet_periods():
     scenario = scenarios.scenario(1, scenarios.FuzzTarget(modes=(Mode.QUORUM,), nodes=3, span_s=4.0))
-    written = to_script(replace(scenario, faults=(), rate=40.0, quiet_s=1.0))[1]
+    written = to_script(replace(scenario, steps=(), faults=(), rate=40.0, quiet_s=1.0))[1]
     assert written.quiet_s == 0
     assert {int(call["at"]) for call in written.workload_options["calls"]} == {0, 2}
 
 
 def test_a_run_converted_to_a_script_names_the_nodes_that_its_faults_targeted():
-    first = FaultStep(fault="pause", target="replica", at_s=0.5, for_s=0.2, bind="f0")
-    again = FaultStep(fault="kill", target="$f0", at_s=0.9, for_s=0.3)
-    nobody = FaultStep(fault="partition", at_s=1.0, for_s=0.1, options={"shape": "clients-cut-off"})
+    first = TimedFault(fault="pause", target="replica", at_s=0.5, for_s=0.2, name="f0")
+    again = TimedFault(fault="kill", target="$f0", at_s=0.9, for_s=0.3)
+    nobody = TimedFault(fault="partition", at_s=1.0, for_s=0.1, options={"shape": "clients-cut-off"})
     scenario = scenarios.scenario(1, scenarios.FuzzTarget(modes=(Mode.QUORUM,), nodes=3, span_s=3.0))
-    steps = to_script(replace(scenario, faults=(first, again, nobody)))[0].faults
+    steps = to_script(replace(scenario, steps=(), faults=(first, again, nobody)))[0].faults
     assert steps[0].target == steps[1].target
     assert steps[0].target in ("n1", "n2", "n3")
     assert 0.5 < steps[0].at_s < 0.6, "its role had to be asked for"
-    assert [step.bind for step in steps] == [None, None, None]
+    assert [step.name for step in steps] == [None, None, None]
     assert steps[2] == nobody
 
 
 def test_a_failing_run_shrinks_to_a_few_operations(failing, tmp_path):
     key = keys(failing)[0]
     small = shrink_scenario(failing, key, attempts.Attempts(Interrupts()), tmp_path)
-    assert len(small.faults) <= 3
+    assert len(small.injections) <= 3
     assert len(small.workload_options["calls"]) <= 10
     assert key in keys(small)
     chart = sequence.format_chart(

@@ -7,16 +7,16 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from harness.api.steps import FaultStep
 from harness.batch import fingerprint
 from harness.scenario.scenario import Scenario
+from harness.scenario.timed_faults import TimedFault
 
 SCENARIO = Scenario(
     name="s",
     mode="sync",
     system="adapter/mine.py:Mine",
     settings={"build": "./out", "more": {"arguments": ["--config=server.yaml"]}},
-    faults=(FaultStep(fault="failover-command", at_s=1, options={"command": ["sh", "failover.sh"]}),),
+    faults=(TimedFault(fault="failover-command", at_s=1, options={"command": ["sh", "failover.sh"]}),),
 )
 CODE = (
     "adapter/mine.py", "adapter/lib/client.py", "adapter/server.conf", "out/bin/server", "out/lib/libdb.so.5",

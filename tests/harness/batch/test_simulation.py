@@ -28,7 +28,7 @@ def test_a_seed_gives_the_same_run_on_every_python() -> None:
     """Renew the hash after a change of the store or the simulator, and then run this on the other Pythons."""
     files = simulate(scenario(4, FuzzTarget(span_s=4.0)), with_files=True).files
     recorded = files["injections.jsonl"] + files["history.jsonl"]
-    assert hashlib.sha256(recorded).hexdigest()[:16] == "d565f4870fd2d1a8"
+    assert hashlib.sha256(recorded).hexdigest()[:16] == "8904fd360a7fdfa7"
 
 
 def test_a_second_run_that_differs_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -43,16 +43,25 @@ def test_the_digest_changes_with_any_file_of_a_recording(tmp_path: Path) -> None
     (tmp_path / "logs/n1").mkdir(parents=True)
     (tmp_path / "evidence").mkdir()
     seen = {simulation.digest(tmp_path)}
-    for name in ("history.jsonl", "injections.jsonl", "results.json", "evidence/n1.jsonl", "logs/n1/x"):
+    for name in (
+        "history.jsonl",
+        "injections.jsonl",
+        "steps.jsonl",
+        "results.json",
+        "evidence/n1.jsonl",
+        "logs/n1/x",
+    ):
         for data in (b"1", b"2"):
             (tmp_path / name).write_bytes(data)
             seen.add(simulation.digest(tmp_path))
     (tmp_path / "logs/n1/x").rename(tmp_path / "logs/n1/y")
-    assert len({*seen, simulation.digest(tmp_path)}) == 12
+    assert len({*seen, simulation.digest(tmp_path)}) == 14
 
 
 def test_a_node_with_generated_bit_rot_is_rebuilt_before_the_run_ends() -> None:
     generated = scenario(2033, FuzzTarget())
-    assert any(step.fault == "bit-rot" for step in generated.faults), "choose a seed that generates bit-rot"
+    assert any(step.fault == "bit-rot" for step in generated.injections), (
+        "choose a seed that generates bit-rot"
+    )
     reply = simulate(generated, with_files=True)
     assert reply.summary.verdict is Verdict.PASSED and b"on a blank disk" in reply.files["injections.jsonl"]

@@ -26,7 +26,7 @@ def test_only_the_guided_arm_targets_learned_points(tmp_path: Path) -> None:
     maker = Learning(lambda planned: {"crash_points": (SNAPSHOT,)}, stop_after=12)
     result = run_suite(PairedArms(fuzz_target, lag=0), tmp_path, maker)
     targeted = {
-        (run.test_case, step.options.get("file")) for run in maker.made for step in run.scenario.faults
+        (run.test_case, step.options.get("file")) for run in maker.made for step in run.scenario.injections
     }
     assert {pair for pair in targeted if pair[1]} == {(GUIDED, "snap-*")}
     assert all(

@@ -13,13 +13,13 @@ from harness.batch.counterexamples import REPEATS
 from harness.batch.suite import PlannedRun, RecordingPolicy
 from harness.fuzz.search import Fuzzing
 from harness.report import batch_text
-from harness.scenario import assembly, overrides, scenario_file
+from harness.scenario import assembly, editing, overrides, scenario_file
 from harness.scenario.generated import fault_plans, scenarios, target
 from harness.scenario.generated.scenarios import FuzzTarget
 from harness.scenario.scenario import Scenario
 from nodes.backends.local.backend import ELSEWHERE
 from tests.support.fakes.fuzz_runs import LOST, RuledRuns, run_suite
-from tests.support.generated_plans import is_storage_plan
+from tests.support.generated_plans import is_storage_plan, planned_faults, waits_of
 
 
 def fuzz_target_with(*assignments: str, **named: Any) -> FuzzTarget:
@@ -48,7 +48,9 @@ def test_generated_scenarios_keep_the_overrides_of_the_user(system: str) -> None
     for each in draw_scenarios(*sets, system=system):
         assert (each.settings["failover"], each.clients, each.time_limit_s) == ("automatic", 8, 3)
         assert each.guarantee is Guarantee.NO_LOSS
-        assert each.faults and all(step.at_s < 3 and step.fault != "promote" for step in each.faults)
+        assert each.injections and all(
+            step.at_s < 3 and step.fault != "promote" for step in planned_faults(each)
+        )
         assert scenario_file.parse(scenario_file.dump(each), "generated") == each
 
 
@@ -63,7 +65,7 @@ def test_no_generated_setting_of_the_store_contradicts_one_of_the_user(name: str
 
 @pytest.mark.slow
 def test_an_operator_promotes_only_the_most_advanced_replica_of_a_system_without_node_events() -> None:
-    promotions = [step for each in draw_scenarios() for step in each.faults if step.fault == "promote"]
+    promotions = [step for each in draw_scenarios() for step in each.injections if step.fault == "promote"]
     assert {(step.target, *step.options) for step in promotions} == {("most-advanced",)}
     for each in draw_scenarios("time_limit_s=1"):
         assert scenario_file.parse(scenario_file.dump(each), "generated") == each
@@ -75,7 +77,9 @@ def test_some_plans_isolate_the_primary_beyond_a_time_out_and_then_fail_over(
     monkeypatch.setattr(fault_plans, "CHAINED", 0.0)
     monkeypatch.setattr(fault_plans, "OVERLAPPED", 0.0)
     plans = [
-        each.faults for each in draw_scenarios(seeds=80) if each.faults[0].options == {"shape": "isolated"}
+        each.faults
+        for each in draw_scenarios(seeds=80)
+        if each.injections[0].options == {"shape": "isolated"}
     ]
     assert len(plans) >= 4
     for cut, crash, promotion, *_ in plans:
@@ -86,9 +90,9 @@ def test_some_plans_isolate_the_primary_beyond_a_time_out_and_then_fail_over(
 def test_faults_last_as_long_as_the_timeouts_of_the_system() -> None:
     slow = draw_scenarios("settings.failover=automatic", "settings.failover_after_s=14")
     slow = [scenario for scenario in slow if not is_storage_plan(scenario)]
-    assert {each.time_limit_s for each in slow if not any(step.wait_s for step in each.faults)} == {100}
-    assert {step.wait_s for each in slow for step in each.faults} == {None, 21}
-    lengths = [step.for_s for each in slow for step in each.faults]
+    assert {each.time_limit_s for each in slow if not waits_of(each)} == {100}
+    assert {wait.within_s for each in slow for wait in waits_of(each)} == {21}
+    lengths = [step.for_s for each in slow for step in planned_faults(each)]
     assert max(lengths) > 28 and any(abs(length - 14) <= 0.6 for length in lengths)
 
 
@@ -100,7 +104,7 @@ def test_a_real_finding_is_shrunk_and_repeated(repeated: int, tmp_path: Path) ->
     def rule(planned: PlannedRun) -> dict[str, Any]:
         # The first repeat is the first run that is to be kept.
         kept.append(planned.recording is RecordingPolicy.KEEP)
-        lost = next(repeats) if any(kept) else planned.scenario.faults
+        lost = next(repeats) if any(kept) else planned.scenario.injections
         return LOST if lost else {}
 
     suite = Fuzzing(replace(target.fuzz_target(system="redis"), lacking=tuple(ELSEWHERE)), first=1, limit=1)
@@ -108,22 +112,23 @@ def test_a_real_finding_is_shrunk_and_repeated(repeated: int, tmp_path: Path) ->
     assert f"recurred in {repeated} of 5 further runs" in batch_text.shrinking(finding.shortest)
     assert bool(finding.shortest.run) is bool(repeated)
     shrunk = scenario_file.load(tmp_path / finding.shortest.file)
-    assert (shrunk.system, shrunk.backend, len(shrunk.faults)) == ("redis", "local", 1)
-    assert shrunk.time_limit_s <= shrunk.faults[0].at_s + 1.001
+    assert (shrunk.system, shrunk.backend, len(shrunk.injections)) == ("redis", "local", 1)
+    assert shrunk.time_limit_s <= editing.spans(shrunk)[0].from_s + 1.001
 
 
 def test_a_plan_of_rounds_is_shrunk_to_the_steps_that_a_finding_needs(tmp_path: Path) -> None:
     fuzz_target = replace(target.fuzz_target(system="etcd"), lacking=tuple(ELSEWHERE))
-    seed = next(seed for seed in range(100) if len(scenarios.scenario(seed, fuzz_target).faults) > 20)
-    faults = scenarios.scenario(seed, fuzz_target).faults
+    generated = (scenarios.scenario(seed, fuzz_target) for seed in range(100))
+    seed = next(plan.seed for plan in generated if len(plan.injections) > 20 and not is_storage_plan(plan))
+    faults = scenarios.scenario(seed, fuzz_target).injections
     needed = next(step for step in faults[8:] if (step.target or "").startswith("all - "))
 
     def rule(planned: PlannedRun) -> dict[str, Any]:
-        return LOST if needed in planned.scenario.faults else {}
+        return LOST if needed in planned.scenario.injections else {}
 
     suite = Fuzzing(fuzz_target, first=seed, limit=1)
     (finding,) = run_suite(suite, tmp_path, RuledRuns(rule), shrink=math.inf).findings
     shrunk = scenario_file.load(tmp_path / finding.shortest.file)
-    assert shrunk.faults == tuple(
-        step for step in faults if step == needed or f"${step.bind}" in needed.target_parts
+    assert shrunk.injections == tuple(
+        step for step in faults if step == needed or f"${step.name}" in needed.target_parts
     )

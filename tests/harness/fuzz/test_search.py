@@ -85,7 +85,7 @@ def test_the_first_seed_of_each_finding_is_shrunk_whichever_ends_first(tmp_path:
     result = fuzz(tmp_path, LaterIsQuicker(rule), jobs=jobs, shrink=math.inf)
     assert [each.example.directory for each in result.findings] == ["test_cases/seed-3", "test_cases/seed-6"]
     shrunk = [scenario_file.load(tmp_path / each.shortest.file) for each in result.findings]
-    assert [(each.seed, each.faults) for each in shrunk] == [(3, ()), (6, ())]
+    assert [(each.seed, each.injections) for each in shrunk] == [(3, ()), (6, ())]
     assert all(each.shortest.complete for each in result.findings)
     assert len(batch_directory.read(tmp_path).shortest) == 2
 
@@ -176,7 +176,7 @@ def test_a_plan_for_a_real_database_erases_several_disks_only_on_request():
         target = FuzzTarget(system="postgresql", modes=(Mode.SEMI_SYNC,), backend="local", faults=faults)
         generated = (scenarios.scenario(seed, target) for seed in range(30))
         # A plan from the table of storage faults waits for each erased node to catch up.
-        plans = (scenario.faults for scenario in generated if not is_storage_plan(scenario))
+        plans = (scenario.injections for scenario in generated if not is_storage_plan(scenario))
         return max(sum(step.fault == "disk-loss" for step in plan) for plan in plans)
 
     assert most_erasures() == 1

@@ -186,7 +186,7 @@ def test_a_finding_of_a_real_database_is_shrunk_with_real_runs():
     )
     plan({"system": "redis", "settings": {"parameters": {"appendonly": "no"}}})
     shortest = shortest_of(nightly(code=1))
-    assert (shortest.system, len(shortest.faults)) == ("redis", 1)
+    assert (shortest.system, len(shortest.injections)) == ("redis", 1)
     assert shortest.time_limit_s in (2, 5)
 
 
@@ -249,10 +249,11 @@ def test_a_generated_seed_that_failed_runs_again_beside_a_new_seed_with_new_faul
     first, second = (nightly("--name", name, code=1) for name in "12")
     (failed,), (repeated, new) = (batch_directory.read(Path("nightly", name)).runs for name in "12")
     assert failed.summary.seed == repeated.summary.seed != new.summary.seed
-    generated = [
-        scenario_file.load(Path("nightly", nightly_run, "test_cases", f"{each.summary.name}.yaml")).faults
+    saved = [
+        scenario_file.load(Path("nightly", nightly_run, "test_cases", f"{each.summary.name}.yaml"))
         for nightly_run, each in (("1", failed), ("2", repeated), ("2", new))
     ]
+    generated = [scenario.steps or scenario.faults for scenario in saved]
     assert generated[0] == generated[1] != generated[2]
     assert second["findings"][0]["since"] == "1"
     for result in (first, second):

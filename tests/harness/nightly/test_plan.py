@@ -119,7 +119,7 @@ def test_the_test_cases_of_fault_scenarios_follow_set_systems_and_exclude(load):
         "systems: [reference, {name: manual, settings: {failover: manual}}]"
     ).test_cases
     assert (manual.name, manual.scenario.rate) == ("primary-destroyed.manual.sync.local", 7)
-    assert [each.scenario.faults[-1].fault for each in (automatic, manual)] == ["disk-loss", "promote"]
+    assert [each.scenario.injections[-1].fault for each in (automatic, manual)] == ["disk-loss", "promote"]
 
 
 def test_each_seed_of_a_generated_test_case_generates_its_own_faults_within_the_entry(load):
@@ -129,8 +129,8 @@ def test_each_seed_of_a_generated_test_case_generates_its_own_faults_within_the_
     generated = [test_case.scenario_of(seed) for seed in range(5)]
     assert (test_case.name, test_case.expects_violation) == ("generated.reference.sync.sim", False)
     assert {(each.mode, each.nodes, each.rate) for each in generated} == {("sync", 5, 7)}
-    assert {step.fault for each in generated for step in each.faults} - {"promote"} == {"pause"}
-    assert len({str(each.faults) for each in generated}) == 5
+    assert {step.fault for each in generated for step in each.injections} - {"promote"} == {"pause"}
+    assert len({str((each.steps, each.faults)) for each in generated}) == 5
     assert test_case.scenario_of(3) == generated[3]
 
 
@@ -143,6 +143,12 @@ def test_a_fault_that_the_machines_lack_is_refused_and_not_replaced_by_others(lo
         UsageError, match="power-cut: the local backend cannot inject this fault on this host"
     ):
         load("}\n- {generated: power-cut").fit_to_host()
+
+
+@pytest.mark.parametrize("change", ["steps: [{sleep: 1}]", "faults: [{kill: {}, at_s: 1}]"])
+def test_a_plan_cannot_replace_the_steps_of_a_fault_scenario(load, change):
+    with pytest.raises(UsageError, match="primary-destroyed has its own steps"):
+        load(f"}}\n- {{scenarios: primary-destroyed, modes: sync, set: {{{change}}}")
 
 
 def test_a_pattern_gives_a_test_case_for_each_planted_bug(load):

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from harness.analysis import preconditions
 from harness.api.checker import not_applicable, result_of
 from harness.api.injection import Evidence, Injection, idle
-from harness.api.steps import FaultStep
+from harness.api.steps import Inject
 from harness.record.result import RunResult
 from harness.record.summary import FirstAttempt, summarize
 from harness.report import confidence
@@ -83,7 +83,7 @@ def test_faults_and_checks_that_showed_nothing_are_named():
         Injection(id=1, fault="pause", targets=(), from_ns=0, injected=(idle(""),), healed=shown),
         Injection(id=2, fault="slow", targets=("n1",), from_ns=0, injected=shown),
     ]
-    planned = [FaultStep(fault=name, otherwise="kill", at_s=0) for name in ("power-cut", "pause", "slow")]
+    planned = [Inject(name, otherwise="kill") for name in ("power-cut", "pause", "slow")]
     checks = not_applicable("copies", "no reports"), result_of("durability", "")
     assert confidence.from_runs(
         [run(faults=preconditions.tally(planned, injections), checks=checks, clients_s=4)]

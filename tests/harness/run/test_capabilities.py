@@ -10,7 +10,7 @@ from harness.api import capabilities
 from harness.api.builtin_interfaces import Simulated
 from harness.api.fault import Fault
 from harness.api.machine import MissingCapability
-from harness.api.steps import FaultStep
+from harness.api.steps import Inject
 from harness.run.capabilities import apply_fallbacks, lacking, needed
 
 
@@ -30,7 +30,7 @@ def test_missing_capabilities_of_a_fault_are_described_without_class_names(name:
     required = {"operate": {"method": "drain"}, "failover-command": {"command": ["true"]}}
     fault = plugins.load(Fault, name)(required.get(name, {}))
     unable = NoCapabilities()
-    why = lacking([(FaultStep(fault=name, at_s=0), fault)], cluster=unable, system=unable)
+    why = lacking([(Inject(name), fault)], cluster=unable, system=unable)
     if name == "operate":  # it needs only the method that the scenario names
         assert why is None
         return
@@ -44,18 +44,18 @@ def test_missing_capabilities_of_a_fault_are_described_without_class_names(name:
 
 
 def test_an_unavailable_fault_is_replaced_by_its_fallback() -> None:
-    step = FaultStep(fault="power-cut", otherwise="kill", target="n1", at_s=1.5, bind="dead")
+    step = Inject("power-cut", otherwise="kill", target="n1", name="dead")
     wish = (step, plugins.load(Fault, "power-cut")({}))
-    plain = (FaultStep(fault="power-cut", at_s=2), wish[1])
+    plain = (Inject("power-cut"), wish[1])
     unable = NoCapabilities()
-    (changed, fault), untouched = apply_fallbacks([wish, plain], cluster=unable, system=unable)
-    assert changed == FaultStep(fault="kill", target="n1", at_s=1.5, bind="dead")
+    (changed, fault), untouched = apply_fallbacks({0: wish, 1: plain}, cluster=unable, system=unable).values()
+    assert changed == Inject("kill", target="n1", name="dead")
     assert type(fault) is plugins.load(Fault, "kill")
     assert untouched == plain
     able = NoCapabilities()
     able.missing = {}
     able.machines = {"n1": SimpleNamespace(cut_power=str, restore_power=str, powered=str)}
-    assert apply_fallbacks([wish], cluster=able, system=able) == (wish,)
+    assert apply_fallbacks({3: wish}, cluster=able, system=able) == {3: wish}
 
 
 @pytest.mark.parametrize(
@@ -73,11 +73,11 @@ def test_only_machines_on_which_the_system_runs_are_advised(
     cluster.missing = {"PowerControl": MissingCapability("they have no plug", advised)}
     system = Mock(spec=Simulated) if simulated else NoCapabilities()
     system.name = "idea"
-    plan = [(FaultStep(fault="power-cut", at_s=0), plugins.load(Fault, "power-cut")({}))]
+    plan = [(Inject("power-cut"), plugins.load(Fault, "power-cut")({}))]
     assert str(lacking(plan, cluster=cluster, system=system)).endswith(f"they have no plug{advice}")
 
 
 def test_a_plan_needs_the_capabilities_of_its_fallbacks_too() -> None:
-    step = FaultStep(fault="pause", otherwise="slow-disk", at_s=0)
+    step = Inject("pause", otherwise="slow-disk")
     plan = [(step, plugins.load(Fault, "pause")({}))]
     assert needed(plan, NoCapabilities()) == {capabilities.Pausable, capabilities.FaultyDisk}

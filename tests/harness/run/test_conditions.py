@@ -1,118 +1,233 @@
-"""Steps that wait for conditions, on the simulated store."""
-
-from pathlib import Path
-from typing import Any
+"""What meets a condition, and what only seems to. In each record, n1 is isolated at second 10."""
 
 import pytest
+from msgspec.structs import replace
 
-from harness.api.contract import Mode
-from harness.api.events import Applied, Elected
-from harness.api.injection import Injection
-from harness.api.steps import Condition, FaultStep
-from harness.history.history import Outcome
-from harness.record.recording import Recording
-from harness.record.result import FaultTally
-from harness.run import lifecycle
+from harness.api.conditions import Condition, ConditionKind
+from harness.api.injection import Effect, Evidence, Injection, idle
+from harness.api.progress import StatusSample
+from harness.api.system import Role
+from harness.history.history import Operation, Outcome
+from harness.record.result import PreconditionResult
+from harness.run.conditions import Observed, evaluate
 from harness.scenario import scenario_file
-from harness.scenario.scenario import Scenario
-from harness.verdict import Verdict
+from harness.scenario.yaml_document import ScenarioError
 
-pytestmark = pytest.mark.slow
+S = 10**9
+SHOWN = (Evidence(what="seen", shown=True),)
+CUT = Injection(
+    id=0, name="cut", fault="partition", targets=("n1",), from_ns=9 * S, injected_ns=10 * S, injected=SHOWN
+)
+TRIED = Condition(ConditionKind.TRIED, of=("cut",), count=2, seconds=40)
+Seen = Operation | StatusSample | Injection
 
-SECOND = 1_000_000_000
 
-
-def simulate(directory: Path, *steps: FaultStep, mode: Mode = Mode.QUORUM, **settings: Any) -> Recording:
-    """Run the steps. Without their waits the run would end after three seconds."""
-    scenario = Scenario(
-        name="x", mode=mode, backend="sim", rate=40, time_limit_s=3, faults=steps, settings=settings
+def ok(call_s: int, return_s: int, node: str | None = "n1") -> Operation:
+    return Operation(
+        id=0, process=0, f="append", node=node, call_ns=call_s * S, return_ns=return_s * S, outcome=Outcome.OK
     )
-    recording = Recording(directory, scenario)
-    assert lifecycle.perform(recording).verdict is Verdict.PASSED
-    return recording
 
 
-def in_order(recording: Recording) -> list[Injection]:
-    return sorted(recording.injections, key=lambda injection: injection.id)
+def in_vain(call_s: int, return_s: int, node: str | None = "n1") -> Operation:
+    return replace(ok(call_s, return_s, node), outcome=Outcome.INFO)
 
 
-def test_each_fault_lasts_until_its_primary_has_a_successor_and_the_clients_work_on(tmp_path: Path) -> None:
-    steps = (
-        FaultStep(fault="kill", target="primary", at_s=at_s, for_s=0.01, until=Condition.NEW_PRIMARY)
-        for at_s in (2.0, 2.2, 2.4)
+def says(node: str, *roles: Role | None) -> list[StatusSample]:
+    return [StatusSample(at_ns=at * S, node=node, role=role) for at, role in enumerate(roles, 12)]
+
+
+def fact(condition: Condition, *seen: Seen, injection: Injection = CUT) -> PreconditionResult:
+    """Return the fact at second 60."""
+    observed = Observed(
+        [injection, *(each for each in seen if isinstance(each, Injection))],
+        [each for each in seen if isinstance(each, Operation)],
+        [each for each in seen if isinstance(each, StatusSample)],
     )
-    recording = simulate(tmp_path, *steps)
-    elections = [event for event in recording.reports.events if isinstance(event, Elected)][1:]
-    for injection, election in zip(in_order(recording), elections, strict=True):
-        assert injection.injected_ns < election.at_ns < injection.healing_ns
-        assert (election.node,) != injection.targets and not injection.detail
-    assert recording.state.stopped_ns > injection.until_ns
+    return evaluate(condition, {"cut": injection}, observed, None, 60 * S)
 
 
-def test_a_step_that_waits_holds_back_the_heal_of_an_earlier_one(tmp_path: Path) -> None:
-    cut = FaultStep(fault="partition", at_s=1, for_s=0.2, options={"shape": "primary-isolated"})
-    kill = FaultStep(fault="kill", target="primary", at_s=1.1, for_s=0.5, when=Condition.NEW_PRIMARY)
-    first, second = in_order(simulate(tmp_path, cut, kill, lease_ms=1400, election_ms=1500))
-    assert first.targets != second.targets
-    assert first.injected_ns + SECOND // 2 < second.injected_ns < first.healing_ns
+@pytest.mark.parametrize(
+    ("seen", "met"),
+    [
+        pytest.param([], False, id="nobody wrote"),
+        pytest.param([in_vain(10, 30), in_vain(30, 50)], True, id="it blocks"),
+        pytest.param([replace(in_vain(9, 9), return_ns=None)], True, id="a call never returns"),
+        pytest.param([in_vain(10, 49)], False, id="the clients stop early"),
+        pytest.param([in_vain(30, 90)], False, id="the clients start late"),
+        pytest.param([ok(0, 9), in_vain(10, 50)], False, id="it has always been slow"),
+        pytest.param([in_vain(10, 11), ok(11, 55, "n2"), ok(11, 55, "n2")], False, id="the clients leave"),
+        pytest.param([replace(ok(11, 55, "n2"), forwarded_by="n1")], True, id="it forwards"),
+        pytest.param([ok(18, 19), ok(19, 20)], True, id="it gives up"),
+        pytest.param([ok(9, 11), ok(9, 11)], False, id="it answers only earlier calls"),
+        pytest.param([in_vain(10, 11), *says("n1", Role.UNKNOWN, Role.REPLICA)], True, id="it steps down"),
+        pytest.param([in_vain(10, 11), *says("n1", None, None, None)], False, id="it is silent"),
+        pytest.param(
+            [in_vain(10, 11), *says("n1", Role.UNKNOWN, Role.UNKNOWN, Role.PRIMARY)],
+            False,
+            id="it leads again",
+        ),
+    ],
+)
+def test_a_primary_is_tried_until_it_gives_up_or_steps_down(seen: list[Seen], met: bool) -> None:
+    assert fact(TRIED, *seen).met is met
 
 
-@pytest.mark.parametrize(("mode", "blocks"), [(Mode.QUORUM, False), (Mode.SYNC, True)])
-def test_a_wait_for_an_acknowledgement_ends_at_its_bound_if_the_mode_blocks(
-    tmp_path: Path, mode: Mode, blocks: bool
+def test_the_fact_says_when_the_primary_gave_up() -> None:
+    found = fact(TRIED, in_vain(10, 18), ok(18, 19), ok(19, 20))
+    assert (found.waited_s, found.gave_up_s, found.stepped_down_s) == (10, 9, None)
+
+
+@pytest.mark.parametrize(
+    ("seen", "met"),
+    [
+        ([ok(13, 14, "n2")], True),
+        ([ok(13, 14, "n1"), *says("n2", Role.PRIMARY)], False),
+        ([ok(13, 61, "n2")], False),
+        ([ok(13, 14, None)], False),
+        ([ok(13, 14, None), *says("n2", Role.PRIMARY)], True),
+        ([ok(11, 14, None), *says("n2", Role.PRIMARY)], False),
+    ],
+)
+def test_a_successor_is_another_node_that_acknowledges_in_time(seen: list[Seen], met: bool) -> None:
+    assert fact(Condition(ConditionKind.SUCCESSOR, of=("cut",)), *seen).met is met
+
+
+def test_a_wait_counts_only_later_writes_unless_it_names_the_start_of_its_period() -> None:
+    written = Condition(ConditionKind.ACKNOWLEDGED)
+    observed = Observed([CUT], [ok(40, 51), in_vain(58, 59)], [])
+    assert evaluate(written, {}, observed, 40 * S, 60 * S).met
+    assert not evaluate(written, {}, observed, 50 * S, 60 * S).met
+    assert evaluate(replace(written, since="cut"), {"cut": CUT}, observed, 50 * S, 60 * S).met
+
+
+def test_an_old_primary_has_returned_if_it_has_its_disk_and_gets_writes() -> None:
+    back, healed = (
+        Condition(ConditionKind.RETURNED, of=("cut",), after="cut"),
+        replace(CUT, until_ns=20 * S),
+    )
+    wipe = replace(CUT, id=1, name=None, effects=(Effect.DISK_LOST,))
+    assert fact(back, in_vain(21, 22), injection=healed).met
+    assert fact(back, replace(ok(21, 22, "n2"), forwarded_by="n1"), injection=healed).met
+    assert not fact(back, in_vain(19, 22), ok(21, 22, "n2"), injection=healed).met
+    assert not fact(back, in_vain(21, 22), wipe, injection=healed).met
+
+
+def test_every_node_of_a_step_must_catch_up() -> None:
+    caught_up = Condition(ConditionKind.CAUGHT_UP, of=("cut",), since="cut")
+    both = replace(CUT, targets=("n1", "n2"))
+    assert fact(caught_up, *says("n1", Role.PRIMARY), *says("n2", Role.REPLICA), injection=both).met
+    behind = fact(caught_up, *says("n1", Role.PRIMARY), *says("n2", None), injection=both)
+    assert (behind.met, behind.text.partition(" after")[0]) == (False, "n2 did not catch up")
+
+
+def test_a_fault_must_affect_enough_targets() -> None:
+    assert (
+        fact(Condition(ConditionKind.TOOK_EFFECT, of=("cut",))).met
+        and not fact(Condition(ConditionKind.TOOK_EFFECT, of=("cut",), count=2)).met
+    )
+    partial_effect = replace(CUT, spared=("n2",))
+    assert fact(Condition(ConditionKind.TOOK_EFFECT, of=("cut",)), injection=partial_effect).met
+    assert not fact(Condition(ConditionKind.TOOK_EFFECT, of=("cut",), count=2), injection=partial_effect).met
+
+
+def test_a_full_disk_with_too_few_writes_has_missed_its_precondition() -> None:
+    unmet = replace(CUT, targets=(), spared=("n1",), injected=(idle("0 times", "n1"),))
+    found = fact(
+        Condition(ConditionKind.NEEDED_ROOM, of=("cut",), count=2),
+        in_vain(11, 12),
+        ok(12, 13),
+        injection=unmet,
+    )
+    assert found.applies and not found.met
+    assert fact(Condition(ConditionKind.NEEDED_ROOM, of=("cut",), count=2)).met
+
+
+@pytest.mark.parametrize(
+    ("condition", "message"),
+    [
+        ("writing", "unknown condition"),
+        ("{count: 1}", "unknown condition"),
+        ("successor", "needs a value"),
+        ("{tried: 1, seconds: 1, since: cut}", "no earlier step is called 'cut'"),
+    ],
+)
+def test_a_wrong_condition_is_refused(condition: str, message: str) -> None:
+    with pytest.raises(ScenarioError, match=message):
+        scenario_file.parse(f"name: x\nmode: sync\nsteps: [{{wait: {condition}}}]", "x")
+
+
+@pytest.mark.parametrize(
+    ("seen", "met", "applies"),
+    [
+        pytest.param([in_vain(9, 10), ok(11, 70), ok(20, 21, "n2")], True, True, id="two against one"),
+        pytest.param([in_vain(10, 11), ok(20, 21, "n2")], False, False, id="equal lengths"),
+        pytest.param([in_vain(10, 11), in_vain(15, 16), ok(20, 21, "n2")], False, False, id="sent too late"),
+        pytest.param([in_vain(10, 11), ok(9, 9), ok(20, 21, "n2")], False, False, id="one was replicated"),
+        pytest.param(
+            [*[replace(ok(10, 11), outcome=Outcome.FAIL)] * 2, ok(20, 21, "n2")], False, False, id="refused"
+        ),
+        pytest.param([in_vain(10, 11)], False, True, id="no successor"),
+    ],
+)
+def test_a_log_is_longer_if_more_writes_were_pending_than_the_successor_acknowledged(
+    seen: list[Seen], met: bool, applies: bool
 ) -> None:
-    away = FaultStep(fault="kill", target="n3", at_s=1, for_s=0.2)
-    pause = FaultStep(fault="pause", target="n2", at_s=1.1, for_s=0.1, when=Condition.ACKNOWLEDGED, wait_s=2)
-    recording = simulate(tmp_path, away, pause, mode=mode)
-    first, second = in_order(recording)
-    assert second.detail == ("no write was acknowledged within 2 s" if blocks else "")
-    assert (second.from_ns - first.injected_ns > 2 * SECOND) is blocks
-    written = (op for op in recording.history if op.outcome is Outcome.OK and op.f == "append")
-    assert any(first.injected_ns + SECOND // 10 <= op.return_ns <= second.from_ns for op in written) != blocks
+    result = fact(Condition(ConditionKind.LONGER_LOG, of=("cut",), seconds=2), *seen)
+    assert (result.met, result.applies) == (met, applies)
 
 
-def test_an_optional_step_whose_condition_never_comes_is_skipped_and_alone_is_inconclusive(
-    tmp_path: Path,
+@pytest.mark.parametrize(
+    ("seen", "met", "applies"),
+    [
+        pytest.param([in_vain(30, 70)], True, True, id="still waiting"),
+        pytest.param([in_vain(9, 30)], True, True, id="answered before the heal"),
+        pytest.param([in_vain(9, 49)], False, True, id="timed out"),
+        pytest.param([ok(0, 11), ok(20, 21), in_vain(55, 90)], False, False, id="not delayed"),
+    ],
+)
+def test_a_write_is_kept_waiting_if_it_is_delayed_but_does_not_time_out(
+    seen: list[Seen], met: bool, applies: bool
 ) -> None:
-    text = """
-    {name: x, mode: quorum, backend: sim, time_limit_s: 1, workload: {rate: 20},
-     faults: [{kill: {}, target: n2, at_s: 0.5, when: new-primary, wait_s: 1, optional: true}]}
-    """
-    scenario = scenario_file.parse(scenario_file.dump(scenario_file.parse(text, "x")), "x")
-    result = lifecycle.perform(Recording(tmp_path, scenario))
-    assert (result.verdict, result.faults.skipped) == (Verdict.INCONCLUSIVE, ("kill",))
-    assert result.headline == "no fault had any effect while the clients ran"
+    result = fact(Condition(ConditionKind.KEPT_WAITING, of=("cut",), seconds=40), *seen)
+    assert (result.met, result.applies) == (met, applies)
 
 
-@pytest.mark.parametrize("condition", [Condition.CATCHING_UP, Condition.CAUGHT_UP])
-def test_a_step_is_injected_during_a_catch_up_or_after_it(tmp_path: Path, condition: Condition) -> None:
-    slow = FaultStep(fault="flaky", target="n3", at_s=0.1, options={"delay_ms": 10})
-    away = FaultStep(fault="kill", target="n3", at_s=0.5, for_s=1.5)
-    pause = FaultStep(fault="pause", target="n3", at_s=2.0, for_s=0.1, when=condition)
-    recording = simulate(tmp_path, slow, away, pause, batch_bytes=1, window_bytes=1, apply_delay_ms=1)
-    _, absence, injection = in_order(recording)
-
-    def applied(node: str, at_ns: int) -> int:
-        events = (each for each in recording.reports.events if isinstance(each, Applied))
-        return max(each.offset for each in events if each.node == node and each.at_ns <= at_ns)
-
-    reached = applied("n3", injection.from_ns)
-    assert not injection.detail and reached > applied("n3", absence.injected_ns)
-    assert (reached >= applied("n1", absence.healing_ns)) is (condition is Condition.CAUGHT_UP)
+def test_a_warm_up_does_not_depend_on_the_latency_that_it_is_still_measuring() -> None:
+    warm_up = Condition(ConditionKind.TRIED, count=1000, seconds=3)
+    assert evaluate(warm_up, {}, Observed([], [ok(1, 3), ok(3, 5)], []), 0, 9 * S).met
 
 
-def test_an_optional_kill_of_a_crashed_node_is_not_reported_as_missing(tmp_path: Path) -> None:
-    text = """
-    {name: x, mode: quorum, backend: sim, time_limit_s: 6, workload: {rate: 20},
-     faults: [{kill: {}, target: n2, at_s: 0.3}, {kill: {}, target: n2, at_s: 0.6, optional: true}]}
-    """
-    result = lifecycle.perform(Recording(tmp_path, scenario_file.parse(text, "x")))
-    assert result.injections[1].idle
-    assert (result.verdict, result.faults) == (Verdict.PASSED, FaultTally(proved=1))
+@pytest.mark.parametrize(
+    ("effect", "counts", "met"),
+    [
+        (Effect.DISK_LOST, False, False),
+        (Effect.DISK_LOST, True, True),
+        (Effect.DISK_LOST, None, True),
+        (Effect.KILLED, False, True),
+    ],
+)
+def test_an_erased_node_has_not_caught_up_until_an_election_may_rely_on_it(effect, counts, met) -> None:
+    sample = StatusSample(at_ns=12 * S, node="n1", role=Role.REPLICA, counts=counts)
+    caught_up = Condition(ConditionKind.CAUGHT_UP, of=("cut",), since="cut")
+    assert fact(caught_up, sample, injection=replace(CUT, effects=(effect,))).met is met
 
 
-def test_others_excludes_what_a_preceding_step_names_at_the_same_time(tmp_path: Path) -> None:
-    named = FaultStep(fault="pause", target="replica+primary", at_s=1, for_s=0.1, bind="two")
-    rest = FaultStep(fault="kill", target="others", at_s=1, for_s=0.1)
-    first, second = in_order(simulate(tmp_path, named, rest))
-    assert sorted(first.targets + second.targets) == ["n1", "n2", "n3"]
+@pytest.mark.parametrize(("until_ns", "met"), [(11 * S, True), (50 * S, False), (None, False)])
+def test_a_period_after_an_injection_begins_when_its_heal_has_ended(until_ns: int | None, met: bool) -> None:
+    injection = replace(CUT, healing_ns=11 * S, until_ns=until_ns)
+    written = Condition(ConditionKind.ACKNOWLEDGED, after="cut")
+    assert fact(written, ok(20, 21), injection=injection).met is met
+
+
+@pytest.mark.parametrize("of", ["all", "cut"])
+@pytest.mark.parametrize(("lag_s", "met"), [(0, True), (15, False)])
+def test_a_check_does_not_take_samples_from_before_the_heal_for_a_catch_up(of, lag_s, met) -> None:
+    samples = [
+        *says("n1", Role.REPLICA, Role.REPLICA),
+        *says("n2", *[Role.PRIMARY] * 20),
+        StatusSample(at_ns=30 * S, node="n1", role=Role.REPLICA, lag_s=lag_s),
+    ]
+    healed = replace(CUT, until_ns=20 * S)
+    observed = Observed([healed], [], samples, ("n1", "n2"))
+    caught_up = Condition(ConditionKind.CAUGHT_UP, (of,))
+    assert evaluate(caught_up, {"cut": healed}, observed, None, 60 * S).met is met

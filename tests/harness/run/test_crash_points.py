@@ -125,16 +125,14 @@ class Node:
 
 @dataclass
 class Cut:
-    """Replaces the schedule of a power cut. Writes are acknowledged once the node `eligible` has started."""
+    """Replaces an active power cut. Writes are acknowledged once the node `eligible` has started."""
 
     run: Any
     eligible: str
     events: list[str]
-    plan: Any = None
-    first_id: int = 0
+    step: Any
 
-    def start(self, start_ns: int) -> None:
-        ((self.step, _),) = self.plan
+    def __post_init__(self) -> None:
         self.node = self.run.traced[self.step.target]
         self.node.ahead = []
         self.events.append(f"cut {self.step.target} {self.step.options.get('at', '')}".strip())
@@ -142,9 +140,9 @@ class Cut:
             (known,) = self.node.points
             self.node.points = [replace(known, tested=(*known.tested, self.step.options["at"]))]
 
-    async def wait_for_faults(self, due_by_s: float) -> None: ...
+    async def wait(self) -> None: ...
 
-    async def heal_all(self) -> None:
+    async def heal(self) -> None:
         self.events.append(f"start {self.step.target}")
         self.node.ahead = [moment for known in self.node.points for moment in reversed(known.moments)]
         self.node.proceed()
@@ -163,15 +161,15 @@ def search(monkeypatch: pytest.MonkeyPatch, at_start: Sequence[CrashPoint], elig
     run = Mock(traced=nodes, state=RunState(), missed_moments=Counter(), writing=asyncio.Event())
     run.scenario = Scenario(name="x", mode=Mode.QUORUM, crash_points_s=3600, recovery_s=3600)
     run.system.contract.return_value = contract_for(Mode.QUORUM, tuple(nodes))
-    run.next_injection_id.return_value = 0
     run.mask.text = str
-    cut: Any = Cut(run, eligible, [])
+    events: list[str] = []
+    nemesis = Mock(begin=lambda step, fault: Cut(run, eligible, events, step))
 
     async def perform() -> None:
-        await asyncio.wait_for(Search(run, cut).run(), 60)
+        await asyncio.wait_for(Search(run, nemesis).run(), 60)
 
     asyncio.run(perform())
-    return list(cut.events)
+    return events
 
 
 def test_the_node_that_is_off_returns_if_the_others_acknowledge_nothing(

@@ -10,12 +10,12 @@ from msgspec.structs import replace
 from checkers.durability.lost_writes import Durability
 from harness.analysis.run_analysis import analyze
 from harness.api import Mode
-from harness.api.steps import FaultStep
 from harness.history.history import History
 from harness.record.recording import Recording
 from harness.record.result import RunResult
 from harness.run import final_reads, lifecycle
 from harness.scenario.scenario import Scenario
+from harness.scenario.timed_faults import TimedFault
 from harness.verdict import Verdict
 from tests.support.campaigns import black_box
 
@@ -24,7 +24,9 @@ CUT = Scenario(
 )
 
 
-def simulate(directory: Path, mode: Mode, *faults: FaultStep, cut: bool = True, **settings: Any) -> RunResult:
+def simulate(
+    directory: Path, mode: Mode, *faults: TimedFault, cut: bool = True, **settings: Any
+) -> RunResult:
     scenario = replace(CUT, mode=mode, settings=settings, faults=faults, final_power_cut=cut)
     directory.mkdir(exist_ok=True)
     return lifecycle.perform(Recording(directory, scenario))
@@ -47,7 +49,7 @@ def test_the_power_cut_shows_data_that_was_only_in_memory(tmp_path: Path) -> Non
 
 @pytest.mark.slow
 def test_the_final_power_cut_does_not_hide_a_failed_recovery(tmp_path: Path) -> None:
-    away = FaultStep(fault="kill", target="replica", at_s=0.2, for_s=0.5)
+    away = TimedFault(fault="kill", target="replica", at_s=0.2, for_s=0.5)
     result = simulate(tmp_path, Mode.SYNC, away, bug="never-leave-degraded", degrade_after_ms=100)
     assert [cause.key for cause in result.causes] == ["liveness/protection-returns"]
     assert [each.fault for each in result.injections] == ["kill"]
@@ -55,7 +57,7 @@ def test_the_final_power_cut_does_not_hide_a_failed_recovery(tmp_path: Path) -> 
 
 @pytest.mark.slow
 def test_the_power_cut_does_not_turn_an_earlier_help_of_the_operator_into_a_violation(tmp_path: Path) -> None:
-    result = simulate(tmp_path, Mode.QUORUM, FaultStep(fault="disk-loss", target="primary+holder", at_s=0.5))
+    result = simulate(tmp_path, Mode.QUORUM, TimedFault(fault="disk-loss", target="primary+holder", at_s=0.5))
     assert [each.fault for each in result.injections] == ["disk-loss", "promote", "power-cut"]
     assert result.verdict is Verdict.PASSED
 
@@ -86,11 +88,11 @@ def test_the_election_after_the_power_cut_is_no_failover(seed: int, tmp_path: Pa
 
 
 def test_a_failover_in_the_first_recovery_still_counts(tmp_path: Path) -> None:
-    lost = FaultStep(fault="disk-loss", target="primary", at_s=0.5)
+    lost = TimedFault(fault="disk-loss", target="primary", at_s=0.5)
     assert simulate(tmp_path, Mode.ASYNC, lost, failover="manual").failovers == 1
 
 
-ROT_ON_A_REPLICA = FaultStep(fault="bit-rot", target="n3", at_s=0.8, for_s=0.1)
+ROT_ON_A_REPLICA = TimedFault(fault="bit-rot", target="n3", at_s=0.8, for_s=0.1)
 
 
 @pytest.mark.slow
@@ -99,9 +101,9 @@ ROT_ON_A_REPLICA = FaultStep(fault="bit-rot", target="n3", at_s=0.8, for_s=0.1)
 )
 @pytest.mark.parametrize(("outlived", "verdict"), [(True, Verdict.INCONCLUSIVE), (False, Verdict.PASSED)])
 def test_a_fault_does_not_permit_the_loss_of_a_write_that_survived_it(
-    outlived: bool, verdict: Verdict, failover: str, more: tuple[FaultStep, ...]
+    outlived: bool, verdict: Verdict, failover: str, more: tuple[TimedFault, ...]
 ) -> None:
-    faults = (FaultStep(fault="disk-loss", target="primary", at_s=0.5), *more)
+    faults = (TimedFault(fault="disk-loss", target="primary", at_s=0.5), *more)
     run = black_box.simulate(replace(CUT, mode=Mode.ASYNC, faults=faults, settings={"failover": failover}))
     old = {each for op in run.history.until(run.injections[0].from_ns) for each in run.workload.writes(op)}
     history = History.of(

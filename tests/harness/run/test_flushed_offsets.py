@@ -51,7 +51,8 @@ def test_the_samples_of_a_real_node_show_that_it_lost_its_log(tmp_path: Path) ->
     scenario.write_text(
         "name: x\nmode: quorum\ntime_limit_s: 2\n"
         "settings: {bug: log-never-flushed, failover: manual}\n"
-        "faults: [{power-cut: {}, target: all, at_s: 1, for_s: 0.1, when: acknowledged}]\n"
+        "steps: [{sleep: 1}, {wait: next-write}, {power-cut: {}, target: all, as: cut},\n"
+        "        {sleep: 0.1}, {heal: cut}, {sleep: 0.9}]\n"
     )
     argv = [sys.executable, "-m", "harness", "run", "--results", str(tmp_path / "runs"), str(scenario)]
     subprocess.run(argv, stdout=subprocess.PIPE, check=False)

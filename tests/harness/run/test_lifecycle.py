@@ -17,7 +17,7 @@ from harness.api import LogComparison, ManualFailover
 from harness.api.capabilities import Killable, PowerControl
 from harness.api.contract import Contract, Failover, contract_for
 from harness.api.progress import ProgressHooks
-from harness.api.steps import FaultStep
+from harness.api.steps import Background, Sleep
 from harness.api.system import NodeStatus, Role
 from harness.api.workload import RESERVED
 from harness.errors import DamagedError, DirectoryError, MissingError, NodeError, UsageError
@@ -29,7 +29,8 @@ from harness.record.recording import Recording
 from harness.record.result import RunResult
 from harness.report import summary_text
 from harness.run import final_reads, lifecycle, phases, progress, recovery, signals
-from harness.run.nemesis import FaultSchedule
+from harness.run.nemesis import Nemesis
+from harness.scenario.timed_faults import TimedFault
 from harness.verdict import Verdict
 from tests.support.fakes.run import KILL, FakeRun
 from tests.support.fakes.small_disk import SmallDisk
@@ -114,7 +115,7 @@ def test_a_lost_write_is_a_violation(tmp_path: Path) -> None:
 
 
 def test_recovery_is_a_recorded_write_after_the_last_heal(tmp_path: Path) -> None:
-    fake = FakeRun(tmp_path, FaultStep(fault="kill", target="all", at_s=0.05))
+    fake = FakeRun(tmp_path, TimedFault(fault="kill", target="all", at_s=0.05))
     result = fake.execute()
     (injection,) = result.injections
     last = [
@@ -141,7 +142,7 @@ class StablePrimarySystem(FakeSystem):
 def test_a_failover_counts_if_the_final_reads_come_from_the_new_primary(
     tmp_path: Path, system: type[FakeSystem], failovers: int
 ) -> None:
-    fake = FakeRun(tmp_path, FaultStep(fault="kill", target="primary", at_s=0.05))
+    fake = FakeRun(tmp_path, TimedFault(fault="kill", target="primary", at_s=0.05))
     fake.system = system()
     result = fake.execute()
     assert result.verdict is Verdict.PASSED, fake.found(result)
@@ -156,7 +157,7 @@ def test_a_failover_counts_if_the_final_reads_come_from_the_new_primary(
 def test_one_more_write_follows_the_return_of_a_node_that_was_down_until_the_clients_stopped(
     tmp_path: Path, for_s: float | None, writes: int
 ) -> None:
-    fake = FakeRun(tmp_path, FaultStep(fault="kill", target="n2", at_s=0.05, for_s=for_s))
+    fake = FakeRun(tmp_path, TimedFault(fault="kill", target="n2", at_s=0.05, for_s=for_s))
     fake.execute()
     went = run_state.read(tmp_path)
     assert went is not None and went.stopped_ns is not None
@@ -222,7 +223,7 @@ def test_a_run_with_truncated_evidence_is_still_checked_and_warns(tmp_path: Path
 
 
 def test_a_run_is_skipped_if_the_machines_lack_a_capability(tmp_path: Path) -> None:
-    fake = FakeRun(tmp_path, FaultStep(fault="power-cut", target="n1", at_s=0.0), KILL)
+    fake = FakeRun(tmp_path, TimedFault(fault="power-cut", target="n1", at_s=0.0), KILL)
     fake.faults[0].needs = (PowerControl,)
     result = fake.execute()
     assert result.skipped == "power-cut needs machines that can lose power, but these machines have no plug"
@@ -269,7 +270,7 @@ def test_a_violation_outranks_a_fault_without_evidence(tmp_path: Path) -> None:
 
 
 def test_a_fault_scheduled_after_the_end_of_the_run_is_inconclusive(tmp_path: Path) -> None:
-    fake = FakeRun(tmp_path, FaultStep(fault="kill", target="n2", at_s=60))
+    fake = FakeRun(tmp_path, steps=(Background((Sleep(60), KILL.step)),))
     result = fake.execute()
     assert result.verdict is Verdict.INCONCLUSIVE
     assert result.injections[0].error == "the run ended before the fault was due"
@@ -277,7 +278,7 @@ def test_a_fault_scheduled_after_the_end_of_the_run_is_inconclusive(tmp_path: Pa
 
 @pytest.mark.parametrize("patience_s", [0.0, 30.0])
 def test_clients_continue_until_a_late_fault_is_injected(tmp_path: Path, patience_s: float) -> None:
-    fake = FakeRun(tmp_path, FaultStep(fault="kill", target="n2", at_s=0.05, for_s=0.1))
+    fake = FakeRun(tmp_path, TimedFault(fault="kill", target="n2", at_s=0.05, for_s=0.1))
     fake.prepare = lambda cluster: setattr(cluster, "patience_s", patience_s)
     gate = fake.faults[0].inject_gate = asyncio.Event()
 
@@ -485,13 +486,13 @@ def test_a_failed_teardown_is_only_a_warning(tmp_path: Path) -> None:
 def test_machines_are_torn_down_even_if_healing_breaks(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def broken(schedule: FaultSchedule) -> None:
-        raise RuntimeError("a defect of the schedule")
+    async def broken(nemesis: Nemesis) -> None:
+        raise RuntimeError("a defect of the nemesis")
 
-    monkeypatch.setattr(FaultSchedule, "heal_all", broken)
-    fake = FakeRun(tmp_path, FaultStep(fault="kill", target="n2", at_s=60))
+    monkeypatch.setattr(Nemesis, "heal_all", broken)
+    fake = FakeRun(tmp_path)
     result = fake.execute()
-    assert (result.verdict, result.error) == (Verdict.ERROR, "RuntimeError: a defect of the schedule")
+    assert (result.verdict, result.error) == (Verdict.ERROR, "RuntimeError: a defect of the nemesis")
     assert fake.cluster.downs == 1
 
 
@@ -557,7 +558,7 @@ def test_an_interrupted_run_still_reports_its_violation(tmp_path: Path) -> None:
 
 
 def test_the_second_interrupt_heals_and_stops(tmp_path: Path) -> None:
-    fake = FakeRun(tmp_path, FaultStep(fault="kill", target="n2", at_s=0.0), time_limit_s=60.0)
+    fake = FakeRun(tmp_path, TimedFault(fault="kill", target="n2", at_s=0.0), time_limit_s=60.0)
 
     async def beside(run: "asyncio.Task[RunResult]") -> None:
         while not fake.faults[0].held:
@@ -644,7 +645,7 @@ def test_a_disconnect_that_hangs_does_not_block_the_teardown(
 
 @pytest.mark.parametrize("phase", ["up", "start", "run", "recover", "read"])
 def test_being_cancelled_heals_tears_down_and_keeps_the_record(tmp_path: Path, phase: str) -> None:
-    fake = FakeRun(tmp_path, FaultStep(fault="kill", target="n2", at_s=0.0))
+    fake = FakeRun(tmp_path, TimedFault(fault="kill", target="n2", at_s=0.0))
     fake.prepare = lambda cluster: setattr(cluster, "up_gate", asyncio.Event() if phase == "up" else None)
     reached = asyncio.Event()
     fake.hooks = PhaseHook(phase, reached.set)
@@ -678,7 +679,7 @@ def test_a_full_disk_under_the_history_ends_the_run_cleanly(
         return self.adopt(path, disks[path.name])
 
     monkeypatch.setattr(Spool, "open", small)
-    fake = FakeRun(tmp_path, FaultStep(fault="kill", target="n2", at_s=0.0), rate=0.0, time_limit_s=30.0)
+    fake = FakeRun(tmp_path, TimedFault(fault="kill", target="n2", at_s=0.0), rate=0.0, time_limit_s=30.0)
     result = fake.execute()
     assert result.verdict is Verdict.ERROR
     assert "history.jsonl: No space left on device" in (result.error or "")

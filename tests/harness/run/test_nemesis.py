@@ -1,8 +1,8 @@
 import asyncio
-import contextlib
 from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -10,7 +10,6 @@ from harness.api.fault import World
 from harness.api.injection import Effect, Evidence, Injection, idle
 from harness.api.machine import ClusterConfig
 from harness.api.progress import ProgressHooks
-from harness.api.steps import Condition, FaultStep, Precondition, PreconditionKind
 from harness.api.system import NodeStatus
 from harness.errors import DamagedError, NodeError
 from harness.history.history import Clock, Origin
@@ -21,25 +20,22 @@ from harness.record import recording
 from harness.record.recording import InjectionLog
 from harness.run import targets
 from harness.run.fault_coordinator import FaultCoordinator
-from harness.run.nemesis import FaultSchedule
+from harness.run.nemesis import Nemesis
+from harness.run.sequencer import Sequencer
 from harness.run.targets import ResolvedTargets, Suits, Targets
+from harness.scenario import timed_faults
+from harness.scenario.timed_faults import TimedFault
 from tests.support.fakes.store import FakeCluster, FakeSystem, KillFault
 
 
-def step(at_s: float = 0.0, target: str | None = "n1", **more: object) -> FaultStep:
-    return FaultStep(fault="kill", target=target, at_s=at_s, **more)  # type: ignore[arg-type]
-
-
-async def never(condition: Condition) -> None:
-    await asyncio.Event().wait()
+def step(at_s: float = 0.0, target: str | None = "n1", **more: object) -> TimedFault:
+    return TimedFault(fault="kill", target=target, at_s=at_s, **more)  # type: ignore[arg-type]
 
 
 class FakeSchedule:
-    """A schedule on a running fake cluster."""
+    """Timed faults on a running fake cluster."""
 
-    def __init__(
-        self, plan: list[tuple[FaultStep, KillFault]], spool: Spool, directory: Path, patience_s: float = 0.0
-    ) -> None:
+    def __init__(self, plan: list[tuple[TimedFault, KillFault]], spool: Spool, directory: Path) -> None:
         self.system = FakeSystem()
         self.cluster = FakeCluster(ClusterConfig(names=self.system.nodes, directory=directory))
         self.system.machines = self.cluster.machines
@@ -48,17 +44,17 @@ class FakeSchedule:
         self.clock = Clock(Origin.now())
         self.log = InjectionLog(spool.open(directory / "injections.jsonl"), ProgressHooks(), Mask())
         self.targets = Targets(self.system, self.system.nodes, primary="n1")
-        self.schedule = FaultSchedule(
-            plan,
+        self.nemesis = Nemesis(
             world=FaultCoordinator(cluster=self.cluster, system=self.system),
             targets=self.targets,
             clock=self.clock,
             log=self.log,
             seed=7,
-            wait_for=never,
             next_id=lambda: len(plan),
-            patience_s=patience_s,
         )
+        steps, ids = timed_faults.translate([timed for timed, _ in plan], 99, slow=False)
+        self.plan = dict(enumerate((timed.step, fault) for timed, fault in plan))
+        self.sequencer = Sequencer(steps, ids, self.plan, self.nemesis, Mock(), record=Mock())
 
     async def until(self, condition: Callable[[], bool], reason: str) -> None:
         end = asyncio.get_running_loop().time() + 10
@@ -68,63 +64,35 @@ class FakeSchedule:
 
 
 def run_schedule(
-    plan: list[tuple[FaultStep, KillFault]],
+    plan: list[tuple[TimedFault, KillFault]],
     directory: Path,
     steer: Callable[[FakeSchedule], Awaitable[None]],
-    *,
-    patience_s: float = 0.0,
 ) -> tuple[Injection, ...]:
     """Run the schedule and return the injections, which must be on disk as they are in memory."""
 
     async def main() -> tuple[Injection, ...]:
         with Spool() as spool:
-            fake = FakeSchedule(plan, spool, directory, patience_s)
-            fake.schedule.start(fake.clock.now_ns())
+            fake = FakeSchedule(plan, spool, directory)
+            fake.sequencer.start()
             async with asyncio.timeout(30):
                 await steer(fake)
+                await fake.sequencer.close()
             return fake.log.injections
 
     injections = asyncio.run(main())
     assert recording.read_injections(directory / "injections.jsonl") == injections
-    return injections
+    return tuple(sorted(injections, key=lambda injection: injection.id))
 
 
 async def to_the_end(fake: FakeSchedule) -> None:
     await fake.until(
         lambda: (
             all(injection.until_ns or injection.error for injection in fake.log.injections)
-            and len(fake.log.injections) == len(fake.schedule.plan)
+            and len(fake.log.injections) == len(fake.plan)
         ),
         "all injections to end",
     )
-    await fake.schedule.heal_all()
-
-
-def test_the_end_of_the_run_ends_every_wait_for_a_condition(tmp_path: Path) -> None:
-    async def steer(fake: FakeSchedule) -> None:
-        await fake.schedule.wait_for_faults(due_by_s=0.005)
-        await fake.schedule.heal_all()
-
-    holding = step(for_s=0.001, until=Condition.NEW_PRIMARY, wait_s=3600)
-    waiting = step(at_s=0.01, when=Condition.CAUGHT_UP, wait_s=3600)
-    first, second = run_schedule([(holding, KillFault()), (waiting, KillFault())], tmp_path, steer)
-    assert first.injection_proven and first.heal_proven and second.idle
-
-
-def test_a_quiet_step_pauses_the_clients_as_soon_as_its_preconditions_are_met(tmp_path: Path) -> None:
-    targets_known = []
-
-    async def steer(fake: FakeSchedule) -> None:
-        def rest(single_writes: int) -> contextlib.nullcontext[None]:
-            targets_known.append(bool(fake.log.injections))
-            return contextlib.nullcontext()
-
-        fake.schedule.rest = rest
-        await to_the_end(fake)
-
-    quiet = step(for_s=0.001, quiet=True, before=(Precondition(PreconditionKind.ACKNOWLEDGED),))
-    run_schedule([(quiet, KillFault())], tmp_path, steer)
-    assert targets_known == [False, True]
+    await fake.nemesis.heal_all()
 
 
 def test_a_promotion_ends_at_once(tmp_path: Path) -> None:
@@ -145,10 +113,10 @@ def test_a_node_that_evidence_shows_as_affected_becomes_a_target(tmp_path: Path)
 
 def test_an_injection_records_its_evidence_and_times_from_injection_to_heal(tmp_path: Path) -> None:
     fault = KillFault()
-    (injection,) = run_schedule(
-        [(step(0.01, None, for_s=0.02, bind="first", options={"a": 1}), fault)], tmp_path, to_the_end
-    )
-    assert (injection.id, injection.name, injection.fault, injection.detail) == (0, "first", "kill", "a: 1")
+    timed = TimedFault(fault="flaky", at_s=0.01, for_s=0.02, name="first", options={"delay_ms": 1})
+    (injection,) = run_schedule([(timed, fault)], tmp_path, to_the_end)
+    assert (injection.id, injection.name, injection.fault) == (0, "first", "flaky")
+    assert injection.detail == "delay: 1 ms"
     assert (injection.targets, fault.injected) == (("n1",), [("n1",)])
     assert injection.injection_proven
     assert injection.heal_proven
@@ -215,7 +183,7 @@ def test_a_fault_without_a_duration_lasts_until_all_faults_are_healed(tmp_path: 
     async def steer(fake: FakeSchedule) -> None:
         await fake.until(lambda: all(fault.held for fault in faults), "both to be injected")
         assert not any(machine.running for machine in list(fake.cluster.machines.values())[:2])
-        await fake.schedule.heal_all()
+        await fake.nemesis.heal_all()
         assert all(machine.running for machine in fake.cluster.machines.values())
 
     injections = run_schedule([(step(0, "n1"), faults[0]), (step(0, "n2"), faults[1])], tmp_path, steer)
@@ -229,7 +197,7 @@ def test_a_slow_heal_delays_no_other(tmp_path: Path) -> None:
     async def steer(fake: FakeSchedule) -> None:
         await slow.healing.wait()
         await fake.until(lambda: any(injection.until_ns for injection in fake.log.injections), "a heal")
-        assert [injection.until_ns is None for injection in fake.log.injections] == [True, False]
+        assert [fake.log.get(id_).until_ns is None for id_ in fake.plan] == [True, False]
         assert slow.heal_gate is not None
         slow.heal_gate.set()
         await to_the_end(fake)
@@ -244,7 +212,7 @@ def test_a_slow_injection_delays_no_heal(tmp_path: Path) -> None:
     async def steer(fake: FakeSchedule) -> None:
         await fake.until(lambda: quick.heals == 1, "the quick fault's heal")
         assert slow.heals == 0
-        healing = asyncio.create_task(fake.schedule.heal_all())
+        healing = asyncio.create_task(fake.nemesis.heal_all())
         await asyncio.sleep(0)
         assert not healing.done()
         assert slow.inject_gate is not None
@@ -262,8 +230,8 @@ def test_an_interrupt_breaks_injections_off_and_heals(tmp_path: Path) -> None:
 
     async def steer(fake: FakeSchedule) -> None:
         await fake.until(lambda: bool(stuck.injected), "the injection to begin")
-        fake.schedule.interrupt()
-        await fake.schedule.heal_all()
+        fake.nemesis.interrupt()
+        await fake.nemesis.heal_all()
 
     (injection,) = run_schedule([(step(), stuck)], tmp_path, steer)
     assert injection.error == "the injection was interrupted"
@@ -318,7 +286,7 @@ def test_a_search_for_targets_that_hangs_does_not_hold_up_the_end(tmp_path: Path
     async def steer(fake: FakeSchedule) -> None:
         fake.targets.resolve = hangs  # type: ignore[method-assign]
         await asked.wait()
-        await fake.schedule.heal_all()
+        await fake.nemesis.heal_all()
 
     (injection,) = run_schedule([(step(0, "primary"), fault)], tmp_path, steer)
     assert injection.error == "the run ended before its targets were found"
@@ -333,7 +301,7 @@ def test_an_injection_that_is_cancelled_is_healed_first(tmp_path: Path, moment: 
 
     async def steer(fake: FakeSchedule) -> None:
         await fake.until(lambda: bool(fault.injected if moment == "inject" else fault.held), "the injection")
-        (task,) = fake.schedule._tasks
+        (task,) = fake.nemesis._tasks.values()
         task.cancel()
         await asyncio.wait({task})
 
@@ -380,7 +348,7 @@ def test_a_heal_gets_more_time_if_the_server_starts_slowly(
 ) -> None:
     monkeypatch.setattr("harness.run.nemesis.HEAL_S", 0.01)
     monkeypatch.setattr("harness.run.nemesis.HEAL_PAUSE_S", 0.0)
-    monkeypatch.setitem(globals(), "FaultSchedule", partial(FaultSchedule, restart_s=0.02))
+    monkeypatch.setitem(globals(), "Nemesis", partial(Nemesis, restart_s=0.02))
     fault = KillFault()
     fault.heal_gate = asyncio.Event()
     (injection,) = run_schedule([(step(for_s=0.0), fault)], tmp_path, to_the_end)
@@ -408,7 +376,7 @@ def test_a_step_that_was_not_due_is_not_injected(tmp_path: Path) -> None:
     fault = KillFault()
 
     async def steer(fake: FakeSchedule) -> None:
-        await fake.schedule.heal_all()
+        await fake.nemesis.heal_all()
 
     (injection,) = run_schedule([(step(60.0), fault)], tmp_path, steer)
     assert injection.error == "the run ended before the fault was due"
@@ -418,7 +386,7 @@ def test_a_step_that_was_not_due_is_not_injected(tmp_path: Path) -> None:
 def test_a_later_step_hits_what_an_earlier_one_did(tmp_path: Path) -> None:
     faults = [KillFault(), KillFault()]
     plan = [
-        (step(0, "replica", for_s=0.0, bind="victim"), faults[0]),
+        (step(0, "replica", for_s=0.0, name="victim"), faults[0]),
         (step(0.01, "$victim", for_s=0.0), faults[1]),
     ]
     first, second = run_schedule(plan, tmp_path, to_the_end)
@@ -432,14 +400,14 @@ def test_healing_goes_on_when_its_caller_is_cancelled(tmp_path: Path) -> None:
 
     async def steer(fake: FakeSchedule) -> None:
         await fake.until(lambda: bool(fault.held), "the injection")
-        healing = asyncio.create_task(fake.schedule.heal_all())
+        healing = asyncio.create_task(fake.nemesis.heal_all())
         await fault.healing.wait()
         healing.cancel()
         with pytest.raises(asyncio.CancelledError):
             await healing
         assert fault.heal_gate is not None
         fault.heal_gate.set()
-        await fake.schedule.heal_all()
+        await fake.nemesis.heal_all()
 
     (injection,) = run_schedule([(step(), fault)], tmp_path, steer)
     assert injection.heal_proven
@@ -457,41 +425,3 @@ def test_damage_in_the_injection_log_is_reported_with_its_line(tmp_path: Path) -
         recording.read_injections(path)
     with pytest.raises(DamagedError, match="No such file"):
         recording.read_injections(tmp_path / "none")
-
-
-class SlowFault(KillFault):
-    """Takes longer to inject and to heal than the whole scenario lasts."""
-
-    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
-        await asyncio.sleep(0.3)
-        return await super().inject(world, targets)
-
-    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
-        await asyncio.sleep(0.3)
-        return await super().heal(world, targets)
-
-
-@pytest.mark.slow
-def test_slow_machines_keep_the_order_and_the_pauses_of_a_scenario(tmp_path: Path) -> None:
-    fails, too_late = KillFault(), KillFault()
-    fails.fail["inject"] = NodeError("no")
-    plan = [
-        (step(0.0, for_s=0.1), SlowFault()),
-        (step(0.0, target="n2", for_s=0.02), fails),
-        (step(0.05, target="n3", for_s=0.01), SlowFault()),
-        (step(0.15, target="n2", for_s=0.02), SlowFault()),
-        (step(0.17, target="n3"), KillFault()),
-        (step(60.0), too_late),
-    ]
-
-    async def steer(fake: FakeSchedule) -> None:
-        await fake.schedule.reach(0.2)
-        await fake.schedule.heal_all()
-
-    outer, beside, inner, last, tied, _ = run_schedule(plan, tmp_path, steer, patience_s=5.0)
-    assert beside.from_ns < outer.injected_ns, "steps of the same moment start together"
-    assert inner.from_ns - outer.injected_ns >= 45_000_000
-    assert inner.until_ns < outer.healing_ns
-    assert last.from_ns - outer.until_ns >= 45_000_000
-    assert last.until_ns <= tied.from_ns, "a heal precedes a step of the same moment"
-    assert tied.injected_ns and not too_late.injected

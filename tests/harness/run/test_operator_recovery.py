@@ -7,12 +7,12 @@ from typing import Any
 import pytest
 
 from harness.api.contract import Mode
-from harness.api.steps import FaultStep
 from harness.record.recording import Recording
 from harness.record.result import RunResult
 from harness.report import run_page
 from harness.run import lifecycle, recovery
 from harness.scenario.scenario import Scenario
+from harness.scenario.timed_faults import TimedFault
 from harness.verdict import Verdict
 
 pytestmark = pytest.mark.slow
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.slow
 STORE = Path(__file__).parents[3] / "nodes" / "reference"
 
 
-def simulate(directory: Path, *steps: FaultStep, mode: Mode = Mode.QUORUM, **settings: Any) -> RunResult:
+def simulate(directory: Path, *steps: TimedFault, mode: Mode = Mode.QUORUM, **settings: Any) -> RunResult:
     scenario = Scenario(
         name="rescue",
         mode=mode,
@@ -36,9 +36,9 @@ def simulate(directory: Path, *steps: FaultStep, mode: Mode = Mode.QUORUM, **set
     return lifecycle.perform(Recording(directory / "run", scenario))
 
 
-def lose(*nodes: str, at_s: float = 2.0) -> tuple[FaultStep, ...]:
+def lose(*nodes: str, at_s: float = 2.0) -> tuple[TimedFault, ...]:
     """Return the loss of several disks at the same time, so that none catches up before the next is destroyed."""
-    return tuple(FaultStep(fault="disk-loss", target=node, at_s=at_s, for_s=0.5) for node in nodes)
+    return tuple(TimedFault(fault="disk-loss", target=node, at_s=at_s, for_s=0.5) for node in nodes)
 
 
 def patch_store(directory: Path, module: str, before: str, after: str) -> str:
@@ -84,7 +84,7 @@ def store_without_elections(directory: Path) -> str:
 
 
 def test_no_operator_acts_in_a_cluster_that_can_elect_a_primary(tmp_path: Path) -> None:
-    kill = FaultStep(fault="kill", target="primary", at_s=2, for_s=0.5)
+    kill = TimedFault(fault="kill", target="primary", at_s=2, for_s=0.5)
     result = simulate(tmp_path, kill, code=store_without_elections(tmp_path))
     assert [injection.fault for injection in result.injections] == ["kill"]
     assert check(result, "liveness").verdict is Verdict.FAILED
@@ -93,7 +93,7 @@ def test_no_operator_acts_in_a_cluster_that_can_elect_a_primary(tmp_path: Path) 
 CAUGHT_UP = (
     *lose("n3", at_s=0.5),
     *lose("n2", at_s=3),
-    FaultStep(fault="kill", target="n1", at_s=3, for_s=0.5),
+    TimedFault(fault="kill", target="n1", at_s=3, for_s=0.5),
 )
 """Two disks are lost, but n3 has its vote again before the second is."""
 

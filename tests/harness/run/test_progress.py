@@ -10,6 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from harness.api import Mode, NodeStatus, Role
+from harness.api.steps import Repeat, Sleep
 from harness.run import progress, status
 from harness.run.progress import LagMeter
 from harness.scenario.scenario import Scenario
@@ -38,12 +39,17 @@ def test_lag_counts_what_a_replica_has_stored_but_not_applied() -> None:
     assert [(sample.offset, sample.lag_s) for sample in samples] == [(30, 0), (30, 1), (30, 2)]
 
 
-def test_the_remaining_time_includes_the_search_for_crash_points() -> None:
-    scenario, file = Scenario(name="x", mode=Mode.QUORUM, time_limit_s=2, crash_points_s=60), Mock()
+@pytest.mark.parametrize(
+    ("steps", "left_s"),
+    [((), 62), ((Sleep(1),), 62), ((Repeat((Sleep(3),), 4),), 72), ((Repeat((Sleep(3),), within_s=30),), 90)],
+)
+def test_the_remaining_time_includes_the_steps_and_the_search_for_crash_points(steps, left_s) -> None:
+    scenario = Scenario(name="x", mode=Mode.QUORUM, time_limit_s=2, crash_points_s=60, steps=steps)
+    file = Mock()
     log = progress.ProgressLog(Mock(scenario=scenario), file, Mock())
     log.on_start(Mock(now_ns=lambda: 0), simulated=False)
     log.on_phase("run")
-    assert json.loads(file.append.call_args.args[0])["left_s"] == 62
+    assert json.loads(file.append.call_args.args[0])["left_s"] == left_s
 
 
 class Campaigning(FakeSystem):

@@ -11,20 +11,20 @@ from faults.base import ensure_running
 from harness.api import Effect, Mode, NamedProcesses, NodeError, NodeStatus, Role, Traits, contract_for
 from harness.api.injection import Evidence, Injection
 from harness.api.machine import UnexpectedExit
-from harness.api.steps import FaultStep
 from harness.record.recording import Recording
 from harness.record.result import RunResult
 from harness.record.summary import summarize
 from harness.report import summary_text
 from harness.run import fault_coordinator, lifecycle, rebuilds
 from harness.scenario.scenario import Scenario
+from harness.scenario.timed_faults import TimedFault
 from harness.verdict import Verdict
 from nodes.systems.reference import ReferenceSystem
 
 RECORD = {"record": True}
 
 
-def simulate(directory: Path, *steps: FaultStep, mode: Mode, failover: str = "automatic") -> RunResult:
+def simulate(directory: Path, *steps: TimedFault, mode: Mode, failover: str = "automatic") -> RunResult:
     scenario = Scenario(
         name="rebuild",
         mode=mode,
@@ -40,10 +40,10 @@ def simulate(directory: Path, *steps: FaultStep, mode: Mode, failover: str = "au
 def test_a_damaged_node_is_rebuilt_during_the_run_once_the_intact_node_is_back(tmp_path):
     result = simulate(
         tmp_path,
-        FaultStep(fault="kill", target="n3", at_s=0.5, for_s=2),
-        FaultStep(fault="kill", target="n1", at_s=2, for_s=2.5),
-        FaultStep(fault="kill", target="n2", at_s=2, for_s=0.5),
-        FaultStep(fault="bit-rot", options=RECORD, target="n2", at_s=2.2, for_s=0.1),
+        TimedFault(fault="kill", target="n3", at_s=0.5, for_s=2),
+        TimedFault(fault="kill", target="n1", at_s=2, for_s=2.5),
+        TimedFault(fault="kill", target="n2", at_s=2, for_s=0.5),
+        TimedFault(fault="bit-rot", options=RECORD, target="n2", at_s=2.2, for_s=0.1),
         mode=Mode.QUORUM,
     )
     assert (result.verdict, result.lost) == (Verdict.PASSED, 0)
@@ -69,8 +69,8 @@ def test_a_damaged_node_is_rebuilt_during_the_run_once_the_intact_node_is_back(t
 def test_a_replica_is_promoted_before_a_damaged_manual_primary_is_rebuilt(tmp_path):
     result = simulate(
         tmp_path,
-        FaultStep(fault="kill", target="n1", at_s=2, for_s=0.5),
-        FaultStep(fault="bit-rot", options=RECORD, target="n1", at_s=2.2, for_s=0.1),
+        TimedFault(fault="kill", target="n1", at_s=2, for_s=0.5),
+        TimedFault(fault="bit-rot", options=RECORD, target="n1", at_s=2.2, for_s=0.1),
         mode=Mode.SEMI_SYNC,
         failover="manual",
     )
@@ -91,7 +91,7 @@ def test_a_replica_is_promoted_if_a_damaged_manual_primary_waits_as_a_replica(tm
 
     monkeypatch.setattr(ReferenceSystem, "status", status)
     monkeypatch.setattr(rebuilds, "_WAIT_S", 1.0)
-    damage = FaultStep(fault="bit-rot", options=RECORD, target="n1", at_s=1, for_s=0.1)
+    damage = TimedFault(fault="bit-rot", options=RECORD, target="n1", at_s=1, for_s=0.1)
     result = simulate(tmp_path, damage, mode=Mode.SEMI_SYNC, failover="manual")
     assert result.injections[-1].detail == "because n1 refused to work"
 
@@ -238,8 +238,8 @@ def is_n2_stuck(
 def test_the_only_node_is_never_erased(tmp_path, monkeypatch):
     monkeypatch.setattr(rebuilds, "_WAIT_S", 0.5)
     steps = (
-        FaultStep(fault="kill", target="n1", at_s=2, for_s=0.5),
-        FaultStep(fault="bit-rot", options=RECORD, target="n1", at_s=2.2, for_s=0.1),
+        TimedFault(fault="kill", target="n1", at_s=2, for_s=0.5),
+        TimedFault(fault="bit-rot", options=RECORD, target="n1", at_s=2.2, for_s=0.1),
     )
     scenario = Scenario(
         name="x", mode=Mode.ASYNC, nodes=1, backend="sim", rate=20, time_limit_s=4, faults=steps

@@ -3,13 +3,13 @@
 from harness.analysis import run_analysis
 from harness.api.checker import Limits
 from harness.api.contract import StorageRules
-from harness.api.steps import FaultStep
 from harness.batch.suite import ListedRuns
 from harness.cli import batch_output
 from harness.cli.display import Display
 from harness.record.recording import Recording
 from harness.record.summary import summarize
 from harness.report import batch_report, markdown, summary_text
+from harness.scenario.timed_faults import TimedFault
 from harness.verdict import Verdict
 from tests.support.fakes.batch import batch, entry, planned
 from tests.support.fakes.run import FakeRun
@@ -26,7 +26,7 @@ class Repairing(FakeSystem):
 
 
 def test_a_run_with_a_repair_passes_with_a_note(tmp_path, capsys):
-    fake = FakeRun(tmp_path, FaultStep(fault="kill", target="n2", at_s=0.1, for_s=0.05))
+    fake = FakeRun(tmp_path, TimedFault(fault="kill", target="n2", at_s=0.1, for_s=0.05))
     fake.system = Repairing()
     result = fake.execute()
     (repair,) = result.repairs

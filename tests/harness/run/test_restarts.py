@@ -18,11 +18,11 @@ from harness.analysis import run_analysis
 from harness.api import Failover, Mode, NodeError, Reply, server_failures
 from harness.api.capabilities import Activity
 from harness.api.machine import UnexpectedExit
-from harness.api.steps import FaultStep
 from harness.record.recording import Recording
 from harness.record.summary import summarize
 from harness.report import summary_text
 from harness.run import absences, final_reads, recovery
+from harness.scenario.timed_faults import TimedFault
 from harness.verdict import Verdict
 from tests.support.fakes.run import FakeRun
 from tests.support.fakes.store import FakeSystem
@@ -58,7 +58,7 @@ class Exiting(FakeSystem):
 
 
 def execute(directory, system, recovery_s=2.0):
-    kill = FaultStep(fault="kill", target="all", at_s=0.1, for_s=0.05)
+    kill = TimedFault(fault="kill", target="all", at_s=0.1, for_s=0.05)
     fake = FakeRun(directory, kill, nodes=len(system.nodes), recovery_s=recovery_s)
     fake.system, fake.workload.checkers = system, ("durability", "liveness")
     result = fake.execute()

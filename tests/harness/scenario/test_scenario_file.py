@@ -13,21 +13,18 @@ from checkers.expectations import table
 from harness import plugins
 from harness.api.checker import Expectation, met
 from harness.api.contract import Mode
-from harness.api.steps import FaultStep
 from harness.api.system import SystemConfig
 from harness.errors import SettingError, UsageError
 from harness.scenario import overrides, scenario_file
 from harness.scenario.scenario import Scenario
+from harness.scenario.timed_faults import TimedFault
 from harness.scenario.yaml_document import ScenarioError
 from nodes.backends.local.backend import LocalBackend
 from tests.support.fakes.store import Appends, KillFault, StubSystem
 
 MODES = "async, semi_sync, semi_sync_memory, sync, quorum, hybrid"
 FAULTS = "kill, partition, pause, promote"
-STEP = (
-    "target, at_s, for_s, when, until, before, during, wait_s, optional, quiet, punctual, every_s, repeat, "
-    "as, or"
-)
+STEP = "target, at_s, for_s, every_s, as, or"
 ROLES = (
     "primary, last-primary, new-primary, candidate, replica, replicas, spare, needed, holder, slowest, "
     "most-advanced, least-advanced, successor, next, others, minority, majority, all"
@@ -139,16 +136,16 @@ def test_a_file_is_read_into_a_scenario() -> None:
         time_limit_s=6.0,
         seed=1,
         faults=(
-            FaultStep(
+            TimedFault(
                 fault="partition",
                 target="primary",
                 at_s=1.5,
                 for_s=2.0,
-                bind="cut",
+                name="cut",
                 options={"shape": "bridge"},
             ),
-            FaultStep(fault="kill", target="primary+n2", at_s=2.0),
-            FaultStep(fault="pause", otherwise="kill", target="$cut", at_s=2.5),
+            TimedFault(fault="kill", target="primary+n2", at_s=2.0),
+            TimedFault(fault="pause", otherwise="kill", target="$cut", at_s=2.5),
         ),
         expect={"loss": "shown"},
     )
@@ -217,7 +214,8 @@ WRONG: dict[str, tuple[str, list[str]]] = {
             "nodes, backend, ip, disk_mb, auto_da_alloc, config, compose, settings, guarantee, workload, "
             "time_limit_s, operation_timeout_s, "
             "keep_clients, "
-            "ready_s, recovery_s, log_limit_mb, seed, faults, final_power_cut, unflushed_setup, trace_files, "
+            "ready_s, "
+            "recovery_s, log_limit_mb, seed, steps, faults, final_power_cut, unflushed_setup, trace_files, "
             "crash_points_s, crash_point_share, does_not_apply, generated, checkers, expect"
         ],
     ),
@@ -363,14 +361,6 @@ WRONG: dict[str, tuple[str, list[str]]] = {
         "name: x\nmode: async\nfaults:\n  - {kill: {}, at_s: 1, for_s: 0}\n",
         ["s.yaml:4:32: faults.0.for_s: 0 is not allowed; allowed: a number above 0, at most 1000000"],
     ),
-    "a heal that waits but has no time": (
-        "name: x\nmode: async\nfaults:\n  - {kill: {}, at_s: 1, until: new-primary}\n",
-        ["s.yaml:4:32: faults.0.until: needs for_s, the minimum duration of the fault"],
-    ),
-    "a wait for nothing": (
-        "name: x\nmode: async\nfaults:\n  - {kill: {}, at_s: 1, wait_s: 2}\n",
-        ["s.yaml:4:33: faults.0.wait_s: needs a condition to wait for: when or until"],
-    ),
     "fault options as a word": (
         "name: x\nmode: async\nfaults:\n  - {kill: hard, at_s: 1}\n",
         ["s.yaml:4:12: faults.0.kill: 'hard' is not a mapping of names to values"],
@@ -404,11 +394,13 @@ WRONG: dict[str, tuple[str, list[str]]] = {
     "a name that no step has": (
         "name: x\nmode: async\nfaults:\n  - {kill: {}, at_s: 1, as: down}\n"
         "  - {pause: {}, target: $dwn, at_s: 2}\n",
-        ["s.yaml:5:25: faults.1.target: no step is called '$dwn'; did you mean '$down'? allowed: $down"],
+        [
+            "s.yaml:5:25: faults.1.target: no earlier step is called '$dwn'; did you mean '$down'? allowed: $down"
+        ],
     ),
     "a name where no step has one": (
         "name: x\nmode: async\nfaults:\n  - {pause: {}, target: $cut, at_s: 2}\n",
-        ["s.yaml:4:25: faults.0.target: no step is called '$cut'; no step has a name (as: …)"],
+        ["s.yaml:4:25: faults.0.target: no earlier step is called '$cut'; name an injection with `as`"],
     ),
     "a name that comes too late": (
         "name: x\nmode: async\nfaults:\n  - {pause: {}, target: $cut, at_s: 1}\n"
@@ -447,7 +439,7 @@ WRONG: dict[str, tuple[str, list[str]]] = {
             "s.yaml:4:1: bogus: unknown field; allowed: name, description, system, mode, nodes, backend, ip, "
             "disk_mb, auto_da_alloc, config, compose, settings, guarantee, workload, time_limit_s, "
             "operation_timeout_s, keep_clients, ready_s, "
-            "recovery_s, log_limit_mb, seed, faults, final_power_cut, unflushed_setup, trace_files, "
+            "recovery_s, log_limit_mb, seed, steps, faults, final_power_cut, unflushed_setup, trace_files, "
             "crash_points_s, crash_point_share, does_not_apply, generated, checkers, expect",
             f"s.yaml:2:7: mode: 'asinc' is not known; did you mean 'async'? allowed: {MODES}",
             "s.yaml:3:8: nodes: 0 is not allowed; allowed: a whole number from 1 to 99",
@@ -615,7 +607,7 @@ scenarios = st.builds(
     seed=st.integers(0, 2**63 - 1),
     faults=st.lists(
         st.builds(
-            FaultStep,
+            TimedFault,
             fault=st.sampled_from(["kill", "pause"]),
             target=st.none() | st.sampled_from(["primary", "n1+n3", "all"]),
             at_s=times,
@@ -647,22 +639,13 @@ faults:
 
 def test_steps_recur_in_whole_rounds_and_names_refer_to_their_own_round() -> None:
     scenario = scenario_file.parse(RECURRING, "s.yaml")
-    assert [(step.at_s, step.bind or step.target) for step in scenario.faults] == [
+    assert [(step.at_s, step.name or step.target) for step in scenario.faults] == [
         (1, "paused"),
         (7, "$paused+n1"),
         (11, "paused.2"),
         (17, "$paused.2+n1"),
     ]
     assert scenario_file.parse(scenario_file.dump(scenario), "s.yaml") == scenario
-
-
-@pytest.mark.parametrize("field", ["before", "during"])
-def test_the_preconditions_of_a_recurring_step_refer_to_their_own_round(field: str) -> None:
-    text = RECURRING.replace("at_s: 7", f"at_s: 7, {field}: [{{that: ran, of: paused, after: paused}}]")
-    names = [
-        each.names for step in scenario_file.parse(text, "s.yaml").faults for each in getattr(step, field)
-    ]
-    assert names == [("paused", "paused"), ("paused.2", "paused.2")]
 
 
 def test_a_step_cannot_recur_without_bounds() -> None:
@@ -677,7 +660,6 @@ def test_a_step_cannot_recur_without_bounds() -> None:
         ("faults: [{kill: {}, Duration-ms: 1}]", "for_s"),
         ("faults: [{kill: {}, start: 1}]", "at_s"),
         ("faults: [{kill: {}, interval_s: 1}]", "every_s"),
-        ("faults: [{kill: {}, durin: []}]", "during"),
         ("duration: 3", "time_limit_s"),
         ("workload: {name: append, concurrency: 3}", "clients"),
     ],

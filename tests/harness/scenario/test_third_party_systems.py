@@ -52,7 +52,7 @@ def test_a_system_that_offers_nothing_gets_faults_and_keeps_its_settings(theirs:
     assert not assembly.can_simulate(system) and not target.bugs(system)
     for seed in range(10):
         generated = scenarios.scenario(seed, scenarios.FuzzTarget(system=system, settings={"pages": 7}))
-        assert generated.faults and (generated.system, generated.settings) == (system, {"pages": 7})
+        assert generated.injections and (generated.system, generated.settings) == (system, {"pages": 7})
 
 
 def test_querying_a_recorded_system_name_does_not_execute_its_file(tmp_path: Path) -> None:

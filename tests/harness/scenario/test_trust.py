@@ -9,11 +9,12 @@ from harness import api
 from harness.api.compose import Compose
 from harness.api.configuration import Configuration
 from harness.api.options import OptionSurvey
-from harness.api.steps import FaultStep
+from harness.api.steps import Background, Block, Inject, Parallel, Repeat, Steps
 from harness.scenario.builtin import matrix
 from harness.scenario.generated import scenarios
 from harness.scenario.scenario import CheckerSpec, Scenario
 from harness.scenario.scenario_file import load
+from harness.scenario.timed_faults import TimedFault
 from harness.scenario.trust import ONLY_HARMLESS, Trust
 
 
@@ -21,8 +22,12 @@ def scenario(**fields: Any) -> Scenario:
     return Scenario(**{"name": "x", "mode": api.Mode.ASYNC, **fields})
 
 
-def step(fault: str, **options: Any) -> tuple[FaultStep]:
-    return (FaultStep(fault=fault, at_s=0, options=options),)
+def step(fault: str, **options: Any) -> tuple[TimedFault]:
+    return (TimedFault(fault=fault, at_s=0, options=options),)
+
+
+def nested(injection: Inject) -> Steps:
+    return (Repeat((Parallel((Block((Background((injection,)),)),)),)),)
 
 
 @pytest.mark.parametrize(
@@ -43,7 +48,10 @@ def step(fault: str, **options: Any) -> tuple[FaultStep]:
         ({"workload_options": {"name": "a.py:A"}}, "the append option name"),
         ({"faults": step("failover-command", command=["reboot"])}, "the failover-command option command"),
         ({"faults": step("operate", method="setup")}, "the operate option method"),
-        ({"faults": (FaultStep(fault="kill", otherwise="a.py:A", at_s=0),)}, "a.py:A"),
+        ({"faults": (TimedFault(fault="kill", otherwise="a.py:A", at_s=0),)}, "a.py:A"),
+        ({"steps": nested(Inject("a.py:A"))}, "a.py:A"),
+        ({"steps": nested(Inject("kill", otherwise="a.py:A"))}, "a.py:A"),
+        ({"steps": nested(Inject("operate", options={"method": "setup"}))}, "the operate option method"),
         ({"checkers": (CheckerSpec(name="a.py:A"),)}, "a.py:A"),
     ],
 )

@@ -56,6 +56,7 @@ def test_raises(acked, acked_cluster):
         (lambda: acked_cluster.heal(copy.copy(kill)), "the same cluster"),
         (lambda: acked_cluster.inject("kill", for_s=1), "call wait"),
         (lambda: acked.run({"mode": "sync"}), "as keywords"),
+        (lambda: acked.start(steps=[{"kill": {}}]), "does not run a scenario's steps"),
     ):
         with pytest.raises(pytest.fail.Exception, match=message):
             call()
@@ -220,7 +221,7 @@ def test_the_examples_of_the_documentation_pass_on_real_processes(tmp_path: Path
 def test_the_hypothesis_example_of_the_documentation_passes(tmp_path: Path) -> None:
     (code,) = re.findall(r"```python\n(from hypothesis.*?)```", DOCS.read_text(), re.DOTALL)
     done = run_suite(
-        tmp_path, code.replace("@settings(", "@settings(derandomize=True, "), "--acked-backend=sim"
+        tmp_path, code.replace("max_examples", "derandomize=True, max_examples"), "--acked-backend=sim"
     )
     assert "1 passed in" in done.stdout, done.stdout
 

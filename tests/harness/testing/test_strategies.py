@@ -21,9 +21,9 @@ from hypothesis import given, settings
 from harness.testing.strategies import RUN_SETTINGS, fault_plans
 
 @settings(RUN_SETTINGS, derandomize=True, max_examples={examples})
-@given(faults=fault_plans({faults}, max_steps=2, time_limit_s=1))
-def test_mine(acked, faults):
-    acked.run(backend="sim", workload=dict(rate=50), faults=faults, {fields}).assert_passed()
+@given(steps=fault_plans({faults}, max_faults=2, time_limit_s=1))
+def test_mine(acked, steps):
+    acked.run(backend="sim", workload=dict(rate=50), steps=steps, {fields}).assert_passed()
 """
 
 
@@ -37,16 +37,20 @@ def run_suite(directory: Path, **values: object) -> str:
 @pytest.mark.parametrize("system", ["reference", "redis"])
 @given(plan=fault_plans())
 def test_every_plan_gives_a_valid_scenario_file(system: str, plan: FaultPlan) -> None:
-    fields = {"name": "x", "system": system, "mode": "async", "faults": list(plan), **plan.fields}
+    fields = {"name": "x", "system": system, "mode": "async", "steps": list(plan), **plan.fields}
     scenario = with_promotions(scenario_file.parse(fields, "test"))
     assert scenario_file.parse(scenario_file.dump(scenario), "test") == scenario
 
 
 @pytest.mark.parametrize(("failover", "added"), [("manual", ["promote"]), ("automatic", [])])
 def test_a_crashed_primary_is_replaced_if_failover_is_manual(failover: str, added: list[str]) -> None:
-    steps = [{"kill": {}, "target": target, "at_s": 1, "for_s": 2} for target in ("primary", "replica")]
-    fields = {"name": "x", "mode": "sync", "settings": {"failover": failover}, "faults": steps}
-    assert [step.fault for step in with_promotions(scenario_file.parse(fields, "test")).faults[2:]] == added
+    steps = []
+    for target, seconds in (("replica", 2), ("primary", 0.1), ("primary", 2)):
+        steps += ({"kill": {}, "target": target, "as": "down"}, {"sleep": seconds}, {"heal": "down"})
+    fields = {"name": "x", "mode": "sync", "settings": {"failover": failover}, "steps": steps}
+    assert [
+        step.fault for step in with_promotions(scenario_file.parse(fields, "test")).injections[3:]
+    ] == added
 
 
 @pytest.mark.slow
@@ -56,7 +60,7 @@ def test_a_planted_bug_is_found_and_shrunk_to_a_scenario_file(tmp_path: Path) ->
     assert "1 failed" in output and output.count("Acked's report") == 1, output
     (path,) = set(re.findall(r"To repeat this example: acked run (\S+)", output))
     scenario = scenario_file.load(Path(path))
-    assert [step.fault for step in scenario.faults] == ["stop"]
+    assert [step.fault for step in scenario.injections] == ["stop"]
     (tmp_path / "again").mkdir()
     assert lifecycle.perform(Recording(tmp_path / "again", scenario)).verdict is Verdict.FAILED
 

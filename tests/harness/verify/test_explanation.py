@@ -19,6 +19,7 @@ from harness.scenario import overrides, scenario_file
 from harness.scenario.builtin.matrix import Plan
 from harness.verdict import Verdict
 from harness.verify.verification import Verification
+from tests.support.edited_steps import sleeps_between
 from tests.support.fakes.batch import batch, entry
 from tests.support.fault_patterns import PATTERNS
 
@@ -235,7 +236,7 @@ def test_a_fix_that_removes_a_timeout_is_tried_beyond_that_timeout(tmp_path):
         tmp_path, {"primary-isolated": LOST}, system="mysql", mode=Mode.SEMI_SYNC_MEMORY, config=stock
     )
     assert trial.scenario.settings["parameters"] == {"rpl_semi_sync_source_timeout": 2**32 - 1}
-    assert trial.scenario.faults[0].for_s > 10
+    assert sleeps_between(trial.scenario, "partition", "power-cut") > 10
 
 
 def test_losses_come_first_and_another_violation_is_not_attributed_to_a_setting(tmp_path):

@@ -11,6 +11,9 @@ from msgspec.structs import replace
 
 from harness import plugins
 from harness.api import Mode, UsageError
+from harness.api.steps import (
+    Wait,
+)
 from harness.batch import attempts, batch_directory, retries
 from harness.nightly.history import NightlyHistory
 from harness.nightly.plan import load_plan
@@ -211,7 +214,9 @@ def test_a_nightly_run_retries_a_missed_known_bad_configuration_and_applies_the_
     batch_directory.save_record(tmp_path, record)
     suite = NightlySuite(plan, batch_directory.read(tmp_path), NightlyHistory())
     while run := suite.next(1000, ()):
-        assert (run.limit_s or 0) > sum(step.longest_wait_s for step in run.scenario.faults)
+        assert (run.limit_s or 0) > sum(
+            step.within_s for step in run.scenario.steps if isinstance(step, Wait)
+        )
         weak = run.scenario.mode is Mode.ASYNC
         lost = losses[run.scenario.seed] * weak
         summary = replace(entry(run.test_case, lost=lost, permitted=lost).summary, seed=run.scenario.seed)

@@ -56,7 +56,7 @@ def test_each_mode_of_the_reference_store_meets_each_kind_of_fault():
     assert planned(Plan(quick=True))[0] == FOUR_MODES
     assert len(runs) == 4 * 6 and not any(run.is_ruled_out for run in runs)
     for mode in FOUR_MODES:
-        faults = {step.fault for run in runs if run.scenario.mode == mode for step in run.scenario.faults}
+        faults = {step.fault for run in runs if run.scenario.mode == mode for step in run.scenario.injections}
         assert faults >= {"partition", "kill", "power-cut", "disk-loss", "flush-error"}
 
 
@@ -68,7 +68,7 @@ def test_a_quick_run_of_any_system_is_a_part_of_its_complete_matrix(system):
     quick = Verification(Plan(system=system, nodes=nodes, quick=True)).runs
     assert all(run in complete for run in quick)
     assert "probe" not in {run.fault for run in quick}
-    assert "power-cut" in {step.fault for run in quick for step in run.scenario.faults}
+    assert "power-cut" in {step.fault for run in quick for step in run.scenario.injections}
     if system != "reference":
         assert {run.scenario.mode for run in quick} == {run.scenario.mode for run in complete}
 

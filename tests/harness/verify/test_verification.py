@@ -101,7 +101,7 @@ def test_a_plan_adds_a_promotion_only_for_a_system_with_manual_failover(
     def steps(system: FailoverSystem) -> list[list[str]]:
         monkeypatch.setattr(assembly, "system", lambda scenario: system)
         runs = Verification(Plan(modes=(Mode.ASYNC,), fault_scenarios=("none", "primary-destroyed"))).runs
-        return [[step.fault for step in run.scenario.faults] for run in runs[1:] if not run.skipped]
+        return [[step.fault for step in run.scenario.injections] for run in runs[1:] if not run.skipped]
 
     assert steps(FailoverSystem(Failover.MANUAL)) == []
     assert steps(FailoverSystem(Failover.AUTOMATIC)) == [["partition", "power-cut", "disk-loss"]]

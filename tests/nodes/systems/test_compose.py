@@ -10,19 +10,22 @@ from unittest import mock
 import pytest
 from msgspec.structs import replace
 
-from harness.analysis.step_preconditions import Observed, evaluate
 from harness.api import Mode, Reply, Role, UsageError
 from harness.api.compose import Compose
+from harness.api.conditions import Condition, ConditionKind
 from harness.api.contract import Guarantee
 from harness.api.injection import Injection
 from harness.api.progress import StatusSample
-from harness.api.steps import Precondition, PreconditionKind
+from harness.api.steps import (
+    is_precondition,
+)
 from harness.batch.attempts import entry_of
 from harness.batch.records import state_of
 from harness.batch.simulation import unchecked_result
 from harness.history.history import Operation, Outcome
 from harness.record.result import PreconditionResult
 from harness.record.summary import FirstAttempt, summarize
+from harness.run.conditions import Observed, evaluate
 from harness.scenario import assembly, scenario_file
 from harness.scenario.builtin import matrix
 from harness.scenario.builtin.elections import ELECTIONS
@@ -193,7 +196,7 @@ def test_a_log_has_no_color_codes():
 
 def test_recreating_the_containers_needs_no_replica():
     scenario = matrix.scenario(deployment("a"), matrix.FaultScenarioId("containers-recreated"), 1)
-    assert [step.options["method"] for step in scenario.faults] == [
+    assert [step.options["method"] for step in scenario.injections] == [
         "recreate"
     ] and not scenario.does_not_apply
     assert scenario_file.parse(scenario_file.dump(scenario), "saved") == scenario
@@ -223,10 +226,15 @@ def test_load_balancing_between_writable_nodes_is_not_a_failover():
 
 
 @pytest.mark.parametrize(
-    ("new_epoch", "count", "writes", "expected"),
-    [(2, 1, 0, (True, True)), (0, 1, 0, (False, True)), (0, 0, 1, (False, False)), (0, 0, 0, (False, False))],
+    ("new_epoch", "kind", "writes", "expected"),
+    [
+        (2, "replaced", 0, (True, True)),
+        (0, "replaced", 0, (False, True)),
+        (0, "replaced-if-safe", 1, (False, False)),
+        (0, "replaced-if-safe", 0, (False, False)),
+    ],
 )
-def test_a_run_without_a_failover_does_not_meet_its_precondition(new_epoch, count, writes, expected):
+def test_a_run_without_a_failover_does_not_meet_its_precondition(new_epoch, kind, writes, expected):
     cut = Injection(
         id=0, name="lost", fault="power-cut", targets=("a",), effects=(), from_ns=2, injected_ns=2
     )
@@ -235,26 +243,25 @@ def test_a_run_without_a_failover_does_not_meet_its_precondition(new_epoch, coun
         StatusSample(at_ns=5, node="b", role=Role.PRIMARY, epoch=new_epoch),
     ]
     write = Operation(id=0, process=0, f="append", node="a", call_ns=3, return_ns=4, outcome=Outcome.OK)
-    replaced = Precondition(PreconditionKind.REPLACED, of="lost", count=count)
-    result = evaluate(replaced, cut, Observed([cut], [write] * writes, samples), 9, during=True)
+    replaced = Condition(ConditionKind(kind), ("lost",))
+    result = evaluate(replaced, {"lost": cut}, Observed([cut], [write] * writes, samples), None, 9)
     assert (result.met, result.applies) == expected
 
 
 @pytest.mark.parametrize(
-    ("role", "other_fault", "ending"),
+    ("role", "is_manual", "ending"),
     [
-        (Role.REPLICA, "disk-loss", "taken effect; --failover-timeout sets the wait"),
-        (Role.REPLICA, "promote", "taken effect"),
-        (None, "disk-loss", "taken effect, and b did not answer"),
+        (Role.REPLICA, False, "taken effect; --failover-timeout sets the wait"),
+        (Role.REPLICA, True, "taken effect"),
+        (None, False, "taken effect, and b did not answer"),
     ],
 )
-def test_a_longer_wait_for_a_failover_is_suggested_only_if_it_could_help(role, other_fault, ending):
+def test_a_longer_wait_for_a_failover_is_suggested_only_if_it_could_help(role, is_manual, ending):
     cut = Injection(
         id=0, name="lost", fault="power-cut", targets=("a",), effects=(), from_ns=2, injected_ns=2
     )
-    skipped = Injection(id=1, fault=other_fault, targets=(), effects=(), from_ns=3)
-    observed = Observed([cut, skipped], [], [StatusSample(at_ns=5, node="b", role=role)])
-    result = evaluate(Precondition(PreconditionKind.REPLACED, of="lost"), cut, observed, 9, during=True)
+    observed = Observed([cut], [], [StatusSample(at_ns=5, node="b", role=role)], manual_failover=is_manual)
+    result = evaluate(Condition(ConditionKind.REPLACED, ("lost",)), {"lost": cut}, observed, None, 9)
     assert result.text.endswith(ending)
 
 
@@ -290,9 +297,9 @@ def test_no_scenario_promotes_a_node_or_passes_without_the_failover_that_it_need
     if is_unsupported or scenario.does_not_apply:
         return
     assert scenario_file.parse(scenario_file.dump(scenario), "saved") == scenario
-    assert {step.fault for step in scenario.faults}.isdisjoint({"promote", "switchover"})
-    required = {each.that for step in scenario.faults for each in (*step.before, *step.during)}
-    assert bool(required & {"replaced", "successor"}) == kind.failover
+    assert {step.fault for step in scenario.injections}.isdisjoint({"promote", "switchover"})
+    required = {step.condition.kind for step in scenario.steps if is_precondition(step)}
+    assert bool(required & {"replaced", "replaced-if-safe", "successor"}) == kind.failover
 
 
 def test_with_manual_failover_each_scenario_that_needs_one_promotes_the_most_advanced_replica():
@@ -300,7 +307,7 @@ def test_with_manual_failover_each_scenario_that_needs_one_promotes_the_most_adv
     assert runs
     for run in runs:
         assert scenario_file.parse(scenario_file.dump(run.scenario), "saved") == run.scenario
-        promoted = [step.target for step in run.scenario.faults if step.fault == "promote"]
+        promoted = [step.target for step in run.scenario.injections if step.fault == "promote"]
         assert promoted == (["most-advanced"] if FAULT_SCENARIOS[run.fault].failover else []), run.fault
 
 
@@ -382,5 +389,5 @@ def test_the_fuzzer_names_only_containers_that_exist():
     target = FuzzTarget(
         system="compose", backend="compose", modes=(Mode.ASYNC,), assigned={"compose": deployment().compose}
     )
-    named = {step.target for seed in range(100) for step in scenarios.scenario(seed, target).faults}
+    named = {step.target for seed in range(100) for step in scenarios.scenario(seed, target).injections}
     assert "a" in named and "n1" not in named

@@ -25,7 +25,7 @@ from harness.analysis import checking, run_analysis
 from harness.api import Mode
 from harness.api.checker import Limits, RecordedRun
 from harness.api.run_state import RunState
-from harness.api.steps import FaultStep
+from harness.api.steps import Steps
 from harness.files import Scratch, in_memory
 from harness.history.history import History, without_positions
 from harness.randomness import Draws, derive
@@ -34,8 +34,10 @@ from harness.record.result import RunResult
 from harness.run import lifecycle
 from harness.run.context import RunContext
 from harness.scenario.generated import scenarios, target
+from harness.scenario.generated.fault_plans import Planner
 from harness.scenario.generated.scenarios import FuzzTarget
 from harness.scenario.scenario import Scenario
+from harness.scenario.timed_faults import TimedFault
 from harness.verdict import Verdict
 from nodes.reference.bugs import BUGS
 
@@ -55,18 +57,28 @@ def scenario(seed: int) -> Scenario:
         fuzz_target = replace(fuzz_target, modes=(draws.choice(tuple(Mode)),))
     if draws.chance(0.3) and "give_up_after_ms" not in fuzz_target.settings:
         fuzz_target = replace(fuzz_target, settings={"failover": "manual", **fuzz_target.settings})
-    generated = scenarios.scenario(seed, replace(fuzz_target, span_s=SPAN_S, last_s=1.0))
-    added = _accident(draws) if draws.chance(0.7) else ()
-    faults = tuple(sorted((*generated.faults, *added, _stall(draws)), key=lambda step: step.at_s))
+    added = _accident(draws) if draws.chance(0.7) else []
+    added.append(_stall(draws))
+    as_steps = Planner.as_steps
+
+    def extended(plan: Sequence[TimedFault]) -> tuple[TimedFault, ...]:
+        return tuple(sorted((*plan, *added), key=lambda fault: fault.at_s))
+
+    def as_extended_steps(planner: Planner, plan: Sequence[TimedFault], end_s: float) -> Steps:
+        return as_steps(planner, extended(plan), SPAN_S)
+
+    with mock.patch.object(Planner, "as_steps", as_extended_steps):
+        generated = scenarios.scenario(seed, replace(fuzz_target, span_s=SPAN_S, last_s=1.0))
+    faults = () if generated.steps else extended(generated.faults)
     return replace(generated, faults=faults, time_limit_s=SPAN_S, final_power_cut=seed % 4 == 0)
 
 
-def _stall(draws: Draws) -> FaultStep:
+def _stall(draws: Draws) -> TimedFault:
     target, at_s = draws.choice(("primary", "replica", "replicas", "all")), round(0.1 + 4 * draws.unit(), 3)
-    return FaultStep(fault="flush-stall", target=target, at_s=at_s, for_s=draws.choice((0.1, 0.3, 1.5)))
+    return TimedFault(fault="flush-stall", target=target, at_s=at_s, for_s=draws.choice((0.1, 0.3, 1.5)))
 
 
-def _accident(draws: Draws) -> list[FaultStep]:
+def _accident(draws: Draws) -> list[TimedFault]:
     """Generate a partition, then a crash of the primary and perhaps a replica, and perhaps a forced promotion."""
     at_s = round(0.3 + 2.5 * draws.unit(), 3)
     end_s = round(at_s + draws.choice((0.2, 0.5, 1.5)), 3)
@@ -75,14 +87,14 @@ def _accident(draws: Draws) -> list[FaultStep]:
     fault = draws.choice(("kill", "power-cut", "disk-loss", "disk-loss"))
     victims = draws.choice(("primary", "primary+holder"))
     steps = [
-        FaultStep(
+        TimedFault(
             fault="partition", target=target, at_s=at_s, for_s=end_s - at_s + 0.2, options={"shape": shape}
         ),
-        FaultStep(fault=fault, target=victims, at_s=end_s, for_s=draws.choice((0.3, 1.5))),
+        TimedFault(fault=fault, target=victims, at_s=end_s, for_s=draws.choice((0.3, 1.5))),
     ]
     if draws.chance(0.6):
         chosen = draws.choice(("most-advanced", "least-advanced", "n2", "slowest"))
-        steps.append(FaultStep(fault="promote", target=chosen, at_s=end_s + 0.25, options={"force": True}))
+        steps.append(TimedFault(fault="promote", target=chosen, at_s=end_s + 0.25, options={"force": True}))
     return steps
 
 

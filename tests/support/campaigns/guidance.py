@@ -8,6 +8,7 @@ the same seeds and take turns, so the load of the host affects them equally.
 """
 
 import itertools
+import math
 import re
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -17,10 +18,19 @@ import click
 from msgspec.structs import replace
 
 from harness.api.capabilities import FILE_OPERATIONS, SETUP, Point
-from harness.api.steps import FaultStep
+from harness.api.steps import (
+    Heal,
+    Inject,
+    Sleep,
+    Step,
+    Steps,
+    injections_in,
+    least_s,
+    rewrite,
+)
 from harness.batch import availability, conclusion
 from harness.batch.records import Batch, JournalEntry, by_test_case
-from harness.batch.shrinker import group_steps
+from harness.batch.shrinker import group_injections
 from harness.batch.suite import PlannedRun
 from harness.cli import batch_options, batches
 from harness.cli.batch_options import BatchOptions
@@ -29,9 +39,8 @@ from harness.fuzz import coverage
 from harness.fuzz.search import plan_runs
 from harness.randomness import Draws, derive
 from harness.record.batch_result import BatchResult, Section
-from harness.scenario import scenario
+from harness.scenario import editing, scenario, timed_faults
 from harness.scenario.generated import target
-from harness.scenario.generated.fault_steps import ends_at_s
 from harness.scenario.generated.scenarios import FuzzTarget
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
@@ -59,13 +68,31 @@ def guide(fresh: Scenario, earlier: Results) -> Scenario:
     rarity = {point: count**-0.5 for point, count in points.items() if count}
     if not (rarity and any(novelty.values())):
         return fresh
-    parent, steps = earlier[_choose(draws, novelty)][0], list[FaultStep]()
-    inherited = group_steps([step for step in parent.faults if not step.optional])
-    for own, other in zip(group_steps(fresh.faults), itertools.cycle(inherited)):
-        group = own if own[-1].optional or draws.chance(0.5) else other
-        at_s = max(map(ends_at_s, steps), default=0.0) + draws.choice((0.1, 0.5, 1.0))
-        steps += (_aimed(draws, step, rarity) for step in _moved(group, at_s, f"g{len(steps)}"))
-    return replace(fresh, faults=tuple(steps), time_limit_s=round(max(map(ends_at_s, steps)) + 1, 3))
+    parent = earlier[_choose(draws, novelty)][0]
+    inherited = [group for group in _groups(parent) if not _erases(group)]
+    steps = list[Step]()
+    for own, other in zip(_groups(fresh), itertools.cycle(inherited or [()])):
+        group = own if _erases(own) or not other or draws.chance(0.5) else other
+        steps.append(Sleep(draws.choice((0.1, 0.5, 1.0))))
+        steps += rewrite(_renamed(group, f"-{len(steps)}"), lambda step: _aimed(draws, step, rarity))
+    steps.append(Sleep(1.0))
+    return replace(fresh, steps=tuple(steps), faults=(), time_limit_s=round(sum(map(least_s, steps)), 3))
+
+
+def _groups(generated: Scenario) -> Iterator[Steps]:
+    """Yield the steps of each group of faults, without the sleeps before and after it."""
+    in_order = generated.steps or timed_faults.in_order(generated.faults, generated.time_limit_s)
+    generated = replace(generated, steps=in_order, faults=())
+    for group in group_injections(generated):
+        ids = editing.with_needed(generated, {span.id for span in group})
+        end_s = max(span.until_s if math.isfinite(span.until_s) else span.from_s for span in group)
+        trimmed = editing.without_period(generated, end_s, math.inf)
+        steps = editing.with_injections(trimmed, ids).steps
+        yield steps[1:] if isinstance(steps[0], Sleep) else steps
+
+
+def _erases(steps: Steps) -> bool:
+    return any(step.fault == "disk-loss" for step in injections_in(steps))
 
 
 def _choose(draws: Draws, weights: Mapping[T, float]) -> T:
@@ -74,19 +101,20 @@ def _choose(draws: Draws, weights: Mapping[T, float]) -> T:
     return next(item for item, total in totals if total > limit)
 
 
-def _moved(group: Sequence[FaultStep], at_s: float, prefix: str) -> Iterator[FaultStep]:
-    """Yield the steps so that they begin at `at_s`, with names that no other group has."""
-    for step in group:
-        yield replace(
-            step,
-            at_s=round(at_s + step.at_s - group[0].at_s, 3),
-            bind=step.bind and prefix + step.bind,
-            target=step.target and re.sub(r"\$", f"${prefix}", step.target),
-        )
+def _renamed(group: Steps, suffix: str) -> Steps:
+    """Return the steps with names that no other group has."""
+
+    def rename(step: Step) -> Step:
+        if isinstance(step, Inject):
+            target = step.target and re.sub(r"\$[\w-]+", rf"\g<0>{suffix}", step.target)
+            return replace(step, name=step.name and step.name + suffix, target=target)
+        return Heal(tuple(name + suffix for name in step.names)) if isinstance(step, Heal) else step
+
+    return rewrite(group, rename)
 
 
-def _aimed(draws: Draws, step: FaultStep, rarity: Mapping[tuple[Point, str], float]) -> FaultStep:
-    if "at" not in step.options or draws.chance(0.25):
+def _aimed(draws: Draws, step: Step, rarity: Mapping[tuple[Point, str], float]) -> Step:
+    if not isinstance(step, Inject) or "at" not in step.options or draws.chance(0.25):
         return step
     operation, file = _choose(draws, rarity)
     at = draws.choice((operation, FILE_OPERATIONS[operation])).value

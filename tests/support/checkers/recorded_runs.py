@@ -13,7 +13,7 @@ from harness.api.injection import Effect, Evidence, Injection
 from harness.api.leaderless import LeaderlessSystem
 from harness.api.progress import StatusSample
 from harness.api.run_state import RunState
-from harness.api.steps import MOST_ADVANCED, FaultStep
+from harness.api.steps import MOST_ADVANCED, Inject
 from harness.api.system import Role, SystemConfig
 from harness.api.workload import Workload
 from harness.history.history import History, Operation, Outcome
@@ -222,7 +222,7 @@ class Script:
 
 def effects(fault: str, **options: Any) -> tuple[Effect, ...] | None:
     """Return what a built-in fault declares."""
-    return effects_of(assembly.fault(FaultStep(fault=fault, at_s=0, options=options)))
+    return effects_of(assembly.fault(Inject(fault, options=options)))
 
 
 def apart(one: str, others: Iterable[str]) -> list[tuple[str, str]]:

@@ -10,23 +10,23 @@ import msgspec
 from harness.api.contract import Mode
 from harness.api.machine import ClusterConfig
 from harness.api.progress import ProgressHooks
-from harness.api.steps import FaultStep
 from harness.record.recording import Recording
 from harness.record.result import RunResult
 from harness.run import lifecycle
 from harness.run.context import RunContext
 from harness.run.interrupts import Interrupts
 from harness.scenario.scenario import Scenario
+from harness.scenario.timed_faults import TimedFault
 from tests.support.fakes.store import Appends, FakeCluster, FakeSystem, KillFault
 from tests.support.own_signals import received_by
 
-KILL = FaultStep(fault="kill", target="n2", at_s=0.05, for_s=0.05)
+KILL = TimedFault(fault="kill", target="n2", at_s=0.05, for_s=0.05)
 
 
 class FakeRun:
     """One run of the lifecycle on fakes; change the parts, then `execute`."""
 
-    def __init__(self, directory: Path, *steps: FaultStep, **changes: Any) -> None:
+    def __init__(self, directory: Path, *faults: TimedFault, **changes: Any) -> None:
         self.directory = directory
         plan = {
             "name": "play",
@@ -36,12 +36,12 @@ class FakeRun:
             "time_limit_s": 0.2,
             "ready_s": 1.0,
             "recovery_s": 1.0,
-            "faults": steps,
+            "faults": faults,
         }
         self.scenario = Scenario(**(plan | changes))
         self.system = FakeSystem()
         self.workload = Appends()
-        self.faults = [KillFault() for _ in steps]
+        self.faults = [KillFault() for _ in self.scenario.injections]
         self.clusters: list[FakeCluster] = []
         self.hooks = ProgressHooks()
         self.prepare: Callable[[FakeCluster], None] = lambda cluster: None

@@ -48,9 +48,12 @@ SPECIAL = {
     "events.Elected events.SteppedDown events.Waiting events.Degraded events.Restored events.Damaged",
     "`Diagnostics`": "ServerOrigin Inspection",
     "`Traits`": "fault_scenario.FaultScenario planning.KnownBadConfiguration",
-    "the steps of a `FaultScenario`": "steps.FaultStep fault_scenario.ScenarioTiming fault_scenario.Group "
-    "fault_scenario.destroy_primary fault_scenario.destroyed_at_s fault_scenario.writes_attempted "
-    "fault_scenario.TOOK_EFFECT fault_scenario.STEP_GAP_S",
+    "the steps of a `FaultScenario`": "steps.Step steps.Inject steps.Heal steps.Sleep steps.Wait steps.Unmet "
+    "steps.Check steps.Repeat steps.Parallel steps.Block steps.Background conditions.Condition "
+    "conditions.ConditionKind",
+    "helpers for a `FaultScenario`": "fault_scenario.ScenarioTiming fault_scenario.Group fault_scenario.sleep "
+    "fault_scenario.heal fault_scenario.restart fault_scenario.destroy_primary fault_scenario.took_effect "
+    "fault_scenario.writes_attempted fault_scenario.NEXT_WRITE fault_scenario.MOMENT_S",
     "values that runs share": "sharing",
 }
 """The names that only one optional feature needs."""
@@ -80,7 +83,7 @@ def lines() -> Iterator[str]:
     for name in INTERFACES.split():
         interface = _resolve(name)
         yield f"| **`{name}`** | {' '.join(interface.__doc__.split())} |"
-        yield from (f"| `{member}` | {' '.join(text.split())} |" for member, text in _members(interface))
+        yield from (f"| `{member}` | {' '.join(text.split())} |" for member, text in members_of(interface))
     yield from (
         "",
         "## Optional features",
@@ -104,7 +107,7 @@ def _describe(thing: object) -> Iterator[str]:
     elif issubclass(thing, msgspec.Struct) and set(thing.__struct_fields__) - _documented(thing):
         yield from (f"Fields: {', '.join(f'`{name}`' for name in thing.__struct_fields__)}.", "")
     yield from (inspect.getdoc(thing), "")
-    if isinstance(thing, type) and (members := list(_members(thing))):
+    if isinstance(thing, type) and (members := list(members_of(thing))):
         if not any(text for _, text in members):
             yield f"Members: {', '.join(f'`{member}`' for member, _ in members)}."
             return
@@ -113,10 +116,10 @@ def _describe(thing: object) -> Iterator[str]:
 
 
 def _documented(cls: type) -> set[str]:
-    return {member.split()[0] for member, text in _members(cls) if text}
+    return {member.split()[0] for member, text in members_of(cls) if text}
 
 
-def _members(cls: type) -> Iterator[tuple[str, str]]:
+def members_of(cls: type) -> Iterator[tuple[str, str]]:
     """Yield how each public member is written, and its docstring."""
     body = ast.parse(inspect.getsource(cls)).body[0].body
     for node, following in itertools.pairwise((*body, None)):

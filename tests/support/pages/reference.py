@@ -18,9 +18,11 @@ import msgspec
 
 from harness import plugins
 from harness.api import SettingError, System, SystemConfig
+from harness.api.conditions import AFTER_HEAL, EVENTS, ConditionKind
 from harness.api.options import OptionField, OptionSurvey
 from harness.cli import catalog
 from harness.cli.command_line import cli
+from harness.scenario import step_file
 from harness.scenario.scenario import WORKLOAD_FIELDS, Scenario
 from tests.support.pages import adapter_api, rule_tables
 from tests.support.pages.marked_parts import replace_part
@@ -45,6 +47,7 @@ def current_pages() -> dict[Path, str]:
         "scenarios.md": {
             "fields": _table("field", _scenario_fields()),
             "steps": _table("field", catalog.COMMON_STEP_FIELDS),
+            "conditions": _conditions(),
             "workloads": _plugins("workloads"),
         },
         "systems.md": _settings(),
@@ -140,6 +143,25 @@ def _scenario_fields() -> Iterator[OptionField]:
         name = _IN_YAML.get(field.name, field.name)
         default = None if field.default is msgspec.NODEFAULT else field.default
         yield OptionField(name, default, field.required, meanings[field.name])
+
+
+def _conditions() -> Iterator[str]:
+    """Describe each condition with its docstring."""
+    yield from ("| Condition | Further keys | Step | Meaning |", "| --- " * 4 + "|")
+    for name, meaning in adapter_api.members_of(ConditionKind):
+        assert meaning, f"the condition {name} has no docstring"
+        kind = ConditionKind[name]
+        value = "NAME"
+        if kind in EVENTS:
+            steps = "`wait`"
+        elif kind in AFTER_HEAL:
+            steps = "`check`, after the heal"
+        else:
+            steps = "`wait`, `check`"
+            value = "NUMBER" if kind in step_file.COUNTING else "NAMES"
+        spelling = f"`{kind}: {value}`" if kind in step_file.CONDITION_KEYS else f"`{kind}`"
+        keys = ", ".join(f"`{key}`" for key in step_file.CONDITION_KEYS.get(kind, ()))
+        yield _row(spelling, keys, steps, " ".join(meaning.split()))
 
 
 def _settings() -> dict[str, Iterable[str]]:

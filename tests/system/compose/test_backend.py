@@ -10,7 +10,7 @@ import pytest
 
 from nodes.agent.linux.disk import loop_devices
 from tests.support.command import ACKED, acked
-from tests.support.compose import REDIS_IMAGE, result_of, verify
+from tests.support.compose import REDIS_IMAGE, brief_fault, result_of, verify
 from tests.support.docker import docker, running_engine
 from tests.support.effort import sample
 from tests.support.waiting import wait_until
@@ -53,11 +53,10 @@ def write_compose(**services):
 
 def write_scenario(name, *faults, compose=KNOWN, **fields):
     """Write a scenario that injects the faults one after another, each while writes are acknowledged."""
-    steps = [
-        {**fault, "target": "db", "at_s": 1 + number, "for_s": 0.5, "when": "acknowledged", "wait_s": 60}
-        for number, fault in enumerate(faults)
-    ]
-    scenario = {"name": name, "compose": compose, "time_limit_s": len(steps) + 1, "faults": steps, **fields}
+    steps = [step for fault in faults for step in brief_fault(fault)]
+    if steps:
+        steps.insert(0, {"sleep": 1})
+    scenario = {"name": name, "compose": compose, "time_limit_s": len(faults) + 1, "steps": steps, **fields}
     Path(f"{name}.yaml").write_text(json.dumps(scenario))
     return f"{name}.yaml"
 

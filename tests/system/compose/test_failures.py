@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.command import acked
-from tests.support.compose import IMAGE, REDIS_IMAGE, result_of, verify
+from tests.support.compose import IMAGE, REDIS_IMAGE, brief_fault, result_of, verify
 
 pytestmark = [
     pytest.mark.needs("disk faults", "Compose", "redis-server"),
@@ -16,7 +16,6 @@ pytestmark = [
 FILES = Path(__file__).parent / "failures"
 RECREATE = ("--scenario=containers-recreated", "--time-limit=4", "--set=compose.settle_s=0")
 REDIS = "redis-server --appendonly yes --appendfsync always --protected-mode no --repl-diskless-sync-delay 0"
-KILL = {"kill": {}, "target": "db", "at_s": 1, "for_s": 0.5, "when": "acknowledged", "wait_s": 60}
 
 
 def known(*nodes):
@@ -55,7 +54,7 @@ def run_kill(services, *options, code, **compose):
         "name": "kill",
         "compose": {**deployment, "nodes": ["db"], "others": [], **compose},
         "time_limit_s": 4,
-        "faults": [KILL],
+        "steps": [{"sleep": 1}, *brief_fault({"kill": {}}), {"sleep": 2}],
     }
     Path("kill.yaml").write_text(json.dumps(scenario))
     return acked("run", "kill.yaml", *options, code=code, separate=True).text

@@ -106,6 +106,14 @@ def test_the_first_scenario_loses_writes_only_in_async(mode: str, loses: bool, t
     assert (int(re.search(r"PASSED: (\d+)", output)[1]) > 0) == loses
 
 
+def test_the_scenarios_in_the_reference_pass(tmp_path: Path) -> None:
+    scenarios = [block for language, block in blocks("docs/reference/scenarios.md") if language == "yaml"]
+    assert scenarios
+    for scenario in scenarios:
+        (tmp_path / "mine.yaml").write_text(scenario)
+        run("acked run mine.yaml --backend sim --set workload.rate=40", 0, tmp_path)
+
+
 def test_the_first_pytest_example_passes_with_the_printed_command(tmp_path: Path) -> None:
     _, ini, test, command, *_ = (block for _, block in blocks("docs/how-to/use-pytest.md"))
     (tmp_path / "pytest.ini").write_text(ini)

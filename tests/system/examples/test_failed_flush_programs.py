@@ -15,6 +15,7 @@ PROGRAMS = Path(__file__).parents[3] / "docs/examples/failed-flush"
 def check(program: str, option: str, directory: Path, *, lost: int) -> None:
     argv = [sys.executable, str(PROGRAMS / program), *option.split()]
     environment = {**os.environ, "TMPDIR": str(directory), "ETCD_WAL_DIR": str(directory / "real-data")}
+    environment["FAULTY_DISK_DIRECTORY"] = str(directory / "not-ours")
     done = subprocess.run(argv, cwd=directory, env=environment, capture_output=True, text=True, check=False)
     assert (done.returncode, done.stderr) == (0, "")
     assert f"Failed disk writes: {0 if option == '--no-error' else 1}\nLost {lost} of 7" in done.stdout

@@ -36,7 +36,7 @@ def test_the_page_quotes_the_adapter() -> None:
 
 @pytest.mark.needs("machines")
 def test_the_correct_server_survives_an_erased_disk_and_a_critical_line_is_a_warning(tmp_path: Path) -> None:
-    erase = "  - {disk-loss: {}, target: n3, at_s: 6, for_s: 0.3}\n"
+    erase = "  - {disk-loss: {}, target: n3, as: erased}\n  - sleep: 0.3\n  - heal: erased\n  - sleep: 0.7\n"
     result = run(CORRECT, tmp_path, 'print("CRITICAL for the test", flush=True)', erase)
     assert result["verdict"] == "passed"
     assert "a server logged: CRITICAL for the test" in " ".join(result["warnings"])

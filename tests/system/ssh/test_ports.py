@@ -59,7 +59,7 @@ async def run(lab: Lab, fields: str, hosts: Hosts) -> tuple[RunContext, RunResul
     scenario, system, workload = scenario_file.build(f"{{name: s, backend: ssh, {fields}}}", "s.yaml", ())
     directory = lab.directory / f"run-{len(list(lab.directory.iterdir()))}"
     directory.mkdir()
-    faults = [assembly.fault(step, system) for step in scenario.faults]
+    faults = [assembly.fault(step, system) for step in scenario.injections]
 
     def make_cluster(config: ClusterConfig) -> SshCluster:
         """Make as many as the lab has: one is enough for a run that must not start."""

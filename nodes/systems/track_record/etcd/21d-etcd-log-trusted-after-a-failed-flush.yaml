@@ -3,13 +3,22 @@ system: etcd
 mode: quorum
 workload: {name: append, clients: 16}
 time_limit_s: 9
-faults:
-  - {kill: {}, target: replica, at_s: 1, for_s: 2.5, as: lagging}
-  - {flush-error: {}, target: primary, at_s: 1.5, for_s: 0.1, as: failed}
-  - power-cut: {}
-    target: $failed
-    at_s: 3
-    for_s: 0.4
-    before: [{that: acknowledged, after: failed, count: 50}]
-    wait_s: 30
-  - {kill: {}, target: all - $lagging - $failed, at_s: 3.1, for_s: 5}
+steps:
+  - sleep: 1
+  - {kill: {}, target: replica, as: lagging}
+  - sleep: 0.5
+  - {flush-error: {}, target: primary, as: failed}
+  - sleep: 0.1
+  - heal: failed
+  - sleep: 1.4
+  - {wait: {acknowledged: 50, after: failed}, within_s: 30}
+  - {power-cut: {}, target: $failed, as: cut}
+  - sleep: 0.1
+  - {kill: {}, target: all - $lagging - $failed, as: intact}
+  - sleep: 0.3
+  - heal: cut
+  - sleep: 0.1
+  - heal: lagging
+  - sleep: 4.6
+  - heal: intact
+  - sleep: 0.9

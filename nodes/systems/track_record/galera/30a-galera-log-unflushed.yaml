@@ -6,5 +6,10 @@ ready_s: 180
 recovery_s: 90
 workload: {name: append, clients: 4, rate: 50}
 time_limit_s: 4
-faults:
-  - {kill: {}, target: all, at_s: 2.5, for_s: 0.3, when: acknowledged}
+steps:
+  - sleep: 2.5
+  - wait: next-write
+  - {kill: {}, target: all, as: outage}
+  - sleep: 0.3
+  - heal: outage
+  - sleep: 1.2

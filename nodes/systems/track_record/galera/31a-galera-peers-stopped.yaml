@@ -6,7 +6,17 @@ ready_s: 180
 recovery_s: 90
 workload: {name: append, clients: 4, rate: 50}
 time_limit_s: 16
-faults:
-  - {stop: {}, target: n2, at_s: 1, for_s: 13, when: acknowledged}
-  - {stop: {}, target: n3, at_s: 3, for_s: 11, when: acknowledged, wait_s: 30}
-  - {disk-loss: {}, target: n1, at_s: 13, for_s: 2}
+steps:
+  - sleep: 1
+  - wait: next-write
+  - {stop: {}, target: n2, as: first}
+  - sleep: 2
+  - {wait: next-write, within_s: 30, else: continue}
+  - {stop: {}, target: n3, as: second}
+  - sleep: 10
+  - {disk-loss: {}, target: n1, as: erased}
+  - sleep: 1
+  - heal: [first, second]
+  - sleep: 1
+  - heal: erased
+  - sleep: 1

@@ -5,6 +5,14 @@ mode: quorum
 settings: {version: "8.3.7", j: true}
 workload: {name: append, reads: 0}
 time_limit_s: 4
-faults:
-  - {slow-disk: {delay_ms: 200}, target: all, at_s: 1, for_s: 2.2}
-  - {power-cut: {}, target: all, at_s: 3, for_s: 0.3, when: acknowledged}
+steps:
+  - sleep: 1
+  - {slow-disk: {delay_ms: 200}, target: all, as: slow}
+  - sleep: 2
+  - {wait: next-write, within_s: 5, else: continue}
+  - {power-cut: {}, target: all, as: cut}
+  - sleep: 0.2
+  - heal: slow
+  - sleep: 0.1
+  - heal: cut
+  - sleep: 0.7

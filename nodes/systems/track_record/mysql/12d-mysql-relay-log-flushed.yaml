@@ -8,9 +8,17 @@ recovery_s: 90
 guarantee: no acknowledged write is lost
 workload: {name: append, clients: 4, rate: 50}
 time_limit_s: 12
-faults:
-  - {operate: {method: stop_applying}, target: n2, at_s: 4}
-  - {power-cut: {}, target: n1, at_s: 7}
-  - {power-cut: {}, target: n2, at_s: 8, for_s: 1}
-  - {promote: {}, target: most-advanced, at_s: 10, when: replicas-recovered, wait_s: 90}
+steps:
+  - sleep: 4
+  - {operate: {method: stop_applying}, target: n2}
+  - sleep: 3
+  - {power-cut: {}, target: n1}
+  - sleep: 1
+  - {power-cut: {}, target: n2, as: restart}
+  - sleep: 1
+  - heal: restart
+  - sleep: 1
+  - {wait: replicas-recovered, within_s: 90, else: continue}
+  - {promote: {}, target: most-advanced}
+  - sleep: 2
 expect: {failover: shown}

@@ -7,8 +7,16 @@ ready_s: 180
 recovery_s: 90
 workload: {name: append, clients: 4, rate: 50}
 time_limit_s: 8
-faults:
-  - {operate: {method: stop_applying}, target: n2, at_s: 1}
-  - {kill: {}, target: n1, at_s: 4}
-  - {kill: {}, target: n2, at_s: 5, for_s: 0.5}
-  - {promote: {}, target: n2, at_s: 6, when: replicas-recovered, wait_s: 90}
+steps:
+  - sleep: 1
+  - {operate: {method: stop_applying}, target: n2}
+  - sleep: 3
+  - {kill: {}, target: n1}
+  - sleep: 1
+  - {kill: {}, target: n2, as: restart}
+  - sleep: 0.5
+  - heal: restart
+  - sleep: 0.5
+  - {wait: replicas-recovered, within_s: 90, else: continue}
+  - {promote: {}, target: n2}
+  - sleep: 2

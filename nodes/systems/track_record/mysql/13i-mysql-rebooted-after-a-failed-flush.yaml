@@ -8,12 +8,17 @@ ready_s: 180
 recovery_s: 90
 workload: {name: append, clients: 16}
 time_limit_s: 6
-faults:
-  - {flush-error: {}, target: n1, at_s: 1, for_s: 1.1}
-  - {power-cut: {}, target: n1, at_s: 2, for_s: 0.3, as: rebooted}
-  - power-cut: {}
-    target: n1
-    at_s: 3
-    for_s: 0.4
-    before: [{that: acknowledged, after: rebooted, count: 50}]
-    wait_s: 120
+steps:
+  - sleep: 1
+  - {flush-error: {}, target: n1, as: failed}
+  - sleep: 1
+  - {power-cut: {}, target: n1, as: rebooted}
+  - heal: failed
+  - sleep: 0.3
+  - heal: rebooted
+  - sleep: 0.7
+  - {wait: {acknowledged: 50, after: rebooted}, within_s: 120}
+  - {power-cut: {}, target: n1, as: cut}
+  - sleep: 0.4
+  - heal: cut
+  - sleep: 2.6

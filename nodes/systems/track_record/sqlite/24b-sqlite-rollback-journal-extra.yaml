@@ -5,6 +5,15 @@ nodes: 1
 settings: {journal: delete, synchronous: extra}
 workload: {name: append, clients: 1, rate: 5, reads: 0}
 time_limit_s: 5
-faults:
-  - {power-cut: {}, target: n1, at_s: 1, for_s: 0.3, when: acknowledged}
-  - {power-cut: {}, target: n1, at_s: 3, for_s: 0.3, when: acknowledged}
+steps:
+  - sleep: 1
+  - wait: next-write
+  - {power-cut: {}, target: n1, as: first}
+  - sleep: 0.3
+  - heal: first
+  - sleep: 1.7
+  - wait: next-write
+  - {power-cut: {}, target: n1, as: second}
+  - sleep: 0.3
+  - heal: second
+  - sleep: 1.7

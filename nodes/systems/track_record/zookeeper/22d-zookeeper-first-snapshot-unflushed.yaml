@@ -3,5 +3,10 @@ system: zookeeper
 mode: quorum
 unflushed_setup: true
 time_limit_s: 3
-faults:
-  - {power-cut: {}, target: all, at_s: 1, for_s: 0.3, when: acknowledged}
+steps:
+  - sleep: 1
+  - wait: next-write
+  - {power-cut: {}, target: all, as: cut}
+  - sleep: 0.3
+  - heal: cut
+  - sleep: 1.7

@@ -25,24 +25,21 @@ ready_s: 60.0
 recovery_s: 20.0
 log_limit_mb: 64
 seed: 701159
-faults:
-- flush-stall: {}
-  target: replicas
-  at_s: 1.967
-  for_s: 0.1
-- partition:
-    shape: isolated
-  target: primary
-  at_s: 1.989
-  for_s: 0.5
-  until: new-primary
-  wait_s: 2.115
-- partition:
-    shape: isolated
-  target: primary
-  at_s: 2.494
-  for_s: 0.1
-  when: acknowledged
-  until: new-primary
-  wait_s: 2.115
+steps:
+- {sleep: 1.967}
+- {flush-stall: {}, target: replicas, as: _1}
+- {sleep: 0.022}
+- {partition: {shape: isolated}, target: primary, as: _2}
+- {sleep: 0.078}
+- {heal: _1}
+- {sleep: 0.422}
+- {wait: new-primary, within_s: 2.115, else: continue}
+- {heal: _2}
+- {sleep: 0.005}
+- {wait: next-write, within_s: 2.115, else: continue}
+- {partition: {shape: isolated}, target: primary, as: _3}
+- {sleep: 0.1}
+- {wait: new-primary, within_s: 2.115, else: continue}
+- {heal: _3}
+- {sleep: 3.406}
 generated: true

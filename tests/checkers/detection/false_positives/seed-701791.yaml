@@ -28,45 +28,37 @@ ready_s: 60.0
 recovery_s: 20.0
 log_limit_mb: 64
 seed: 701791
-faults:
-- partition:
-    shape: isolated
-  target: primary
-  at_s: 0.264
-  for_s: 0.005
-  until: new-primary
-  wait_s: 4.35
-- partition:
-    shape: isolated
-  target: primary
-  at_s: 0.274
-  for_s: 0.5
-  when: caught-up
-  until: new-primary
-  wait_s: 4.35
-- partition:
-    shape: isolated
-  target: primary
-  at_s: 0.779
-  for_s: 0.5
-  when: acknowledged
-  until: new-primary
-  wait_s: 4.35
-- partition:
-    shape: isolated
-  target: replica
-  at_s: 1.283
-  for_s: 1.7
-- kill: {}
-  target: primary
-  at_s: 2.783
-  for_s: 1.5
-- promote:
-    force: true
-  target: n2
-  at_s: 3.033
-- flush-stall: {}
-  target: replicas
-  at_s: 3.331
-  for_s: 0.3
+steps:
+- {sleep: 0.264}
+- {partition: {shape: isolated}, target: primary, as: _1}
+- {sleep: 0.005}
+- {wait: new-primary, within_s: 4.35, else: continue}
+- {heal: _1}
+- {sleep: 0.005}
+- {wait: {caught-up: all}, within_s: 4.35, else: continue}
+- {partition: {shape: isolated}, target: primary, as: _2}
+- {sleep: 0.5}
+- {wait: new-primary, within_s: 4.35, else: continue}
+- {heal: _2}
+- {sleep: 0.005}
+- {wait: next-write, within_s: 4.35, else: continue}
+- {partition: {shape: isolated}, target: primary, as: _3}
+- {sleep: 0.5}
+- {wait: new-primary, within_s: 4.35, else: continue}
+- {heal: _3}
+- {sleep: 0.004}
+- {partition: {shape: isolated}, target: replica, as: _4}
+- {sleep: 1.5}
+- {kill: {}, target: primary, as: _5}
+- {sleep: 0.2}
+- {heal: _4}
+- {sleep: 0.05}
+- {promote: {force: true}, target: n2, as: _6}
+- {sleep: 0.298}
+- {flush-stall: {}, target: replicas, as: _7}
+- {sleep: 0.3}
+- {heal: _7}
+- {sleep: 0.652}
+- {heal: _5}
+- {sleep: 1.717}
 generated: true

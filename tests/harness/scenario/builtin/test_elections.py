@@ -1,5 +1,6 @@
 """Tests that the election scenarios create their situations on the simulated store, and where they apply."""
 
+from collections import Counter
 from pathlib import Path
 from typing import Any
 
@@ -7,9 +8,16 @@ import pytest
 from msgspec.structs import replace
 
 from harness.api import Mode
+from harness.api.conditions import Condition, ConditionKind
 from harness.api.events import Elected, Truncated
 from harness.api.injection import Injection
-from harness.api.steps import FaultStep, Precondition, PreconditionKind
+from harness.api.steps import (
+    Check,
+    Heal,
+    Inject,
+    Sleep,
+    Step,
+)
 from harness.record.recording import Recording
 from harness.run import lifecycle
 from harness.scenario import scenario_file
@@ -23,13 +31,18 @@ from tests.support.effort import size
 CLUSTER = Scenario(name="x", mode=Mode.QUORUM, backend="sim", rate=30, time_limit_s=4)
 
 
-def simulate(directory: Path, name: str, nodes: int) -> tuple[dict[str | None, Injection], list[Any]]:
-    """Run a scenario that must pass. Return its injections by name, and the events of the nodes."""
+def simulate(directory: Path, name: str, nodes: int) -> tuple[dict[str, Injection], list[Any]]:
+    """Run a scenario that must pass. Return its injections by name and occurrence, and the nodes' events."""
     scenario = matrix.scenario(replace(CLUSTER, nodes=nodes), FaultScenarioId(name), seed=1)
     assert scenario_file.parse(scenario_file.dump(scenario), "saved") == scenario
     result = lifecycle.perform(recording := Recording(directory, scenario))
     assert result.verdict is Verdict.PASSED, result.headline
-    return {injection.name: injection for injection in result.injections}, list(recording.reports.events)
+    named = {}
+    occurrences = Counter[str | None]()
+    for injection in result.injections:
+        occurrences[injection.name] += 1
+        named[f"{injection.name}-{occurrences[injection.name]}"] = injection
+    return named, list(recording.reports.events)
 
 
 @pytest.mark.parametrize("nodes", size([3], [3, 5]))
@@ -50,7 +63,7 @@ def test_each_smallest_majority_includes_the_nodes_that_were_absent(tmp_path: Pa
     assert {injection.fault for injection in named.values()} == {"kill"}, "the page cache must survive"
     returning: tuple[str, ...] = ()
     for number in range(1, 5):
-        absent, restarted = named[f"absent-{number}"], named[f"majority-{number}"]
+        absent, restarted = named[f"absent-{number}-1"], named[f"rest-{number}"]
         assert absent.primary in absent.targets and len(absent.targets) == nodes // 2
         assert len({*restarted.targets, *returning} - {*absent.targets}) == nodes // 2 + 1
         returning = absent.targets
@@ -68,12 +81,11 @@ def test_the_longer_log_is_needed_for_an_election_and_is_truncated(tmp_path: Pat
 
 @pytest.mark.parametrize(("attempts", "applies"), [(["n2"], False), (["n2", "all"], True)])
 def test_one_attempt_must_create_the_situation(tmp_path: Path, attempts: list[str], applies: bool) -> None:
-    no_write = (Precondition(PreconditionKind.JUST_VOTED),)
-    steps = (
-        FaultStep(fault="kill", target=target, at_s=at_s, for_s=0.5, during=no_write)
-        for at_s, target in enumerate(attempts, 1)
-    )
-    result = lifecycle.perform(Recording(tmp_path, replace(CLUSTER, faults=tuple(steps))))
+    no_write = Check(Condition(ConditionKind.JUST_VOTED, ("voters",)), any_round=True)
+    steps: list[Step] = []
+    for target in attempts:
+        steps += (Sleep(0.5), Inject("kill", target, name="voters"), Sleep(0.5), Heal(("voters",)), no_write)
+    result = lifecycle.perform(Recording(tmp_path, replace(CLUSTER, steps=tuple(steps))))
     assert (result.verdict is Verdict.PASSED, result.applies) == (applies, applies)
 
 

@@ -8,10 +8,20 @@ import pytest
 from msgspec.structs import replace
 
 from harness.analysis import run_analysis
+from harness.api.conditions import ConditionKind
 from harness.api.contract import Failover, Mode, contract_for
 from harness.api.events import Elected
+from harness.api.fault_scenario import DELAY, PIN
 from harness.api.injection import Injection
-from harness.api.steps import FaultStep, PreconditionKind
+from harness.api.steps import (
+    Block,
+    Heal,
+    Inject,
+    Sleep,
+    is_precondition,
+    least_s,
+    walk,
+)
 from harness.history.history import Outcome
 from harness.record.recording import Recording
 from harness.record.result import RunResult
@@ -23,6 +33,7 @@ from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
 from harness.scenario.builtin.matrix import FaultScenarioId
 from harness.scenario.scenario import Scenario, node_names
 from harness.verdict import Verdict
+from tests.support.edited_steps import with_injections, with_waits_of, without_fault
 from tests.support.effort import sample, size
 
 SECOND = 1_000_000_000
@@ -218,7 +229,7 @@ def test_the_replica_loses_power_just_after_an_acknowledgement_even_if_writes_ar
 def test_no_client_gives_up_on_a_server_that_flushes_for_each_in_turn() -> None:
     base_scenario = Scenario(name="x", system="mirror", mode=Mode.SYNC, clients=8)
     pending = matrix.scenario(base_scenario, FaultScenarioId("flush-pending"), seed=1)
-    (delay_ms,) = (step.options["delay_ms"] for step in pending.faults if step.fault == "slow-disk")
+    (delay_ms,) = (step.options["delay_ms"] for step in pending.injections if step.fault == "slow-disk")
     assert pending.clients * delay_ms < pending.operation_timeout_s * 1000
 
 
@@ -259,15 +270,15 @@ def test_the_contract_decides_which_fault_scenarios_apply(
 @pytest.mark.parametrize("fault_scenario", ["primary-isolated", "replicas-down"])
 def test_a_real_database_without_a_timeout_is_tried_for_forty_seconds(fault_scenario: str) -> None:
     base_scenario = Scenario(name="x", system="postgresql", mode=Mode.SEMI_SYNC, time_limit_s=4)
-    faults = matrix.scenario(base_scenario, FaultScenarioId(fault_scenario), seed=1).faults
-    (loss,) = (step for step in faults if step.bind == "lost")
-    assert [(each.that, each.seconds) for each in loss.before] == [("tried", 40)]
+    scenario = matrix.scenario(base_scenario, FaultScenarioId(fault_scenario), seed=1)
+    (loss,) = (step for step in scenario.injections if step.name == "destroyed")
+    wait = scenario.steps[scenario.steps.index(loss) - 1]
+    assert is_precondition(wait) and (wait.condition.kind, wait.condition.seconds) == ("tried", 40)
 
 
 def test_a_pause_without_a_successor_is_inconclusive_also_when_it_is_checked_again(tmp_path: Path) -> None:
     scenario = make_test_case("quorum", "primary-paused", failover="manual")
-    faults = tuple(replace(step, wait_s=1) for step in scenario.faults if step.fault != "promote")
-    result = lifecycle.perform(Recording(tmp_path, replace(scenario, faults=faults)))
+    result = lifecycle.perform(Recording(tmp_path, with_waits_of(without_fault(scenario, "promote"), 1)))
     assert (result.verdict, result.applies) == (Verdict.INCONCLUSIVE, True)
     assert result.headline.startswith("a precondition was not met: no successor of n1 acknowledged a write")
     assert run_analysis.analyze(Recording(tmp_path)).preconditions == result.preconditions
@@ -276,11 +287,8 @@ def test_a_pause_without_a_successor_is_inconclusive_also_when_it_is_checked_aga
 @pytest.mark.slow
 def test_a_full_disk_on_which_the_store_needs_no_room_does_not_apply(tmp_path: Path) -> None:
     scenario = replace(make_test_case("quorum", "disk-fills"), rate=30, workload_options={})
-    roomy = {"free_kb": 100_000}
-    faults = tuple(
-        replace(step, options=roomy) if step.fault == "disk-full" else step for step in scenario.faults
-    )
-    result = lifecycle.perform(Recording(tmp_path, replace(scenario, faults=faults)))
+    roomy = with_injections(scenario, "disk-full", options={"free_kb": 100_000})
+    result = lifecycle.perform(Recording(tmp_path, roomy))
     assert (result.verdict, result.applies) == (Verdict.INCONCLUSIVE, False)
     assert "needed no new space; a larger `key_bytes`" in result.headline
 
@@ -304,10 +312,11 @@ def test_a_paused_primary_wakes_only_after_its_successor_has_acknowledged_a_writ
 @pytest.mark.parametrize("fault", ["kill", "pause"])
 def test_the_operator_waits_while_a_replica_with_a_disk_does_not_answer(tmp_path: Path, fault: str) -> None:
     scenario = make_test_case("quorum", "primary-destroyed", failover="manual")
-    *loss, promotion = scenario.faults
-    away = FaultStep(fault=fault, target="n3", at_s=promotion.at_s - 0.1, for_s=0.2)
-    faults = (*loss, away, replace(promotion, wait_s=2))
-    absence, promoted = steps(lifecycle.perform(Recording(tmp_path, replace(scenario, faults=faults))))[-2:]
+    plan = list(with_waits_of(scenario, 2).steps)
+    (promotion,) = (index for index, step in enumerate(plan) if isinstance(step, Block))
+    plan[promotion] = Block((Inject(fault, "n3", name="away"), plan[promotion], Sleep(0.1), Heal(("away",))))
+    result = lifecycle.perform(Recording(tmp_path, replace(scenario, steps=tuple(plan))))
+    absence, promoted = [injection for injection in steps(result) if not injection.compared][-2:]
     assert "not all replicas came back within 2 s" in promoted.error and not promoted.targets
     assert absence.healing_ns - absence.injected_ns > 2 * SECOND
 
@@ -317,9 +326,9 @@ def test_an_operator_loses_writes_only_by_promoting_the_replica_that_lags(
     tmp_path: Path, target: str
 ) -> None:
     scenario = make_test_case("quorum", "replica-lags", failover="manual")
-    *before, promotion = scenario.faults
+    promotion = scenario.injections[-1]
     assert promotion.target == "most-advanced"
-    result = simulate(tmp_path, replace(scenario, faults=(*before, replace(promotion, target=target))))
+    result = simulate(tmp_path, with_injections(scenario, "promote", target=target))
     lagging, *_, promoted = steps(result)
     careless = target == "least-advanced"
     assert (promoted.targets == lagging.targets, result.lost > 0) == (careless, careless)
@@ -356,7 +365,7 @@ def test_a_brief_failover_ends_before_the_clients_give_up(tmp_path: Path) -> Non
 def test_clients_outlast_a_brief_failover_even_if_the_system_declares_no_timeouts() -> None:
     base_scenario = Scenario(name="x", system="postgresql", mode=Mode.SEMI_SYNC, time_limit_s=4)
     scenario = matrix.scenario(base_scenario, FaultScenarioId("brief-failovers"), seed=1)
-    assert scenario.operation_timeout_s > 2 * max(step.for_s or 0 for step in scenario.faults)
+    assert scenario.operation_timeout_s > 2 * least_s(Block(scenario.steps[2:-1]))
 
 
 @pytest.mark.slow
@@ -370,7 +379,7 @@ def test_a_wrong_answer_to_a_waiting_client_is_found(tmp_path: Path, failover: s
 
 def test_a_promotion_during_the_recovery_counts_as_a_failover(tmp_path: Path) -> None:
     scenario = make_test_case("quorum", "primary-destroyed", failover="manual")
-    result = simulate(tmp_path, replace(scenario, faults=scenario.faults[:-1], recovery_s=2))
+    result = simulate(tmp_path, replace(without_fault(scenario, "promote"), recovery_s=2))
     assert result.injections[-1].compared and result.failovers == 1
 
 
@@ -378,17 +387,21 @@ def test_a_promotion_during_the_recovery_counts_as_a_failover(tmp_path: Path) ->
 def test_every_fault_scenario_needs_clients_that_write_at_its_first_fault_and_under_it(mode: str) -> None:
     for fault_scenario in FAULT_SCENARIOS.keys() - {"none", "probe"}:
         test_case = make_test_case(mode, fault_scenario)
-        plan = test_case.faults
+        plan = test_case.injections
         if not plan:
             assert test_case.does_not_apply
             continue
-        claims = [each.that for step in plan for each in (*step.before, *step.during)]
-        later = claims[claims.index(PreconditionKind.WRITING) :]
+        all_steps = [step for _, step in walk(test_case.steps)]
+        preparations = (PIN, DELAY) if fault_scenario == "brief-failovers" else (PIN,)
+        first = all_steps.index(next(step for step in plan if step.fault not in preparations))
+        earlier = [step.condition.kind for step in all_steps[:first] if is_precondition(step)]
+        later = [step.condition.kind for step in all_steps[first:] if is_precondition(step)]
+        assert earlier[-1] is ConditionKind.NEXT_WRITE, fault_scenario
         assert len(plan) == 1 or {
-            PreconditionKind.TRIED,
-            PreconditionKind.ACKNOWLEDGED,
-            PreconditionKind.SUCCESSOR,
-            PreconditionKind.KEPT_WAITING,
+            ConditionKind.TRIED,
+            ConditionKind.ACKNOWLEDGED,
+            ConditionKind.SUCCESSOR,
+            ConditionKind.KEPT_WAITING,
         } & set(later), fault_scenario
 
 

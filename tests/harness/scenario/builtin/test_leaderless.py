@@ -36,9 +36,12 @@ def test_the_matrix_is_valid(tmp_path, nodes, copies, on_disk):
 def test_a_scenario_destroys_too_few_copies_to_permit_a_loss(tmp_path, name, nodes, copies):
     system = system_file(tmp_path, f"copies: {copies}, on_disk: true")
     (run,) = Verification(Plan(system=system, nodes=nodes, fault_scenarios=(name,))).runs
-    named = {f"${step.bind}": step for step in run.scenario.faults}
-    destroying = [step for step in run.scenario.faults if step.fault in ("disk-loss", "bit-rot")]
-    destroyed = {node for step in destroying for node in named.get(step.target, step).target_parts}
+    named = {}
+    destroyed = set()
+    for step in run.scenario.injections:
+        if step.fault in ("disk-loss", "bit-rot"):
+            destroyed.update(named.get(step.target, step).target_parts)
+        named[f"${step.name}"] = step
     assert 0 < len(destroyed) < copies
 
 
@@ -47,8 +50,9 @@ def test_single_faults_and_generated_plans_need_no_roles(tmp_path):
     single = [run.scenario for run in Verification(Plan(system=system, faults=("partition", "kill"))).runs]
     fuzz_target = target.fuzz_target(system=system)
     for scenario in (*single, *(scenarios.scenario(seed, fuzz_target) for seed in range(15))):
-        assert scenario.faults and "primary" not in scenario.name
-        assert "primary" not in str(scenario_file.change(scenario, ()).faults)
+        assert scenario.injections and "primary" not in scenario.name
+        reloaded = scenario_file.change(scenario, ())
+        assert "primary" not in str(reloaded.steps or reloaded.faults)
 
 
 @pytest.mark.parametrize(

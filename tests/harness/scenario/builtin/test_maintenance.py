@@ -7,21 +7,24 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from harness.analysis import step_preconditions
 from harness.api import Mode, Role
+from harness.api.conditions import Condition, ConditionKind
 from harness.api.injection import Injection
 from harness.api.progress import StatusSample
-from harness.api.steps import Precondition, PreconditionKind
+from harness.api.steps import (
+    conditions_in,
+)
 from harness.record.recording import Recording
 from harness.record.result import RunResult
 from harness.record.summary import summarize
 from harness.report import summary_text
-from harness.run import lifecycle
+from harness.run import conditions, lifecycle
 from harness.scenario.builtin import matrix
 from harness.scenario.builtin.maintenance import MAINTENANCE
 from harness.scenario.builtin.matrix import FaultScenarioId
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
+from tests.support.edited_steps import with_waits_of, without_fault
 from tests.support.effort import sample
 
 
@@ -108,40 +111,39 @@ def test_mysql_gets_time_to_begin_its_copy(failover: str) -> None:
     base_scenario = Scenario(
         name="x", system="mysql", mode=Mode.ASYNC, time_limit_s=4, settings={"failover": failover}
     )
-    kill = matrix.scenario(base_scenario, FaultScenarioId("replica-rebuilt"), seed=1).faults[2]
-    assert kill.before[0].seconds == 20
+    steps = matrix.scenario(base_scenario, FaultScenarioId("replica-rebuilt"), seed=1).steps
+    assert [condition.seconds for condition in conditions_in(steps) if condition.kind == "rebuilding"] == [20]
 
 
 def test_a_copy_that_ends_before_the_primary_crashes_proves_nothing(tmp_path: Path) -> None:
     scenario = make_test_case("replica-rebuilt")
-    wipe, throttle, kill = scenario.faults
+    _, throttle, _ = scenario.injections
     assert throttle.otherwise is None, "machines that can't throttle must skip the failure"
-    kill = replace(kill, before=(replace(kill.before[0], seconds=1),))
-    result = simulate(tmp_path, replace(scenario, faults=(wipe, kill)), Verdict.INCONCLUSIVE)
+    result = simulate(tmp_path, with_waits_of(without_fault(scenario, "flaky"), 3), Verdict.INCONCLUSIVE)
     assert "n2 had its data back" in result.headline
 
 
 @pytest.mark.parametrize(
     ("claim", "answer", "until_s", "met"),
     [
-        (PreconditionKind.RAN, {}, 14, False),  # its start took ten seconds
-        (PreconditionKind.RAN, {}, 16, True),
-        (PreconditionKind.RAN, {"role": None}, 16, False),
-        (PreconditionKind.RAN, {"role": None}, 21, True),
-        (PreconditionKind.CAUGHT_UP, {"offset": 9, "lag_s": 11}, 12, False),
-        (PreconditionKind.CAUGHT_UP, {}, 12, False),
-        (PreconditionKind.REBUILDING, {"offset": 0}, 12, True),
-        (PreconditionKind.REBUILDING, {"offset": 0, "needs_operator": True}, 12, False),
-        (PreconditionKind.CAUGHT_UP, {"offset": 99, "lag_s": 0.3}, 12, True),
+        (ConditionKind.RAN, {}, 14, False),  # its start took ten seconds
+        (ConditionKind.RAN, {}, 16, True),
+        (ConditionKind.RAN, {"role": None}, 16, False),
+        (ConditionKind.RAN, {"role": None}, 21, True),
+        (ConditionKind.CAUGHT_UP, {"offset": 9, "lag_s": 11}, 12, False),
+        (ConditionKind.CAUGHT_UP, {}, 12, False),
+        (ConditionKind.REBUILDING, {"offset": 0}, 12, True),
+        (ConditionKind.REBUILDING, {"offset": 0, "needs_operator": True}, 12, False),
+        (ConditionKind.CAUGHT_UP, {"offset": 99, "lag_s": 0.3}, 12, True),
     ],
 )
 def test_a_restart_counts_by_what_the_node_answers(
-    claim: PreconditionKind, answer: dict[str, Any], until_s: int, met: bool
+    claim: ConditionKind, answer: dict[str, Any], until_s: int, met: bool
 ) -> None:
     down = Injection(id=0, name="old", fault="stop", targets=("n2",), from_ns=1, injected_ns=2, until_ns=3)
     before = StatusSample(at_ns=0, node="n2", role=Role.REPLICA, offset=9)
-    observed = step_preconditions.Observed(
+    observed = conditions.Observed(
         [down], [], [before, replace(before, at_ns=10**10, **{"offset": None, **answer})]
     )
-    precondition = Precondition(claim, of="old", after="old", seconds=5)
-    assert step_preconditions.evaluate(precondition, down, observed, until_s * 10**9, during=True).met is met
+    condition = Condition(claim, ("old",), after="old", seconds=5)
+    assert conditions.evaluate(condition, {"old": down}, observed, None, until_s * 10**9).met is met

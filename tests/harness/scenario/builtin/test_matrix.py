@@ -1,6 +1,7 @@
 """Which test cases a plan has: stable under its seed, extended by `full`, narrowed down by the options."""
 
 import asyncio
+import itertools
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -12,7 +13,18 @@ from harness import plugins
 from harness.api.backend import Backend, ClusterConfig, Host, Hosts
 from harness.api.contract import Mode
 from harness.api.fault_scenario import THIS_FAULT, FaultScenario, ScenarioTiming, destroy_primary
-from harness.api.steps import FaultStep
+from harness.api.steps import (
+    Block,
+    Heal,
+    Inject,
+    Sleep,
+    Step,
+    Wait,
+    conditions_in,
+    is_precondition,
+    least_s,
+    walk,
+)
 from harness.errors import UsageError
 from harness.run import capabilities
 from harness.scenario import assembly, overrides
@@ -165,8 +177,17 @@ def test_every_fault_begins_after_a_calm_start_and_is_over_before_the_clients_st
     time_limit_s: float,
 ) -> None:
     for run in make_test_cases(modes=(Mode.QUORUM,), full=True, time_limit_s=time_limit_s).values():
-        for step in run.scenario.faults:
-            assert time_limit_s / 4 <= step.at_s <= step.at_s + (step.for_s or 0) < run.scenario.time_limit_s
+        if not run.fault:  # the example has no faults
+            continue
+        steps = run.scenario.steps
+        calm = list(itertools.takewhile(lambda step: isinstance(step, Sleep | Wait), steps))
+        writing_s = sum(condition.count for condition in conditions_in(calm)) / min(
+            Plan().rate, run.scenario.rate
+        )
+        assert round(least_s(Block(tuple(calm))) + writing_s, 3) >= time_limit_s / 4, run.name
+        healed = {name for _, step in walk(steps) if isinstance(step, Heal) for name in step.names}
+        assert all(step.name in healed or step.fault == "switchover" for step in run.scenario.injections)
+        assert least_s(steps[-1]) >= time_limit_s / 4
 
 
 def test_the_fields_of_a_plan_reach_its_scenarios() -> None:
@@ -253,8 +274,8 @@ def test_hosts_can_never_run_the_fault_scenarios_that_need_a_faulty_disk(tmp_pat
         config = ClusterConfig(names=node_names(3), directory=tmp_path)
         cluster = plugins.make(Backend, "ssh").on_hosts(hosts).cluster(config)
         system = assembly.system(scenario)
-        plan = [(step, assembly.fault(step, system)) for step in scenario.faults]
-        plan = capabilities.apply_fallbacks(plan, cluster=cluster, system=system)
+        plan = [(step, assembly.fault(step, system)) for step in scenario.injections]
+        plan = capabilities.apply_fallbacks(dict(enumerate(plan)), cluster=cluster, system=system).values()
         needs = [*capabilities.of_fields(scenario), *(need for _, fault in plan for need in fault.needs)]
         return any(capabilities.is_impossible(need, cluster, system) for need in needs)
 
@@ -288,28 +309,29 @@ def test_a_named_mode_that_the_system_lacks_is_skipped_with_the_reason() -> None
 
 def test_a_system_adds_its_own_fault_scenarios_around_the_destruction_of_the_primary() -> None:
     runs = Verification(Plan(system="mariadb", modes=(Mode.SEMI_SYNC,))).runs
-    faults = {run.fault: run.scenario.faults for run in runs if run.fault}
+    scenarios = {run.fault: run.scenario for run in runs if run.fault}
     built_in = (name for name in IN_ONE_MODE if name not in ELECTIONS)
-    assert list(faults) == [*built_in, "late-replicas-restart", "late-replicas-lose-power"]
-    late, *loss, restart, promotion = faults["late-replicas-restart"]
+    assert list(scenarios) == [*built_in, "late-replicas-restart", "late-replicas-lose-power"]
+    late, *loss, restart, promotion = scenarios["late-replicas-restart"].injections
     assert [each.fault for each in (late, *loss, restart)] == ["operate", "power-cut", "disk-loss", "kill"]
-    assert restart.at_s + (restart.for_s or 0) < promotion.at_s
+    steps = [step for _, step in walk(scenarios["late-replicas-restart"].steps)]
+    assert steps.index(Heal((restart.name,))) < steps.index(promotion)
     with pytest.raises(UsageError, match="unknown scenario"):
         Verification(Plan(fault_scenarios=("late-replicas-restart",)))
 
 
 def test_a_fault_can_declare_a_scenario_of_several_steps(monkeypatch: pytest.MonkeyPatch) -> None:
-    def steps(timing: ScenarioTiming) -> Iterator[FaultStep]:
-        yield FaultStep(fault=THIS_FAULT, target="replica", at_s=0, for_s=1)
-        yield from destroy_primary(timing, 0.5)
+    def steps(timing: ScenarioTiming) -> Iterator[Step]:
+        yield Inject(THIS_FAULT, "replica", name="away")
+        yield from destroy_primary(timing, Heal(("away",)))
 
     declared = FaultScenario(what="a replica is paused", asks="is it promoted?", steps=steps, nodes=3)
     monkeypatch.setattr(matrix, "in_matrix", lambda: {"pause": {"then-failover": declared}})
     (scenario_id,) = matrix.every_variant("pause")
     cluster = Scenario(name="x", mode=Mode.QUORUM, backend="sim")
     built = matrix.scenario(cluster, scenario_id, seed=1)
-    assert [step.fault for step in built.faults] == ["pause", "power-cut", "disk-loss"]
-    assert built.faults[0].before, "it waits for the clients, as a built-in scenario does"
+    assert [step.fault for step in built.injections] == ["pause", "power-cut", "disk-loss"]
+    assert is_precondition(built.steps[0]), "it waits for the clients, as a built-in scenario does"
     pair = Scenario(name="x", mode=Mode.SYNC, backend="sim", nodes=2)
     assert matrix.lacks(pair, scenario_id) == "it needs 3 nodes with data"
 

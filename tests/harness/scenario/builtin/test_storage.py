@@ -10,7 +10,11 @@ from msgspec.structs import replace
 from harness.api.contract import Contract, Failover, Mode, contract_for
 from harness.api.fault_scenario import ScenarioTiming
 from harness.api.injection import Injection
-from harness.api.steps import FaultStep
+from harness.api.steps import (
+    Heal,
+    Inject,
+    Wait,
+)
 from harness.history.history import Outcome
 from harness.record.recording import Recording
 from harness.record.result import RunResult
@@ -24,6 +28,7 @@ from harness.scenario.generated.scenarios import FuzzTarget
 from harness.scenario.scenario import RATE, Scenario, node_names
 from harness.verdict import Verdict
 from harness.verify.verification import Verification
+from tests.support.edited_steps import with_waits_of
 from tests.support.effort import sample
 from tests.support.generated_plans import is_storage_plan
 
@@ -84,7 +89,7 @@ def test_the_correct_store_passes_every_covered_entry(
 @pytest.mark.slow
 def test_with_elections_the_affected_node_returns_first_and_the_intact_node_last(tmp_path: Path) -> None:
     result = simulate(tmp_path, DAMAGED_REPLICA, mode=Mode.QUORUM)
-    lagging, affected, intact = (by_name(result)[f"{name}-1"] for name in ("lagging", "affected", "intact"))
+    lagging, affected, intact = (by_name(result)[name] for name in ("lagging", "affected", "intact"))
     (damage,) = (injection for injection in result.injections if injection.fault == "bit-rot")
     assert (lagging.targets, affected.targets, intact.targets) == (("n2",), ("n3",), ("n1",))
     assert count_acknowledged(tmp_path, lagging.injected_ns, affected.from_ns) >= 20
@@ -107,8 +112,8 @@ def test_with_manual_failover_the_affected_replica_replaces_the_destroyed_primar
 ) -> None:
     result = simulate(tmp_path, entry, mode=Mode.SEMI_SYNC, failover="manual")
     (promotion,) = (injection for injection in result.injections if injection.fault == "promote")
-    assert by_name(result)["lost-1"].targets == ("n1",)
-    assert promotion.targets == by_name(result)["affected-1"].targets
+    assert by_name(result)["destroyed"].targets == ("n1",)
+    assert promotion.targets == by_name(result)["affected"].targets
 
 
 @pytest.mark.slow
@@ -164,7 +169,9 @@ def draw_storage_plans(fuzz_target: FuzzTarget) -> list[Scenario]:
 @pytest.mark.slow
 def test_the_fuzzer_draws_every_covered_fault_from_the_table_for_real_servers() -> None:
     plans = draw_storage_plans(FuzzTarget(system="etcd", backend="local", modes=(Mode.QUORUM,)))
-    assert {step.fault for plan in plans for step in plan.faults} >= {fault.value for fault in StorageFault}
+    assert {step.fault for plan in plans for step in plan.injections} >= {
+        fault.value for fault in StorageFault
+    }
     for plan in plans:
         scenario_file.change(plan, ())
 
@@ -172,7 +179,7 @@ def test_the_fuzzer_draws_every_covered_fault_from_the_table_for_real_servers() 
 @pytest.mark.slow
 def test_the_fuzzer_draws_no_fault_that_is_not_tolerated_or_not_named() -> None:
     fuzz_target = FuzzTarget(system="postgresql", backend="local", modes=(Mode.SEMI_SYNC,))
-    faults = {step.fault for plan in draw_storage_plans(fuzz_target) for step in plan.faults}
+    faults = {step.fault for plan in draw_storage_plans(fuzz_target) for step in plan.injections}
     assert "flush-error" in faults and "bit-rot" not in faults
     assert not draw_storage_plans(replace(fuzz_target, faults=("kill",)))
 
@@ -180,11 +187,11 @@ def test_the_fuzzer_draws_no_fault_that_is_not_tolerated_or_not_named() -> None:
 def test_no_further_fault_hits_a_cluster_that_has_not_recovered(tmp_path: Path) -> None:
     base_scenario = Scenario(name="x", mode=Mode.QUORUM, backend="sim", rate=20, time_limit_s=4)
     scenario = matrix.with_steps(base_scenario, partial(storage.plan, (FAILING_EVERYWHERE, ERASED_PRIMARY)))
-    isolation = FaultStep(fault="partition", options={"shape": "isolated"}, target="all", at_s=1.1)
-    faults = (*(replace(step, wait_s=step.wait_s and 2) for step in scenario.faults), isolation)
-    result = lifecycle.perform(Recording(tmp_path, replace(scenario, faults=faults)))
+    steps = list(with_waits_of(scenario, 2).steps)
+    steps.insert(steps.index(Heal(("affected",))), Inject("partition", "all", options={"shape": "isolated"}))
+    result = lifecycle.perform(Recording(tmp_path, replace(scenario, steps=tuple(steps))))
     assert result.verdict is Verdict.INCONCLUSIVE
-    assert result.headline.startswith("kill was never injected: the cluster had not recovered 2 s after")
+    assert "0 writes after the power-cut of n1, n2, n3 had ended, so the scenario stopped" in result.headline
     assert not any(injection.targets for injection in result.injections if injection.fault == "disk-loss")
 
 
@@ -194,6 +201,8 @@ def test_the_wait_for_a_recovery_grows_with_the_time_that_replicas_need_to_recon
         timing = ScenarioTiming(
             contract=contract, seed=1, time_limit_s=4, longest_timeout_s=0, start_s=60, real=True
         )
-        return max(step.wait_s or 0 for step in storage.plan([FAILING_PRIMARY], timing))
+        return max(
+            step.within_s for step in storage.plan([FAILING_PRIMARY], timing) if isinstance(step, Wait)
+        )
 
     assert longest_wait_s(66) == longest_wait_s(0) + 66

@@ -10,6 +10,7 @@ from harness.scenario.builtin import matrix, timeouts
 from harness.scenario.builtin.matrix import FaultScenarioId, Plan
 from harness.scenario.scenario import Scenario
 from harness.verify.verification import Verification
+from tests.support.edited_steps import sleeps_between
 from tests.support.fakes.batch import batch
 
 TIMEOUT = "rpl_semi_sync_master_timeout"
@@ -53,9 +54,8 @@ def test_the_primary_is_isolated_for_longer_than_the_longest_timeout_that_counts
     given: Scenario, longest_s: float, message: str | None
 ) -> None:
     scenario = matrix.scenario(given, FaultScenarioId("primary-isolated"), seed=1)
-    _, cut, loss, *_ = scenario.faults
     assert timeouts.longest_s(scenario) == longest_s
-    assert longest_s < loss.at_s - cut.at_s < 2 * longest_s + 2
+    assert longest_s < sleeps_between(scenario, "partition", "power-cut") < 2 * longest_s + 2
     text = " ".join(timeouts.describe(given))
     assert message in text if message else not text
 

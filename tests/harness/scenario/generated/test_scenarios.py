@@ -7,11 +7,11 @@ import pytest
 from msgspec.structs import replace
 
 from harness.api.contract import Mode
-from harness.api.steps import FaultStep
 from harness.scenario import assembly, scenario_file
 from harness.scenario.generated import fault_plans, fault_steps
 from harness.scenario.generated import scenarios as generated_scenarios
 from harness.scenario.scenario import Scenario
+from harness.scenario.timed_faults import TimedFault
 from nodes.reference.settings import MS, NodeSettings
 from nodes.reference.triggers import TRIGGERS
 from tests.support.effort import size
@@ -52,9 +52,9 @@ def test_there_are_enough_nodes_for_the_confirmations_that_are_wanted():
 def test_seeds_differ_in_mode_and_in_the_kinds_of_faults():
     scenarios = [generated_scenarios.scenario(seed, generated_scenarios.FuzzTarget()) for seed in SEEDS]
     assert {scenario.mode for scenario in scenarios} == set(Mode)
-    kinds = {step.fault for scenario in scenarios for step in scenario.faults}
+    kinds = {step.fault for scenario in scenarios for step in scenario.injections}
     assert kinds == {*fault_steps.usual(), "bit-rot"}
-    without_kills = [s for s in scenarios if "kill" not in {step.fault for step in s.faults}]
+    without_kills = [s for s in scenarios if "kill" not in {step.fault for step in s.injections}]
     assert len(without_kills) > 0.3 * len(SEEDS), "each seed leaves some kinds out"
 
 
@@ -63,7 +63,7 @@ def test_every_crash_point_and_every_trigger_is_generated():
     points = {
         step.options["at"]
         for seed in range(1000)
-        for step in generated_scenarios.scenario(seed, generated_scenarios.FuzzTarget()).faults
+        for step in generated_scenarios.scenario(seed, generated_scenarios.FuzzTarget()).injections
         if "at" in step.options
     }
     assert points == {"write", "flush", "flushed", "send", "reply", "any", *TRIGGERS}
@@ -71,9 +71,12 @@ def test_every_crash_point_and_every_trigger_is_generated():
 
 def test_rare_situations_are_common_in_simulated_plans():
     generated = [generated_scenarios.scenario(seed, generated_scenarios.FuzzTarget()) for seed in SEEDS]
-    assert sum(any(step.fault == "switchover" for step in each.faults) for each in generated) > len(SEEDS) / 5
+    assert (
+        sum(any(step.fault == "switchover" for step in each.injections) for each in generated)
+        > len(SEEDS) / 5
+    )
     triggered = {
-        step.fault for each in generated for step in each.faults if step.options.get("at") in TRIGGERS
+        step.fault for each in generated for step in each.injections if step.options.get("at") in TRIGGERS
     }
     assert triggered == {"kill", "power-cut", "pause", "partition", "clog"}
 
@@ -87,7 +90,7 @@ def steps():
     return [
         step
         for seed in SEEDS
-        for step in generated_scenarios.scenario(seed, generated_scenarios.FuzzTarget()).faults
+        for step in generated_scenarios.scenario(seed, generated_scenarios.FuzzTarget()).injections
     ]
 
 
@@ -133,7 +136,7 @@ def test_some_plans_crash_a_partitioned_node_briefly_while_clients_are_quiet():
     for one in tempted:
         cut, crash = one.faults[:2]
         assert one.quiet_s < cut.at_s < crash.at_s <= 2 * one.quiet_s < cut.at_s + cut.for_s
-        assert (crash.fault, crash.target) == ("kill", f"${cut.bind}")
+        assert (crash.fault, crash.target) == ("kill", f"${cut.name}")
         assert crash.for_s < 0.6
 
 
@@ -157,10 +160,10 @@ def test_all_simulated_runs_and_some_real_ones_end_with_a_power_cut():
 
 def test_most_plans_have_several_kinds_of_fault_and_a_few_are_long():
     generated = draw(200)
-    assert sum(len({step.fault for step in each.faults}) > 1 for each in generated) > 160
+    assert sum(len({step.fault for step in each.injections}) > 1 for each in generated) > 160
     long = [each for each in generated if each.time_limit_s > generated_scenarios.SPAN_S]
     assert 3 < len(long) < 20
-    assert min(len(each.faults) for each in long) > 8
+    assert min(len(each.injections) for each in long) > 8
 
 
 def test_a_slow_disk_meets_patient_clients_more_often_than_a_kill_does():
@@ -223,22 +226,22 @@ def test_some_faults_reuse_the_targets_of_an_earlier_fault():
     again = 0
     for seed in SEEDS:
         known = set()
-        for step in generated_scenarios.scenario(seed, generated_scenarios.FuzzTarget()).faults:
+        for step in generated_scenarios.scenario(seed, generated_scenarios.FuzzTarget()).injections:
             if step.target and step.target.startswith("$"):
                 again += 1
                 assert step.target[1:] in known
-            known.add(step.bind)
+            known.add(step.name)
     assert again > 0.05 * len(steps())
 
 
 def test_a_reference_to_a_removed_or_later_fault_targets_the_primary():
-    first = FaultStep(fault="kill", target="replica", at_s=1, bind="f0")
-    again = FaultStep(fault="pause", target="$f0", at_s=2)
+    first = TimedFault(fault="kill", target="replica", at_s=1, name="f0")
+    again = TimedFault(fault="pause", target="$f0", at_s=2)
     assert fault_plans.ordered([again, first]) == (first, again)
-    assert fault_plans.ordered([first]) == (replace(first, bind=None),)
+    assert fault_plans.ordered([first]) == (replace(first, name=None),)
     assert fault_plans.ordered([again]) == (replace(again, target="primary"),)
     late = replace(first, at_s=3)
-    assert fault_plans.ordered([late, again]) == (replace(again, target="primary"), replace(late, bind=None))
+    assert fault_plans.ordered([late, again]) == (replace(again, target="primary"), replace(late, name=None))
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -253,4 +256,4 @@ def test_a_generated_scenario_respects_its_fuzz_target(seed):
     scenario = generated_scenarios.scenario(seed, fuzz_target)
     assert (scenario.mode, scenario.nodes, scenario.workload) == (Mode.SYNC, 4, "mixed")
     assert scenario.settings["degrade_after_ms"] == 300
-    assert {step.fault for step in scenario.faults} <= {"kill", "bit-rot"}
+    assert {step.fault for step in scenario.injections} <= {"kill", "bit-rot"}

@@ -96,8 +96,8 @@ def test_on_emulated_machines_a_configuration_meets_every_failure_and_its_client
         == 5
     )
     assert not any("modes" in line or "Without KVM" in line for line in calls[-1][2].outline)
-    (pause,) = plan("vagrant", *postgresql, "--fault", "pause:primary")["pause"].faults
-    assert pause.for_s is not None and pause.for_s > 5
+    _, pause, duration, *_ = plan("vagrant", *postgresql, "--fault", "pause:primary")["pause"].steps
+    assert pause.fault == "pause" and duration.seconds > 5
     assert (
         plan("vagrant", *postgresql, "--set", "operation_timeout_s=2")[
             "primary-destroyed"

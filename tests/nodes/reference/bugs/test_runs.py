@@ -7,7 +7,6 @@ import pytest
 
 from harness.api.contract import Mode
 from harness.api.planning import Bug
-from harness.api.steps import FaultStep
 from harness.batch.simulation import digest
 from harness.record import summary
 from harness.record.recording import Recording
@@ -15,6 +14,7 @@ from harness.record.result import RunResult
 from harness.report import run_page, summary_text
 from harness.run import lifecycle
 from harness.scenario.scenario import Scenario
+from harness.scenario.timed_faults import TimedFault
 from harness.verdict import Verdict
 from nodes.backends.sim import reference_store
 from nodes.reference.bugs import BUGS
@@ -49,7 +49,7 @@ SHOWN_WITHOUT_FAULTS = {
 
 
 def run(
-    directory: Path, bug: Bug | None = None, *, span_s: float = 1.0, faults: tuple[FaultStep, ...] = ()
+    directory: Path, bug: Bug | None = None, *, span_s: float = 1.0, faults: tuple[TimedFault, ...] = ()
 ) -> RunResult:
     where = bug.where if bug else None
     planted = {"bug": bug.name} if bug else {}
@@ -91,7 +91,7 @@ def test_nodes_run_the_planted_code(tmp_path: Path) -> None:
 
 def test_clients_run_the_planted_code(tmp_path: Path) -> None:
     bug = BUGS["client-takes-a-timeout-for-a-failure"]
-    stall = FaultStep(fault="pause", target="primary", at_s=1.1, for_s=1.2)
+    stall = TimedFault(fault="pause", target="primary", at_s=1.1, for_s=1.2)
     result = run(tmp_path, bug, span_s=3.0, faults=(stall,))
     failed = {check.checker: check for check in result.checks if check.verdict is Verdict.FAILED}
     assert set(failed) <= {"durability", "linearizable"}

@@ -4,5 +4,10 @@ system: ./empty_lock_file.py:EmptyLockFileSystem
 mode: async
 nodes: 1
 time_limit_s: 4
-faults:
-  - {kill: {}, target: n1, at_s: 0.5, for_s: 1, before: [{that: acknowledged}]}
+steps:
+  - sleep: 0.5
+  - wait: {acknowledged: 1}
+  - {kill: {}, target: n1, as: crash}
+  - sleep: 1
+  - heal: crash
+  - sleep: 2.5

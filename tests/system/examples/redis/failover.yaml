@@ -7,8 +7,18 @@ mode: async
 nodes: 3
 workload: {name: append, clients: 8, rate: 300}
 time_limit_s: 6
-faults:
-  - {partition: {shape: primary-isolated}, target: primary, at_s: 1.5, for_s: 2.5, until: new-primary, as: cut}
-  - {kill: {}, target: $cut, at_s: 2.5, for_s: 2, before: [{that: acknowledged, since: cut, count: 20}]}
-  - {promote: {}, target: n2, at_s: 3.5}
+steps:
+  - sleep: 1.5
+  - {partition: {shape: primary-isolated}, target: primary, as: cut}
+  - sleep: 1
+  - wait: {acknowledged: 20, since: cut}
+  - {kill: {}, target: $cut, as: crash}
+  - sleep: 1
+  - {promote: {}, target: n2}
+  - sleep: 0.5
+  - {wait: new-primary, within_s: 5, else: continue}
+  - heal: cut
+  - sleep: 0.5
+  - heal: crash
+  - sleep: 1.5
 expect: {loss: shown}

@@ -1,0 +1,85 @@
+"""Builds the table of a scenario's steps for the page of a run. One row summarizes all rounds of a step."""
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+
+from msgspec import Struct
+
+from harness.api.injection import Injection
+from harness.api.steps import Compound, Heal, Inject, Step, Steps, walk
+from harness.record.step_log import StepOutcome, StepState
+from harness.scenario import step_file
+
+
+class Ending(Struct, frozen=True):
+    """How one execution of a step ended."""
+
+    label: str
+    succeeded: bool | None = None
+    """None if the step neither succeeded nor failed, for example because it was skipped."""
+    detail: str = ""
+
+
+class StepRow(Struct, frozen=True, kw_only=True):
+    """A step with its outcomes. A step that contains others has none."""
+
+    number: str
+    text: str
+    from_ns: int | None
+    """When the step began for the first time."""
+    endings: Sequence[tuple[Ending, int]]
+    """For each label, the last ending that has it, and the number of rounds that ended in this way."""
+    stopped: bool
+    """Whether the scenario stopped at this step."""
+
+
+def rows(steps: Steps, outcomes: Sequence[StepOutcome], injections: Sequence[Injection]) -> Iterator[StepRow]:
+    """Yield a row for each step, from top to bottom."""
+    by_id = {injection.id: injection for injection in injections}
+    by_number = defaultdict(list)
+    for outcome in outcomes:
+        by_number[outcome.number].append(outcome)
+    for number, step in walk(steps):
+        rounds = by_number[number]
+        endings = [_ending(step, outcome, by_id) for outcome in rounds]
+        if not rounds and not isinstance(step, Compound):
+            endings = [Ending("not reached")]
+        counts = Counter(ending.label for ending in endings)
+        last = {ending.label: ending for ending in endings}
+        yield StepRow(
+            number=number,
+            text=step_file.one_line(step),
+            from_ns=rounds[0].from_ns if rounds else None,
+            endings=[(last[label], count) for label, count in counts.items()],
+            stopped=any(outcome.state is StepState.STOPPED for outcome in rounds),
+        )
+
+
+def _ending(step: Step, outcome: StepOutcome, by_id: Mapping[int, Injection]) -> Ending:
+    if result := outcome.result:
+        if not result.applies:
+            return Ending("not applicable", None, result.text)
+        return Ending("met" if result.met else "not met", result.met, result.text)
+    if outcome.state is not StepState.DONE or not isinstance(step, Inject | Heal):
+        return Ending(outcome.state.value)
+    injections = [by_id[id_] for id_ in outcome.injections if id_ in by_id]
+    if not injections:
+        return Ending("not confirmed", False)
+    return _of_heal(injections) if isinstance(step, Heal) else _of_injection(injections[0])
+
+
+def _of_injection(injection: Injection) -> Ending:
+    if injection.injection_proven:
+        return Ending("took effect", True, ", ".join(injection.targets))
+    detail = injection.error or ", ".join(injection.intended_targets)
+    if injection.never_injected:
+        return Ending("not injected", False, detail)
+    return Ending("no effect" if injection.idle else "not confirmed", False, detail)
+
+
+def _of_heal(injections: Sequence[Injection]) -> Ending:
+    injected = [injection for injection in injections if not injection.never_injected]
+    if not injected:
+        return Ending("nothing to heal")
+    is_healed = all(injection.heal_proven for injection in injected)
+    return Ending("healed" if is_healed else "not confirmed", is_healed)

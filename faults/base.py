@@ -1,8 +1,9 @@
 """Base classes and helper functions for the built-in faults.
 
-A *crash point* is a step in a server's handling of a write, such as a flush, at which a fault crashes the server.
-A *trigger* is a step of the replication protocol, such as sending a vote, which only the simulator can observe.
-Injecting or healing a fault returns *evidence*, which is an observation that shows whether the action worked.
+A *crash point* is a moment in a server's handling of a write, such as a flush, at which a fault crashes the
+server. A *trigger* is a moment of the replication protocol, such as sending a vote, which only the simulator can
+observe. Injecting or healing a fault returns *evidence*, which is an observation that shows whether the action
+worked.
 
 The field `shown` of an `Evidence` is true if the action worked. Each injection has its own instance of a fault.
 Its `heal` is called even if `inject` failed or was canceled, and may be called more than once. `World` coordinates
@@ -156,9 +157,9 @@ class NodeFault(Fault):
         return Downtime()
 
 
-async def all_evidence(steps: Iterable[Awaitable[EvidenceItems]]) -> tuple[Evidence, ...]:
-    """Await all `steps` concurrently, and return their evidence in the same order."""
-    results = await together(steps)
+async def all_evidence(observations: Iterable[Awaitable[EvidenceItems]]) -> tuple[Evidence, ...]:
+    """Await all `observations` concurrently, and return their evidence in the same order."""
+    results = await together(observations)
     return tuple(item for items in results for item in (items if isinstance(items, tuple) else (items,)))
 
 
@@ -169,13 +170,13 @@ class StepOptions(Options, frozen=True):
         str | None,
         HARMLESS,
         Meta(
-            description="the step at which the fault begins: a trigger such as before-send-append (sim backend), "
-            f"or for a crash also one of {', '.join(BASIC_POINTS)} (local and sim backends), "
+            description="the moment at which the fault begins: a trigger such as before-send-append "
+            f"(sim backend), or for a crash also one of {', '.join(BASIC_POINTS)} (local and sim backends), "
             f"or {', '.join(point for point in Point if point not in BASIC_POINTS)} (local backend)"
         ),
     ] = None
-    count: Annotated[int, Meta(ge=1, description="begin when the step occurs for the Nth time")] = 1
-    within_s: Annotated[float, Meta(gt=0, lt=30, description="how long to wait for the step")] = 2.0
+    count: Annotated[int, Meta(ge=1, description="begin when the moment occurs for the Nth time")] = 1
+    within_s: Annotated[float, Meta(gt=0, lt=30, description="how long to wait for the moment")] = 2.0
 
 
 class CrashOptions(StepOptions, frozen=True):
@@ -192,9 +193,9 @@ class CrashOptions(StepOptions, frozen=True):
 
     async def crash(self, world: World, name: str, *, power: bool) -> Collection[int]:
         """Crash a machine at the crash point. Return the killed pids, or none if the point was not reached."""
-        assert self.at is not None, "the options name a step"
+        assert self.at is not None, "the options name a moment"
         target = as_capability(world.machine(name), CrashPoints)
-        async with world.alone(name, "steps"):  # `crash_at` traces the server, which allows only one tracer
+        async with world.alone(name, "tracer"):  # `crash_at` traces the server, which allows only one tracer
             return await target.crash_at(
                 Point(self.at),
                 count=self.count,
@@ -206,7 +207,7 @@ class CrashOptions(StepOptions, frozen=True):
 
     def missed(self, name: str) -> str:
         """Return the message for a crash point that was not reached."""
-        return f"{name} did not reach step {self.at} {self.count} times within {self.within_s:g} s"
+        return f"{name} did not reach {self.at} {self.count} times within {self.within_s:g} s"
 
 
 class TriggeredFault(Fault):
@@ -227,7 +228,7 @@ class TriggeredFault(Fault):
             if dependent := options.keys() & {"count", "within_s", *narrowing}:
                 name = min(dependent)
                 raise SettingError(
-                    name, f"{name} needs the option `at`, which names the step", self._crash_points
+                    name, f"{name} needs the option `at`, which names the moment", self._crash_points
                 )
         elif isinstance(checked, CrashOptions) and checked.at in self._crash_points:
             on_files = (*FILE_OPERATIONS, *FILE_OPERATIONS.values())
@@ -258,10 +259,10 @@ def draw_crash(draws: Draws, nodes: int) -> InjectionSpec:
         for_s = draws.choice(SOON_S) if draws.chance(0.5) else None
         return InjectionSpec(target=draws.choice(ONE + MANY), for_s=for_s)
     target = draws.choice(ONE)
-    steps = ["write", "flush", "flushed", "send", "any"]
+    points = ["write", "flush", "flushed", "send", "any"]
     if target == "primary":
-        steps.append("reply")
-    point = draws.choice(steps)
+        points.append("reply")
+    point = draws.choice(points)
     count = 1 + draws.below(draws.choice((6, 6, 60)))
     options = {"at": point, "count": count, "within_s": draws.choice((1.5, 2.5))}
     return InjectionSpec(target=target, options=options)

@@ -9,8 +9,8 @@ A fault returns `Evidence`, an observation whose field `shown` says whether it c
 injection, and the number of dropped packets, which the method `evidence` reads just before the heal.
 
 With the option `at`, which `TriggeredFault._read_step` parses, the partition begins when a simulated node reaches
-a step of its protocol. With the option `brief`, `inject` does not wait for the pings, and `evidence` collects them
-from the task `_probing`.
+a moment of its protocol. With the option `brief`, `inject` does not wait for the pings, and `evidence` collects
+them from the task `_probing`.
 """
 
 import asyncio

@@ -8,8 +8,8 @@ the fault. The target `holder` is the replica that has confirmed the most writes
 `NodeFault` calls `_inject_on` and `_heal_on` for all targets concurrently. A heal may follow an interrupted
 injection, and may be repeated, so `_touched` contains the nodes on which there is something to undo. `_downtime`
 keeps other faults from restarting a node between `begin` and `end`, and `end` restarts its server.
-`TriggeredFault` parses the option `at`. If it names a *crash point*, a step such as a flush at which the power is
-cut, `_point` contains the options for that.
+`TriggeredFault` parses the option `at`. If it names a *crash point*, a moment such as a flush at which the power
+is cut, `_point` contains the options for that.
 
 Direct writes (O_DIRECT) may survive a power cut without a flush. The option `volatile_cache` discards them, with
 the fault `DiskFault.VOLATILE` of a `FaultyDisk`. A machine that is also a `WriteCache` implements that fault with

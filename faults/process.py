@@ -8,7 +8,7 @@ the fault. The target `holder` is the replica that has confirmed the most writes
 `NodeFault` calls `_inject_on` and `_heal_on` for all targets concurrently. `_downtime` keeps other faults from
 restarting a node between `begin` and `end`, and `end` restarts its server. If the old server still runs then,
 `end` kills it first, unless `spare` was called. `TriggeredFault` parses the option `at`. If it names a *crash
-point*, a step such as a flush at which the server is killed, `_point` contains the options for that.
+point*, a moment such as a flush at which the server is killed, `_point` contains the options for that.
 
 A *coordinator* is a separate service on a node, such as Patroni's etcd. `database_pids` leaves out its processes.
 """

@@ -22,7 +22,7 @@ from operator import attrgetter
 from msgspec.structs import replace
 
 from harness import files
-from harness.analysis import log_patterns
+from harness.analysis import log_patterns, preconditions
 from harness.api.checker import LossSite, Uncertainty
 from harness.api.injection import UNRELIABLE_DISK, Effect
 from harness.api.machine import LogTime
@@ -79,7 +79,7 @@ _LEADING_TIME = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\
 
 def add_quotes(causes: Sequence[RootCause], recording: Recording) -> tuple[RootCause, ...]:
     """Return the causes, with `RootCause.logged` set for those that have a site or are a timeout."""
-    if not any(cause.site or _is_timeout(cause) for cause in causes):
+    if not any(cause.site or _waited_in_vain(cause) for cause in causes):
         return tuple(causes)
     logs = _Logs(recording)
     return tuple(replace(cause, logged=logs.quotes_for(cause)) for cause in causes)
@@ -113,7 +113,7 @@ class _Logs:
         """Return the lines to quote for a cause."""
         if cause.site:
             return self._quotes_near(cause.site, cause)
-        return self._last_errors(cause) if _is_timeout(cause) else ()
+        return self._last_errors(cause) if _waited_in_vain(cause) else ()
 
     def _quotes_near(self, site: LossSite, cause: RootCause) -> tuple[LogQuote, ...]:
         """Return the errors that ended a server or led to its rebuild, and then other lines in time order."""
@@ -198,7 +198,9 @@ class _Logs:
             yield quote
 
 
-def _is_timeout(cause: RootCause) -> bool:
+def _waited_in_vain(cause: RootCause) -> bool:
+    if cause.title.startswith(preconditions.NOT_MET):
+        return True
     waited_for_nodes = cause.checker in ("preconditions", "liveness", "convergence")
     return (
         waited_for_nodes

@@ -36,6 +36,9 @@ from harness.text import plural
 
 NAME = "preconditions"
 
+NOT_MET = "a precondition was not met"
+"""The title of the finding about a wait or a check begins with this text."""
+
 
 def check_preconditions(
     state: RunState | None,
@@ -59,9 +62,7 @@ def check_preconditions(
         *_state_findings(state, acknowledged, killed=killed),
         *_plan_findings(state, injections, planned, optional, generated=generated),
         *(
-            inconclusive_finding(
-                f"a precondition was not met: {precondition.text}", uncertainty=Uncertainty.UNTESTED
-            )
+            inconclusive_finding(f"{NOT_MET}: {precondition.text}", uncertainty=Uncertainty.UNTESTED)
             for precondition in preconditions
             if precondition.applies and not precondition.met
         ),

@@ -29,6 +29,7 @@ from harness.record.batch_result import (
     BatchFinding,
     BatchResult,
     Counterexample,
+    Explanation,
     Omission,
     Section,
     TestCaseResult,
@@ -194,17 +195,17 @@ def _failures(
 ) -> Iterator[tuple[Verdict, str, list[_Field]]]:
     """Yield the verdict, the title and the fields of each failure.
 
-    In `acked verify`, a failure is a test case. Other batches can repeat a violation in many runs, so they show
-    each finding once.
+    In `acked verify`, a failure is a test case, or several with the same known cause. Other batches can repeat a
+    violation in many runs, so they show each finding once.
     """
     failing = [case for case in result.test_cases if case.state is TestCaseState.FAILING]
     groups = [group for group in overview.needing_attention(result) if group[0].state in UNSUCCESSFUL]
     is_matrix = result.command != NIGHTLY and any(case.row for case in result.test_cases)
     if is_matrix:
-        own_block = (
-            [case] for case in failing if not case.name.endswith(PROTOCOL) and not _probe_of(case, result)
-        )
-        groups = [*own_block, *(group for group in groups if group[0] not in failing)]
+        own_block = [
+            case for case in failing if not case.name.endswith(PROTOCOL) and not _probe_of(case, result)
+        ]
+        groups = [*_by_cause(own_block, result), *(group for group in groups if group[0] not in failing)]
     for finding, *alike in _by_known_issue(result.findings):
         if finding.schedule:
             fields = [*_finding(finding), *(("step", line) for line in batch_text.schedule_lines(finding))]
@@ -234,7 +235,7 @@ def _failures(
 def _probe_of(test_case: TestCaseResult, result: BatchResult) -> str | None:
     """Return the name of the probe in whose block a failing test case is shown, or None if it has its own block.
 
-    With a configuration, each test case has its own block, which names the setting and the result of the fix.
+    With a configuration, a test case stays apart, because its block names the setting and the result of the fix.
     """
     causes = test_case.example.causes if test_case.example and not result.configuration else ()
     failed = [cause for cause in causes if cause.verdict is Verdict.FAILED]
@@ -243,6 +244,34 @@ def _probe_of(test_case: TestCaseResult, result: BatchResult) -> str | None:
     if failed and all(cause.explained_by for cause in failed):
         return next((probe.name for probe in probes if probe.state is not TestCaseState.KNOWN), None)
     return None
+
+
+def _by_cause(failing: Sequence[TestCaseResult], result: BatchResult) -> Iterable[list[TestCaseResult]]:
+    groups: dict[object, list[TestCaseResult]] = defaultdict(list)
+    for test_case in failing:
+        groups[_shared_cause(test_case, result) or test_case.name].append(test_case)
+    return groups.values()
+
+
+def _shared_cause(test_case: TestCaseResult, result: BatchResult) -> frozenset[str]:
+    """Return the known issues, or else the risks that no setting removes, if they explain a failure completely."""
+    explanation = _explanation_of(test_case, result)
+    risks = explanation.causes if explanation else ()
+    if not test_case.example or any(
+        risk.change for risk in risks
+    ):  # each test case has its own trial of a fix
+        return frozenset()
+    violations = [cause for cause in test_case.example.causes if cause.verdict is Verdict.FAILED]
+    issues = [cause.resembles.known_issue for cause in violations if cause.resembles]
+    if len(issues) == len(violations):
+        return frozenset(issues)
+    has_own_evidence = issues or len(violations) > 1 or overview.logged(test_case.example)
+    return frozenset() if has_own_evidence else frozenset(risk.effect for risk in risks)
+
+
+def _explanation_of(test_case: TestCaseResult, result: BatchResult) -> Explanation | None:
+    explanations = result.configuration.explanations if result.configuration else ()
+    return next((answer for answer in explanations if answer.test_case == test_case.name), None)
 
 
 def _by_known_issue(findings: Sequence[BatchFinding]) -> Iterable[list[BatchFinding]]:
@@ -268,12 +297,10 @@ def _finding(finding: BatchFinding) -> Iterator[_Field]:
 def _test_case(test_case: TestCaseResult, result: BatchResult) -> Iterator[_Field]:
     """Yield the fields that describe a failure. With a configuration, they include the setting and its fix."""
     run = test_case.example
-    config = result.configuration
     if result.answer and test_case.row in result.answer.fault_scenarios:
         faults, _ = result.answer.fault_scenarios[test_case.row]
         yield "faults", faults
-    explanations = config.explanations if config else ()
-    explanation = next((answer for answer in explanations if answer.test_case == test_case.name), None)
+    explanation = _explanation_of(test_case, result)
     if explanation and test_case.state is TestCaseState.FAILING:
         yield "result", explanation.outcome
     else:

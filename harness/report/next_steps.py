@@ -13,6 +13,11 @@ from harness.record.summary import RunSummary
 from harness.text import listed
 from harness.verdict import Verdict
 
+_UNMET_PRECONDITION = (
+    "The run's report shows the outcome of each step. Repeat the run on an idle host. If the system can never "
+    "meet this condition, exclude the scenario."
+)
+
 
 def of_resemblances(causes: Sequence[RootCause]) -> Iterator[tuple[str, str]]:
     """Yield the name, the cause and the fix of each known issue, and its evidence if it is not yet quoted."""
@@ -41,6 +46,8 @@ def of_run(run: RunSummary, key: str | None = None, *, has_cause: bool = False) 
         )
     elif unrecognized and not has_cause:
         yield "next", f"Acked recognizes no known issue. {_investigate(unrecognized[0])}"
+    elif run.verdict is Verdict.INCONCLUSIVE and not inconclusive and _has_unmet_precondition(run):
+        yield "next", _UNMET_PRECONDITION
 
 
 def to_accept(result: BatchResult) -> Section:
@@ -49,6 +56,10 @@ def to_accept(result: BatchResult) -> Section:
         return Section("")
     title = "To accept these findings, save these lines in a file, and add --known FILE:"
     return Section(title, ("known:", *(f"  - {entry}" for entry in result.entries_to_accept)))
+
+
+def _has_unmet_precondition(run: RunSummary) -> bool:
+    return any(precondition.applies and not precondition.met for precondition in run.preconditions)
 
 
 def _investigate(cause: RootCause) -> str:

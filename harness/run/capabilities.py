@@ -26,7 +26,7 @@ BUILT_IN: Mapping[Capability, str] = {
     capabilities.Pausable: "machines whose processes can be paused",
     capabilities.PowerControl: "machines that can lose power",
     capabilities.WipeableDisk: "machines that can lose their disk",
-    capabilities.CrashPoints: "machines whose processes can be crashed at a chosen step",
+    capabilities.CrashPoints: "machines whose processes can be crashed at a crash point",
     capabilities.TracesFiles: "machines whose file operations can be traced",
     capabilities.StopsAtTriggers: "simulated machines, which can stop at a trigger",
     capabilities.FaultyDisk: "machines whose disks can be made to fail",

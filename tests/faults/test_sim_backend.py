@@ -126,7 +126,7 @@ def test_a_crash_that_missed_its_step_leaves_the_node_alone(tmp_path: Path, faul
     result = simulate(tmp_path, TimedFault(fault=fault, options=never, target="n1", at_s=1, for_s=1))
     (injection,) = result.injections
     assert not injection.injection_proven
-    assert injection.injected[0].what == "n1 did not reach step flush 10000 times within 0.5 s"
+    assert injection.injected[0].what == "n1 did not reach flush 10000 times within 0.5 s"
     assert injection.healed[-1].what.startswith("n1 runs, pid ")
     assert result.unexpected_exits == ()
 

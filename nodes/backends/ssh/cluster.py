@@ -105,7 +105,7 @@ _ELSEWHERE: Mapping[type, str | MissingCapability] = {
     StallsFlushes: MissingCapability(
         "the disks of hosts cannot stall their flushes", ["sim", "local", "vagrant"]
     ),
-    CrashPoints: MissingCapability("processes on hosts cannot be crashed at a chosen step", ["sim"]),
+    CrashPoints: MissingCapability("processes on hosts cannot be crashed at a crash point", ["sim"]),
 }
 _ANSWER_S = 2.0
 _CHECK_S = 10.0

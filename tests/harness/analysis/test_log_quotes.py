@@ -163,3 +163,11 @@ def test_a_timeout_quotes_the_last_error_of_the_node_that_it_names(tmp_path):
         "checker": "preconditions",
     }
     assert quoted(tmp_path, site=None, title="n3 did not answer", **timeout) == ["ERROR last"]
+
+
+def test_an_unmet_wait_quotes_the_last_error_of_the_node_that_it_names(tmp_path):
+    print_lines(tmp_path, "n3", (40, b"ERROR cannot join"))
+    untested = {"verdict": Verdict.INCONCLUSIVE, "uncertainty": Uncertainty.UNTESTED, "site": None}
+    title = "a precondition was not met: n3 did not catch up"
+    assert quoted(tmp_path, title=title, **untested) == ["ERROR cannot join"]
+    assert quoted(tmp_path, title="the run was interrupted", **untested) == []

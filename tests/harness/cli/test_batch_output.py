@@ -11,14 +11,14 @@ import click
 import pytest
 from msgspec.structs import replace
 
-from harness.api.checker import ExplanationLine
+from harness.api.checker import ExplanationLine, Uncertainty
 from harness.api.configuration import Copy, MeasuredCopy, Measurement
 from harness.api.contract import Mode
 from harness.cli import batch_output, command_line, common, help_text
 from harness.cli.display import Display
 from harness.record.batch_result import BatchResult
 from harness.record.recording import Recording
-from harness.record.result import FaultTally, LogQuote, RootCause, RunResult
+from harness.record.result import FaultTally, LogQuote, PreconditionResult, Resemblance, RootCause, RunResult
 from harness.scenario import overrides
 from harness.scenario.builtin.matrix import Plan
 from harness.verdict import Verdict
@@ -208,3 +208,43 @@ def test_an_inconclusive_cause_is_printed_once_with_its_error_and_all_its_test_c
 def test_the_totals_do_not_suggest_that_a_failed_run_without_final_reads_lost_nothing() -> None:
     lines = show(conclude(TWO, {"verdict": Verdict.FAILED, "looked_for": 0, "lost": None}))
     assert "Unchecked writes may have been lost in sync-" in " ".join(" ".join(lines).split())
+
+
+@pytest.mark.parametrize(("second_issue", "blocks"), [("gap", 1), ("other", 2), (None, 2)])
+def test_failures_share_a_block_only_if_they_resemble_the_same_issue(
+    second_issue: str | None, blocks: int
+) -> None:
+    quote = LogQuote(node="n1", at_ns=1, text="EIO", place="logs/n1/log:1")
+    suite = Verification(Plan(modes=(Mode.SYNC,), fault_scenarios=("flush-fails", "disk-fills")))
+    entries = []
+    for run, issue in zip(suite.runs, ("gap", second_issue), strict=True):
+        resemblance = issue and Resemblance(
+            known_issue=issue, cause="A gap.", fix="None.", loses=True, evidence=quote
+        )
+        cause = RootCause(
+            verdict=Verdict.FAILED,
+            checker="recency",
+            key="recency/stale",
+            title="stale",
+            resembles=resemblance,
+        )
+        made = run.annotate(entry(run.name))
+        entries.append(replace(made, summary=replace(made.summary, verdict=Verdict.FAILED, causes=(cause,))))
+    text = "\n".join(show(suite.conclude(batch(*entries))))
+    assert text.count("FAILED: ") == blocks
+    assert "sync-flush-fails" in text and "sync-disk-fills" in text
+
+
+def test_an_unmet_precondition_gets_a_next_step() -> None:
+    unmet = PreconditionResult(that="rebuilding", met=False, text="n2 had its data back too soon")
+    cause = RootCause(
+        verdict=Verdict.INCONCLUSIVE,
+        checker="preconditions",
+        key="inconclusive/preconditions",
+        title=unmet.text,
+        uncertainty=Uncertainty.UNTESTED,
+    )
+    lines = show(
+        conclude(TWO, {"verdict": Verdict.INCONCLUSIVE, "preconditions": (unmet,), "causes": (cause,)})
+    )
+    assert any(line.split()[:4] == ["next", "The", "run's", "report"] for line in lines)

@@ -34,7 +34,7 @@ class TextModel(Model):
     def __init__(self, calls):
         pass
 
-    def step(self, state, action, *, answered):
+    def apply(self, state, action, *, answered):
         if action.f == "read":
             return state if action.answer == state else IMPOSSIBLE
         return action.args[0] if action.f == "put" else state + action.args[0]

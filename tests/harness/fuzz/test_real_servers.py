@@ -77,9 +77,9 @@ def test_some_plans_isolate_the_primary_beyond_a_time_out_and_then_fail_over(
     monkeypatch.setattr(fault_plans, "CHAINED", 0.0)
     monkeypatch.setattr(fault_plans, "OVERLAPPED", 0.0)
     plans = [
-        each.faults
-        for each in draw_scenarios(seeds=80)
-        if each.injections[0].options == {"shape": "isolated"}
+        scenario.faults
+        for scenario in draw_scenarios(seeds=80)
+        if scenario.injections[0].options == {"shape": "isolated"}
     ]
     assert len(plans) >= 4
     for cut, crash, promotion, *_ in plans:

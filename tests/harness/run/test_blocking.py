@@ -94,7 +94,8 @@ def test_a_write_that_blocks_during_recovery_is_neither_a_failure_nor_a_violatio
         if "recover" in phases:
             await block()
 
-    fake.hooks.on_phase, fake.system.before_append = phases.append, block_in_recovery
+    fake.hooks.on_phase = phases.append
+    fake.system.before_append = block_in_recovery
     result = fake.execute()
     assert result.verdict is Verdict.ERROR and "`append` blocks" in str(result.error)
     assert "misreads" not in (tmp_path / "history.jsonl").read_text()

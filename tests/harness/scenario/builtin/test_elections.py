@@ -63,7 +63,8 @@ def test_each_smallest_majority_includes_the_nodes_that_were_absent(tmp_path: Pa
     assert {injection.fault for injection in named.values()} == {"kill"}, "the page cache must survive"
     returning: tuple[str, ...] = ()
     for number in range(1, 5):
-        absent, restarted = named[f"absent-{number}-1"], named[f"rest-{number}"]
+        absent = named[f"absent-{number}-1"]
+        restarted = named[f"rest-{number}"]
         assert absent.primary in absent.targets and len(absent.targets) == nodes // 2
         assert len({*restarted.targets, *returning} - {*absent.targets}) == nodes // 2 + 1
         returning = absent.targets
@@ -103,6 +104,7 @@ def test_one_attempt_must_create_the_situation(tmp_path: Path, attempts: list[st
 def test_only_a_quorum_that_elects_its_primary_is_tested(
     name: str, fields: dict[str, Any], offered: bool, applies: bool
 ) -> None:
-    base_scenario, scenario_id = replace(CLUSTER, backend="local", **fields), FaultScenarioId(name)
+    base_scenario = replace(CLUSTER, backend="local", **fields)
+    scenario_id = FaultScenarioId(name)
     assert (matrix.lacks(base_scenario, scenario_id) is None) is offered
     assert (offered and not matrix.scenario(base_scenario, scenario_id, seed=1).does_not_apply) is applies

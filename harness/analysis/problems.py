@@ -75,7 +75,9 @@ def all_causes(run: RunSummary) -> list[RootCause]:
         )
     if _has_unchecked_exit(run):
         causes.append(
-            _inconclusive_cause(server_failures.CHECK, "unchecked-exit", run.unexpected_exits[0].description)
+            _inconclusive_cause(
+                server_failures.CHECK, "unchecked-exit", run.state.unexpected_exits[0].description
+            )
         )
     return causes
 
@@ -122,7 +124,7 @@ def _is_host_shortage(cause: RootCause) -> bool:
 
 
 def _error_cause(run: RunSummary, error: str) -> RootCause:
-    if run.setup_failed and not run.unexpected_exits:
+    if run.setup_failed and not run.state.unexpected_exits:
         uncertainty = Uncertainty.UNTESTED
     elif run.setup_failed or run.error_type == TimeoutError.__name__:
         uncertainty = Uncertainty.TIMEOUT
@@ -148,7 +150,7 @@ def _has_unchecked_exit(run: RunSummary) -> bool:
     unfinished = run.verdict in (Verdict.INCONCLUSIVE, Verdict.ERROR)
     return (
         unfinished
-        and bool(run.unexpected_exits)
+        and bool(run.state.unexpected_exits)
         and all(check.checker != server_failures.CHECK for check in run.checks)
     )
 

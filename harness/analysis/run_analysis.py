@@ -58,7 +58,7 @@ from harness.api.checker import (
 )
 from harness.api.configuration import Measurement
 from harness.api.interfaces import NodeEvents
-from harness.api.run_state import RunNotes, RunState
+from harness.api.run_state import RunState
 from harness.api.system import shortest_timeout_s
 from harness.errors import DamagedError
 from harness.history.history import without_positions
@@ -136,8 +136,14 @@ def unchecked_result(scenario: Scenario, state: RunState, verdict: Verdict) -> R
         faults=preconditions.tally(scenario.injections if state.skipped else (), ()),
         applies=not scenario.does_not_apply,
         setup_failed=setup_failed,
-        seconds=state.seconds,
-        **RunNotes.fields_of(state),
+        version=state.version,
+        skipped=state.skipped,
+        unsupported=state.unsupported,
+        interrupted=state.interrupted,
+        error=state.error,
+        error_type=state.error_type,
+        warnings=state.warnings,
+        state=state,
     )
 
 

@@ -1,7 +1,6 @@
 """What a run observes about its own course, apart from the history, the injections and the node events."""
 
 from collections.abc import Mapping
-from typing import Any
 
 from msgspec import Struct
 
@@ -25,8 +24,12 @@ class Saturation(Struct, frozen=True, kw_only=True):
     cpu: float
 
 
-class RunNotes(Struct, kw_only=True):
-    """The part of a run's state that its result and its summary also contain."""
+class RunState(Struct, kw_only=True):
+    """How far a run got. The run fills this in as it proceeds, and checkers must not change it.
+
+    Times are nanoseconds since the run began, or None if it never reached that point. The clients ran from
+    `started_ns` to `stopped_ns`.
+    """
 
     version: str = ""
     """The version that the server reported; empty if it reported none."""
@@ -57,20 +60,6 @@ class RunNotes(Struct, kw_only=True):
     """The system's processes that exited without being killed by a fault."""
     crash_points: tuple[CrashPoint, ...] = ()
     """The file operations of the servers. Empty unless `trace_files` or a fault made Acked trace them."""
-
-    @classmethod
-    def fields_of(cls, record: "RunNotes") -> dict[str, Any]:
-        """Return the fields that `record` inherits from this class, as arguments for another subclass."""
-        return {name: getattr(record, name) for name in cls.__struct_fields__}
-
-
-class RunState(RunNotes, kw_only=True):
-    """How far a run got. The run fills this in as it proceeds, and checkers must not change it.
-
-    Times are nanoseconds since the run began, or None if it never reached that point. The clients ran from
-    `started_ns` to `stopped_ns`.
-    """
-
     started_ns: int | None = None
     stopped_ns: int | None = None
     final_cut_ns: int = 0

@@ -427,7 +427,7 @@ def _mixed_builds(batch: Batch) -> Iterator[str]:
     """Yield the name of each server whose build differs between runs."""
     builds = defaultdict(set)
     for run in batch.runs:
-        if server := run.summary.server:
+        if server := run.summary.state.server:
             builds[f"{server.program} on {run.summary.backend} machines"].add(server.sha256)
         if run.summary.version:
             builds[f"the server of {run.test_case}"].add(run.summary.version)
@@ -459,12 +459,12 @@ def _warnings(runs: Iterable[JournalEntry]) -> Iterator[str]:
     test_cases = defaultdict(list)
     examples = dict[str, str]()
     for run in runs:
-        exits = describe_unexpected_exits(run.summary.unexpected_exits)
+        exits = describe_unexpected_exits(run.summary.state.unexpected_exits)
         for text in (*run.summary.warnings, *exits):
             if text.startswith(log_patterns.WARNING):  # one line stands for all lines with its pattern
                 pattern = log_patterns.pattern_of(text.rpartition(" (")[0])
                 test_cases[examples.setdefault(pattern, text)].append(run.test_case)
-            elif run.summary.directory or text in run.summary.caveats:
+            elif run.summary.directory or text in run.summary.state.caveats:
                 test_cases[text].append(run.test_case)
     for text, names in sorted(test_cases.items(), key=lambda item: -len(item[1])):
         where = names[0] if len(set(names)) == 1 else plural(len(set(names)), "test case")
@@ -474,7 +474,7 @@ def _warnings(runs: Iterable[JournalEntry]) -> Iterator[str]:
 def _repairs(runs: Iterable[JournalEntry]) -> Iterator[str]:
     test_cases = defaultdict(list)
     for run in runs:
-        for what in dict.fromkeys(repair.what for repair in run.summary.repairs):
+        for what in dict.fromkeys(repair.what for repair in run.summary.state.repairs):
             test_cases[what].append(run.test_case)
     for what, names in test_cases.items():
         where = overview.first_names(list(dict.fromkeys(names)))

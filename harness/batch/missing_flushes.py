@@ -32,7 +32,7 @@ def _cluster(batch: Batch, run: JournalEntry) -> Hashable:
     """Return a value that is equal for runs that tested the same thing. A run with a fix has other settings."""
     summary = run.summary
     in_plan = next((case.system for case in batch.record.test_cases if case.name == run.test_case), None)
-    settings = tuple((setting.name, setting.value) for setting in summary.settings)
+    settings = tuple((setting.name, setting.value) for setting in summary.state.settings)
     return in_plan, summary.system, summary.version, summary.mode, summary.backend, settings
 
 

@@ -292,7 +292,8 @@ class Runner:
         self._watcher.ended(planned, entry, self._budget.spent_s)
         if planned.recording is not RecordingPolicy.KEEP and retention.is_uneventful(entry):
             retention.discard_attempts(self._directory, planned.name)
-            checks = entry.summary.checks if entry.summary.unexpected_exits else ()  # they classify the exits
+            # The checks classify the unexpected exits.
+            checks = entry.summary.checks if entry.summary.state.unexpected_exits else ()
             entry = replace(entry, summary=replace(entry.summary, directory=None, checks=checks))
         self._journal.add(entry)
         self._note_setup(planned, entry)

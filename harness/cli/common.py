@@ -158,7 +158,7 @@ def print_run(result: RunResult, run: Recording, *, as_json: bool, verbose: bool
         display.say(f"  repeat  {repeat}")
     display.say("")
     display.say(report_line(run.directory))
-    took = f" in {duration(sum(result.seconds.values()))}" if result.seconds else ""
+    took = f" in {duration(sum(result.state.seconds.values()))}" if result.state.seconds else ""
     display.say(Colored(tables.describe_counts({state: 1})[state] + took, result.verdict))
     return code
 

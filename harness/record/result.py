@@ -14,7 +14,7 @@ from harness.api.checker import CheckResult, ExplanationLine, LossSite, Uncertai
 from harness.api.configuration import Copy, FaultPattern, Measurement
 from harness.api.contract import Guarantee, StorageRules
 from harness.api.injection import Injection
-from harness.api.run_state import RunNotes
+from harness.api.run_state import RunState
 from harness.history.history import Int64
 from harness.history.json_lines import FORMAT
 from harness.text import lost_of, plural
@@ -204,8 +204,8 @@ class PreconditionResult(Struct, frozen=True, kw_only=True):
     """The time from the fault until the affected primary stepped down. None if it never did."""
 
 
-class RunOutcome(RunNotes, frozen=True, kw_only=True):  # type: ignore[misc]  # msgspec can freeze a subclass
-    """The verdict and the statistics of a run, which its result and its summary both contain."""
+class RunOutcome(Struct, frozen=True, kw_only=True):
+    """The verdict and the statistics of a run. They are at the top level of both `results.json` and `--json`."""
 
     name: str
     verdict: Verdict
@@ -213,6 +213,8 @@ class RunOutcome(RunNotes, frozen=True, kw_only=True):  # type: ignore[misc]  # 
     seed: int
     system: str = ""
     """The name that the system reports. Empty if the run was not applicable."""
+    version: str = ""
+    """The version that the server reported; empty if it reported none."""
     required_copies: str = ""
     """The mode's guarantee, as the end of the sentence "An acknowledged write is ...". Empty if it is unknown."""
     storage: StorageRules | None = None
@@ -253,9 +255,22 @@ class RunOutcome(RunNotes, frozen=True, kw_only=True):  # type: ignore[misc]  # 
     """False if the preconditions cannot be met. `skipped` then gives the reason."""
     setup_failed: bool = False
     """True if the error occurred before the clients started, or if an unrelated server took a node's port."""
+    skipped: str | None = None
+    """Why the run was skipped, or why it turned out to be not applicable."""
+    unsupported: bool = False
+    """True if the run was skipped because its backend or its adapter can never run it, on any host."""
+    interrupted: bool = False
+    error: str | None = None
+    """The message of the first error in the run, in its analysis, or in the process that performed it."""
+    error_type: str = ""
+    """The class of that error, for its key."""
+    warnings: tuple[str, ...] = ()
+    """The problems of the run and of its analysis that do not affect the verdict."""
+    state: RunState = field(default_factory=RunState)
+    """What the run itself observed. The analysis and a batch add their errors and warnings only above."""
 
 
-class RunResult(RunOutcome, frozen=True, kw_only=True):  # type: ignore[misc]
+class RunResult(RunOutcome, frozen=True, kw_only=True):
     """The outcome of a run, with all its findings and injections."""
 
     format: int = FORMAT
@@ -265,8 +280,6 @@ class RunResult(RunOutcome, frozen=True, kw_only=True):  # type: ignore[misc]
     """The rule by which the `failovers` were found. Empty if there were none."""
     checks: tuple[CheckResult, ...] = ()
     injections: tuple[Injection, ...] = ()
-    seconds: Mapping[str, float] = {}
-    """How long each phase of the run took."""
 
     def with_error(self, error: str) -> Self:
         """Return the result after an error that followed the checks. A violation and an earlier error remain."""
@@ -285,7 +298,7 @@ class RunResult(RunOutcome, frozen=True, kw_only=True):  # type: ignore[misc]
         if self.verdict is Verdict.PASSED:
             searched = (fact.text for fact in self.preconditions if fact.that == "crash-points")
             return qualify(
-                "; ".join((_passed_headline(self), *searched, *_tolerated_crashes(self))), self.caveats
+                "; ".join((_passed_headline(self), *searched, *_tolerated_crashes(self))), self.state.caveats
             )
         if self.interrupted and self.verdict is Verdict.INCONCLUSIVE:
             return "the run was interrupted" + ("" if self.checks else " before it could be checked")

@@ -68,11 +68,11 @@ class Confidence(Struct, frozen=True, kw_only=True):
     """Sentences that describe the limits of the evidence."""
 
 
-class RunSummary(RunOutcome, frozen=True, kw_only=True):  # type: ignore[misc]
+class RunSummary(RunOutcome, frozen=True, kw_only=True):
     """The output of `acked run --json`. A command that performs many runs (a batch) reports one for each run.
 
-    `seconds` is the total duration. The `causes` lack their lists of findings and operations. `unexpected_exits`
-    and `repairs` leave out how a server correctly refused a disk that Acked had broken.
+    `seconds` is the total duration. The `causes` lack their lists of findings and operations. In `state`,
+    `unexpected_exits` and `repairs` leave out how a server correctly refused a disk that Acked had broken.
     """
 
     title: str = ""
@@ -117,22 +117,23 @@ def summarize(result: RunResult, *, directory: Path | None) -> RunSummary:
     """Return the summary of a result."""
     unexpected_exits = tuple(
         server_exit
-        for server_exit in result.unexpected_exits
+        for server_exit in result.state.unexpected_exits
         if not _is_refusal(server_exit, result.injections)
     )
+    repairs = tuple(repair for repair in result.state.repairs if not repair.expected)
     abridged = replace(
         result,
         causes=tuple(replace(cause, findings=(), operations="", lost="") for cause in result.causes),
-        unexpected_exits=unexpected_exits,
-        repairs=tuple(repair for repair in result.repairs if not repair.expected),
+        state=replace(result.state, unexpected_exits=unexpected_exits, repairs=repairs),
     )
+    outcome = {name: getattr(abridged, name) for name in RunOutcome.__struct_fields__}
     return RunSummary(
         directory=None if directory is None else str(directory),
-        only_maintenance=only_maintenance(result.injections) and not result.unexpected_exits,
+        only_maintenance=only_maintenance(result.injections) and not result.state.unexpected_exits,
         checks=tuple(map(CheckLine.of, result.checks)),
-        seconds=round(sum(result.seconds.values()), 3),
+        seconds=round(sum(result.state.seconds.values()), 3),
         headline=result.headline,
-        **RunOutcome.fields_of(abridged),
+        **outcome,
     )
 
 

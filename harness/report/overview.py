@@ -150,7 +150,7 @@ def statistics_of(test_case: TestCaseResult) -> RunSummary | None:
 
 def caveats(test_cases: Sequence[TestCaseResult]) -> tuple[str, ...]:
     """Return the warnings about the user's configuration files, without duplicates."""
-    return tuple(dict.fromkeys(caveat for run in examples(test_cases) for caveat in run.caveats))
+    return tuple(dict.fromkeys(caveat for run in examples(test_cases) for caveat in run.state.caveats))
 
 
 def needing_attention(result: BatchResult) -> list[list[TestCaseResult]]:

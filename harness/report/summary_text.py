@@ -54,8 +54,8 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
     if not short:
         yield from (f"  note: {line}" for line in storage_limits([result]))
     yield from (f"  note: {line}" for line in disk_models([result], short=short))
-    if result.server and not short:
-        yield f"  server: SHA-256 {result.server.sha256[:12]}, from {result.server.source}"
+    if result.state.server and not short:
+        yield f"  server: SHA-256 {result.state.server.sha256[:12]}, from {result.state.server.source}"
     if result.error:
         first, *details = result.error.strip().split("\n")
         if first != result.headline:
@@ -71,7 +71,7 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
         yield f"  {losses(result)}{failovers}"
         yield f"  RPO {rpo(result.rpo)}; RTO {seconds(result.rto)}"
         yield f"  latency {latency(result.latency)}"
-        if result.saturation:
+        if result.state.saturation:
             yield f"  {saturation(result)}"
         yield from (f"  {line}" for line in outages(result.outages))
         if not (short and all(fact.met for fact in result.preconditions)):
@@ -84,7 +84,7 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
             yield " ".join((f"  confidence     {estimate.sentence or estimate.tally}.", *estimate.weaknesses))
     yield from (f"  key: {cause.key}" for cause in problems.problems_of(summarize(result, directory=None)))
     yield from (f"  warning: {warning}" for warning in result.warnings)
-    yield from (f"  exited: {line}" for line in describe_unexpected_exits(result.unexpected_exits))
+    yield from (f"  exited: {line}" for line in describe_unexpected_exits(result.state.unexpected_exits))
 
 
 def finding(result: RunResult) -> Iterator[str]:
@@ -133,7 +133,7 @@ def first_attempt(first: FirstAttempt) -> str:
 def repairs(run: RunResult | RunSummary) -> Iterator[str]:
     """Yield a line for each repair by the adapter. Repetitions of a repair on one node share a line."""
     times_ns = defaultdict(list)
-    for repair in run.repairs:
+    for repair in run.state.repairs:
         times_ns[repair.node, repair.what].append(repair.at_ns)
     for (node, what), (first_ns, *later_ns) in times_ns.items():
         again = f" and {plural(len(later_ns), 'more time')}" if later_ns else ""
@@ -162,8 +162,8 @@ def disk_models(runs: Iterable[RunResult | RunSummary], *, short: bool = False) 
     """
     by_option = defaultdict[bool, list[RunResult | RunSummary]](list)
     for run in runs:
-        if run.auto_da_alloc is not None:
-            by_option[run.auto_da_alloc].append(run)
+        if run.state.auto_da_alloc is not None:
+            by_option[run.state.auto_da_alloc].append(run)
     sentences = []
     for auto_da_alloc, alike in sorted(by_option.items()):
         has_failure = any(run.verdict is Verdict.FAILED for run in alike)
@@ -175,7 +175,7 @@ def disk_models(runs: Iterable[RunResult | RunSummary], *, short: bool = False) 
 
 def saturation(run: RunResult | RunSummary) -> str:
     """Return a note if the harness limited the operation rate, or "" if it did not."""
-    if (load := run.saturation) is None:
+    if (load := run.state.saturation) is None:
         return ""
     who = "Acked" if load.cpu > 0.5 else "A busy host"
     return (

@@ -106,7 +106,7 @@ async def execute(run: RunContext) -> RunResult:
         raise
     finally:
         warnings = await run_to_completion(_tear_down(run))
-    return _save(run, replace(result, warnings=(*result.warnings, *warnings), seconds=run.state.seconds))
+    return _save(run, replace(result, warnings=(*result.warnings, *warnings), state=run.state))
 
 
 def _detect_blocked_loop(run: RunContext) -> contextlib.AbstractContextManager[None]:

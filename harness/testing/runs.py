@@ -51,7 +51,7 @@ _SUMMARY = re.compile(rb'\{"%b":.*"directory":.*\}$' % _FIRST_KEY, re.MULTILINE)
 """Finds the output of `acked run --json` among other lines that the child process may print."""
 
 
-class FinishedRun(RunResult, frozen=True, kw_only=True):  # type: ignore[misc]
+class FinishedRun(RunResult, frozen=True, kw_only=True):
     """The result of a run, and the run's directory."""
 
     directory: Path

@@ -116,7 +116,7 @@ class Coverage:
 
     def _untested(self, name: str) -> Mapping[str, Sequence[tuple[str, ...]]]:
         """Return the recurring moments of a test case that were not tested, grouped by the reason."""
-        points = [point for run in self._runs[name] for point in run.crash_points]
+        points = [point for run in self._runs[name] for point in run.state.crash_points]
         crashed = {moment for point in points for moment in point.moments if moment.at in point.tested}
         missed = {moment for point in points for moment in point.moments if moment.at in point.missed}
         by_reason = defaultdict(list)
@@ -141,7 +141,7 @@ def _combine(runs: Sequence[RunSummary]) -> list[CrashPoint]:
     combined: dict[tuple[str, str, str], CrashPoint] = {}
     for run in runs:
         is_conclusive = run.verdict in (Verdict.PASSED, Verdict.FAILED)
-        for point in run.crash_points:
+        for point in run.state.crash_points:
             key = (point.file, point.at, point.role)
             known = combined.get(key, replace(point, tested=()))
             tested = point.tested if is_conclusive else ()

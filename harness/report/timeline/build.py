@@ -94,7 +94,7 @@ def of_run(recording: Recording, result: RunResult, system: System | None) -> Ti
     if axis is None:
         return None
     names = tuple(dict.fromkeys(sample.node for sample in recording.statuses))
-    facts = NodeFacts(names=names, samples=recording.statuses, unexpected_exits=result.unexpected_exits)
+    facts = NodeFacts(names=names, samples=recording.statuses, unexpected_exits=result.state.unexpected_exits)
     if system and history.origin:
         names = recording.scenario.machine_names
         # Sample each node about 8,000 times, but at most every 10 ms.

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from harness.api.configuration import Copy, MeasuredCopy, Measurement, ServerSetting
 from harness.api.contract import Mode
+from harness.api.run_state import RunState
 from harness.cli import batch_output
 from harness.cli.display import Display
 from harness.record.result import RootCause
@@ -60,7 +61,7 @@ def test_the_loss_and_the_missing_flush_are_one_finding_and_one_block():
         {"broken": Copy.PRIMARY_DISK},
         {"causes": (replace(LOSS, without_power=()),)},
         {"backend": "another"},
-        {"settings": (ServerSetting("fsync", "on", "the fix"),)},
+        {"state": RunState(settings=(ServerSetting("fsync", "on", "the fix"),))},
     ],
     ids=["another-copy", "no-power-cut", "another-backend", "other-settings"],
 )

@@ -10,6 +10,7 @@ from harness.api import Role
 from harness.api.capabilities import SETUP, STARTING, CrashPoint, Point
 from harness.api.injection import Injection
 from harness.api.progress import StatusSample
+from harness.api.run_state import RunState
 from harness.batch import batch_directory
 from harness.batch.records import JournalEntry
 from harness.batch.suite import PlannedRun
@@ -37,7 +38,9 @@ def test_a_run_reaches_crash_points_role_changes_and_log_patterns(tmp_path: Path
     (tmp_path / INJECTIONS_FILE).write_bytes(msgspec.json.Encoder().encode_lines([kill]))
     (tmp_path / LOGS).mkdir()
     (tmp_path / LOGS / "server.log").write_text("snapshot at 200\nsnapshot at 400\npassword is secret\n")
-    point, *patterns, first, second = coverage.read(tmp_path, entry("a", crash_points=(FLUSH,)))
+    point, *patterns, first, second = coverage.read(
+        tmp_path, entry("a", state=RunState(crash_points=(FLUSH,)))
+    )
     assert point == "crash point: flush log as replica"
     assert len(patterns) == 2 and "secret" not in str(patterns)
     assert first == "role change: primary, replica -> replica, silent during kill"
@@ -78,7 +81,7 @@ def test_each_item_is_counted_and_saved_once_even_after_a_resume(tmp_path: Path)
 def test_the_user_is_warned_if_no_traced_server_replaced_a_file(
     points: tuple[CrashPoint, ...], warned: bool
 ) -> None:
-    result = summarize_seeds(EMPTY, [entry("a"), entry("b", crash_points=points)])
+    result = summarize_seeds(EMPTY, [entry("a"), entry("b", state=RunState(crash_points=points))])
     assert (coverage.NO_SNAPSHOTS in result.warnings) is warned
 
 

@@ -5,6 +5,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from harness.api.capabilities import CrashPoint, Point
+from harness.api.run_state import RunState
 from harness.batch.records import JournalEntry
 from harness.batch.suite import PlannedRun
 from harness.scenario import scenario_file
@@ -23,7 +24,7 @@ class Learning(RuledRuns):
 
 def test_only_the_guided_arm_targets_learned_points(tmp_path: Path) -> None:
     fuzz_target = replace(target.fuzz_target(system="etcd"), lacking=tuple(ELSEWHERE))
-    maker = Learning(lambda planned: {"crash_points": (SNAPSHOT,)}, stop_after=12)
+    maker = Learning(lambda planned: {"state": RunState(crash_points=(SNAPSHOT,))}, stop_after=12)
     result = run_suite(PairedArms(fuzz_target, lag=0), tmp_path, maker)
     targeted = {
         (run.test_case, step.options.get("file")) for run in maker.made for step in run.scenario.injections

@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from harness.api import ServerOrigin
 from harness.api.configuration import Copy, MeasuredCopy, Measurement
+from harness.api.run_state import RunState
 from harness.batch.known_findings import KnownFinding
 from harness.nightly.outcome import conclude
 from harness.verdict import Verdict
@@ -204,7 +205,9 @@ def test_the_summary_gives_writes_losses_failovers_and_warnings(tmp_path):
 
 def test_a_nightly_run_of_mixed_builds_does_not_pass():
     def on(name, sha256):
-        return run(name, server=ServerOrigin(source="a host", program="/bin/db", sha256=sha256))
+        return run(
+            name, state=RunState(server=ServerOrigin(source="a host", program="/bin/db", sha256=sha256))
+        )
 
     assert conclude(nightly_run("1", on("a", "1"), on("b", "1"), starts=2), past()).verdict == "passed"
     assert conclude(nightly_run("1", on("a", "1"), on("b", "2"), starts=2), past()).verdict == "inconclusive"

@@ -3,6 +3,7 @@
 import pytest
 
 from harness.api import Mode
+from harness.api.run_state import RunState
 from harness.batch.suite import ListedRuns
 from harness.cli import batch_output
 from harness.cli.display import Display
@@ -17,7 +18,7 @@ from tests.support.fakes.batch import batch, entry, planned
 
 CAVEAT = "my.conf:2 includes tuning.conf"
 LIMIT = "limited by 1 warning about the configuration"
-PASSED = {"lost": 0, "looked_for": 9, "warnings": (CAVEAT,), "caveats": (CAVEAT,)}
+PASSED = {"lost": 0, "looked_for": 9, "warnings": (CAVEAT,), "state": RunState(caveats=(CAVEAT,))}
 
 
 def conclude(command):

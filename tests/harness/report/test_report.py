@@ -15,6 +15,7 @@ from harness.api import sharing
 from harness.api.checker import CheckResult, ExplanationLine, Finding
 from harness.api.contract import Mode, contract_for
 from harness.api.injection import Evidence, Injection
+from harness.api.run_state import RunState
 from harness.errors import DamagedError
 from harness.history.history import History, Operation, Outcome
 from harness.record import summary
@@ -91,7 +92,7 @@ def page(text: str = "plain", verdict: Verdict = Verdict.FAILED) -> RunPage:
         error=text,
         skipped=text,
         warnings=(text,),
-        seconds={text: 1.0},
+        state=RunState(seconds={text: 1.0}),
     )
     history = History.of(replace(each, f=text) for each in operations())
     contract = contract_for(Mode.ASYNC, ("n1", "n2"))

@@ -255,11 +255,11 @@ def test_a_snapshot_that_is_renamed_before_its_flush_is_found(tmp_path: Path) ->
     assert run["verdict"] == "failed", run["headline"]
     renames = [
         point
-        for point in run["crash_points"]
+        for point in run["state"]["crash_points"]
         if point["file"] == "store/snapshot" and point["at"] == "rename"
     ]
     assert any(point["suspicion"] for point in renames) and any(
-        point["tested"] for point in run["crash_points"]
+        point["tested"] for point in run["state"]["crash_points"]
     )
     assert (
         "store/snapshot"

@@ -76,7 +76,7 @@ def test_a_node_that_crashes_at_its_start_ends_the_run_at_once(tmp_path: Path) -
     assert exit_code(result.verdict) == 3
     assert result.error is not None
     assert result.error.startswith(f"fake did not come up: {WORDS}; logs: {tmp_path}")
-    assert [unexpected_exit.node for unexpected_exit in result.unexpected_exits] == ["n2"]
+    assert [unexpected_exit.node for unexpected_exit in result.state.unexpected_exits] == ["n2"]
 
 
 def test_an_unexpected_exit_during_the_run_is_reported_and_makes_the_run_inconclusive(
@@ -92,15 +92,15 @@ def test_an_unexpected_exit_during_the_run_is_reported_and_makes_the_run_inconcl
     fake.system.before_append = die  # type: ignore[assignment]
     result = fake.execute()
     assert result.verdict is Verdict.INCONCLUSIVE, result
-    (unexpected_exit,) = result.unexpected_exits
+    (unexpected_exit,) = result.state.unexpected_exits
     assert unexpected_exit.description == WORDS
-    line = describe_unexpected_exits(result.unexpected_exits)[0]
+    line = describe_unexpected_exits(result.state.unexpected_exits)[0]
     assert line.endswith(WORDS)
     assert f"  exited: {line}" in list(summary_text.lines(result))
-    assert summary.summarize(result, directory=None).unexpected_exits == result.unexpected_exits
+    assert summary.summarize(result, directory=None).state.unexpected_exits == result.state.unexpected_exits
     assert WORDS in run_page.write_run(Recording(tmp_path)).read_text()
     again = run_analysis.analyze(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
-    assert again.unexpected_exits == result.unexpected_exits, "it is on record"
+    assert again.state.unexpected_exits == result.state.unexpected_exits, "it is on record"
 
 
 @pytest.mark.parametrize(

@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from harness.api.capabilities import PowerControl
+from harness.api.run_state import RunState
 from harness.report import summary_text
 from harness.run import capabilities
 from harness.scenario import scenario_file
@@ -74,7 +75,7 @@ def test_the_option_needs_disks_that_can_lose_power() -> None:
 
 def test_a_report_says_which_runs_had_which_model() -> None:
     models = {"a": False, "b": True, "simulated": None}
-    runs = [entry(name, auto_da_alloc=model).summary for name, model in models.items()]
+    runs = [entry(name, state=RunState(auto_da_alloc=model)).summary for name, model in models.items()]
     strict, default = summary_text.disk_models(runs)
     assert strict.startswith("The disk model of a was ext4 with noauto_da_alloc")
     assert default.startswith("The disk model of b was ext4 with its default")
@@ -87,5 +88,5 @@ def test_a_report_says_which_runs_had_which_model() -> None:
 def test_short_output_names_a_model_that_may_explain_the_verdict(
     auto_da_alloc: bool, verdict: Verdict, shown: bool
 ) -> None:
-    run = entry("a", verdict, auto_da_alloc=auto_da_alloc).summary
+    run = entry("a", verdict, state=RunState(auto_da_alloc=auto_da_alloc)).summary
     assert bool(summary_text.disk_models([run], short=True)) == shown

@@ -70,7 +70,7 @@ def test_a_passing_run_goes_through_all_phases_and_saves_its_result(tmp_path: Pa
     assert injection.heal_proven
     assert fake.kept() == result
     assert watch.phases == ["up", "start", "run", "heal", "recover", "read", "logs", "check", "down"]
-    assert set(result.seconds) == set(watch.phases)
+    assert set(result.state.seconds) == set(watch.phases)
     assert (fake.cluster.ups, fake.cluster.downs) == (1, 1)
     assert all(client.closed for client in fake.system.clients)
 

@@ -48,7 +48,7 @@ def test_a_damaged_node_is_rebuilt_during_the_run_once_the_intact_node_is_back(t
     )
     assert (result.verdict, result.lost) == (Verdict.PASSED, 0)
     _, intact, _, damage = result.injections
-    (repair,) = result.repairs
+    (repair,) = result.state.repairs
     assert "recent record" in damage.injected[0].what
     assert (repair.node, damage.rebuilt) == ("n2", {"n2"})
     assert intact.until_ns < repair.at_ns < damage.from_ns + 4.8e9
@@ -62,8 +62,9 @@ def test_a_damaged_node_is_rebuilt_during_the_run_once_the_intact_node_is_back(t
         replace(refusal, node="n3"),
         replace(refusal, status=-11),
     )
-    summary = summarize(replace(result, unexpected_exits=(refusal, *others)), directory=None)
-    assert (summary.repairs, summary.unexpected_exits) == ((), others)
+    state = replace(result.state, unexpected_exits=(refusal, *others))
+    summary = summarize(replace(result, state=state), directory=None)
+    assert (summary.state.repairs, summary.state.unexpected_exits) == ((), others)
 
 
 def test_a_replica_is_promoted_before_a_damaged_manual_primary_is_rebuilt(tmp_path):
@@ -76,7 +77,7 @@ def test_a_replica_is_promoted_before_a_damaged_manual_primary_is_rebuilt(tmp_pa
     )
     assert (result.verdict, result.lost) == (Verdict.PASSED, 0)
     promotion = result.injections[-1]
-    (repair,) = result.repairs
+    (repair,) = result.state.repairs
     assert promotion.compared == ("n2", "n3")
     assert promotion.until_ns < repair.at_ns
 
@@ -245,4 +246,4 @@ def test_the_only_node_is_never_erased(tmp_path, monkeypatch):
         name="x", mode=Mode.ASYNC, nodes=1, backend="sim", rate=20, time_limit_s=4, faults=steps
     )
     result = lifecycle.perform(Recording(tmp_path, scenario))
-    assert (result.verdict, result.repairs) == (Verdict.INCONCLUSIVE, ())
+    assert (result.verdict, result.state.repairs) == (Verdict.INCONCLUSIVE, ())

@@ -29,7 +29,7 @@ def test_a_run_with_a_repair_passes_with_a_note(tmp_path, capsys):
     fake = FakeRun(tmp_path, TimedFault(fault="kill", target="n2", at_s=0.1, for_s=0.05))
     fake.system = Repairing()
     result = fake.execute()
-    (repair,) = result.repairs
+    (repair,) = result.state.repairs
     assert (result.verdict, repair.node, repair.what) == (Verdict.PASSED, "n2", WHAT)
     assert result.injections[0].healing_ns <= repair.at_ns <= result.injections[0].until_ns
 
@@ -39,7 +39,7 @@ def test_a_run_with_a_repair_passes_with_a_note(tmp_path, capsys):
     assert note.startswith("  note: the adapter repaired n2 at ")
     assert WHAT in markdown.of_run(summarize(result, directory=None)).decode()
 
-    of_batch = ListedRuns([planned("a")]).conclude(batch(entry("a", repairs=result.repairs)))
+    of_batch = ListedRuns([planned("a")]).conclude(batch(entry("a", state=result.state)))
     batch_output.show(of_batch, Display(stderr=False), verbose=False)
     sentence = f"The adapter repaired a node in 1 run (a): {WHAT}"
     assert sentence in capsys.readouterr().out

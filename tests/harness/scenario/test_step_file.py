@@ -189,7 +189,7 @@ steps:
 """)
     result = lifecycle.perform(Recording(tmp_path, scenario))
     assert result.verdict is Verdict.PASSED, result.headline
-    assert result.repairs
+    assert result.state.repairs
 
 
 @pytest.mark.parametrize(("count", "ends_early"), [("", False), (", count: 1", True)])

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from harness.analysis.preconditions import of_crash_points
 from harness.api import Mode
 from harness.api.capabilities import CrashPoint, Point
+from harness.api.run_state import RunState
 from harness.batch.records import JournalEntry
 from harness.scenario import overrides
 from harness.scenario.builtin import matrix
@@ -59,7 +60,9 @@ def flush(file: str, count: int, *tested: Point, missed: tuple[Point, ...] = ())
 
 def share(number: int, points: Sequence[CrashPoint], verdict: Verdict = Verdict.PASSED) -> JournalEntry:
     facts = (of_crash_points(points),)
-    run = entry(f"{TEST_CASE}-{number}", verdict, crash_points=tuple(points), preconditions=facts)
+    run = entry(
+        f"{TEST_CASE}-{number}", verdict, state=RunState(crash_points=tuple(points)), preconditions=facts
+    )
     return replace(run, test_case=TEST_CASE)
 
 

@@ -63,7 +63,7 @@ def guide(fresh: Scenario, earlier: Results) -> Scenario:
     for number, (_, entry) in enumerate(earlier):
         novelty[number] = len(set(entry.reached) - seen) ** 0.5
         seen.update(entry.reached)
-        for point in entry.summary.crash_points:
+        for point in entry.summary.state.crash_points:
             points[point.at, point.file] += point.count * (point.role != SETUP)
     rarity = {point: count**-0.5 for point, count in points.items() if count}
     if not (rarity and any(novelty.values())):
@@ -166,7 +166,7 @@ class PairedArms:
 
 def _describe(arm: str, runs: Sequence[JournalEntry]) -> str:
     counts = Counter(item.partition(":")[0] for item in {item for run in runs for item in run.reached})
-    points = [point for run in runs for point in run.summary.crash_points]
+    points = [point for run in runs for point in run.summary.state.crash_points]
     tested = {(at, point.file, point.role) for point in points for at in point.tested}
     failed = [run.summary.verdict is Verdict.FAILED for run in runs]
     spent_s = list(itertools.accumulate(run.seconds for run in runs))

@@ -57,5 +57,6 @@ def test_the_adapter_reports_that_it_deleted_an_empty_lock_file(tmp_path: Path) 
     result = json.loads(subprocess.run(command, capture_output=True, timeout=600, check=False).stdout)
     assert result["verdict"] == "passed", result["causes"]
     assert any(
-        "postmaster.pid" in repair["what"] and "empty" in repair["what"] for repair in result["repairs"]
+        "postmaster.pid" in repair["what"] and "empty" in repair["what"]
+        for repair in result["state"]["repairs"]
     )

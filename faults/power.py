@@ -24,6 +24,7 @@ from msgspec import Meta
 
 from faults import base
 from faults.base import NodeFault, as_capability
+from harness.api.capabilities import TearsWrites
 from harness.api.fault import (
     CLIENTS,
     Capability,
@@ -48,6 +49,9 @@ class _PowerOptions(base.CrashOptions, frozen=True):
     volatile_cache: Annotated[
         bool, Meta(description="also lose direct writes (O_DIRECT) that have not been flushed")
     ] = False
+    tear: Annotated[
+        bool, Meta(description="tear a write if possible; the local backend waits up to 4 s for one")
+    ] = False
 
 
 class PowerCut(base.TriggeredFault, NodeFault):
@@ -57,12 +61,15 @@ class PowerCut(base.TriggeredFault, NodeFault):
     effects = (Effect.KILLED, Effect.MEMORY_LOST)
     in_fuzzing = FuzzSpec(injection=base.draw_crash, crash=True, triggered=True)
     in_matrix = single_faults("primary", "replica", "holder", "all")
-    internal_options = (*NodeFault.internal_options, "volatile_cache")  # the evidence says whether it applied
+    internal_options = (*NodeFault.internal_options, "volatile_cache", "tear")  # the evidence reports them
     _crash_points = tuple(Point)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         checked = _PowerOptions.read(options)
         self._read_step(options, checked)
+        if checked.tear and (checked.at or checked.volatile_cache):
+            raise SettingError("tear", "tear cannot be combined with the options `at` and `volatile_cache`")
+        self._tears = checked.tear
         if checked.volatile_cache:
             if checked.at:
                 raise SettingError("volatile_cache", "volatile_cache cannot be combined with the option `at`")
@@ -113,7 +120,10 @@ class PowerCut(base.TriggeredFault, NodeFault):
             return (idle(f"{name} was already powered off", name),)
         process_count = len(await world.machine(name).alive())
         self._touched.add(name)
-        if self._point is None:
+        if self._tears and isinstance(target, TearsWrites):
+            async with world.alone(name, "tracer"):
+                await target.cut_power_during_write()
+        elif self._point is None:
             await target.cut_power()
         elif not await self._point.crash(world, name, power=True):
             self._touched.discard(name)

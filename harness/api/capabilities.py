@@ -235,6 +235,17 @@ class PowerControl(Protocol):
         """Return whether the machine is on."""
 
 
+@runtime_checkable
+class TearsWrites(Protocol):
+    """A machine whose power cuts can keep a part of an unflushed append."""
+
+    async def cut_power_during_write(self) -> None:
+        """Cut the power, if possible at a moment and in a way that tears a write."""
+
+    def torn_files(self) -> Sequence[str]:
+        """Return the files in which the current power cut has torn a write, unless the disk was wiped since."""
+
+
 class ClockReading(Struct, frozen=True, kw_only=True):
     """A reading of a machine's clocks. The wall clock counts nanoseconds since 1970."""
 

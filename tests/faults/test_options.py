@@ -29,7 +29,12 @@ SHAPES = tuple(shape.value for shape in Shape)
             ("at", "count", "within_s", "file", "after", "process", "keep_coordinator"),
         ),
         (Pause, {"share": 0.5}, "share", ("at", "count", "within_s")),
-        (PowerCut, {"flush": False}, "flush", ("at", "count", "within_s", "file", "after", "volatile_cache")),
+        (
+            PowerCut,
+            {"flush": False},
+            "flush",
+            ("at", "count", "within_s", "file", "after", "volatile_cache", "tear"),
+        ),
         (DiskLoss, {"x": 1}, "x", ()),
         (Promote, {"forced": True}, "forced", ("force",)),
         (Promote, {"force": "yes"}, "force", ("true", "false")),

@@ -381,9 +381,8 @@ class CrashTracer:
         Otherwise a power cut just after an operation would leave the same disk as a power cut just before it.
         """
         # Errors are ignored, because another fault may have broken the disk.
-        with suppress(OSError), kernel.opened(self._disk) as directory:
-            os.utime(directory)
-            os.fsync(directory)
+        with suppress(OSError):
+            kernel.commit_journal(self._disk)
 
     def _matches(self, point: str, syscall: _Syscall, *wanted: Key | None) -> bool:
         return any(

@@ -7,7 +7,12 @@ root privileges. Non-root users get a `DirectoryDisk`, which can be wiped but ne
 On real hardware, some unflushed sectors survive a power cut, because the kernel may write dirty pages at any time.
 Three functions imitate such torn writes. Just before the power cut, `unflushed` finds the sectors that differ
 between the page cache and the disk, and `draw` chooses a random subset. Afterwards, `write` puts that subset on
-the disk. Data without allocated blocks is always lost, and so are unflushed directory entries.
+the disk.
+
+That cannot tear an append, whose blocks and new file length are not in the journal yet. Before some power cuts,
+`tear_appends` therefore lets the kernel write the first blocks of each append and commit the journal. A log with
+1,000 flushed and 9,000 unflushed bytes then has 4,096 or 8,192 bytes. The commit also saves unflushed directory
+entries, which the other power cuts lose.
 """
 
 import asyncio
@@ -16,7 +21,7 @@ import shlex
 import shutil
 import time
 import uuid
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import AbstractContextManager, closing, suppress
 from pathlib import Path
 from typing import NamedTuple, Protocol, runtime_checkable
@@ -30,6 +35,8 @@ from nodes.agent.linux.programs import call, find, search_path
 FILLER = ".acked-filler"
 """The file that makes a disk full."""
 RELEASE_S = 20.0
+TEARING_CHANCE = 0.5
+"""The probability that a power cut calls `tear_appends`."""
 _UUID_OFFSET = 1024 + 0x68  # the superblock starts at 1024
 
 
@@ -90,7 +97,7 @@ class StallingDisk(Protocol):
 class Ext4Disk:
     """A `DataDisk` in an image file in `directory`, mounted on `directory/disk`.
 
-    If the random number generator `draws` is given, some unflushed sectors may survive a power cut. The image is
+    If the random number generator `draws` is given, some unflushed data may survive a power cut. The image is
     sparse, so only its used blocks take space on the host.
     """
 
@@ -107,8 +114,11 @@ class Ext4Disk:
         self._draws = draws
         self._auto_da_alloc = auto_da_alloc
         self._surviving_writes: list[Sector] = []
+        self.torn_files: list[str] = []
+        """The files in which a write was torn since the disk was last mounted."""
 
     def format(self) -> None:
+        self.torn_files = []
         self.directory.mkdir(parents=True, exist_ok=True)
         self.image.unlink(missing_ok=True)
         with self.image.open("xb") as image:
@@ -119,6 +129,7 @@ class Ext4Disk:
             raise HarnessError(str(error)) from error
 
     def mount_script(self) -> str:
+        self.torn_files = []
         fix = "each machine needs a loop device: allow more loop devices, or use fewer --jobs"
         script = mount_ext4(self._backing, self.directory, "loop", auto_da_alloc=self._auto_da_alloc, fix=fix)
         if _dev_is_complete():
@@ -135,10 +146,50 @@ class Ext4Disk:
             backing = backing_file(Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}"))
             if backing != str(self._backing):
                 raise HarnessError(f"the file system on {self.directory} is not {self._backing}")
-            if self._draws is not None:
-                with self.raw() as blocks:
-                    self._surviving_writes = draw(unflushed(mounted, blocks), self._draws)
+            self._choose_surviving_data(mounted)
             kernel.stop_ext4(fd)
+
+    def tear(self, mounted: Path, paths: Sequence[Path]) -> bool:
+        """Try to tear a write to one of these files. If that succeeds, the caller must cut the power.
+
+        `mounted` is the path of the disk on the host. The machine's processes must be stopped.
+        """
+        if self._draws is None or self._has_faults():
+            return False
+        with self.raw() as blocks:
+            torn = tear_appends(mounted, paths, blocks, self._draws)
+            for path, sectors in unflushed(paths, blocks).items():
+                if len(sectors) > 1 and not _grows(path, blocks):
+                    self._surviving_writes += sectors[: 1 + self._draws.below(len(sectors) - 1)]
+                    torn.add(path)
+        self.torn_files = relative_names(mounted, torn)
+        return bool(torn)
+
+    def _choose_surviving_data(self, mounted: Path) -> None:
+        if self._draws is None or self.torn_files:
+            self._stop_device()
+            return
+        torn = set[Path]()
+        with self.raw() as blocks:
+            if not self._has_faults() and self._draws.chance(TEARING_CHANCE):
+                torn = tear_appends(mounted, extents.files(mounted), blocks, self._draws)
+            if not self._stop_device():
+                return
+            by_file = unflushed(extents.files(mounted), blocks)
+            self._surviving_writes = draw(by_file.values(), self._draws)
+            surviving = set(self._surviving_writes)
+            for path, sectors in by_file.items():
+                if 0 < len(surviving.intersection(sectors)) < len(sectors) and not _grows(path, blocks):
+                    torn.add(path)
+        self.torn_files = relative_names(mounted, torn)
+
+    def _has_faults(self) -> bool:
+        """Return whether a disk fault is active, which a commit of the journal could wait for or undo."""
+        return False
+
+    def _stop_device(self) -> bool:
+        """Cut the power of the device below the file system. Return whether unflushed sectors may survive."""
+        return True
 
     async def wait_until_released(self) -> None:
         deadline = time.monotonic() + RELEASE_S
@@ -276,16 +327,43 @@ class Sector(NamedTuple):
     fresh: bytes
 
 
-def unflushed(directory: Path, disk: BlockDevice) -> list[list[Sector]]:
-    """Return the unflushed sectors of each file below a directory, ordered by their offset in the file."""
+def tear_appends(mounted: Path, paths: Iterable[Path], disk: BlockDevice, draws: Draws) -> set[Path]:
+    """Make a random prefix of each unflushed append durable, and return the files whose append is now torn.
+
+    A prefix ends at a block boundary. If no append crosses one, the disk does not change.
+    """
+    written = []
+    with suppress(OSError):  # an unlink was under way, or an earlier fault has broken the file system
+        for path in paths:
+            boundaries = extents.appended_blocks(path)
+            if boundaries and not _is_unflushed_before(boundaries[0], path, disk):
+                del boundaries[0]
+            if boundaries:
+                with kernel.opened(path) as fd:
+                    kernel.write_back(fd, draws.choice(boundaries))
+                written.append(path)
+        if written:
+            kernel.commit_journal(mounted)
+        # The kernel may have written a whole append, because it never splits a folio (a group of pages).
+        return set(filter(extents.appended_blocks, written))
+    return set()
+
+
+def relative_names(mounted: Path, paths: Iterable[Path]) -> list[str]:
+    """Return printable names for files of the disk that is mounted on `mounted`."""
+    return sorted(bytes(path.relative_to(mounted)).decode(errors="replace") for path in paths)
+
+
+def unflushed(paths: Iterable[Path], disk: BlockDevice) -> dict[Path, list[Sector]]:
+    """Return the unflushed sectors of each file, ordered by their offset in the file."""
     recent = time.time() - RECENT_S
-    by_file = []
-    for path in extents.files(directory):
+    by_file = {}
+    for path in paths:
         with suppress(FileNotFoundError):  # an unlink was under way
             if path.stat().st_mtime < recent:
                 continue
             if sectors := _unflushed_sectors(path, disk):
-                by_file.append(sectors)
+                by_file[path] = sectors
     return by_file
 
 
@@ -312,6 +390,25 @@ def write(sectors: Iterable[Sector], disk: BlockDevice) -> None:
         block = disk.read(sector.physical - offset)
         if block[offset : offset + SECTOR] == sector.stale:
             disk.write(sector.physical - offset, block[:offset] + sector.fresh + block[offset + SECTOR :])
+
+
+def _grows(path: Path, disk: BlockDevice) -> bool:
+    """Return whether the end of a file is unflushed, so that surviving sectors may lie beyond its durable end."""
+    try:
+        return _is_unflushed_before(path.stat().st_size, path, disk)
+    except FileNotFoundError:
+        return True
+
+
+def _is_unflushed_before(end: int, path: Path, disk: BlockDevice) -> bool:
+    """Return whether the last block before the offset `end` differs between the page cache and the disk."""
+    if not end:
+        return False
+    logical = (end - 1) // BLOCK * BLOCK
+    physical = dict(extents.blocks(path)).get(logical)
+    stale = bytes(BLOCK) if physical is None else disk.read(physical)
+    with kernel.opened(path) as fd:
+        return not stale.startswith(os.pread(fd, BLOCK, logical))
 
 
 def _unflushed_sectors(path: Path, disk: BlockDevice) -> list[Sector]:

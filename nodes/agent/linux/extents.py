@@ -97,6 +97,19 @@ def blocks(path: Path) -> list[FileBlock]:
         ]
 
 
+def appended_blocks(path: Path) -> list[int]:
+    """Return the file offsets of the blocks that have data, but have never been written to the disk."""
+    offsets = []
+    with kernel.opened(path) as fd:
+        os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_RANDOM)
+        for start, _, length in set(_extents(fd, 0)) - set(_extents(fd, _NOT_ON_DISK | _UNWRITTEN)):
+            for offset in range(start, start + length, BLOCK):
+                if not any(os.pread(fd, BLOCK, offset)):
+                    break  # the rest is preallocated space
+                offsets.append(offset)
+    return sorted(offsets)
+
+
 def allocated(directory: Path) -> list[tuple[int, int, int]]:
     """Return the inode, disk offset and length of each allocated extent of the files below `directory`."""
     extents = []

@@ -33,6 +33,7 @@ _IFF_UP = 0x1
 _EXT4_IOC_SHUTDOWN = 0x8004_587D
 _EXT4_GOING_FLAGS_NOLOGFLUSH = 2
 _MFD_CLOEXEC = 0x1
+_SYNC_FILE_RANGE_WRITE_AND_WAIT = 0x7
 
 _PIDFD_SEND_SIGNAL = 424
 _PIDFD_OPEN = 434
@@ -166,6 +167,19 @@ def stop_ext4(fd: int) -> None:
     All later writes fail with EIO.
     """
     fcntl.ioctl(fd, _EXT4_IOC_SHUTDOWN, struct.pack("I", _EXT4_GOING_FLAGS_NOLOGFLUSH))
+
+
+def write_back(fd: int, length: int) -> None:
+    """Write the dirty pages among the first `length` bytes of a file, without committing the journal."""
+    span = map(ctypes.c_int64, (0, length))
+    check(libc.sync_file_range(fd, *span, _SYNC_FILE_RANGE_WRITE_AND_WAIT), "sync_file_range")
+
+
+def commit_journal(directory: Path) -> None:
+    """Make all changes of names and sizes on an ext4 file system durable, but write no dirty pages."""
+    with opened(directory) as fd:
+        os.utime(fd)
+        os.fsync(fd)
 
 
 def flush_file_system(fd: int) -> None:

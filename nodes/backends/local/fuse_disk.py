@@ -80,13 +80,15 @@ class FuseDisk(Ext4Disk):
     def release(self) -> None:
         self._ask("end", STALLED)
 
-    def lose_power(self, root: Path) -> None:
-        """End the faults before cutting the power, because shutting down ext4 would wait for a slow flush."""
-        stalled = self._ask("lose_power")
-        super().lose_power(root)
-        # If flushes were slow, stalled or lying, no unflushed sector survives.
-        if stalled:
-            self._surviving_writes = []
+    def _has_faults(self) -> bool:
+        return bool(self._ask("has_faults"))
+
+    def _stop_device(self) -> bool:
+        """End the faults, because shutting down ext4 would wait for a slow flush.
+
+        If flushes were slow, stalled or lying, no unflushed sector survives.
+        """
+        return not self._ask("lose_power")
 
     async def ask(self, method: str, *arguments: Any) -> Any:
         """Call a method of the server's `FaultyImage`; raises NodeError."""

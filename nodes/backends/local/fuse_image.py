@@ -257,6 +257,10 @@ class FaultyImage:
         """Return the `amount` of each active injection of a fault."""
         return [amount for name, amount in self._active.values() if name == fault]
 
+    def has_faults(self) -> bool:
+        """Return whether any fault is active."""
+        return bool(self._active)
+
     def effect_counts(self) -> dict[str, int]:
         """Return how many of the machine's system calls each fault has affected."""
         self._count()

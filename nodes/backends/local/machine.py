@@ -5,13 +5,14 @@ of `nodes.agent.linux.crash_tracer`, which defines crash points, traps and the s
 
 - If the run needs `TracesFiles`, the tracer attaches at each boot and records file operations for the whole run.
   The filter is installed before the first supervised process starts. After setup, it is installed at each boot.
-- Otherwise the tracer runs only during `crash_at`. There is no filter, so it stops at every system call.
+- Otherwise the tracer runs only while a crash is due. There is no filter, so it stops at every system call.
 
 The tracer attributes each operation to the node's *role*, which the harness sets from the node's status. The role
 is SETUP until the node first reports a status, and STARTING from each later start until the next report.
 """
 
 import asyncio
+import time
 from collections.abc import AsyncIterator, Collection, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
@@ -22,9 +23,10 @@ from harness.api.capabilities import SETUP, STARTING, CrashPoint, Moment, Point,
 from harness.api.machine import CLIENTS, ClusterConfig
 from harness.errors import HarnessError
 from harness.tasks import run_to_completion
-from nodes.agent.linux import crash_tracer, files
+from nodes.agent.linux import crash_tracer, extents, files
 from nodes.agent.linux.boot import Boot
-from nodes.agent.linux.disk import DataDisk
+from nodes.agent.linux.disk import DataDisk, Ext4Disk
+from nodes.agent.linux.file_operations import pattern_of
 from nodes.agent.service import MachineService
 from nodes.backends.agent_machine import AgentMachine
 from nodes.backends.local.fuse_disk import FuseFaults
@@ -32,6 +34,9 @@ from nodes.backends.local.launcher import launch
 from nodes.backends.local.shaper import BridgeShaper
 from nodes.backends.local.tracer_process import TracerProcess
 from nodes.backends.process_output import ProcessTable
+
+TEARING_S = 4.0
+"""How long a power cut waits for a write that it can tear."""
 
 _UNFILTERED = {Point.WRITE, Point.WRITTEN, Point.SEND, Point.SENT, Point.REPLY, Point.ANY}
 """The points that can be reached by a call at which the tracer's filter does not stop."""
@@ -83,20 +88,56 @@ class LocalMachine(AgentMachine, FuseFaults):
             return frozenset()
         # The tracer must stop at every system call, unless this boot has the filter and it covers both points.
         every_call = not (self._filtered is boot and _UNFILTERED.isdisjoint((point, after)))
+        async with self._tracing(boot, victims):
+            earlier = Moment(after, file) if after else None
+            frozen = await self.tracer.set_trap([Moment(point, file)], count, earlier, every_call=every_call)
+            reached, _ = await asyncio.wait([frozen], timeout=within_s)
+            if not reached:
+                await self.freeze_at(())  # this raises an error if the tracer has failed
+                return frozenset()
+            await (self.cut_power() if power else self.kill())
+            return victims
+
+    async def cut_power_during_write(self) -> None:
+        """Freeze the processes before each flush, until the data to be flushed is long enough to be torn."""
+        pids = await self.alive()
+        boot = self.service.hardware.boot
+        if pids and boot and not crash_tracer.why_unavailable():
+            async with self._tracing(boot, pids):
+                deadline_s = time.monotonic() + TEARING_S
+                while boot.running and time.monotonic() < deadline_s:
+                    frozen = await self.tracer.set_trap(
+                        [Moment(Point.FLUSH)], every_call=self._filtered is not boot
+                    )
+                    await asyncio.wait([frozen], timeout=deadline_s - time.monotonic())
+                    if frozen.done():
+                        await run_to_completion(self._cut_power_if_torn(frozen.result().file))
+        await self.cut_power()
+
+    async def _cut_power_if_torn(self, pattern: str) -> None:
+        def tear(mounted: Path) -> bool:
+            paths = [
+                path
+                for path in extents.files(mounted)
+                if pattern_of(str(path.relative_to(mounted))) == pattern
+            ]
+            return isinstance(self.disk, Ext4Disk) and self.disk.tear(mounted, paths)
+
+        mounted = self._mount_point
+        with suppress(OSError):  # another fault has cut the power
+            if mounted is not None and await asyncio.to_thread(tear, mounted):
+                await self.cut_power()
+
+    def torn_files(self) -> Sequence[str]:
+        return self.disk.torn_files if isinstance(self.disk, Ext4Disk) else ()
+
+    @asynccontextmanager
+    async def _tracing(self, boot: Boot, pids: Collection[int]) -> AsyncIterator[None]:
         async with self._without_stalls():
             try:
                 if not self._always_traced:
-                    await self.tracer.ask("attach", boot.pid, list(victims))
-                earlier = Moment(after, file) if after else None
-                frozen = await self.tracer.set_trap(
-                    [Moment(point, file)], count, earlier, every_call=every_call
-                )
-                reached, _ = await asyncio.wait([frozen], timeout=within_s)
-                if not reached:
-                    await self.freeze_at(())  # this raises an error if the tracer has failed
-                    return frozenset()
-                await (self.cut_power() if power else self.kill())
-                return victims
+                    await self.tracer.ask("attach", boot.pid, list(pids))
+                yield
             finally:
                 # Both an empty trap and the exit of the tracer let any frozen threads continue.
                 await (self.freeze_at(()) if self._always_traced else self.tracer.close())

@@ -29,6 +29,15 @@ def write(letter: str, *, block: int, flush: bool = True) -> str:
     return f'head -c 4096 /dev/zero | tr "\\0" {letter} | {dd}'
 
 
+async def append_without_flush(machine: Machine, *, flushed: int, unflushed: int) -> None:
+    """Fill the file with `flushed` durable letters a, and append `unflushed` letters b in small writes."""
+    await say(
+        machine,
+        f"{NO_OWN_FLUSH}; head -c {flushed} /dev/zero | tr '\\0' a > log; sync -f .\n"
+        f"head -c {unflushed} /dev/zero | tr '\\0' b | dd bs=1000 >> log",
+    )
+
+
 async def durable(machine: Machine, *, blocks: int) -> str:
     """Return the first letter of each block of the file on the disk itself."""
     return (await say(machine, f"dd if=log bs=4096 count={blocks} iflag=direct status=none"))[::4096]

@@ -39,6 +39,7 @@ NOT_VARIED = {
     ("bit-rot", "record"): "only the plans from the table of storage faults set it",
     ("partition", "brief"): "it changes only when the cut is proved",
     ("power-cut", "volatile_cache"): "simulated disks have no direct writes",
+    ("power-cut", "tear"): "any power cut of a simulated disk can tear a write",
     **{
         (fault, option): "simulated machines do not trace file operations"
         for fault in ("kill", "power-cut")

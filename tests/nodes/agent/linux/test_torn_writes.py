@@ -35,11 +35,11 @@ def test_sectors_that_differ_from_the_disk_are_found(tmp_path: Path, monkeypatch
     (tmp_path / "log").write_bytes(content)
     monkeypatch.setattr(extents, "blocks", lambda path: [FileBlock(0, 0)])
     disk = Memory((b"a" * (BLOCK - 100)).ljust(BLOCK, b"\0"))
-    ((first, second),) = unflushed(tmp_path, disk)
+    ((first, second),) = unflushed([tmp_path / "log"], disk).values()
     assert [first.physical, second.physical] == [SECTOR, 2 * SECTOR]
     assert first.stale == b"a" * SECTOR and first.fresh == b"b" + b"a" * (SECTOR - 1)
     disk.content = bytes(content).ljust(BLOCK, b"\0")
-    assert unflushed(tmp_path, disk) == []
+    assert unflushed([tmp_path / "log"], disk) == {}
 
 
 def test_kept_sectors_are_written_unless_the_disk_has_newer_ones() -> None:

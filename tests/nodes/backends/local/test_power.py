@@ -56,7 +56,8 @@ async def what_survives(cluster: LocalCluster) -> None:
     await lines.wait_for(b"written")
     identity = await n1.disk_identity()
     before = await n1.alive()
-    await power.cut_power()
+    with mock.patch("nodes.agent.linux.disk.TEARING_CHANCE", 0):
+        await power.cut_power()
     assert not await power.powered()
     assert process.returncode == -signal.SIGKILL
     assert not await n1.alive()
@@ -74,7 +75,7 @@ async def what_survives(cluster: LocalCluster) -> None:
     assert (await n1.run(["cat", f"{n1.directory}/directory/file"])).stdout == b"b" * 100
 
 
-def test_only_flushed_data_survives_a_power_cut(tmp_path: Path) -> None:
+def test_only_flushed_data_survives_a_power_cut_that_tears_no_append(tmp_path: Path) -> None:
     on_cluster(what_survives, tmp_path, machines=1)
 
 

@@ -26,6 +26,7 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from faults.base import NodeFault, T, as_capability, ensure_running, is_off
+from harness.api.capabilities import ShowsShortWrites
 from harness.api.fault import (
     CountsDiskUse,
     DiskFault,
@@ -51,7 +52,7 @@ from harness.api.fault import (
 )
 from harness.api.fault_scenario import single_faults
 from harness.api.planning import MANY, ONE, FuzzSpec, InjectionSpec
-from harness.text import plural
+from harness.text import first_few, plural
 
 
 class DiskLoss(NodeFault):
@@ -379,6 +380,19 @@ class DiskFull(BrokenDisk):
         """For each real server that was running at the injection, whether it has exited by itself."""
         self._free_space: dict[str, Evidence] = {}
         """The disk probes that found free space. A server may release some when its own write fails."""
+
+    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
+        evidence_items = list(await super().inject(world, targets))
+        for name in targets:
+            machine = world.machine(name)
+            shortened = await machine.shortened_files() if isinstance(machine, ShowsShortWrites) else ()
+            if shortened and await self._count_hits(world, name):
+                remark = f"shortening a write to {first_few(shortened, 2)}"
+                what = f"the disk of {name} filled up, {remark}"
+                evidence_items.append(
+                    Evidence(what=what, shown=True, remark=remark, short_writes=len(shortened))
+                )
+        return tuple(evidence_items)
 
     async def _inject_on(self, world: World, name: str) -> tuple[Evidence, ...]:
         if not isinstance(world.cluster, HasSimulatedTime) and await _runs(world, name):

@@ -17,7 +17,7 @@ a new, empty cache, so the server needs `caching_s` seconds to write into it bef
 """
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Annotated, Any
 
 from msgspec import Meta
@@ -43,6 +43,7 @@ from harness.api.fault import (
 )
 from harness.api.fault_scenario import single_faults
 from harness.api.planning import FuzzSpec
+from harness.text import first_few
 
 
 class _PowerOptions(base.CrashOptions, frozen=True):
@@ -133,7 +134,10 @@ class PowerCut(base.TriggeredFault, NodeFault):
         answers = await world.cluster.reach(CLIENTS, name)
         reaction = "answers" if answers else "does not answer"
         network = f"{name} had {process_count} processes, and now {reaction} pings"
-        disk = () if isinstance(world.cluster, HasSimulatedTime) else (self._assumed_disk(name),)
+        disk = [] if isinstance(world.cluster, HasSimulatedTime) else [self._assumed_disk(name)]
+        if torn_files := _torn_files(target):
+            remark = f"tearing a write to {first_few(torn_files, 2)}"
+            disk.append(Evidence(what=f"{name} lost power, {remark}", shown=True, remark=remark))
         return await self._power_evidence(world, name), Evidence(what=network, shown=not answers), *disk
 
     async def _power_evidence(self, world: World, name: str) -> Evidence:
@@ -151,10 +155,15 @@ class PowerCut(base.TriggeredFault, NodeFault):
         self._with_cache.discard(name)
         if name in self._touched:
             target = as_capability(world.machine(name), PowerControl)
+            torn_writes = len(_torn_files(target))
             await target.restore_power()
             powered = await target.powered()
             what = f"{name} has {'power' if powered else 'no power'}"
-            evidence_items.append(Evidence(what=what, shown=powered))
+            evidence_items.append(Evidence(what=what, shown=powered, torn_writes=torn_writes))
         evidence_items.append(await self._downtime.end(world, name))
         self._touched.discard(name)
         return tuple(evidence_items)
+
+
+def _torn_files(machine: PowerControl) -> Sequence[str]:
+    return machine.torn_files() if isinstance(machine, TearsWrites) else ()

@@ -345,6 +345,14 @@ class FaultyDisk(Protocol):
 
 
 @runtime_checkable
+class ShowsShortWrites(Protocol):
+    """A `FaultyDisk` that can tell where only a part of a write fitted on the full disk."""
+
+    async def shortened_files(self) -> Sequence[str]:
+        """Return the files that have grown exactly to the end of a block since the disk was filled."""
+
+
+@runtime_checkable
 class StallsFlushes(Protocol):
     """A machine that can stall flushes, which means that no flush finishes until the stall ends.
 

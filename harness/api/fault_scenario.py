@@ -190,6 +190,8 @@ class FaultScenario(Struct, frozen=True, kw_only=True):
     """Whether the clients work as fast as they can, unless the user or a slow backend has set their rate."""
     small_files: bool = False
     """Whether to use small data files and long keys, so that the system soon needs more disk space."""
+    long_logs: bool = False
+    """Whether to use long log files and long keys, so that records cross block boundaries and stay in the log."""
     unflushed_setup: bool = False
     """Whether the adapter must not flush the disks after setup."""
     search_s: Callable[[ScenarioTiming], float] = lambda timing: 0.0

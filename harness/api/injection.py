@@ -112,6 +112,10 @@ class Evidence(Struct, frozen=True, kw_only=True):
     """The time from the start of the observation until `inject` returned, such as the wait for a ping timeout."""
     stall: Stall | None = None
     """How long the disk of `node` stalled its flushes."""
+    torn_writes: int = 0
+    """For a heal, how many writes the power cut has torn on the disk with which the node restarts."""
+    short_writes: int = 0
+    """How many writes the full disk has shortened."""
 
 
 def idle(what: str, node: str | None = None) -> Evidence:

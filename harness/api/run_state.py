@@ -24,6 +24,17 @@ class Saturation(Struct, frozen=True, kw_only=True):
     cpu: float
 
 
+class PartialWrites(Struct, frozen=True, kw_only=True):
+    """How many writes reached a disk only in part."""
+
+    torn: int | None
+    """The writes that power cuts tore. None if the backend cannot tear an append."""
+    short: int | None
+    """The writes that full disks shortened. None if no disk was filled, or if the backend cannot count them."""
+    intended: bool
+    """Whether a power cut had the option `tear`."""
+
+
 class RunState(Struct, kw_only=True):
     """How far a run got. The run fills this in as it proceeds, and checkers must not change it.
 
@@ -41,6 +52,8 @@ class RunState(Struct, kw_only=True):
     """None if the harness never limited the rate of operations. Always None in a simulation."""
     auto_da_alloc: bool | None = None
     """Whether the disks had this mount option. None unless they were ext4 disks that could lose power."""
+    partial_writes: PartialWrites | None = None
+    """None in a simulation, and if the run had neither a power cut nor a full disk."""
     skipped: str | None = None
     """Why the run was skipped, such as a missing capability."""
     unsupported: bool = False

@@ -144,6 +144,7 @@ INSTANCE_TRAITS = (
     "database_processes",
     "snapshot_settings",
     "crash_settings",
+    "long_log_settings",
     "probe_settings",
 )
 """The fields of `Traits` that Acked reads from an instance. It reads the others from the class."""
@@ -152,7 +153,7 @@ INSTANCE_TRAITS = (
 class Traits(Struct, frozen=True, kw_only=True):
     """Optional facts about a system, and hints for `acked verify` and `acked fuzz`.
 
-    Set `System.traits` on the class. An instance may replace only the first three and the last three fields.
+    Set `System.traits` on the class. An instance may replace only the first three and the last four fields.
     """
 
     client_class: type | None = None
@@ -190,6 +191,10 @@ class Traits(Struct, frozen=True, kw_only=True):
 
     crash_settings: Mapping[str, Any] = {}
     """Settings for the full-disk scenario. They should make the server allocate new disk space quickly."""
+
+    long_log_settings: Mapping[str, Any] = {}
+    """Settings for the scenario `partial-writes`. They should keep 10,000 writes in one log file, without a
+    snapshot."""
 
     probe_settings: Mapping[str, Any] = {}
     """Settings for the probe, a run that stalls flushes to see which copies an acknowledgement waits for. They

@@ -155,8 +155,8 @@ def storage_limits(runs: Iterable[RunResult | RunSummary]) -> list[str]:
     return [f"{', '.join(sorted(systems[rules]))}: {rules.summary}" for rules in limited]
 
 
-def disk_models(runs: Iterable[RunResult | RunSummary], *, short: bool = False) -> list[str]:
-    """Return a sentence for each way in which the runs' disks were mounted.
+def disk_models(runs: Sequence[RunResult | RunSummary], *, short: bool = False) -> list[str]:
+    """Return a sentence for each way in which the runs' disks were mounted, and sentences about partial writes.
 
     If `short` is true, Acked's default is mentioned only if a run with it failed, because it may be the cause.
     """
@@ -170,7 +170,26 @@ def disk_models(runs: Iterable[RunResult | RunSummary], *, short: bool = False) 
         if auto_da_alloc or has_failure or not short:
             scope = f" of {first_few([run.name for run in alike], 3)}" if len(by_option) > 1 else ""
             sentences.append(f"The disk model{scope} was {_DISK_MODELS[auto_da_alloc]}.")
-    return sentences
+    return [*sentences, *_partial_writes(runs, short=short)]
+
+
+def _partial_writes(runs: Sequence[RunResult | RunSummary], *, short: bool) -> Iterator[str]:
+    """Yield the totals unless `short` is true, and name the runs that lacked their intended partial writes."""
+    counted = [(run, run.state.partial_writes) for run in runs if run.state.partial_writes]
+    if not short:
+        if torn := [writes.torn for _, writes in counted if writes.torn is not None]:
+            yield f"Power cuts tore {plural(sum(torn), 'write')}."
+        if shortened := [writes.short for _, writes in counted if writes.short is not None]:
+            yield f"Full disks visibly shortened {plural(sum(shortened), 'write')}."
+        for backend in sorted({run.backend for run, writes in counted if writes.torn is None}):
+            yield f"The backend {backend} does not tear writes, so the recovery from one was not tested there."
+    if names := [run.name for run, writes in counted if writes.intended and not writes.torn]:
+        yield f"No write was torn in {first_few(names, 2)}, so the recovery from one was not tested there."
+    if names := [run.name for run, writes in counted if writes.intended and writes.short == 0]:
+        yield (
+            f"No short write was seen in {first_few(names, 2)}. "
+            "That is normal if the server preallocates its log, or removes such a write at once."
+        )
 
 
 def saturation(run: RunResult | RunSummary) -> str:

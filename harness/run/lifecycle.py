@@ -180,6 +180,7 @@ async def _execute_phases(run: RunContext, stack: contextlib.ExitStack) -> None:
                 run.state.interrupted = True
     servers_were_started = "start" in run.state.seconds
     if servers_were_started:
+        run.state.partial_writes = phases.count_partial_writes(run)
         if run.traced:  # the servers' file operations were traced, to find crash points
             with _continue_after_errors(run):
                 run.state.crash_points = await crash_points.collect(run)

@@ -13,12 +13,14 @@ from pathlib import Path
 from harness import files, host, plugins
 from harness.api import Machine, System, runbook, wait_for_roles
 from harness.api.backend import Backend
-from harness.api.capabilities import PowerControl
+from harness.api.capabilities import PowerControl, ShowsShortWrites, TearsWrites
 from harness.api.conditions import ConditionKind
 from harness.api.deployed_system import DeployedSystem
 from harness.api.generator import Generator, by_turns, rate, time_limit
 from harness.api.interfaces import ColdStandby, Diagnostics, NodeEvents, ServerConfiguration
 from harness.api.machine import LOG_CUT
+from harness.api.run_state import PartialWrites
+from harness.api.runbook import POWER_CUT
 from harness.api.steps import injection_ids
 from harness.api.system import STATUS_S, find_unready, primary_of, set_up
 from harness.api.workload import MOST_ATTEMPTS, SetWorkload, reserve
@@ -317,6 +319,23 @@ async def _end_steps(run: RunContext, nemesis: Nemesis) -> None:
             await sequencer.close()
     finally:
         await nemesis.heal_all()
+
+
+def count_partial_writes(run: RunContext) -> PartialWrites | None:
+    """Add up the torn and short writes in the evidence of the run's injections."""
+    injections = run.injections.injections
+    filled = any(injection.fault == "disk-full" for injection in injections)
+    lost_power = any(injection.fault == POWER_CUT for injection in injections)
+    if run.simulated or not (filled or lost_power):
+        return None
+    machine = next(iter(run.cluster.machines.values()))
+    torn = sum(evidence.torn_writes for injection in injections for evidence in injection.healed)
+    short = sum(evidence.short_writes for injection in injections for evidence in injection.injected)
+    return PartialWrites(
+        torn=torn if isinstance(machine, TearsWrites) else None,
+        short=short if filled and isinstance(machine, ShowsShortWrites) else None,
+        intended=any(step.options.get("tear") for step in run.scenario.injections),
+    )
 
 
 async def fetch_logs(run: RunContext) -> None:

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any, TypeVar, TypeVarTuple
 
 from harness.errors import NodeError
+from harness.randomness import Draws
 from nodes.agent.injectors import clock, mapped_disk, mapper, netem
 from nodes.agent.injectors.mapped_disk import MappedDisk
 from nodes.agent.injectors.netem import ShapedLink
@@ -83,6 +84,10 @@ class Injectors:
     async def probe_disk(self) -> dict[str, Any]:
         """Test the disk with a write and a flush, and return the fields of a `DiskProbe`."""
         return await self._run(lambda: self._disk.probe(self._machine.root()))
+
+    async def tear_appends(self, seed: int) -> list[str]:
+        """Write a part of each unflushed append to the disk before a power cut, and return the files' names."""
+        return await self._run(lambda: self._disk.tear(self._machine.root(), Draws(seed)))
 
     async def repair_disk(self) -> str:
         """Switch the machine off, run e2fsck, switch the machine on, and return a description of the outcome."""

@@ -57,7 +57,9 @@ class _Options(api.Options, frozen=True, kw_only=True):
     disk_mb: Annotated[int, Meta(ge=32, le=8192, description="the size of a node's disk")] = (
         api.System.disk_mb
     )
-    key_bytes: Annotated[int, Meta(ge=0, description="the length to which `disk-fills` may pad keys")] = 0
+    key_bytes: Annotated[
+        int, Meta(ge=0, description="the length to which the storage scenarios may pad keys")
+    ] = 0
     intended_exits: Annotated[
         Sequence[str],
         Meta(description="regular expressions for the errors with which the server exits by design"),
@@ -69,6 +71,12 @@ class _Options(api.Options, frozen=True, kw_only=True):
     crash_settings: Annotated[
         Mapping[str, _Value],
         Meta(description="values for `disk-fills` that make the server allocate space quickly"),
+    ] = {}
+    long_log_settings: Annotated[
+        Mapping[str, _Value],
+        Meta(
+            description="values for `partial-writes` that keep 10,000 writes in one log file, without a snapshot"
+        ),
     ] = {}
     probe_settings: Annotated[
         Mapping[str, _Value],
@@ -415,7 +423,8 @@ def _read_options(given: Mapping[str, Any]) -> _Options:
 
 def _traits(options: _Options) -> api.Traits:
     hints = {
-        name: getattr(options, name) for name in ("snapshot_settings", "crash_settings", "probe_settings")
+        name: getattr(options, name)
+        for name in ("snapshot_settings", "crash_settings", "long_log_settings", "probe_settings")
     }
     for field, values in hints.items():
         _refuse_unknown(field, values, *options.settings)

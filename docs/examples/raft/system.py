@@ -20,6 +20,7 @@ class RaftOptions(api.PortOptions, frozen=True):
 class RaftSystem(api.System):
     name = "raft"
     modes = (api.Mode.QUORUM,)
+    traits = api.Traits(long_log_settings={"snapshot_entries": 100_000})
 
     def __init__(self, config):
         super().__init__(config)

@@ -446,7 +446,7 @@ FAULT_SCENARIOS: Mapping[str, FaultScenario] = {
 
 _WITHOUT_ROLES = (
     PROBE, NONE, "all-lose-power", "early-power-cut", "flush-fails", "disk-fills", "record-damaged", "disk-erased",
-    CRASH_POINTS,
+    "partial-writes", CRASH_POINTS,
 )  # fmt: skip
 
 WITHOUT_PRIMARY: Mapping[str, FaultScenario] = {

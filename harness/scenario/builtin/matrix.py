@@ -356,12 +356,15 @@ def notes(base_scenario: Scenario, scenario_id: FaultScenarioId) -> Iterator[str
         system = assembly.system(base_scenario)
         if isinstance(system, Switchover):
             yield f"The switchover was done by {system.switchover_by}."
-    if small := {
-        **_small_files(base_scenario, fault_scenario),
+    if changed := {
+        **_file_settings(base_scenario, fault_scenario),
         **_large_writes(base_scenario, fault_scenario),
     }:
-        named = ", ".join(f"{name} = {value}" for name, value in small.items())
-        yield f"{scenario_id.name} ran with {named}, so that the system soon needs new files or more disk space."
+        named = ", ".join(f"{name} = {value}" for name, value in changed.items())
+        purpose = "the system soon needs new files or more disk space"
+        if fault_scenario.long_logs:
+            purpose = "records cross block boundaries and stay in the log"
+        yield f"{scenario_id.name} ran with {named}, so that {purpose}."
     for name, value in _client_timeouts(base_scenario, fault_scenario).items():
         yield f"{scenario_id.name} ran with {name} = {value}, so that clients wait during a failover."
     if fault_scenario.failover and assembly.system(base_scenario).contract().failover.kind is Failover.MANUAL:
@@ -411,7 +414,7 @@ def scenario(
         time_limit_s=placed.time_limit_s,
         settings={
             **base_scenario.settings,
-            **_small_files(base_scenario, fault_scenario),
+            **_file_settings(base_scenario, fault_scenario),
             **_client_timeouts(base_scenario, fault_scenario),
         },
         recovery_s=max(base_scenario.recovery_s, 1.5 * reconnect_s),
@@ -485,7 +488,8 @@ def _steps(scenario_id: FaultScenarioId, base_scenario: Scenario, timing: Scenar
 
 def _large_writes(base_scenario: Scenario, fault_scenario: FaultScenario) -> Mapping[str, Any]:
     """Return workload options that use up disk space quickly, by creating many long keys."""
-    if not fault_scenario.small_files or base_scenario.workload not in ("append", "mixed", "set"):
+    pads_keys = fault_scenario.small_files or fault_scenario.long_logs
+    if not pads_keys or base_scenario.workload not in ("append", "mixed", "set"):
         return {}
     key_bytes = assembly.system(base_scenario).key_bytes
     large = {"key_bytes": key_bytes, "length": 5} if key_bytes else {}
@@ -510,12 +514,15 @@ def _why_ruled_out(base_scenario: Scenario, contract: Contract, fault_scenario: 
     )
 
 
-def _small_files(base_scenario: Scenario, fault_scenario: FaultScenario) -> Mapping[str, Any]:
-    """Return settings that make the system create new files or snapshots soon, unless the user has set them."""
-    small = assembly.system(base_scenario).traits.crash_settings if fault_scenario.small_files else {}
+def _file_settings(base_scenario: Scenario, fault_scenario: FaultScenario) -> Mapping[str, Any]:
+    """Return settings for how soon the system creates new files or snapshots, unless the user has set them."""
+    traits = assembly.system(base_scenario).traits
+    settings = traits.crash_settings if fault_scenario.small_files else {}
+    if fault_scenario.long_logs:
+        settings = traits.long_log_settings
     if fault_scenario is FAULT_SCENARIOS[fault_scenarios.CRASH_POINTS]:
-        small = assembly.system(base_scenario).traits.snapshot_settings
-    return {name: value for name, value in small.items() if name not in base_scenario.settings}
+        settings = traits.snapshot_settings
+    return {name: value for name, value in settings.items() if name not in base_scenario.settings}
 
 
 def _client_timeouts(base_scenario: Scenario, fault_scenario: FaultScenario) -> Mapping[str, Any]:

@@ -70,6 +70,9 @@ from harness.api.steps import (
 FILLING_S = 20
 """How long to wait for the system to need more space after its disk has been filled."""
 
+_BLOCK_FILLING_S = 3
+"""How long one client may need to fill the last block of a growing log file."""
+
 _FULL_LOAD_CLIENTS = 32
 """With this many clients, a server flushes its log in batches, and some batches span two log files."""
 
@@ -92,7 +95,7 @@ _POWER_CUTS = 5
 _POWER_CUTS_S = 8.0
 """All nodes lose power at most this often, and only within this time."""
 
-_TEARING_CUT = Inject(
+_CUT_WITH_CACHE = Inject(
     POWER_CUT, "all", name="affected", options={"volatile_cache": True}, otherwise=POWER_CUT
 )
 
@@ -140,6 +143,9 @@ class Entry(Struct, frozen=True):
     that has exited is restarted, and finds the unflushed data in the page cache."""
     must_fill: bool = False
     """Whether the scenario is applicable only if, in one such entry, the server needs space on its full disk."""
+    filling_s: float = FILLING_S
+    in_turn: bool = False
+    """For torn writes on every node: whether the nodes lose power one by one, each in the middle of a write."""
 
     @property
     def needs_second_copy(self) -> bool:
@@ -198,7 +204,9 @@ def plan(entries: Sequence[Entry], timing: ScenarioTiming) -> Iterator[Step]:
 
 def _steps(entry: Entry, timing: ScenarioTiming) -> Iterator[Step]:
     """Yield the steps of one entry. They end when the cluster has recovered."""
-    if entry.situation is Situation.EVERY_NODE:
+    if entry.in_turn:
+        yield from _tear_every_log(timing)
+    elif entry.situation is Situation.EVERY_NODE:
         yield from _crash_and_restart(entry, timing, "all")
         yield from _recover(timing, "affected")
     elif not timing.contract.has_primary:
@@ -211,6 +219,17 @@ def _steps(entry: Entry, timing: ScenarioTiming) -> Iterator[Step]:
         yield from _rejoin_and_outlive_primary(entry, timing)
     else:
         yield from _outlive_primary(entry, timing)
+
+
+def _tear_every_log(timing: ScenarioTiming) -> Iterator[Step]:
+    """Tear a write on each node, and let the node append to its log again.
+
+    A server that keeps the torn record cannot read the later ones at its next start. No node restarts twice here,
+    because its peers would then repair its log before the crash of all nodes.
+    """
+    for node in timing.shuffled_nodes:
+        yield from restart(Inject(POWER_CUT, node, name="affected", options={"tear": True}), _DOWN_S)
+        yield from _recover(timing, "affected")
 
 
 def _return_before_intact_nodes(entry: Entry, timing: ScenarioTiming) -> Iterator[Step]:
@@ -330,14 +349,14 @@ def _crash(entry: Entry, timing: ScenarioTiming, target: str) -> Iterator[Step]:
     if entry.fault.destroys_copy:
         yield _kill(target, name="affected")
     else:
-        yield replace(_TEARING_CUT, target=target)
+        yield replace(_CUT_WITH_CACHE, target=target)
         yield took_effect("affected")
 
 
 def _fail_disk_and_crash(entry: Entry, timing: ScenarioTiming, target: str) -> Iterator[Step]:
     """Make a disk fail, and cut its power soon, because a snapshot could replace the damaged part of the log."""
     is_full = entry.fault is StorageFault.FULL_DISK
-    options = {"within_s": FILLING_S} if is_full else {}
+    options = {"within_s": entry.filling_s} if is_full else {}
     # If a correct primary stops at its flush error, its replicas have nothing more to flush.
     optional = is_full or entry.situation is Situation.EVERY_NODE
     cut = Inject(POWER_CUT, "$failed", name="affected")
@@ -418,11 +437,13 @@ def _all_lose_power(timing: ScenarioTiming) -> Iterator[Step]:
     yield timing.require(NEXT_WRITE)
     if timing.failover_timeout_s:
         # A deployment gets one cut, because a second can leave it unable to start, which would hide the loss.
-        yield from restart(_TEARING_CUT)
+        yield from restart(_CUT_WITH_CACHE)
         return
     # If this wait is not met, the time for further cuts is up.
     recovered = Wait(NEXT_WRITE, _POWER_CUTS_S, Unmet.SKIP)
-    yield Repeat((*restart(_TEARING_CUT), recovered, sleep(BRIEF_S), recovered), _POWER_CUTS, _POWER_CUTS_S)
+    yield Repeat(
+        (*restart(_CUT_WITH_CACHE), recovered, sleep(BRIEF_S), recovered), _POWER_CUTS, _POWER_CUTS_S
+    )
 
 
 def _covered_steps(entries: Sequence[Entry], timing: ScenarioTiming) -> Iterator[Step]:
@@ -498,6 +519,17 @@ STORAGE: Mapping[str, FaultScenario] = {
         "and the primary then fails",
         asks="does a replica confirm only what it has stored?",
         small_files=True,
+    ),
+    "partial-writes": _scenario(
+        Entry(StorageFault.FULL_DISK, Situation.REPLICA, filling_s=_BLOCK_FILLING_S),
+        Entry(StorageFault.FULL_DISK, Situation.PRIMARY, filling_s=_BLOCK_FILLING_S),
+        Entry(StorageFault.FULL_DISK, Situation.PRIMARY, filling_s=_BLOCK_FILLING_S, continues=True),
+        Entry(StorageFault.TORN_WRITES, Situation.EVERY_NODE, in_turn=True),
+        what="full disks and power cuts leave partial records in the logs, and more writes and crashes follow",
+        asks="is a partial record acknowledged, or does it hide later records?",
+        # With more clients, the write after a short one would fail before the server acknowledges either.
+        most_clients=1,
+        long_logs=True,
     ),
     "record-damaged": _only_copy(
         Entry(StorageFault.DAMAGED_RECORD, Situation.PRIMARY),

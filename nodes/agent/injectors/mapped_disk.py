@@ -28,12 +28,20 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from harness.errors import NodeError
+from harness.randomness import Draws
 from nodes.agent.injectors import flush_errors, mapper, own_files, write_cache
 from nodes.agent.injectors.flush_errors import FlushErrorWatch
 from nodes.agent.injectors.mapper import MemoryDevice
 from nodes.agent.injectors.write_cache import VolatileCache
-from nodes.agent.linux import kernel
-from nodes.agent.linux.disk import LONGEST_STALL_S, RELEASE_S, make_ext4, mount_ext4
+from nodes.agent.linux import extents, kernel
+from nodes.agent.linux.disk import (
+    LONGEST_STALL_S,
+    RELEASE_S,
+    make_ext4,
+    mount_ext4,
+    relative_names,
+    tear_appends,
+)
 from nodes.agent.linux.extents import BlockDevice
 from nodes.agent.linux.programs import call, find, last_line
 
@@ -105,6 +113,14 @@ class MappedDisk:
         if self._stalling:
             mapper.exchange(mapper.linear(self._device, self._sectors))
             self._stalling = False
+
+    def tear(self, root: Path, draws: Draws) -> list[str]:
+        """Call `tear_appends` unless a fault is active, and return the names of the torn files."""
+        if self._active or self._stalling:
+            return []
+        mounted = Path(f"{root}{self.directory}")
+        with self.raw() as blocks:
+            return relative_names(mounted, tear_appends(mounted, extents.files(mounted), blocks, draws))
 
     def lose_power(self, root: Path) -> None:
         self.release()

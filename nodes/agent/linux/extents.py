@@ -85,6 +85,16 @@ def files(directory: Path) -> list[Path]:
     return sorted(paths)
 
 
+def sizes(directory: Path) -> dict[Path, int]:
+    """Return the size in bytes of each of the `files` below a directory."""
+    by_file = {}
+    with suppress(OSError):  # the machine has lost power
+        for path in files(directory):
+            with suppress(FileNotFoundError):
+                by_file[path] = path.stat().st_size
+    return by_file
+
+
 def blocks(path: Path) -> list[FileBlock]:
     """Return the blocks of a file that are on the disk now."""
     with path.open("rb", buffering=0) as file:

@@ -17,7 +17,7 @@ import os
 import subprocess
 import threading
 from abc import abstractmethod
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from pathlib import Path
 from typing import Any
@@ -28,7 +28,7 @@ from harness.errors import HarnessError, NodeError
 from harness.randomness import Draws
 from nodes.agent.injectors import mapper, own_files
 from nodes.agent.linux import extents, kernel
-from nodes.agent.linux.disk import DataDisk, Ext4Disk
+from nodes.agent.linux.disk import DataDisk, Ext4Disk, relative_names
 from nodes.agent.linux.extents import BLOCK
 from nodes.agent.linux.programs import last_line
 from nodes.backends.local import fuse_image
@@ -125,6 +125,7 @@ class FuseFaults(PowerControl):
 
     name: str
     disk: DataDisk
+    _sizes_before_filling: Mapping[Path, int] = {}
 
     async def break_disk(self, key: str, fault: DiskFault, *, amount: int = 0) -> None:
         """Start a disk fault, unless the machine is off. Cutting the power or wiping the disk ends all faults."""
@@ -135,6 +136,7 @@ class FuseFaults(PowerControl):
                 await self._fuse.ask("locate", places)
             await self._fuse.ask("begin", key, fault, amount)
             if fault is DiskFault.FULL:
+                self._sizes_before_filling = await asyncio.to_thread(extents.sizes, mounted)
                 await self._fill()
 
     async def heal_disk(self, key: str) -> bool:
@@ -142,6 +144,17 @@ class FuseFaults(PowerControl):
         if fault == DiskFault.FULL:
             await self._fill()
         return not await self._fuse.ask("amounts", fault)
+
+    async def shortened_files(self) -> Sequence[str]:
+        mounted = self._mount_point
+        if mounted is None:
+            return ()
+        shortened = []
+        for path, size in (await asyncio.to_thread(extents.sizes, mounted)).items():
+            earlier_size = self._sizes_before_filling.get(path, 0)
+            if size > earlier_size and earlier_size % BLOCK and not size % BLOCK:
+                shortened.append(path)
+        return relative_names(mounted, shortened)
 
     async def disk_fault_counts(self) -> Mapping[DiskFault, int]:
         effect_counts = await self._fuse.ask("effect_counts")

@@ -31,6 +31,7 @@ class SimulatedDiskFaults:
 
     async def break_disk(self, key: str, fault: DiskFault, *, amount: int = 0) -> None:
         if fault is DiskFault.FULL:
+            self._remove_probe()  # a power cut may have restored the file, whose space the next probe would reuse
             amount += self.disk.used_bytes
         self._active[key] = fault, amount
         if fault is DiskFault.FLUSH_ERROR:
@@ -147,6 +148,10 @@ class SimulatedDiskFaults:
         else:
             return DiskProbe(took_ns=took_ns, durable=durable)
         finally:
-            if files.exists(_PROBE):
-                files.unlink(_PROBE)
-            self.disk.release("probe")
+            self._remove_probe()
+
+    def _remove_probe(self) -> None:
+        files = self.disk.view("probe")
+        if files.exists(_PROBE):
+            files.unlink(_PROBE)
+        self.disk.release("probe")

@@ -8,6 +8,7 @@ all flush stalls before an action that they would block.
 import signal
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -16,6 +17,7 @@ from harness.api.machine import ClusterConfig
 from harness.errors import NodeError, UsageError
 from nodes.agent.host import MachineFacts, MachineSpec
 from nodes.agent.injectors.mapped_disk import FAILED_WRITES
+from nodes.agent.linux.disk import TEARING_CHANCE
 from nodes.backends.ssh.cluster import SshCluster, SshMachine
 from nodes.backends.ssh.network import HostNetwork
 from nodes.backends.vagrant.lifecycle import VirtualMachines
@@ -43,6 +45,7 @@ class VagrantMachine(SshMachine):
         self._pending_wipes = 0
         """How often the disk was wiped since the power cut. The disk is formatted when power returns. Until then,
         this number makes `disk_identity` change with each wipe."""
+        self._torn_files: list[str] = []
         self._jumped_ns = 0
         """The sum of all clock jumps, which is applied again after each boot."""
         self._earlier_counts = Counter[str]()
@@ -55,10 +58,24 @@ class VagrantMachine(SshMachine):
         return await super().create(spec, blank=blank)
 
     async def cut_power(self) -> None:
+        await self._cut_power(tear=self._draws.chance(TEARING_CHANCE))
+
+    async def cut_power_during_write(self) -> None:
+        """Tear the appends that happen to be unflushed. There is no tracer that could wait for one."""
+        await self._cut_power(tear=True)
+
+    def torn_files(self) -> Sequence[str]:
+        return () if self._pending_wipes else self._torn_files
+
+    async def _cut_power(self, *, tear: bool) -> None:
         if self.off:
             return
         async with self._without_stalls(outage=True):
             await self._before_outage()
+            self._torn_files = []
+            if tear:
+                with suppress(NodeError):  # the disk is broken, or was unmounted to drop its write cache
+                    self._torn_files = await self._injectors.tear_appends(self._draws.bits())
             self.off = True
             self._has_agent = False
         await self._vms.power(self.name).cut()

@@ -74,7 +74,7 @@ _UNSUPPORTED = {
     "early-power-cut": "Acked must let a deployment settle first, and the kernel flushes its files meanwhile",
     "replica-rebuilt": "Acked cannot observe the rebuild of a replica in a deployment",
     **dict.fromkeys(
-        ("replica-disk-fails", "record-damaged", "disk-erased"),
+        ("replica-disk-fails", "partial-writes", "record-damaged", "disk-erased"),
         "a deployment does not declare which storage faults its guarantees cover",
     ),
 }

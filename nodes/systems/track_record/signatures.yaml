@@ -96,16 +96,6 @@ redis-log-trusted-after-a-failed-flush:
     its replicas, which stopped replicating.
   fix: No fix is known. The replicas report error 1236, for which you can monitor their logs.
 
-mariadb-partial-binlog-event:
-  system: mariadb
-  events:
-    - faults: [disk-full]
-    - log: bogus data in log event|binlog truncated in the middle of event|read_log_event.*Event (invalid|truncated)
-      any_node: true
-  outage: true
-  cause: A full disk left a partial event in the primary's binary log, at which the replicas stop, so semi-sync commits block.
-  fix: No fix is known. Keep the disk of the binary log from filling up.
-
 mariadb-relay-log-missing:
   system: mariadb
   settings: {sync_relay_log: "1"}
@@ -116,6 +106,17 @@ mariadb-relay-log-missing:
   outage: true
   cause: After a power cut, a replica's saved position named a relay log that it could not find, so it did not replicate again.
   fix: No tested fix is known. After a power cut, check that each replica is replicating.
+
+mariadb-partial-binlog-event:
+  system: mariadb
+  events:
+    - faults: [disk-full]
+    - log: bogus data in log event|binlog truncated in the middle of event|read_log_event.*Event (invalid|truncated)
+      any_node: true
+  outage: true
+  cause: A full disk or a torn write left a partial event in the primary's binary log, at which the replicas stop, so
+    semi-sync commits block.
+  fix: No fix is known. Keep the disk of the binary log from filling up.
 
 22d-zookeeper-first-snapshot-unflushed:
   system: zookeeper

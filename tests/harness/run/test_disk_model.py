@@ -1,11 +1,11 @@
-"""The field `auto_da_alloc` reaches the disks and the reports, or is refused."""
+"""The field `auto_da_alloc` reaches the disks and the reports, or is refused. Reports count partial writes."""
 
 from pathlib import Path
 
 import pytest
 
 from harness.api.capabilities import PowerControl
-from harness.api.run_state import RunState
+from harness.api.run_state import PartialWrites, RunState
 from harness.report import summary_text
 from harness.run import capabilities
 from harness.scenario import scenario_file
@@ -90,3 +90,23 @@ def test_short_output_names_a_model_that_may_explain_the_verdict(
 ) -> None:
     run = entry("a", verdict, state=RunState(auto_da_alloc=auto_da_alloc)).summary
     assert bool(summary_text.disk_models([run], short=True)) == shown
+
+
+def test_a_report_counts_partial_writes_and_names_a_run_that_lacked_them() -> None:
+    counts = {
+        "both": PartialWrites(torn=3, short=1, intended=True),
+        "neither": PartialWrites(torn=0, short=0, intended=True),
+        "other": PartialWrites(torn=0, short=None, intended=False),
+    }
+    runs = [entry(name, state=RunState(partial_writes=writes)).summary for name, writes in counts.items()]
+    *totals, not_torn, not_short = summary_text.disk_models(runs)
+    assert totals == ["Power cuts tore 3 writes.", "Full disks visibly shortened 1 write."]
+    assert not_torn.startswith("No write was torn in neither, so")
+    assert not_short.startswith("No short write was seen in neither.")
+    assert summary_text.disk_models(runs, short=True) == [not_torn, not_short]
+
+
+def test_a_report_says_that_a_backend_tears_no_writes() -> None:
+    state = RunState(partial_writes=PartialWrites(torn=None, short=None, intended=False))
+    (sentence,) = summary_text.disk_models([entry("a", state=state).summary])
+    assert "does not tear writes" in sentence

@@ -176,6 +176,7 @@ def with_settings(file: Path) -> Path:
         "snapshot_settings: {every: 50}\n"
         "crash_settings: {every: 60}\n"
         "probe_settings: {every: 70}\n"
+        "long_log_settings: {every: 80}\n"
     )
     return file.parent
 
@@ -192,7 +193,9 @@ def test_own_settings_reach_the_commands(with_settings: Path) -> None:
         scenario_file.build({**SCENARIO, "settings": {"fsnc": False}}, "", base=with_settings)
 
 
-@pytest.mark.parametrize(("name", "every"), [("crash-points", 50), ("disk-fills", 60), ("probe", 70)])
+@pytest.mark.parametrize(
+    ("name", "every"), [("crash-points", 50), ("disk-fills", 60), ("probe", 70), ("partial-writes", 80)]
+)
 def test_the_matrix_uses_the_settings_for_a_scenario(with_settings: Path, name: str, every: int) -> None:
     cluster = scenario_file.parse(SCENARIO, "", base=with_settings)
     assert matrix.scenario(cluster, matrix.FaultScenarioId(name), 1).settings == {"every": every}

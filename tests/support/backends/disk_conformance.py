@@ -4,6 +4,7 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
+from unittest import mock
 
 from harness.api.capabilities import DiskFault
 from nodes.backends.local.machine import LocalMachine
@@ -228,6 +229,18 @@ async def only_a_volatile_cache_loses_direct_writes(machine: Machine) -> None:
         assert (await say(machine, "cat other"))[::512] == "ayaaaaaa", "a flushed sector stays"
 
 
+async def a_power_cut_can_tear_an_append(machine: Machine) -> None:
+    await append_without_flush(machine, flushed=1000, unflushed=9000)
+    with (
+        mock.patch("nodes.agent.linux.disk.TEARING_CHANCE", 1),
+        mock.patch("nodes.backends.vagrant.machine.TEARING_CHANCE", 1),
+    ):
+        await machine.cut_power()
+    assert machine.torn_files() == ["log"]
+    await machine.restore_power()
+    assert await say(machine, "cat log") in [("a" * 1000).ljust(length, "b") for length in (4096, 8192)]
+
+
 CHECKS: tuple[Callable[[Machine], Awaitable[None]], ...] = (
     a_slow_disk_takes_its_time_only_while_it_lasts,
     a_power_cut_destroys_what_a_slow_flush_covers,
@@ -240,4 +253,5 @@ CHECKS: tuple[Callable[[Machine], Awaitable[None]], ...] = (
     the_last_of_two_stalls_releases_the_flushes,
     other_faults_end_a_stall_and_its_evidence,
     only_a_volatile_cache_loses_direct_writes,
+    a_power_cut_can_tear_an_append,
 )

@@ -51,6 +51,7 @@ BUGS = {
     "flush-fails": (EXIT, 'self.log = open(os.devnull, "wb")'),
     "disk-fills": IGNORES_ERRORS,
     "last-copy-fails": IGNORES_ERRORS,
+    "partial-writes": IGNORES_ERRORS,
     "record-damaged": TRUSTS_EARLIER_NODES,
     "disk-erased": TRUSTS_EARLIER_NODES,
     "all-killed": ('set(read_log(Path(directory, "log")))', "set()"),

@@ -51,3 +51,26 @@ def test_a_server_that_does_not_save_its_term_fails(tmp_path: Path) -> None:
     result = run(WITH_BUG, tmp_path)
     assert result["verdict"] == "failed"
     assert "unique-epochs" in [cause["clause"] for cause in result["causes"]]
+
+
+PARTIAL_WRITE_BUGS = {
+    "short": ("file.write(data) != len(data)", "not file.write(data)"),
+    "torn": ("self.compact(*max(", "self.entries or self.compact(*max("),
+}
+"""The server ignores the count that a write returns, or does not remove a torn record when it starts."""
+
+
+@pytest.mark.needs("power cuts", "disk faults")
+@pytest.mark.parametrize("kind", PARTIAL_WRITE_BUGS)
+def test_a_server_that_mishandles_a_partial_write_loses_writes(tmp_path: Path, kind: str) -> None:
+    example = shutil.copytree(DOCS / "examples/raft", tmp_path / "raft")
+    server = example / "server.py"
+    server.write_text(server.read_text().replace(*PARTIAL_WRITE_BUGS[kind]))
+    options = ["--system=./system.py:RaftSystem", "--scenario=partial-writes", "--seed=1", "--no-shrink"]
+    # With such keys, even a few writes cross a block boundary.
+    argv = [sys.executable, "-m", "harness", "verify", *options, "--set=workload.key_bytes=3000"]
+    subprocess.run(argv, cwd=example, capture_output=True, timeout=600, check=False)
+    result = json.loads((example / "runs/latest/test_cases/quorum-partial-writes/results.json").read_text())
+    assert result["verdict"] == "failed"
+    assert result["lost"] > 0
+    assert result["state"]["partial_writes"][kind] > 0

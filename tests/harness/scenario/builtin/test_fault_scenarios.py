@@ -97,6 +97,7 @@ KEPT = [
     ("semi_sync_memory", "primary-isolated", "manual", 3),
     ("sync", "primary-isolated", "automatic", 3),
     ("quorum", "disk-fills", "automatic", 3),
+    ("quorum", "partial-writes", "automatic", 3),
     ("hybrid", "disk-erased", "manual", 3),
     ("semi_sync", "brief-failovers", "automatic", 3),
     ("semi_sync", "brief-failovers", "manual", 3),

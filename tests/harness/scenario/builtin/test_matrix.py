@@ -282,6 +282,7 @@ def test_hosts_can_never_run_the_fault_scenarios_that_need_a_faulty_disk(tmp_pat
     runs = make_test_cases(modes=(Mode.QUORUM,), backends=("ssh",)).values()
     assert {run.fault for run in runs if asyncio.run(is_unsupported(run.scenario))} == {
         "replica-disk-fails",
+        "partial-writes",
         "flush-pending",
         "flush-fails",
         "disk-fills",

@@ -6,6 +6,8 @@ from unittest import mock
 import pytest
 
 from harness.api.capabilities import DiskFault
+from harness.randomness import Draws
+from nodes.agent.injectors.mapped_disk import MappedDisk
 from nodes.backends.local.backend import LocalCluster
 from nodes.backends.local.machine import LocalMachine
 from tests.support.backends.disk_conformance import NO_OWN_FLUSH, append_without_flush, say
@@ -123,3 +125,48 @@ async def cut_without_writes(cluster: LocalCluster) -> None:
 
 def test_the_power_is_cut_even_if_no_write_can_be_torn(tmp_path: Path) -> None:
     on_cluster(cut_without_writes, tmp_path, machines=1)
+
+
+async def wipe_a_torn_log(cluster: LocalCluster) -> None:
+    n1 = cluster.machines["n1"]
+    await append_without_flush(n1, flushed=1000, unflushed=9000)
+    with mock.patch("nodes.agent.linux.disk.TEARING_CHANCE", 1):
+        await n1.cut_power()
+    assert n1.torn_files()
+    await n1.wipe()
+    assert not n1.torn_files()
+
+
+def test_a_torn_write_on_an_erased_disk_does_not_count(tmp_path: Path) -> None:
+    on_cluster(wipe_a_torn_log, tmp_path, machines=1)
+
+
+async def tear_as_the_agent(cluster: LocalCluster) -> None:
+    """The local machine's disk stands in for the mapped device, and its power cut for the hypervisor's."""
+    n1 = cluster.machines["n1"]
+    await append_without_flush(n1, flushed=1000, unflushed=5000)
+    disk = MappedDisk(n1.disk.directory.parent, "/dev/null", 256)
+    with mock.patch.object(disk, "raw", n1.disk.raw):
+        assert disk.tear(n1.service.root(), Draws(1)) == ["log"]
+    with mock.patch("nodes.agent.linux.disk.TEARING_CHANCE", 0):
+        _, log = await restart(n1)
+    assert log == "a" * 1000 + "b" * 3096
+
+
+def test_the_agent_of_a_virtual_machine_makes_a_part_of_an_append_durable(tmp_path: Path) -> None:
+    on_cluster(tear_as_the_agent, tmp_path, machines=1)
+
+
+async def append_on_a_full_disk(cluster: LocalCluster) -> None:
+    n1 = cluster.machines["n1"]
+    append = """python3 -c 'print(open("log", "ab", buffering=0).write(b"b" * 2000))'"""
+    await append_without_flush(n1, flushed=1000, unflushed=0)
+    await n1.break_disk("k", DiskFault.FULL)
+    assert await say(n1, append) == "2000\n"
+    assert not await n1.shortened_files()
+    assert await say(n1, append) == "1096\n"
+    assert await n1.shortened_files() == ["log"]
+
+
+def test_a_full_disk_shortens_the_append_that_crosses_a_block_boundary(tmp_path: Path) -> None:
+    on_cluster(append_on_a_full_disk, tmp_path, machines=1, faulty=True)

@@ -155,6 +155,28 @@ def test_a_write_cache_keeps_its_flushed_writes_before_the_hypervisor_cuts_the_p
     asyncio.run(outage())
 
 
+def test_the_agent_tears_appends_after_it_has_stopped_the_servers_and_before_the_cut(
+    machine: VagrantMachine,
+) -> None:
+    def tear(seed: int) -> list[str]:
+        machine.host.expect_outage.assert_awaited_once()
+        assert not machine.off
+        return ["log"]
+
+    async def outage() -> None:
+        await machine.create(SPEC)
+        machine.host.injectors.tear_appends.side_effect = tear
+        await machine.cut_power_during_write()
+        assert machine.torn_files() == ["log"]
+        await machine.restore_power()
+        machine.host.injectors.tear_appends.side_effect = NodeError("n1 has no power")
+        await machine.cut_power_during_write()
+        assert machine.off
+        assert not machine.torn_files()
+
+    asyncio.run(outage())
+
+
 def test_an_upload_ends_a_stall_because_it_would_wait_for_its_flush(machine: VagrantMachine) -> None:
     async def upload() -> None:
         await machine.stall_flushes("hold")

@@ -51,7 +51,8 @@ class ConditionKind(enum.StrEnum):
     """The named nodes have what the primary had when the period began. An erased node must also be able to
     vote. For a check, the period begins by default at the last heal."""
     REBUILDING = "rebuilding"
-    """The named node has restarted, or has been silent for `seconds`, but has not yet recovered its data."""
+    """The named node has restarted, or has been silent for `seconds`, but has not yet recovered its data.
+    A node that does not yet count for a failover must also lag by less than two seconds to have recovered it."""
 
     TOOK_EFFECT = "took-effect"
     """The named injection took effect on at least `count` targets."""

@@ -36,6 +36,9 @@ SILENT_START_S = 15.0
 CONNECT_S = 0.6
 """A replica with a blank disk is assumed to start copying data this many seconds after it first responds."""
 
+_JOINING_LAG_S = 2.0
+"""An erased replica that does not yet count for a failover is incomplete if it lags by at least this much."""
+
 _LAG_RESOLUTION_NS = 1_000_000
 
 
@@ -364,7 +367,7 @@ def _rebuilding(window: _Window) -> PreconditionResult:
     """Check that a node is still copying data. A node that does not respond is assumed to be copying."""
     goal = window.last_offset()
     took_s = window.seconds(window.until_ns)
-    if goal and any((sample.offset or 0) >= goal for sample in window.answers):
+    if goal and any(_is_rebuilt(sample, goal) for sample in window.answers):
         return window.fact(f"{window.who} had its data back too soon", met=False)
     if window.answers and window.answers[-1].needs_operator:
         return window.fact(f"{window.who} had not joined the cluster or begun to copy data", met=False)
@@ -373,6 +376,12 @@ def _rebuilding(window: _Window) -> PreconditionResult:
     )
     text = f"{took_s:.1f} s {window.when}, {window.who} {state}"
     return window.fact(text, met=window.up_s() >= CONNECT_S or took_s >= window.condition.seconds)
+
+
+def _is_rebuilt(sample: StatusSample, former_offset: int) -> bool:
+    # A node that starts from a dump is beyond its former offset at once, but must still fetch the later writes.
+    is_joining = sample.counts is False and (sample.lag_s or 0) >= _JOINING_LAG_S
+    return (sample.offset or 0) >= former_offset and not is_joining
 
 
 def _took_effect(window: _Window) -> PreconditionResult:

@@ -133,8 +133,12 @@ def _has_failed(name: str, named: Named) -> bool:
 async def _triggered(name: str, named: Named) -> None:
     if name in named:
         await named[name].wait()
-    if not _injected(name, named):
+    injection = _injected(name, named)
+    if injection is None:
         raise NodeError("the fault was not triggered")
+    # Unlike a missed trigger, a missed crash point is recorded as an injection, whose evidence shows no effect.
+    if not (named[name].fault.trigger or any(evidence.shown for evidence in injection.injected)):
+        raise NodeError("no node reached the crash point")
 
 
 async def _replicas_recovered(run: RunContext, targets: Targets) -> None:

@@ -146,3 +146,15 @@ def test_a_trigger_that_occurs_too_rarely_makes_the_run_inconclusive(tmp_path: P
 def test_an_unknown_trigger_is_a_mistake(fault: str, at: str, system: str, message: str) -> None:
     with pytest.raises(ScenarioError, match=message):
         scenario_file.parse({**FIELDS, "system": system, "faults": [step(fault, at)]}, "test")
+
+
+@pytest.mark.parametrize(("count", "is_reached"), [(1, True), (1000, False)])
+def test_a_wait_for_a_crash_point_is_met_only_if_a_node_reached_it(
+    tmp_path: Path, count: int, is_reached: bool
+) -> None:
+    steps = [
+        {"kill": {"at": "flush", "count": count}, "as": "killed"},
+        {"wait": {"triggered": "killed"}},
+    ]
+    result, _ = simulate(tmp_path, steps=steps)
+    assert all(precondition.met for precondition in result.preconditions) == is_reached

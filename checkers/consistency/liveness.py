@@ -124,7 +124,7 @@ class Liveness(Checker):
                 uncertainty=Uncertainty.TIMEOUT,
             )
         # From here on, the cluster had to recover by itself, but nothing shows that it fully did.
-        within = f"within {run.recovery_s:g} s after the faults were healed"
+        within = _describe_deadline(run)
         if slow := _slow_starters(run):
             return inconclusive_result(
                 self.name,
@@ -178,7 +178,7 @@ class Liveness(Checker):
         if run.state.recovered and run.state.settled is not False:
             return result_of(self.name, "every node acknowledged a write after the last heal")
         if run.state.recovered is False and _peers_had_to_recover(run):
-            title = f"no write was acknowledged within {run.recovery_s:g} s after the faults were healed"
+            title = f"no write was acknowledged {_describe_deadline(run)}"
             return self._violation(run, "writes-resume", title)
         return self._not_required(run, "not every node acknowledged a write after the last heal")
 
@@ -200,6 +200,13 @@ class Liveness(Checker):
         )
         diagnosis = _diagnosis(run, clause, title, [fault for fault in faults if not fault.idle])
         return result_of(self.name, title, [violation(title, *lines, diagnosis=diagnosis)])
+
+
+def _describe_deadline(run: RecordedRun) -> str:
+    within = f"within {run.recovery_s:g} s"
+    if run.injections:
+        return f"{within} after the faults were healed"
+    return f"{within}, although no fault was injected"
 
 
 def _peers_had_to_recover(run: RecordedRun) -> bool:

@@ -30,7 +30,7 @@ from checkers.durability.reasons import conclusion, reason
 from checkers.evidence.anomalous_reads import AnomalousReads
 from checkers.evidence.copy_lifetimes import Copy, CopyLoss
 from checkers.evidence.facts import RunFacts
-from checkers.evidence.fault_effects import active_injections
+from checkers.evidence.fault_effects import FOREVER, active_injections
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.onsets import find_arrivals, first_gap
 from checkers.evidence.positions import position_at
@@ -62,7 +62,7 @@ from harness.api.checker import (
 )
 from harness.api.injection import DAMAGE, only_maintenance
 from harness.api.steps import LEAST_ADVANCED
-from harness.api.suspects import affects, find_suspects
+from harness.api.suspects import affects, find_suspects, only_delays
 from harness.text import lost_of, plural
 
 COPIES = 3
@@ -109,7 +109,7 @@ def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> D
         sentence = _describe_election(facts, loss, classification.election, ids)
         lines, decisive = _election_lines(facts, loss, classification.election)
     else:
-        sentence = _describe_loss_without_election(facts, loss, ids)
+        sentence = _describe_loss_without_election(facts, loss, ids, _likeliest_cause(facts, loss))
         lines, decisive = _lines_without_election(facts, loss)
     if destroyer and classification.copies:
         onset_ns = loss.onsets_ns.get(destroyer.id)
@@ -138,7 +138,7 @@ def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> D
     diagnosis = replace(diagnosis, lines=in_order((*on_time, *lines, *late)), injections=tuple(by_id))
     if classification.copies or classification.election:
         return diagnosis
-    return _with_other_suspects(facts, loss, _with_rebuild(facts, loss, diagnosis))
+    return _with_rebuild(facts, loss, _with_other_suspects(facts, loss, diagnosis))
 
 
 def loss_explanation(facts: RunFacts, lost: LostElement) -> Finding:
@@ -200,7 +200,7 @@ def _with_rebuild(facts: RunFacts, loss: Attribution, diagnosis: Diagnosis) -> D
 
 
 def _with_other_suspects(facts: RunFacts, loss: Attribution, diagnosis: Diagnosis) -> Diagnosis:
-    """List the faults that may have caused a loss without node events, unless the sentence has the only cause."""
+    """If other faults may have caused a loss without node events, list them all instead of naming one."""
     run = facts.run
     write = loss.write
     site = diagnosis.site
@@ -222,8 +222,10 @@ def _with_other_suspects(facts: RunFacts, loss: Attribution, diagnosis: Diagnosi
     is_elsewhere = not any(affects(fault, node) for fault in faults for node in site.nodes)
     if is_elsewhere and loss.failovers:  # the failover explains the loss better
         return diagnosis
-    if faults == [loss.destroyer] or (is_permitted and not disk_failed):
+    if faults in ([], [loss.destroyer]) or (is_permitted and not disk_failed):
         return diagnosis
+    sentence = _describe_loss_without_election(facts, loss, diagnosis.operations, cause=None)
+    diagnosis = replace(diagnosis, sentence=sentence)
     return with_suspects(
         diagnosis, run, nodes, moments_ns=moments_ns, evident_ns=evident_ns, preferred=arrivals.delayed_by
     )
@@ -325,8 +327,19 @@ def _describe_log_gap(facts: RunFacts, election: Elected, voter: str) -> str:
     return f"its log lacked acknowledged writes that had reached {voter}"
 
 
-def _describe_loss_without_election(facts: RunFacts, loss: Attribution, ids: Sequence[int]) -> str:
-    """Return the sentences that summarize a loss that no reported election explains."""
+def _likeliest_cause(facts: RunFacts, loss: Attribution) -> Injection | None:
+    if loss.destroyer or loss.successor or loss.required:
+        return loss.destroyer
+    # A kill is the most likely cause, because it discards the process's buffers.
+    on_primary = (fault for fault in loss.later_faults if affects(fault, facts.primary_of(loss.write)))
+    suspects = (fault for fault in on_primary if not fault.has_effect(Effect.PINNED))
+    return min(suspects, key=lambda fault: not fault.has_effect(Effect.KILLED), default=None)
+
+
+def _describe_loss_without_election(
+    facts: RunFacts, loss: Attribution, ids: Sequence[int], cause: Injection | None
+) -> str:
+    """Return the sentences that summarize a loss that no reported election explains. They name `cause`, if any."""
     write = loss.write
     classification = loss.classification
     later = loss.later_faults
@@ -340,30 +353,34 @@ def _describe_loss_without_election(facts: RunFacts, loss: Attribution, ids: Seq
     which = "one of these writes" if len(ids) > 1 else "the write"
     sentence = f"At {at(write.end_ns)} {facts.primary_of(write) or 'the system'} acknowledged {which}"
     handovers = [fault for fault in loss.faults if fault in facts.switchovers]
-    cause = loss.destroyer
     on_primary = [fault for fault in loss.faults if affects(fault, facts.primary_of(write))]
     if loss.alone:
         sentence += f" {_ALONE[loss.alone]}"
-    elif on_primary and on_primary[0] not in later and not (cause or handovers):
+    elif on_primary and on_primary[0] not in later and not (loss.destroyer or handovers):
         sentence += _describe_fault_at_acknowledgement(
             write, [fault for fault in on_primary if fault not in later]
         )
-    if not (cause or loss.successor or loss.required):
-        # A kill is the most likely cause, because it discards the process's buffers.
-        suspects = [fault for fault in later if fault in on_primary]
-        cause = min(suspects, key=lambda fault: not fault.has_effect(Effect.KILLED), default=None)
-    after = f"after {fault_name(cause)} at {at(cause.from_ns)}, " if cause else ""
-    if cause and cause.id in loss.onsets_ns:
-        after = f"after {fault_name(cause)}, which took effect by {at(loss.onsets_ns[cause.id])}, "
-    sentence += f"; {after}{_describe_aftermath(facts, (*later, *handovers), loss)}."
+    aftermath_ns, aftermath = _describe_aftermath(facts, (*later, *handovers), loss)
+    if cause is None:
+        sentence += f"; {aftermath}."
+    elif cause.from_ns <= aftermath_ns:
+        sentence += f"; after {_describe_cause(cause, loss)}, {aftermath}."
+    else:
+        sentence += f"; {aftermath} after {_describe_cause(cause, loss)}."
     if classification.status is LossStatus.UNPROVED:
         sentence += f" The evidence is inconclusive: {reason(facts, write, classification)}."
     return sentence + _describe_required_copy(facts, loss) if loss.required else sentence
 
 
+def _describe_cause(cause: Injection, loss: Attribution) -> str:
+    if cause.id in loss.onsets_ns:
+        return f"{fault_name(cause)}, which took effect by {at(loss.onsets_ns[cause.id])}"
+    return f"{fault_name(cause)} at {at(cause.from_ns)}"
+
+
 def _describe_fault_at_acknowledgement(write: LedgerRow, faults: Sequence[Injection]) -> str:
     """Name one of the faults that overlapped a write. Prefer one that did more than delay or redirect it."""
-    fault = min(faults, key=lambda fault: set(fault.effects or ()) in ({Effect.SLOWED}, {Effect.PINNED}))
+    fault = min(faults, key=lambda fault: only_delays(fault) or fault.has_effect(Effect.PINNED))
     if fault.until_ns is not None and fault.until_ns < write.end_ns:
         return f", after a wait that outlasted {fault_name(fault)}"
     return f", during {fault_name(fault)}"
@@ -385,7 +402,8 @@ def _describe_required_copy(facts: RunFacts, loss: Attribution) -> str:
     elif loss.destroyer.has_effect(Effect.MEMORY_LOST) and may_be_election:
         text += ". Either a node without the write became the primary, or no copy survived"
     elif loss.destroyer.has_effect(Effect.MEMORY_LOST):
-        text += ". The write was either not on disk at that power cut, or was discarded afterwards"
+        nodes = listed(loss.destroyer.targets)
+        text += f". The write was either not on disk when {nodes} lost power, or was discarded afterwards"
     if destroyed:
         text += f". Losing the data of {listed(destroyed)} does not permit the loss"
     return f"{text}."
@@ -397,28 +415,32 @@ def _moved(line: ExplanationLine, onset_ns: int) -> ExplanationLine:
     return replace(line, at_ns=onset_ns, text=f"{text}; the injection began at {at(line.at_ns or 0)}")
 
 
-def _describe_aftermath(facts: RunFacts, faults: Sequence[Injection], loss: Attribution) -> str:
-    """Return a clause that says which node took over after the write, or which node lacked it in the end."""
+def _describe_aftermath(facts: RunFacts, faults: Sequence[Injection], loss: Attribution) -> tuple[int, str]:
+    """Return a time, and a clause that says which node took over then, or which lacked the write in the end."""
     successor = loss.successor
+    lost = "and the write was lost"
     if loss.deposed and loss.classification.status is LossStatus.FORBIDDEN:
         term = loss.failovers[0]
         return (
-            f"{term.node} had already become the primary at about {at(term.first_ns)}, and the write was lost"
+            term.first_ns,
+            f"{term.node} had already become the primary at about {at(term.first_ns)}, {lost}",
         )
     if successor is None and loss.failovers:
-        term = loss.failovers[0]
-        return f"{term.node} became the primary at about {at(term.first_ns)}, and the write was lost"
+        # A node that took over before the crash may still have had the write.
+        crash_ns = loss.destroyer.from_ns if loss.destroyer else 0
+        term = min(loss.failovers, key=lambda term: term.first_ns < crash_ns)
+        return term.first_ns, f"{term.node} became the primary at about {at(term.first_ns)}, {lost}"
     if successor is None:
-        return f"{facts.run.final_primary} lacked the write in the end"
+        return FOREVER, f"{facts.run.final_primary} lacked the write in the end"
     for fault in faults:
         if successor.node in fault.targets and fault.from_ns < successor.end_ns:
-            when = f"at {at(fault.from_ns)}, and the write was lost"
+            when = f"at {at(fault.from_ns)}, {lost}"
             if fault in facts.switchovers:
-                return f"{fault_name(fault)} began {when}"
+                return fault.from_ns, f"{fault_name(fault)} began {when}"
             if fault in facts.promotions:
                 which = ", the least advanced replica," if fault.aim == LEAST_ADVANCED else ""
-                return f"an operator promoted {successor.node}{which} {when}"
-    return f"{successor.node} had taken over by {at(successor.end_ns)}, and the write was lost"
+                return fault.from_ns, f"an operator promoted {successor.node}{which} {when}"
+    return successor.end_ns, f"{successor.node} had taken over by {at(successor.end_ns)}, {lost}"
 
 
 def _election_lines(

@@ -45,7 +45,7 @@ _LONGEST = 300
 
 _ABOUT_DATA = re.compile(
     r"truncat|corrupt|checksum(?! version)|\bcrc|\btorn\b|damaged|diverg"
-    r"|\bdiffers\b|rewind|\broll(ed|ing)? ?back"
+    r"|\bdiffers\b|rewind|^(?!.*\b(transaction|trx)).*\broll(ed|ing)? ?back"
     r"|\b(bad|invalid|incomplete|partial|missing) (record|entry|entries|block|page|segment|frame|magic)"
     r"|\b(drop|discard|skipp|ignor|delet|remov|overwrit)\w* .{0,30}"
     r"\b(log|tail|records?|entry|entries|writes?|bytes)\b"
@@ -53,7 +53,10 @@ _ABOUT_DATA = re.compile(
     r"|\bEIO\b|ENOSPC|input/output error|no space left|data loss",
     re.IGNORECASE,
 )
-"""Matches messages about damaged or discarded data. Many servers log them without a level, or as information."""
+"""Matches messages about damaged or discarded data. Many servers log them without a level, or as information.
+
+A rollback of the log matches. One of unfinished transactions does not, because it follows almost every crash.
+"""
 
 _PROBLEM = re.compile(
     r"\b(warn|warning|wrn|err|error|severe|crit|critical|fatal|panic|failed|failure|can(no|')t|could not|unable)\b"
@@ -219,7 +222,8 @@ def _distinct(quotes: Iterable[LogQuote]) -> list[LogQuote]:
 
 def _is_notable(text: str) -> bool:
     start = text[:_LONGEST]
-    return bool(_ABOUT_DATA.search(start) or _PROBLEM.search(start))
+    is_problem = _PROBLEM.search(start) and not ROUTINE_LINE.search(start)
+    return bool(is_problem or _ABOUT_DATA.search(start))
 
 
 def _rank(text: str) -> int:

@@ -60,15 +60,17 @@ def find_suspects(
         return min(max(0, fault.from_ns - at_ns, at_ns - until_ns) for at_ns in moments_ns)
 
     def is_direct(fault: Injection) -> bool:
-        return not _is_mild(fault) and any(affects(fault, node) for node in nodes)
+        return not only_delays(fault) and any(affects(fault, node) for node in nodes)
 
     def is_indirect(fault: Injection) -> bool:
-        if is_direct(fault) or fault.has_effect(Effect.PINNED):
+        if is_direct(fault):
             return False
         return fault.id in preferred or distance_ns(fault) == 0 or fault.has_effect(*_AFFECTS_DATA)
 
-    earlier = [fault for fault in injections if not fault.idle and fault.from_ns <= evident_ns]
-    earlier.sort(key=lambda fault: (_is_mild(fault), distance_ns(fault), -fault.from_ns))
+    # Pinned clients can reveal a problem, but cannot cause one.
+    harmful = (fault for fault in injections if not (fault.idle or fault.has_effect(Effect.PINNED)))
+    earlier = [fault for fault in harmful if fault.from_ns <= evident_ns]
+    earlier.sort(key=lambda fault: (only_delays(fault), distance_ns(fault), -fault.from_ns))
     direct = [fault for fault in earlier if is_direct(fault)]
     # The nearest fault of each type comes first, so that many power cuts do not displace one failed flush.
     nearest_by_type = {fault.fault: fault for fault in reversed(direct)}
@@ -95,9 +97,9 @@ def affects(fault: Injection, node: str | None) -> bool:
     return any(node in link for evidence in fault.injected for link in evidence.cut)
 
 
-def _is_mild(fault: Injection) -> bool:
-    """Return whether a fault only delays or redirects requests."""
-    return fault.effects in ((Effect.SLOWED,), (Effect.PINNED,))
+def only_delays(fault: Injection) -> bool:
+    """Return whether a fault has no effect other than a delay."""
+    return fault.effects == (Effect.SLOWED,)
 
 
 def _describe(fault: Injection) -> str:

@@ -206,7 +206,8 @@ def _failures(
             case for case in failing if not case.name.endswith(PROTOCOL) and not _probe_of(case, result)
         ]
         groups = [*_by_cause(own_block, result), *(group for group in groups if group[0] not in failing)]
-    for finding, *alike in _by_known_issue(result.findings):
+    unaccepted = (finding for finding in result.findings if not finding.known_as)
+    for finding, *alike in overview.by_known_issue(unaccepted):
         if finding.schedule:
             fields = [*_finding(finding), *(("step", line) for line in batch_text.schedule_lines(finding))]
             repeat = batch_text.rerun_command(directory / finding.schedule)
@@ -272,16 +273,6 @@ def _shared_cause(test_case: TestCaseResult, result: BatchResult) -> frozenset[s
 def _explanation_of(test_case: TestCaseResult, result: BatchResult) -> Explanation | None:
     explanations = result.configuration.explanations if result.configuration else ()
     return next((answer for answer in explanations if answer.test_case == test_case.name), None)
-
-
-def _by_known_issue(findings: Sequence[BatchFinding]) -> Iterable[list[BatchFinding]]:
-    """Group the findings that are not accepted. Those of one system that resemble one issue share a group."""
-    groups: dict[object, list[BatchFinding]] = defaultdict(list)
-    for number, finding in enumerate(findings):
-        if not finding.known_as:
-            resemblance = finding.example.resemblance(finding.key)
-            groups[(finding.system, resemblance.known_issue) if resemblance else number].append(finding)
-    return groups.values()
 
 
 def _finding(finding: BatchFinding) -> Iterator[_Field]:

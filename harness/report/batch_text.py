@@ -123,11 +123,14 @@ def sections(result: BatchResult, directory: Path) -> Iterator[Section]:
     yield overview.waits(result)
     yield overview.inapplicable(result)
     yield overview.unsupported(result)
-    for finding in result.findings:
+    for finding, *alike in overview.by_known_issue(result.findings):
         if not _is_explained(finding, result.configuration):
-            yield Section(
-                f"Finding {finding.key}", tuple(_finding(finding, directory, Path(result.directory)))
-            )
+            lines = list(_finding(finding, directory, Path(result.directory)))
+            for other in alike:
+                lines.append(
+                    f"Also in {overview.first_names(other.test_cases)}: {other.title} ({other.key})."
+                )
+            yield Section(f"Finding {finding.key}", tuple(lines))
     yield from problems(result, directory)
     yield Section(GAPS, result.gaps)
     unchecked = (_test_cases_alike(group, directory) for group in overview.needing_attention(result))

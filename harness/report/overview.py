@@ -9,12 +9,19 @@ what its checkers reported. A cause with the verdict `passed` is a permitted los
 the mode, `forbidden`, or else inconclusive.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
 from harness.analysis.log_patterns import pattern_of
-from harness.record.batch_result import BatchResult, Omission, Section, TestCaseResult, TestCaseState
+from harness.record.batch_result import (
+    BatchFinding,
+    BatchResult,
+    Omission,
+    Section,
+    TestCaseResult,
+    TestCaseState,
+)
 from harness.record.result import Latency, RootCause
 from harness.record.summary import Confidence, RunSummary
 from harness.report import next_steps
@@ -151,6 +158,16 @@ def statistics_of(test_case: TestCaseResult) -> RunSummary | None:
 def caveats(test_cases: Sequence[TestCaseResult]) -> tuple[str, ...]:
     """Return the warnings about the user's configuration files, without duplicates."""
     return tuple(dict.fromkeys(caveat for run in examples(test_cases) for caveat in run.state.caveats))
+
+
+def by_known_issue(findings: Iterable[BatchFinding]) -> list[list[BatchFinding]]:
+    """Group the findings of a system that resemble one known issue. Any other finding has its own group."""
+    groups: dict[object, list[BatchFinding]] = {}
+    for number, finding in enumerate(findings):
+        resemblance = finding.example.resemblance(finding.key)
+        identity = (finding.system, finding.known_as, resemblance.known_issue) if resemblance else number
+        groups.setdefault(identity, []).append(finding)
+    return list(groups.values())
 
 
 def needing_attention(result: BatchResult) -> list[list[TestCaseResult]]:

@@ -443,3 +443,9 @@ def test_a_longer_wait_is_suggested_only_after_a_recent_restart(restart_ms, sugg
     result = run_checker(script, recovered=True, settled=False, recovery_s=5, statuses=statuses)
     assert result.summary.startswith("n3 ")
     assert ("recovery_s" in result.summary) == suggests
+
+
+def test_an_outage_that_stops_a_scenario_before_its_first_fault_is_a_violation():
+    result = run_checker(after(), recovered=False, stalled_primary="n1")
+    assert result.verdict is Verdict.FAILED
+    assert result.summary == "no write was acknowledged within 20 s, although no fault was injected"

@@ -8,7 +8,7 @@ from checkers.durability.classifier import LossClassifier
 from checkers.durability.lost_writes import Durability
 from checkers.evidence.facts import RunFacts
 from harness.api import Evidence, Mode
-from harness.api.checker import Role, StatusSample
+from harness.api.checker import Effect, Role, StatusSample
 from harness.api.configuration import Copy
 from harness.api.machine import UnexpectedExit
 from harness.api.system import Repair
@@ -86,9 +86,9 @@ def test_a_loss_after_a_disk_error_is_not_left_to_the_probe_to_explain(fault):
 
 def test_the_explanation_names_the_required_copy_and_not_the_tolerated_fault():
     assert diagnosis_of(lossy_run(*FLUSH_PENDING)).sentence == (
-        "At 0.201 s n1 acknowledged the write; after the fault 'power-cut' on n3 at 0.300 s, n2 had taken over by "
+        "At 0.201 s n1 acknowledged the write; n2 had taken over by "
         "0.901 s, and the write was lost. The guarantee required a copy on the disk of n3. The write was either "
-        "not on disk at that power cut, or was discarded afterwards. "
+        "not on disk when n3 lost power, or was discarded afterwards. "
         "Losing the data of n1 does not permit the loss. "
         "The possible causes are 'partition' on n2 at 0.100 s and 'power-cut' on n3 at 0.300 s."
     )
@@ -214,3 +214,25 @@ def test_a_gap_on_all_nodes_names_the_fault_after_which_a_lagging_node_received_
         StatusSample(at_ns=ms(6250), node="n3", role=Role.REPLICA, offset=9),
     )
     assert "'power-cut' on n3 at 6.000 s" in diagnosis_of(script.run("n1", statuses=statuses)).sentence
+
+
+@pytest.mark.parametrize(
+    ("failovers", "expected"),
+    [
+        ([(750, "n2", 2)], "; after the fault 'power-cut' on n1 at 0.600 s, n2 became the primary"),
+        ([(500, "n2", 2)], "0.500 s, and the write was lost after the fault 'power-cut' on n1 at 0.600 s."),
+        ([(500, "n2", 2), (750, "n3", 3)], "at 0.600 s, n3 became the primary at about 0.750 s"),
+    ],
+)
+def test_the_only_possible_cause_and_a_failover_are_named_in_their_order(failovers, expected):
+    run = lossy_run(("power-cut", ["n1"], 600, 700), successor="n1")
+    run = replace(run, statuses=samples((0, "n1", 1), *failovers))
+    assert expected in diagnosis_of(run).sentence
+
+
+def test_pinned_clients_are_no_possible_cause_even_if_their_node_is_not_fenced():
+    run = lossy_run(("pin-clients", ["n1"], 50, 600), *FLUSH_PENDING)
+    pin, *others = run.injections
+    pin = replace(pin, effects=(Effect.PINNED, Effect.UNFENCED))
+    sentence = diagnosis_of(replace(run, injections=(pin, *others))).sentence
+    assert "The possible causes are 'partition'" in sentence

@@ -171,3 +171,19 @@ def test_an_unmet_wait_quotes_the_last_error_of_the_node_that_it_names(tmp_path)
     title = "a precondition was not met: n3 did not catch up"
     assert quoted(tmp_path, title=title, **untested) == ["ERROR cannot join"]
     assert quoted(tmp_path, title="the run was interrupted", **untested) == []
+
+
+def test_the_routine_lines_of_a_recovery_are_omitted(tmp_path):
+    print_lines(
+        tmp_path,
+        "n2",
+        (15, b"[Note] InnoDB: 1 transaction(s) which must be rolled back or cleaned up"),
+        (15, b"[Note] InnoDB: Rollback of non-prepared transactions completed"),
+        (15, b"[Note] Error reading relay log event: slave SQL thread was killed"),
+        (16, b"INFO rolling back to the common point"),
+        (17, b"ERROR the rollback of a transaction failed"),
+    )
+    assert quoted(tmp_path) == [
+        "INFO rolling back to the common point",
+        "ERROR the rollback of a transaction failed",
+    ]

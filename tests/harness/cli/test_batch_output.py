@@ -19,6 +19,7 @@ from harness.cli.display import Display
 from harness.record.batch_result import BatchResult
 from harness.record.recording import Recording
 from harness.record.result import FaultTally, LogQuote, PreconditionResult, Resemblance, RootCause, RunResult
+from harness.report import batch_report, markdown
 from harness.scenario import overrides
 from harness.scenario.builtin.matrix import Plan
 from harness.verdict import Verdict
@@ -224,15 +225,19 @@ def test_failures_share_a_block_only_if_they_resemble_the_same_issue(
         cause = RootCause(
             verdict=Verdict.FAILED,
             checker="recency",
-            key="recency/stale",
+            key=f"recency/stale-in-{run.name}",
             title="stale",
             resembles=resemblance,
         )
         made = run.annotate(entry(run.name))
         entries.append(replace(made, summary=replace(made.summary, verdict=Verdict.FAILED, causes=(cause,))))
-    text = "\n".join(show(suite.conclude(batch(*entries))))
+    result = suite.conclude(batch(*entries))
+    text = "\n".join(show(result))
     assert text.count("FAILED: ") == blocks
     assert "sync-flush-fails" in text and "sync-disk-fills" in text
+    for report in (batch_report.render(result, None, ()), markdown.of_batch(result).decode()):
+        assert report.count("A gap.") == text.count("A gap.")
+        assert all(f"recency/stale-in-{run.name}" in report for run in suite.runs)
 
 
 def test_an_unmet_precondition_gets_a_next_step() -> None:

@@ -4,9 +4,11 @@ The final reads may come long after the cause, and a lagging node receives a wri
 Earlier reads and the offsets in the status samples give better times.
 """
 
+import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from itertools import product
+from operator import attrgetter
 
 from msgspec import Struct
 
@@ -25,8 +27,8 @@ class Arrivals(Struct, frozen=True):
 
     times_ns: list[int]
     delayed_by: list[int]
-    """The ids of the faults after which a lagging node received most of the writes. Such a fault may have
-    interrupted a transfer of data, and the node may later have passed the damage on."""
+    """The ids of the faults after which a lagging node received most of the writes, or the last ones. Such a
+    fault may have interrupted a transfer of data, and the node may later have passed the damage on."""
 
 
 def find_arrivals(run: RecordedRun, nodes: Iterable[str], calls_ns: Iterable[int], *, by_ns: int) -> Arrivals:
@@ -37,17 +39,24 @@ def find_arrivals(run: RecordedRun, nodes: Iterable[str], calls_ns: Iterable[int
     weights = Counter[int]()
     for node, call_ns in product(nodes, examined_ns):
         reached_ns = _reached_ns(run, node, call_ns)
+        on_node = [fault for fault in run.injections if node in fault.targets]
         if reached_ns > by_ns:
-            continue
+            if any(fault.from_ns < reached_ns and by_ns < (fault.until_ns or math.inf) for fault in on_node):
+                continue
+            reached_ns = by_ns  # a read can show a write before the next status sample does
         times_ns.add(reached_ns)
-        on_node = (fault for fault in run.injections if node in fault.targets)
         delays = sorted(
             (fault.from_ns, fault.id) for fault in on_node if call_ns < fault.from_ns < reached_ns
         )
         # The last fault may only have interrupted the restart after the one before it.
         for weight, (_, id_) in zip((2, 1), reversed(delays), strict=False):
             weights[id_] += weight
-    return Arrivals(sorted(times_ns), [id_ for id_, _ in weights.most_common(_MOST_DELAYS)])
+    most_delaying = [id_ for id_, _ in weights.most_common(_MOST_DELAYS)]
+    # The last transfer may have brought few of the writes, and have destroyed those that the node already had.
+    latest = [fault.id for fault in sorted(run.injections, key=attrgetter("from_ns")) if fault.id in weights][
+        -1:
+    ]
+    return Arrivals(sorted(times_ns), list(dict.fromkeys(most_delaying + latest)))
 
 
 def _reached_ns(run: RecordedRun, node: str, call_ns: int) -> int:

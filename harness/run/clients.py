@@ -123,9 +123,11 @@ class ClientRunner:
     async def _work(self, worker: int, session: Session) -> None:
         """Perform one worker's calls until the runner stops."""
         backoff_s = 0.0
-        # `Traffic` must see every call if a step pauses the clients or waits for a write to become overdue.
+        # `Traffic` must see every call if a step pauses the clients or waits for a write to become overdue,
+        # and in a search for crash points, which lets the calls take turns.
         pauses = any(step.quiet for step, _ in self._run.plan.values())
-        watched = pauses or ConditionKind.OVERDUE in self._run.condition_kinds
+        searches = self._run.scenario.crash_points_s > 0
+        watched = pauses or searches or ConditionKind.OVERDUE in self._run.condition_kinds
         perform = partial(self._perform_watched, session) if watched else session.perform
         while (invocation := await self._next(worker, session.process)) is not None:
             try:
@@ -153,11 +155,12 @@ class ClientRunner:
             fault.healing_ns or not fault.injected_ns for fault in run.injections.injections
         )
         try:
-            result = await session.perform(invocation)
+            async with traffic.turn():
+                result = await session.perform(invocation)
         finally:
             traffic.end()
         if write and is_undisturbed and result.outcome is Outcome.OK:
-            traffic.note_latency(result.return_ns - result.call_ns)
+            traffic.note_latency(result.latency_ns)
         return result
 
     def _assign_node(self, worker: int, invocation: Invocation) -> Invocation:
@@ -246,7 +249,7 @@ def _wake(future: "asyncio.Future[None]") -> None:
 
 
 def _backoff(result: CallResult, former_s: float) -> float:
-    if result.outcome is Outcome.OK or result.return_ns - result.call_ns >= QUICK_NS:
+    if result.outcome is Outcome.OK or result.latency_ns >= QUICK_NS:
         return 0.0
     return min(max(FIRST_BACKOFF_S, 2 * former_s), LONGEST_BACKOFF_S)
 

@@ -36,10 +36,22 @@ Invariants
 6. Without a primary, any intact node repairs the others. The other nodes therefore get some time to be caught in
    the same trap, so that all copies can suffer the same damage.
 
+These apply only if some nodes stay without power:
+
+7. A node that misses a round may later receive a snapshot, which erases any damage. After a restart under
+   invariant 3, the running nodes are therefore compared as soon as they acknowledge a write. If one keeps lacking
+   data, the search ends without another power cut, so that the final reads see that node as it is.
+8. A second crash can also erase damage, by making a faulty recovery begin again. If invariant 3 restarts a node
+   that was caught after its start, the next trap therefore has no moments of a start. Some of those occur only
+   after such a crash, so the crash is repeated once if the search has waited for them in vain.
+9. Under load, a log is never empty, because new entries arrive before a snapshot is complete. Before the first
+   round, the clients therefore make one call at a time, until the primary is caught after deleting a file. A
+   replica that lags, but knows the same epoch, then restarts first and asks the caught node for its vote.
+
 A timeline
 ----------
 Three nodes run in the mode `quorum`. The server has a bug: it renames a snapshot without flushing it, and then
-deletes the log that the snapshot replaces.
+deletes the log that the snapshot replaces. The step of invariant 9 is left out.
 
     0.0 s  The search cuts the power of n3. The first trap is any rename or deletion on n1 or n2.
     3.0 s  n2 is caught after renaming its snapshot. n1 and n2 lose power. The order of restarts is n2, n3, n1.
@@ -58,7 +70,7 @@ import contextlib
 import math
 import posixpath
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
@@ -67,16 +79,17 @@ from harness.api import Failover, Mode, Role
 from harness.api.capabilities import SETUP, STARTING, CrashPoint, Moment, Point
 from harness.api.runbook import POWER_CUT
 from harness.api.steps import Inject
-from harness.api.system import shortest_timeout_s
+from harness.api.system import primary_of, shortest_timeout_s
 from harness.randomness import derive
 from harness.run.context import RunContext
 from harness.run.nemesis import ActiveFault, Nemesis
+from harness.run.node_comparison import find_incomplete_nodes
 from harness.run.status import ask
 from harness.scenario import assembly
 from harness.scenario.builtin import timeouts
 from harness.scenario.scenario import CRASH_POINT_SHARES
 from harness.tasks import together
-from harness.text import first_few
+from harness.text import first_few, listed
 
 _WAIT_S = 2.0
 """The shortest time for which a round waits for its points while the system acknowledges writes."""
@@ -143,6 +156,16 @@ class Planner:
         self._voters = voters
         self._share = share
         self._rounds = 0
+        self._early_crashes: Counter[Moment] = Counter()
+        """How often a started node was caught at each moment before its round had acknowledged a write."""
+        self._spares_start = False
+        """Whether the next round must let its nodes complete their start."""
+
+    def note_early_crash(self, moments: Iterable[Moment]) -> None:
+        """Record the moments at which a round ended before it had acknowledged a write (invariant 8)."""
+        after_start = [moment for moment in moments if moment.role != STARTING]
+        self._spares_start = any(moment not in self._early_crashes for moment in after_start)
+        self._early_crashes.update(after_start)
 
     def choose(self, points: Sequence[CrashPoint]) -> Trap | None:
         """Return the trap for the next round, or None if no untested moment is likely to be reached."""
@@ -150,6 +173,8 @@ class Planner:
         lets_system_settle = self._rounds % 2 == 1
         may_follow_up = not lets_system_settle and self._rounds < 2 * _FOLLOW_UPS
         self._rounds += 1
+        spares_start = self._spares_start
+        self._spares_start = False
         trap = _trap_for_lost_vote(points, self._voters) if may_follow_up and self._voters else None
         if trap:
             return trap
@@ -157,10 +182,15 @@ class Planner:
         likely = list(filter(self._is_likely, candidates)) or self._from_other_shares(points)
         if not likely:
             return None
+        if spares_start:
+            candidates = [moment for moment in candidates if moment.role != STARTING]
+            likely = [moment for moment in likely if moment.role != STARTING]
         if lets_system_settle:
             likely = [moment for moment in likely if moment.role in _ESTABLISHED_ROLES] or likely
         # A moment that was missed is rare, so it can stay in the trap without taking the turn of the others.
         rare = [moment for moment in candidates if self._misses[moment] or not self._is_own(moment)]
+        if any(moment.role == STARTING and self._misses[moment] for moment in candidates):
+            rare += [moment for moment, crashes in self._early_crashes.items() if crashes == 1]
         first = likely if self._share else likely[:3]
         return Trap(list(dict.fromkeys(first + rare)))
 
@@ -246,41 +276,88 @@ class Search:
             self._round_size -= contract.spare
         self._exits = 0
         """The number of unexpected exits before the current round."""
-        self._head_start_s = 0.0
-        """How much later the caught node restarts, so that another node asks for its vote first."""
+        self._tests_vote = False
+        """Whether the caught node restarts a little later, so that another node asks for its vote first."""
+        self._must_compare = False
+        """Whether nodes were caught in a recovery, and have not been compared since."""
+        self._incomplete_nodes: Sequence[str] = ()
+        """The nodes that lacked data in the last comparison."""
         self._cuts: dict[str, ActiveFault] = {}
         """The nodes without power, in the order in which they will restart."""
 
     async def run(self) -> None:
         """Search until the time is up or no point is left. Nodes that are still down return with the last heal."""
         run = self._run
-        nodes = tuple(run.traced)
-        await self._cut(dict.fromkeys(nodes[self._round_size :]))
+        first_wait_s = min(_FIRST_WAIT_S, run.scenario.crash_points_s / 6)
+        if primary := await self._find_compacting_primary():
+            await self._crash_with_empty_log(primary, first_wait_s)
+        else:
+            await self._cut(dict.fromkeys(tuple(run.traced)[self._round_size :]))
+        running_nodes = [node for node in run.traced if node not in self._cuts]
         # The first round lasts until a file is replaced or deleted, which shows how far apart snapshots are.
         began_s = self._now_s()
         snapshot = Trap(
             [Moment(at, role=role) for at in (Point.RENAMED, Point.DELETED) for role in _ESTABLISHED_ROLES]
         )
         wait_s = _WAIT_S
-        first_wait_s = min(_FIRST_WAIT_S, run.scenario.crash_points_s / 6)
-        if await self._round(snapshot, nodes[: self._round_size], first_wait_s):
+        if await self._round(snapshot, running_nodes, first_wait_s):
             wait_s = max(wait_s, (self._now_s() - began_s) / 2)
-        while self._now_s() < self._end_s and len(run.state.unexpected_exits) < _MOST_EXITS:
+        while self._may_continue():
             trap = self._planner.choose(await collect(run))
             if trap is None:
                 break
             was_reached = await self._round(trap, self._next_nodes(), wait_s)
-            if not was_reached and not trap.after and self._now_s() < self._end_s:
+            if not was_reached and not trap.after and self._may_continue():
                 run.missed_moments.update(trap.moments)
         points = [point for point in await collect(run) if point.suspicion and point.role != SETUP]
         if suspicions := dict.fromkeys(f"{point.at} of {point.file} ({point.suspicion})" for point in points):
             run.warn(
                 f"suspicious file operations, which alone are no violation: {first_few(list(suspicions), 2)}"
             )
+        if self._incomplete_nodes:
+            nodes_text = listed(self._incomplete_nodes)
+            run.warn(
+                f"the search for crash points ended early, because {nodes_text} lacked data after a restart"
+            )
+            return
         await together(self._cuts.pop(node).heal() for node in self._next_nodes())
+        await self._wait_for_write(2 * _WAIT_S)
+
+    def _may_continue(self) -> bool:
+        keeps_exiting = len(self._run.state.unexpected_exits) >= _MOST_EXITS
+        return self._now_s() < self._end_s and not keeps_exiting and not self._incomplete_nodes
+
+    @property
+    def _leaves_nodes_off(self) -> bool:
+        return self._round_size < len(self._run.traced)
+
+    async def _find_compacting_primary(self) -> str | None:
+        """Return the primary, if invariant 9 applies and a primary has been seen to delete a file."""
+        run = self._run
+        points = await collect(run)
+        compacts = any(point.at is Point.DELETE and point.role == Role.PRIMARY for point in points)
+        if not (compacts and self._leaves_nodes_off):
+            return None
+        await self._wait_for_write(self._election_s)
+        return primary_of(await ask(run.system, tuple(run.traced)))
+
+    async def _crash_with_empty_log(self, primary: str, wait_s: float) -> None:
+        """Perform the step of invariant 9. All nodes run before it, and the nodes of one round run after it."""
+        run = self._run
+        nodes = (primary, *(node for node in run.traced if node != primary))
+        run.traffic.takes_turns = True
+        await self._cut(dict.fromkeys(nodes[self._round_size :]))
+        await self._wait_for_write(self._election_s)
+        await self._round(Trap([Moment(Point.DELETED, role=Role.PRIMARY)]), nodes[: self._round_size], wait_s)
+        run.traffic.takes_turns = False
+        self._tests_vote = True
+        await self._start(self._next_nodes(), {})
+        await self._wait_for_write(self._election_s)
+
+    async def _wait_for_write(self, within_s: float) -> None:
+        self._run.writing.clear()
         with contextlib.suppress(TimeoutError):
-            run.writing.clear()
-            await asyncio.wait_for(run.writing.wait(), 2 * _WAIT_S)
+            await asyncio.wait_for(self._run.writing.wait(), within_s)
 
     def _next_nodes(self) -> tuple[str, ...]:
         return tuple(self._cuts)[: self._round_size]
@@ -301,6 +378,11 @@ class Search:
                 freezes |= await self._set(Trap(()) if trap.after else trap, absent_nodes)
                 if not await self._start(nodes, freezes):
                     freezes = await self._set(trap, nodes)
+            if self._must_compare and run.writing.is_set():  # invariant 7
+                await self._compare(nodes)
+                if self._incomplete_nodes:
+                    return False
+                freezes = await self._set(trap, tuple(freezes))
             caught = await self._wait(freezes, wait_s)
             was_reached = bool(caught)
             if not was_reached:  # any other untested moment is better than none
@@ -318,12 +400,21 @@ class Search:
             await self._cut(caught | dict.fromkeys(other_nodes))
             if caught and not (run.writing.is_set() or trap.after):
                 self._restart_first([*caught, *other_nodes])  # invariant 3
+                if self._leaves_nodes_off:
+                    self._must_compare = True
+                    self._planner.note_early_crash(caught.values())
             else:
                 self._restart_first([next(iter(caught), nodes[0])])  # invariant 2
-            self._head_start_s = shortest_timeout_s(run.system) / 3 if trap.after else 0.0
+            self._tests_vote = trap.after is not None
             return was_reached
         finally:
             await self._set(Trap(()), nodes)
+
+    async def _compare(self, nodes: Sequence[str]) -> None:
+        """Compare the data of the nodes. This removes their trap, because a frozen node cannot be read."""
+        await self._set(Trap(()), nodes)
+        self._incomplete_nodes = await find_incomplete_nodes(self._run, nodes, self._election_s)
+        self._must_compare = False
 
     async def _is_stuck(self, freezes: dict[str, asyncio.Future[Moment]]) -> bool:
         """Return whether some nodes are off, and the others neither acknowledge a write nor are caught in time."""
@@ -360,9 +451,10 @@ class Search:
 
     async def _start(self, nodes: Sequence[str], freezes: dict[str, asyncio.Future[Moment]]) -> bool:
         """Restart the nodes. If the adapter keeps waiting for a frozen node, remove the trap and return False."""
+        head_start_s = shortest_timeout_s(self._run.system) / 3 if self._tests_vote else 0.0
 
         async def start(node: str) -> None:
-            await asyncio.sleep(self._head_start_s if node == nodes[0] else 0)
+            await asyncio.sleep(head_start_s if node == nodes[0] else 0)
             await self._cuts.pop(node).heal()
 
         started = asyncio.ensure_future(together(start(node) for node in nodes if node in self._cuts))

@@ -44,9 +44,15 @@ class CallResult(Struct, frozen=True, kw_only=True):
     outcome: Outcome
     reply: Reply | None
     error: str | None
-    call_ns: int
-    return_ns: int
+    operation: Operation
+    """The call as it is recorded in the history."""
     absent: bool = False
+
+    @property
+    def latency_ns(self) -> int:
+        """How long the call took."""
+        assert self.operation.return_ns is not None, "a call with a result has returned"
+        return self.operation.return_ns - self.operation.call_ns
 
 
 class Session:
@@ -142,9 +148,7 @@ class Session:
             run.writing.set()
         if outcome is Outcome.INFO:
             self._retire()
-        return CallResult(
-            outcome=outcome, reply=reply, error=error, call_ns=call_ns, return_ns=return_ns, absent=absent
-        )
+        return CallResult(outcome=outcome, reply=reply, error=error, operation=operation, absent=absent)
 
     async def call(self, invocation: Invocation) -> Reply:
         """Make a call without recording it. Raises what the client raises, or TimeoutError."""

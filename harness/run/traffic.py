@@ -1,4 +1,4 @@
-"""Pauses and times the clients' calls, for the steps that use `quiet` or `overdue`."""
+"""Pauses and times the clients' calls, for the steps that use `quiet` or `overdue`, and for crash points."""
 
 import asyncio
 import contextlib
@@ -20,6 +20,9 @@ a repeated fault cannot stay in phase with something that the system does on eve
 OVERDUE = 5
 """A write is overdue once it has taken this many times the median latency of a write to the idle system."""
 
+TURN_S = 0.1
+"""If calls take turns, a call delays the next one by at most this long, because its node may be down."""
+
 
 class Traffic:
     """Tracks the clients' calls. A client awaits `begin` before each call, and calls `end` afterwards.
@@ -36,6 +39,24 @@ class Traffic:
         self._calls = self._pauses = 0
         self._latencies_ns: deque[int] = deque(maxlen=100)
         self._admit(math.inf)
+        self.takes_turns = False
+        """Whether the clients make one call at a time."""
+        self._next_in_turn = asyncio.Lock()
+        self._turn_ended = asyncio.Event()
+        self._turn_ended.set()
+
+    @contextlib.asynccontextmanager
+    async def turn(self) -> AsyncIterator[None]:
+        """Enclose a call. With `takes_turns`, first wait for the end of the previous call."""
+        ended = asyncio.Event()
+        if self.takes_turns:
+            async with self._next_in_turn:
+                await _wait(self._turn_ended, TURN_S)
+                self._turn_ended = ended
+        try:
+            yield
+        finally:
+            ended.set()
 
     async def begin(self, *, write: bool) -> bool:
         """Wait until a call may start, and return whether it is the only call in progress."""

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from harness.analysis.preconditions import of_crash_points
 from harness.analysis.run_analysis import unchecked_result
-from harness.api import Mode, contract_for
+from harness.api import Mode, NodeStatus, Role, contract_for
 from harness.api.capabilities import CrashPoint, Moment, Point
 from harness.api.run_state import RunState
 from harness.record.recording import Recording
@@ -106,13 +106,14 @@ class Node:
         self.points = list(at_start)
         self.ahead: list[Moment] = []
         self.trap: Sequence[Moment] = ()
+        self.frozen: asyncio.Future[Moment] = Mock(done=lambda: False)
 
     async def crash_points(self) -> Sequence[CrashPoint]:
         return self.points
 
     async def freeze_at(self, moments: Sequence[Moment], after: Moment | None) -> asyncio.Future[Moment]:
         self.trap = moments
-        self.frozen: asyncio.Future[Moment] = asyncio.get_running_loop().create_future()
+        self.frozen = asyncio.get_running_loop().create_future()
         self.proceed()
         return self.frozen
 
@@ -150,20 +151,35 @@ class Cut:
             self.run.writing.set()
 
 
-def search(monkeypatch: pytest.MonkeyPatch, at_start: Sequence[CrashPoint], eligible: str) -> list[str]:
+def search(
+    monkeypatch: pytest.MonkeyPatch,
+    at_start: Sequence[CrashPoint],
+    eligible: str,
+    incomplete_nodes: Sequence[str] = (),
+) -> list[str]:
     """Search on three nodes in the mode `quorum`, and return the power cuts and the starts in their order."""
     monkeypatch.setattr(crash_points, "_WAIT_S", 0.01)
     monkeypatch.setattr(crash_points, "_BRIEF_WAIT_S", 0.01)
     monkeypatch.setattr(crash_points, "_FIRST_WAIT_S", 0.01)
-    monkeypatch.setattr(crash_points, "ask", AsyncMock())
+    monkeypatch.setattr(crash_points, "ask", AsyncMock(return_value={"n3": NodeStatus(role=Role.PRIMARY)}))
+    monkeypatch.setattr(crash_points, "shortest_timeout_s", lambda system: 0.03)
     monkeypatch.setattr(timeouts, "longest_s", lambda scenario: 0)
     nodes = {name: Node(at_start) for name in ("n1", "n2", "n3")}
     run = Mock(traced=nodes, state=RunState(), missed_moments=Counter(), writing=asyncio.Event())
     run.scenario = Scenario(name="x", mode=Mode.QUORUM, crash_points_s=3600, recovery_s=3600)
     run.system.contract.return_value = contract_for(Mode.QUORUM, tuple(nodes))
     run.mask.text = str
+    if eligible == "any":  # writes are acknowledged at all times
+        run.writing = Mock(wait=AsyncMock())
     events: list[str] = []
     nemesis = Mock(begin=lambda step, fault: Cut(run, eligible, events, step))
+
+    async def compare(*_: object) -> Sequence[str]:
+        assert not any(node.trap for node in nodes.values())
+        events.append("compare")
+        return incomplete_nodes
+
+    monkeypatch.setattr(crash_points, "find_incomplete_nodes", compare)
 
     async def perform() -> None:
         await asyncio.wait_for(Search(run, nemesis).run(), 60)
@@ -182,6 +198,48 @@ def test_starting_nodes_are_caught_at_different_moments_in_one_round(monkeypatch
     events = search(monkeypatch, [point("flush log starting", 3)], eligible="n3")
     first = next(index for index, event in enumerate(events) if event.endswith(" flush"))
     assert events[first + 1].endswith(" flushed") and events[first + 2].startswith("start")
+
+
+@pytest.mark.parametrize("incomplete_nodes", [(), ("n1",)])
+def test_a_node_that_lacks_data_after_its_recovery_ends_the_search(
+    monkeypatch: pytest.MonkeyPatch, incomplete_nodes: Sequence[str]
+) -> None:
+    # The second point is never reached, so a round acknowledges writes after the first one has been tested.
+    unreached = point("flush other primary", 9000)
+    collect = crash_points.collect
+
+    async def collect_with_unreached(run: Any) -> Sequence[CrashPoint]:
+        return (*await collect(run), unreached)
+
+    monkeypatch.setattr(crash_points, "collect", collect_with_unreached)
+    events = search(monkeypatch, [point("flush log starting", 3)], "n3", incomplete_nodes)
+    assert events.count("compare") == 1
+    assert (events[-1] == "compare") == bool(incomplete_nodes)
+
+
+def test_a_lagging_replica_restarts_before_a_primary_that_compacts_its_log(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    events = search(monkeypatch, [point("delete log primary", 3)], eligible="any")
+    assert events[:5] == ["cut n2", "cut n3", "cut n1", "start n2", "start n3"]
+
+
+def test_a_recovery_is_interrupted_only_after_it_has_completed_once() -> None:
+    start = point("delete copy starting", 2)
+    catch_up = point("rename copy replica", 2, Point.RENAME, Point.RENAMED)
+    crash = catch_up.moments[1]
+    planner = Planner(Counter(start.moments), voters=3)
+
+    def next_moments() -> set[Moment]:
+        trap = planner.choose([start, catch_up])
+        assert trap
+        return set(trap.moments)
+
+    planner.note_early_crash([crash])
+    assert next_moments() == set()
+    assert next_moments() == {*start.moments, crash}
+    planner.note_early_crash([crash])
+    assert next_moments() == set(start.moments)
 
 
 @pytest.mark.parametrize("suspicion", ["", "unflushed"])

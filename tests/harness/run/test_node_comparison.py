@@ -1,0 +1,36 @@
+"""A running node is incomplete only if it keeps lacking what another node keeps showing."""
+
+import asyncio
+import contextlib
+from unittest.mock import Mock
+
+import pytest
+
+from harness.history.history import Operation, Outcome
+from harness.run import node_comparison
+from harness.scenario.workloads.standard import append
+
+
+@pytest.mark.parametrize(
+    ("reads_of_n1", "reads_of_n2", "incomplete_nodes"),
+    [
+        pytest.param([[1, 2], [1, 2, 3]], [[2], [2, 3]], ["n2"], id="gap"),
+        pytest.param([[1, 2], [1, 2, 3]], [[1], [1, 2]], [], id="lag"),
+        pytest.param([[1, 2], [1, 3]], [[1], [1, 3]], [], id="rollback"),
+        pytest.param([[1, 2]], [None], [], id="unreadable"),
+    ],
+)
+def test_only_a_lasting_gap_makes_a_node_incomplete(monkeypatch, reads_of_n1, reads_of_n2, incomplete_nodes):
+    reads = {"n1": iter(reads_of_n1), "n2": iter(reads_of_n2)}
+
+    async def perform(invocation):
+        values = next(reads[invocation.node])
+        read = Operation(
+            id=0, process=-1, f="peek", args=invocation.args, call_ns=0, outcome=Outcome.OK, value=[values]
+        )
+        return Mock(reply=values, operation=read)
+
+    session = contextlib.nullcontext(Mock(perform=perform))
+    monkeypatch.setattr(node_comparison, "harness_session", lambda run: session)
+    run = Mock(written_keys=["list-0"], workload=append({}))
+    assert asyncio.run(node_comparison.find_incomplete_nodes(run, ["n1", "n2"], 0)) == incomplete_nodes

@@ -149,7 +149,11 @@ BUGS = (
             Edit("election.py", "log_epoch=end.epoch,", "log_epoch=self._core.meta.current_epoch,"),
             Edit("election.py", "< core.log.end:", "< LogEnd(core.meta.current_epoch, core.log.last):"),
         ),
-        where=Where(modes=_REPLICATED),
+        where=Where(
+            modes=(Mode.SEMI_SYNC, Mode.QUORUM),
+            # With a short client timeout, an isolated primary accumulates many uncommitted entries.
+            settings={"retries": False, "timeout_ms": 100, "lease_ms": 700, "election_ms": 710},
+        ),
         needs=("partition", "kill"),
     ),
     Bug(

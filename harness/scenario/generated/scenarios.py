@@ -13,10 +13,10 @@ change. All stages share one random stream, so adding or reordering a draw chang
 """
 
 from collections.abc import Mapping, Sequence
+from functools import cache
 from typing import Any
 
-import msgspec
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import asdict, replace
 
 from harness import plugins
@@ -32,7 +32,7 @@ from harness.api.steps import Background, Block, Inject, Sleep, Step, least_s, r
 from harness.api.system import System
 from harness.errors import SettingError, UsageError
 from harness.randomness import Draws, derive
-from harness.scenario import assembly, editing
+from harness.scenario import assembly, editing, scenario_file
 from harness.scenario.assembly import in_fuzzing
 from harness.scenario.builtin.leaderless import by_count, injection_by_count
 from harness.scenario.generated.fault_plans import Planner
@@ -100,6 +100,11 @@ LONGEST_S = 60.0
 """Plans ignore any timeout that is longer than this."""
 
 
+@cache
+def _default_scenario() -> Scenario:
+    return scenario_file.parse({"name": "fuzz", "mode": Mode.ASYNC.value, "backend": SIMULATOR}, "fuzz")
+
+
 class FuzzTarget(Struct, frozen=True, kw_only=True):
     """The constraints on the scenarios that the fuzzer generates.
 
@@ -119,16 +124,16 @@ class FuzzTarget(Struct, frozen=True, kw_only=True):
     backend: str = SIMULATOR
     lacking: tuple[str, ...] = ()
     """The capabilities that the backend lacks."""
-    assigned: Mapping[str, Any] = {}
-    """The scenario fields that the user or the adapter set. They override the generated values."""
+    base_scenario: Scenario = field(default_factory=_default_scenario)
+    """What `scenario_file` has made of the command's options. Each seed's scenario is a variation of it."""
+    assigned: frozenset[str] = frozenset()
+    """The fields of `base_scenario` that the user or the adapter set. They override the generated values."""
 
     def applied_to(self, scenario: Scenario) -> Scenario:
         """Return the scenario with the fields in `assigned` applied. `settings` are merged instead of replaced."""
-        if not self.assigned:
-            return scenario
-        settings = {**scenario.settings, **self.assigned.get("settings", {})}
-        values = {**msgspec.to_builtins(scenario), **self.assigned, "settings": settings}
-        return msgspec.convert(values, Scenario)
+        values = {name: getattr(self.base_scenario, name) for name in self.assigned}
+        values["settings"] = {**scenario.settings, **values.get("settings", {})}
+        return replace(scenario, **values)
 
 
 def scenario(seed: int, fuzz_target: FuzzTarget) -> Scenario:
@@ -144,7 +149,8 @@ def scenario(seed: int, fuzz_target: FuzzTarget) -> Scenario:
     )
     setup = asdict(_setup(draws, seed, mode, kinds, fuzz_target))
     setup["rate"] = setup.pop("pace") * fuzz_target.rate
-    generated = Scenario(
+    generated = replace(
+        fuzz_target.base_scenario,
         name=f"seed-{seed}",
         system=fuzz_target.system,
         mode=mode,

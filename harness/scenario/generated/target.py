@@ -3,7 +3,6 @@
 import difflib
 from collections.abc import Iterable, Mapping, Sequence
 
-import msgspec
 from msgspec.structs import replace
 
 from harness import plugins
@@ -50,10 +49,10 @@ def fuzz_target(
     if no_hints and bug is None:
         raise UsageError("--no-hints needs --bug. Run `acked list bugs` to see all planted bugs.")
     named = tuple(one_of(name, in_fuzzing(), "--fault") for name in faults)
-    base = FuzzTarget() if bug is None else planted(of(bug, system))
+    hints = FuzzTarget() if bug is None else planted(of(bug, system))
     if no_hints:
-        base = FuzzTarget(settings={BUG: bug})
-    wanted = tuple(Mode(one_of(name, tuple(Mode), "--mode")) for name in modes) or base.modes
+        hints = FuzzTarget(settings={BUG: bug})
+    wanted = tuple(Mode(one_of(name, tuple(Mode), "--mode")) for name in modes) or hints.modes
     for mode in wanted or tuple(Mode):
         least, why = LEAST_NODES.get(mode, (1, ""))
         if nodes is not None and nodes < least:
@@ -64,27 +63,30 @@ def fuzz_target(
     options = [overrides.of_option(f"--{key}", key, value) for key, value in given.items()]
     accepted = _accepted(wanted, [*options, *changes])
     changed = _changed_fields(changes)
-    fixed = changed.union(scenario_file.system_defaults(system))
-    assigned = {name: value for name, value in msgspec.to_builtins(accepted[0]).items() if name in fixed}
+    assigned = changed.union(scenario_file.system_defaults(system))
+    base_scenario = accepted[0]
     if assembly.is_deployment(system):
-        nodes = accepted[0].nodes
+        nodes = base_scenario.nodes
     elif assembly.is_remote(backend):  # all seeds share the same machines
-        nodes = nodes or base.nodes or NODES
+        nodes = nodes or hints.nodes or NODES
     if len(accepted) != len(Mode):
         wanted = tuple(scenario.mode for scenario in accepted)
     if not assembly.is_simulator(backend):
         for name, least_s in REAL_PATIENCE.items():
             if name not in changed:
-                assigned[name] = max(least_s, assigned.get(name, 0))
+                declared_s = getattr(base_scenario, name)
+                base_scenario = replace(base_scenario, **{name: max(least_s, declared_s)})
+                assigned.add(name)
     return replace(
-        base,
+        hints,
         system=system,
         backend=backend,
         modes=wanted,
-        settings={**base.settings, **assigned.get("settings", {})},
-        assigned=assigned,
-        faults=named or base.faults,
-        nodes=base.nodes if nodes is None else nodes,
+        settings={**hints.settings, **base_scenario.settings},
+        base_scenario=base_scenario,
+        assigned=frozenset(assigned),
+        faults=named or hints.faults,
+        nodes=hints.nodes if nodes is None else nodes,
     )
 
 

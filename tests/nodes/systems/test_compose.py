@@ -386,8 +386,6 @@ def test_a_wrong_scenario_is_refused(fields, message):
 
 
 def test_the_fuzzer_names_only_containers_that_exist():
-    target = FuzzTarget(
-        system="compose", backend="compose", modes=(Mode.ASYNC,), assigned={"compose": deployment().compose}
-    )
+    target = FuzzTarget(system="compose", backend="compose", modes=(Mode.ASYNC,), base_scenario=deployment())
     named = {step.target for seed in range(100) for step in scenarios.scenario(seed, target).injections}
     assert "a" in named and "n1" not in named

@@ -325,15 +325,17 @@ def command(*, batch: BatchOptions, names: tuple[str, ...], **given: Any) -> int
         target.one_of(checker, plugins.installed("acked.checkers"), "--blind")
     fuzz_target = target.fuzz_target(system=system, backend=batch.backend, changes=batch.changes)
     # Many bugs prevent recovery, so these runs do not get the long waits that `acked fuzz` gives real servers.
-    assigned = {
-        name: value
-        for name, value in fuzz_target.assigned.items()
-        if (name, value) not in target.REAL_PATIENCE.items()
+    usual_waits = {
+        name: getattr(FuzzTarget().base_scenario, name)
+        for name, long_s in target.REAL_PATIENCE.items()
+        if getattr(fuzz_target.base_scenario, name) == long_s
     }
+    base_scenario = replace(fuzz_target.base_scenario, **usual_waits)
+    assigned = fuzz_target.assigned.difference(usual_waits)
     batches.check_backend(fuzz_target.backend, batch)
     simulated = assembly.is_simulator(fuzz_target.backend)
     plan = SelfTestPlan(
-        fuzz_target=availability.fit(replace(fuzz_target, assigned=assigned)),
+        fuzz_target=availability.fit(replace(fuzz_target, base_scenario=base_scenario, assigned=assigned)),
         bugs=bugs,
         canary=CANARY_SEEDS if simulated else REAL_CANARY_SEEDS,
         share=1.0 if simulated else REAL_SHARE,

@@ -155,7 +155,7 @@ def test_all_simulated_runs_and_some_real_ones_end_with_a_power_cut():
     assert cuts(backend="local") == {False, True}
     assert cuts(backend="local", faults=("pause",)) == cuts(lacking=("PowerControl",)) == {False}
     assert cuts(backend="local", system="mirror", modes=(Mode.SYNC,)) == {False}
-    assert cuts(assigned={"final_power_cut": False}) == {False}
+    assert cuts(assigned=frozenset({"final_power_cut"})) == {False}
 
 
 def test_most_plans_have_several_kinds_of_fault_and_a_few_are_long():

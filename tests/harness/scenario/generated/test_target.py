@@ -1,6 +1,7 @@
 """How the options of a search become its fuzz target."""
 
 import pytest
+from msgspec.structs import replace
 
 from harness.api.contract import Mode
 from harness.errors import UsageError
@@ -25,7 +26,7 @@ def test_all_seeds_have_the_same_number_of_nodes_if_the_runs_share_machines() ->
 
 def test_explicit_options_override_the_fuzz_target_of_a_planted_bug() -> None:
     fits = target.fuzz_target(bug="count-one-replica-twice")
-    assert fits == target.planted(BUGS["count-one-replica-twice"])
+    assert fits == replace(target.planted(BUGS["count-one-replica-twice"]), base_scenario=fits.base_scenario)
     assert fits.settings["bug"] == "count-one-replica-twice"
     fuzz_target = target.fuzz_target(
         bug="count-one-replica-twice", modes=("sync",), faults=("kill",), nodes=4

@@ -50,9 +50,9 @@ class _PowerOptions(base.CrashOptions, frozen=True):
     volatile_cache: Annotated[
         bool, Meta(description="also lose direct writes (O_DIRECT) that have not been flushed")
     ] = False
-    tear: Annotated[
-        bool, Meta(description="tear a write if possible; the local backend waits up to 4 s for one")
-    ] = False
+    tear: Annotated[bool, Meta(description="tear a write if possible; the local backend waits for one")] = (
+        False
+    )
 
 
 class PowerCut(base.TriggeredFault, NodeFault):

@@ -249,6 +249,8 @@ class ReferenceSystem(
             KnownBadConfiguration("primary-isolated", Mode.ASYNC),
         ),
         crash_settings={"segment_kb": 16},
+        # The default settings keep the log. Its segments are preallocated, so only a new one meets a full disk.
+        long_log_settings={"segment_kb": 16},
         snapshot_settings={"snapshot_kb": 4, "retain_kb": 0, "segment_kb": 16},
         probe_settings={"timeout_ms": 10_000},
         reusable_clients=True,

@@ -35,8 +35,11 @@ from nodes.backends.local.shaper import BridgeShaper
 from nodes.backends.local.tracer_process import TracerProcess
 from nodes.backends.process_output import ProcessTable
 
-TEARING_S = 4.0
-"""How long a power cut waits for a write that it can tear."""
+TEARING_S = 15.0
+NEXT_FLUSH_S = 3.0
+_MOST_FLUSHES = 300
+"""A power cut stops waiting for a write that it can tear at the first of these limits. Even records of 14 bytes
+cross a block boundary within this many flushes."""
 
 _UNFILTERED = {Point.WRITE, Point.WRITTEN, Point.SEND, Point.SENT, Point.REPLY, Point.ANY}
 """The points that can be reached by a call at which the tracer's filter does not stop."""
@@ -105,13 +108,15 @@ class LocalMachine(AgentMachine, FuseFaults):
         if pids and boot and not crash_tracer.why_unavailable():
             async with self._tracing(boot, pids):
                 deadline_s = time.monotonic() + TEARING_S
-                while boot.running and time.monotonic() < deadline_s:
-                    frozen = await self.tracer.set_trap(
-                        [Moment(Point.FLUSH)], every_call=self._filtered is not boot
-                    )
-                    await asyncio.wait([frozen], timeout=deadline_s - time.monotonic())
-                    if frozen.done():
-                        await run_to_completion(self._cut_power_if_torn(frozen.result().file))
+                every_call = self._filtered is not boot
+                for _ in range(_MOST_FLUSHES):
+                    frozen = await self.tracer.set_trap([Moment(Point.FLUSH)], every_call=every_call)
+                    await asyncio.wait([frozen], timeout=NEXT_FLUSH_S)
+                    if not frozen.done():
+                        break
+                    await run_to_completion(self._cut_power_if_torn(frozen.result().file))
+                    if not boot.running or time.monotonic() > deadline_s:
+                        break
         await self.cut_power()
 
     async def _cut_power_if_torn(self, pattern: str) -> None:

@@ -53,9 +53,8 @@ def find_arrivals(run: RecordedRun, nodes: Iterable[str], calls_ns: Iterable[int
             weights[id_] += weight
     most_delaying = [id_ for id_, _ in weights.most_common(_MOST_DELAYS)]
     # The last transfer may have brought few of the writes, and have destroyed those that the node already had.
-    latest = [fault.id for fault in sorted(run.injections, key=attrgetter("from_ns")) if fault.id in weights][
-        -1:
-    ]
+    in_time_order = sorted(run.injections, key=attrgetter("from_ns"))
+    latest = [fault.id for fault in in_time_order if fault.id in weights][-1:]
     return Arrivals(sorted(times_ns), list(dict.fromkeys(most_delaying + latest)))
 
 

@@ -17,8 +17,8 @@ from collections.abc import Collection
 
 from checkers.durability.classification import Match
 from checkers.durability.reported_evidence import DroppedWrite, ReportedLoss
-from checkers.evidence.copy_lifetimes import Copy, CopyLoss
 from harness.api.checker import Cause, Permit
+from harness.api.copies import Copy, CopyLoss
 
 
 def epoch_reused(loss: ReportedLoss) -> Match | None:

@@ -12,9 +12,9 @@ from typing import TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from checkers.evidence.copy_lifetimes import Copy
 from checkers.evidence.ledger import LedgerRow
 from harness.api.checker import Elected, Injection, Permit
+from harness.api.copies import Copy
 
 
 class LossStatus(enum.StrEnum):

@@ -28,7 +28,6 @@ from checkers.durability.attribution import (
 from checkers.durability.classification import LossStatus, LostElement, ViolationKind
 from checkers.durability.reasons import conclusion, reason
 from checkers.evidence.anomalous_reads import AnomalousReads
-from checkers.evidence.copy_lifetimes import Copy, CopyLoss
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import FOREVER, active_injections
 from checkers.evidence.ledger import LedgerRow
@@ -60,6 +59,7 @@ from harness.api.checker import (
     Verdict,
     in_order,
 )
+from harness.api.copies import Copy, CopyLoss
 from harness.api.injection import DAMAGE, only_maintenance
 from harness.api.steps import LEAST_ADVANCED
 from harness.api.suspects import affects, find_suspects, only_delays

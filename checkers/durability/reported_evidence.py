@@ -10,11 +10,11 @@ from functools import cached_property
 
 from checkers.durability.classification import Classification
 from checkers.evidence.copy_holders import count_copies
-from checkers.evidence.copy_lifetimes import Copy, CopyLoss
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import FOREVER, suspect_injections
 from checkers.evidence.ledger import LedgerRow
 from harness.api.checker import Cause, Elected, Permit, RecordedRun
+from harness.api.copies import Copy, CopyLoss
 
 ABOUT_COPIES = (
     Permit.HOLDERS_DISKS_LOST,

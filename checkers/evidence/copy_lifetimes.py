@@ -5,7 +5,6 @@ A node must keep what it has flushed, so a flushed copy counts as existing even 
 An entry is identified by its epoch (Raft's term) and its offset.
 """
 
-import enum
 from collections.abc import Iterator
 
 import numpy as np
@@ -17,39 +16,7 @@ from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import Destruction
 from checkers.evidence.node_events import NEVER
 from harness.api.checker import Medium
-
-
-class CopyLoss(enum.StrEnum):
-    """What destroyed a copy."""
-
-    WIPED = "wiped"
-    DAMAGED = "damaged"
-    """A fault damaged the disk in a way that no system has to tolerate."""
-    UNFLUSHED = "unflushed"
-    """The node lost power while the copy was only in memory."""
-    TRUNCATED = "truncated"
-
-
-class Copy(Struct, frozen=True, kw_only=True):
-    """One node's copy of a log entry."""
-
-    node: str
-    memory_ns: int
-    disk_ns: int | None
-    """When the copy reached the disk, or None if it never did."""
-    loss: CopyLoss | None = None
-    lost_ns: int | None = None
-    """The earliest time at which the copy may have been destroyed."""
-    injection: int | None = None
-    """The id of the injection that destroyed the copy."""
-
-    def since_ns(self, medium: Medium) -> int | None:
-        """Return when the copy reached `medium`. A copy on disk also counts as a copy in memory."""
-        return self.memory_ns if medium is Medium.MEMORY else self.disk_ns
-
-    def lost_by(self, time_ns: int) -> bool:
-        """Return whether the copy may have been destroyed by this time."""
-        return self.lost_ns is not None and self.lost_ns <= time_ns
+from harness.api.copies import Copy, CopyLoss
 
 
 class _Incident(Struct, frozen=True, kw_only=True):

@@ -9,7 +9,8 @@ files in the run's directory, so anyone can reproduce it.
 2. `observers`, if a part of Acked failed to collect evidence or to act in the background.
 3. The checkers that apply to the run.
 4. `servers`, if a server exited or did not resume its work (an *absence*).
-5. `expectations`, if the scenario has the field `expect`.
+5. `disk-log`, if the scenario has the field `disk_log`.
+6. `expectations`, if the scenario has the field `expect`.
 
 The verdict is the most severe one among the checks, and their findings are grouped into *causes*. In this module,
 `reports` are the node events, which are the nodes' own reports of what they did. The *final cut* is the power cut
@@ -40,6 +41,7 @@ from harness.analysis import (
     statistics,
 )
 from harness.analysis.checking import detect_damaged_history, out_of_memory, run_catching_errors
+from harness.analysis.disk_log import checking as replay_checking
 from harness.analysis.grouping import explanation_lines
 from harness.api import checker, server_failures
 from harness.api.builtin_interfaces import UnknownReplication
@@ -62,9 +64,11 @@ from harness.api.run_state import RunState
 from harness.api.system import shortest_timeout_s
 from harness.errors import DamagedError
 from harness.history.history import without_positions
-from harness.record import starvation
+from harness.record import disk_log, starvation
+from harness.record.disk_log import DiskLog
+from harness.record.node_events import RecordedEvents
 from harness.record.recording import Recording
-from harness.record.result import RootCause, Rpo, RunResult
+from harness.record.result import RootCause, Rpo, RunResult, ranges
 from harness.record.run_directory import RESULTS_FILE
 from harness.scenario import assembly
 from harness.scenario.scenario import FINAL_CUT, Scenario
@@ -112,7 +116,7 @@ def analyze(recording: Recording, *, limits: Limits | None = None, live: bool = 
                 result = replace(result, causes=log_quotes.add_quotes(result.causes, recording))
                 result = replace(result, causes=recognition.add_resemblances(result.causes, run, recording))
             is_known = not isinstance(recording.system, UnknownReplication)
-            return replace(
+            result = replace(
                 result,
                 system=name,
                 fault_patterns=fault_patterns.find(run, result.causes) if scenario.config else (),
@@ -120,6 +124,7 @@ def analyze(recording: Recording, *, limits: Limits | None = None, live: bool = 
                 required_copies=run.contract.guarantee if is_known else "",
                 storage=run.contract.storage if is_known else None,
             )
+            return _explain_replay(result, recording, limits)
 
 
 def unchecked_result(scenario: Scenario, state: RunState, verdict: Verdict) -> RunResult:
@@ -200,6 +205,47 @@ def build_recorded_run(recording: Recording, state: RunState, limits: Limits) ->
     )
 
 
+def check_disk_log(run: RecordedRun, recording: Recording, log: DiskLog | None) -> CheckResult:
+    """Check the replays that `log` lists."""
+    count = len(log.replays) if log else 0
+    replayed = [_build_replay(recording.replay(number), run.limits) for number in range(1, count + 1)]
+    return replay_checking.check(run, log, replayed)
+
+
+def _build_replay(recording: Recording, limits: Limits) -> RecordedRun:
+    """Load a replay without its node events, which say nothing about the writes of the original run."""
+    recording.reports = RecordedEvents()
+    return build_recorded_run(recording, recording.state or RunState(), limits)
+
+
+def _explain_replay(result: RunResult, recording: Recording, limits: Limits) -> RunResult:
+    """Add the known issues and the fault patterns of the last replay, which alone can have findings."""
+    log = recording.disk_log
+    if not (log and log.replays and any(cause.checker == disk_log.CHECK for cause in result.causes)):
+        return result
+    directory = disk_log.replay_directory(len(log.replays))
+    replay = recording.replay(len(log.replays))
+    replayed = _build_replay(replay, limits)
+
+    def recognize(cause: RootCause) -> RootCause:
+        if cause.checker != disk_log.CHECK or cause.resembles:
+            return cause
+        # A cause without times concerns the end of its run.
+        undated = replace(cause, lines=(), operations="", lost_ns=None)
+        resemblance = recognition.add_resemblances([undated], replayed, replay)[0].resembles
+        if resemblance is None:
+            return cause
+        quote = replace(resemblance.evidence, place=f"{directory}/{resemblance.evidence.place}")
+        return replace(cause, resembles=replace(resemblance, evidence=quote))
+
+    patterns = fault_patterns.find(replayed, ()) if recording.scenario.config else ()
+    return replace(
+        result,
+        causes=tuple(map(recognize, result.causes)),
+        fault_patterns=tuple(dict.fromkeys((*result.fault_patterns, *patterns))),
+    )
+
+
 def _check_before_truncation(run: RecordedRun, recording: Recording) -> Mapping[str, CheckResult]:
     """If the nodes' event reports were truncated at their size limit, check the run up to that point.
 
@@ -266,6 +312,10 @@ def _run_checks(run: RecordedRun, recording: Recording, *, killed: bool) -> RunR
         check_servers = partial(servers.check_servers, acknowledged=measured.acknowledged)
         check_twice = partial(checker.apply_undeclared_faults, check_servers, run)
         checks.append(run_catching_errors(server_failures.CHECK, check_twice))
+    if scenario.disk_log:
+        checks.append(
+            run_catching_errors(disk_log.CHECK, partial(check_disk_log, run, recording, recording.disk_log))
+        )
     if scenario.expect:
         answered = partial(check_expectations, scenario.expect, results=tuple(checks))
         checks.append(
@@ -303,6 +353,7 @@ def _conclude(
         ("the last line of the history was cut off and is left out",) if run.history.truncated else ()
     )
     stopped_ns = state.stopped_ns or run.stopped_ns
+    on_disks = next((check.statistics for check in checks if check.checker == disk_log.CHECK), None)
     measurement = next(
         (check.statistics.get("measurement") for check in checks if check.checker == "waits"), None
     )
@@ -316,6 +367,7 @@ def _conclude(
         outages=measured.outages,
         latency=measured.latency,
         measurement=msgspec.convert(measurement, Measurement | None),
+        on_disks=msgspec.convert(on_disks, disk_log.DiskLogTally | None),
         stretches=measured.stretches,
         injections=tuple(sorted(run.injections, key=lambda injection: injection.id)),
         warnings=(*state.warnings, *truncation_warning),
@@ -368,17 +420,21 @@ def _attribute_to_interrupt(cause: RootCause) -> RootCause:
 
 
 def _with_losses(result: RunResult, losses: Mapping[str, Any]) -> RunResult:
+    """Add the statistics of lost writes. They include the violations of a replay, which has no RPO."""
+    of_replays = (cause for cause in result.causes if cause.checker == disk_log.CHECK)
+    lost_in_replay = sum(len(ids) for cause in of_replays for ids in ranges(cause.lost))
+    rpo = Rpo(
+        operations=losses.get("rpo_operations", 0),
+        bytes=losses.get("rpo_bytes", 0),
+        seconds=losses.get("rpo_seconds", 0.0),
+    )
     return replace(
         result,
         looked_for=losses.get("looked_for", result.acknowledged),
-        lost=losses["lost"],
+        lost=losses["lost"] + lost_in_replay,
         permitted=losses.get("permitted", 0),
-        forbidden=losses.get("forbidden", 0),
-        rpo=Rpo(
-            operations=losses.get("rpo_operations", 0),
-            bytes=losses.get("rpo_bytes", 0),
-            seconds=losses.get("rpo_seconds", 0.0),
-        ),
+        forbidden=losses.get("forbidden", 0) + lost_in_replay,
+        rpo=None if lost_in_replay else rpo,
     )
 
 

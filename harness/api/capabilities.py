@@ -7,14 +7,15 @@ separately. A `Link` is one direction of traffic. Packet counts never include Ac
 
 import enum
 from asyncio import Future
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
+from pathlib import Path
 from typing import NamedTuple, Protocol, runtime_checkable
 
 from msgspec import Struct
 
 from harness.api.injection import Stall
-from harness.api.machine import Link, Process
+from harness.api.machine import ClusterConfig, Link, Process
 
 
 @runtime_checkable
@@ -290,6 +291,44 @@ class SealedDisk(Protocol):
     @property
     def seal(self) -> str:
         """A description of what protects the disk from other writers."""
+
+
+class FileBlock(NamedTuple):
+    """The durable content of one block of a file. It is empty if the block or the file was removed."""
+
+    inode: int
+    position: int
+    """The number of blocks before this one in the file."""
+    path: str
+    content: bytes
+
+
+class DiskChange(NamedTuple):
+    """The blocks of files that one flush may have changed. If the disk was `formatted`, all others are gone."""
+
+    at_ns: int
+    formatted: bool
+    blocks: Sequence[FileBlock]
+
+
+@runtime_checkable
+class LoggedDisk(Protocol):
+    """A machine that logs what becomes durable on its disk. Times are those of the host's monotonic clock."""
+
+    async def end_disk_log(self) -> int:
+        """Stop logging, and return the time up to which the log is complete. Call this first."""
+
+    def disk_changes(self) -> Iterator[DiskChange]:
+        """Yield the changes to the files that a power cut would have left, in time order. This blocks."""
+
+    async def restore_disk(self, at_ns: int) -> None:
+        """Give the disk the content that was durable at an instant. The machine must be off."""
+
+    async def save_disk(self, at_ns: int, path: Path) -> None:
+        """Write that content to a file, as a disk image that is compressed with gzip."""
+
+    def report_to(self, config: ClusterConfig) -> None:
+        """Use the directory and the callbacks of `config` for the processes that start from now on."""
 
 
 class DiskFault(enum.StrEnum):

@@ -194,6 +194,8 @@ class FaultScenario(Struct, frozen=True, kw_only=True):
     """Whether to use long log files and long keys, so that records cross block boundaries and stay in the log."""
     unflushed_setup: bool = False
     """Whether the adapter must not flush the disks after setup."""
+    disk_log: bool = False
+    """Whether to log the disks, and to replay power cuts at a few instants."""
     search_s: Callable[[ScenarioTiming], float] = lambda timing: 0.0
     """Returns how long to cut the power at crash points after the steps."""
     ruled_out: Callable[[Contract], str] = lambda contract: ""

@@ -21,7 +21,7 @@ failover, so that a fault can test an old primary that keeps accepting writes.
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from typing import Final, Protocol, cast
+from typing import Final, NamedTuple, Protocol, cast
 
 from harness.api.capabilities import Pausable
 from harness.api.contract import Contract, Failover
@@ -75,6 +75,15 @@ class Demotable(Protocol):
 
         If the switchover fails, `promote` undoes this.
         """
+
+
+class GroupRoles(NamedTuple):
+    """What a `ReplicaGroup` knows at a moment when no node's role or data is being replaced."""
+
+    primary: str
+    epoch: int
+    caught_up: frozenset[str]
+    log_starts: Mapping[str, int]
 
 
 class _Member:
@@ -296,6 +305,26 @@ class ReplicaGroup:
         if member is None or not member.up or member.running or not member.needs_clone:
             return ""
         return member.problem or f"{node} is waiting for a copy of the data of {self.primary}"
+
+    def roles(self) -> GroupRoles | None:
+        """Return the current roles, or None while they are changing or a node needs to be cloned."""
+        members = self._members
+        if self._lock.locked() or any(member.needs_clone or member.left_alone for member in members.values()):
+            return None
+        log_starts = {name: member.log_start for name, member in members.items()}
+        return GroupRoles(self.primary, self.epoch, frozenset(filter(self.caught_up, members)), log_starts)
+
+    async def restore(self, roles: GroupRoles) -> None:
+        """Return to earlier roles. All nodes must be down, and must have the disks that they had then."""
+        async with self._lock:
+            self.primary = roles.primary
+            self.epoch = roles.epoch
+            for name, old in self._members.items():
+                await old.close()
+                member = _Member(old.server, self._finish_clone)
+                member.caught_up = name in roles.caught_up
+                member.log_start = roles.log_starts[name]
+                self._members[name] = member
 
     async def start(self, node: str) -> None:
         """Start a node in its current role. If the node must be cloned first, that happens in the background."""

@@ -187,7 +187,7 @@ class Traits(Struct, frozen=True, kw_only=True):
     """A directory of scenario files, which `acked verify --full` runs."""
 
     snapshot_settings: Mapping[str, Any] = {}
-    """Settings for the scenario `crash-points`. They should cause a snapshot every few hundred writes."""
+    """Settings for `crash-points` and `disk-log`. They should cause a snapshot every few hundred writes."""
 
     crash_settings: Mapping[str, Any] = {}
     """Settings for the full-disk scenario. They should make the server allocate new disk space quickly."""
@@ -371,9 +371,14 @@ class System(Plugin):
 
 async def set_up(system: System, cluster: Cluster, *, on_repair: OnRepair | None = None) -> None:
     """Give a system its machines, and let it prepare them. `on_repair` receives each `System.report_repair`."""
-    system._on_repair = on_repair
+    receive_repairs(system, on_repair)
     system.machines = cluster.machines
     await system.setup(cluster)
+
+
+def receive_repairs(system: System, on_repair: OnRepair | None) -> None:
+    """Pass each later `System.report_repair` to `on_repair`."""
+    system._on_repair = on_repair
 
 
 def routed_client(system: System, process: int) -> Client:

@@ -1,5 +1,6 @@
 """Computes how long a run takes, and after which time it counts as hung."""
 
+from harness.analysis.disk_log.planning import MOST_REPLAYS
 from harness.api.server_failures import START_FACTOR
 from harness.api.steps import MOST_REPETITIONS, Block, Repeat, longest_s, walk
 from harness.run.readiness import CATCH_UP_S
@@ -36,6 +37,8 @@ def expected_s(scenario: Scenario) -> float:
         return 0.0
     repeats_s = _USUAL_SHARE_OF_REPEATS * _repeats_s(scenario)
     total_s = _START_AND_END_S + scenario.workload_s + scenario.crash_points_s + repeats_s
+    if scenario.disk_log:
+        total_s += _START_AND_END_S
     return total_s / _SIMULATION_SPEEDUP if assembly.is_simulator(scenario.backend) else total_s
 
 
@@ -54,6 +57,8 @@ def limit_s(scenario: Scenario, *, budget_s: float | None = None) -> float:
         return scenario.workload_s + extension_s + _timeouts_s(scenario)
     if scenario.generated or scenario.final_power_cut:
         extension_s += scenario.recovery_s
+    if scenario.disk_log:
+        extension_s += MOST_REPLAYS * scenario.recovery_s
     return least_s(scenario) + extension_s + max(_LEAST_MARGIN_S, budget_s / 4)
 
 
@@ -79,4 +84,6 @@ def _timeouts_s(scenario: Scenario) -> float:
     if scenario.final_power_cut:
         total_s += ending_s
         phases += 4
+    if scenario.disk_log:
+        total_s += ending_s + MOST_REPLAYS * 2 * scenario.recovery_s
     return total_s + phases * assembly.patience_s(scenario)

@@ -388,8 +388,8 @@ def _qualifications(result: BatchResult, *, verbose: bool) -> Iterator[Section]:
     yield Section("Warnings about your configuration", batch_text.caveats(result))
     probe_notes = () if verbose else _probe_notes(result)
     limits = summary_text.storage_limits(overview.examples(result.test_cases))
-    disk_models = summary_text.disk_models(overview.examples(result.test_cases), short=not verbose)
-    yield Section("Notes", (*_totals(result), *_remarks(result), *probe_notes, *limits, *disk_models))
+    disk_notes = summary_text.disk_notes(overview.examples(result.test_cases), short=not verbose)
+    yield Section("Notes", (*_totals(result), *_remarks(result), *probe_notes, *limits, *disk_notes))
     yield Section(batch_text.GAPS, result.gaps)
 
 

@@ -14,6 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from harness import plugins
+from harness.api.contract import Guarantee
 from harness.api.injection import Injection
 from harness.api.progress import FlushedSample, ProgressHooks, StatusSample
 from harness.api.run_state import RunState
@@ -26,6 +27,7 @@ from harness.history.reader import read_recorded
 from harness.history.recorder import LineFile
 from harness.masking import Mask
 from harness.record import node_events, run_state
+from harness.record.disk_log import DISK_LOG_FILE, DiskLog, replay_directory
 from harness.record.run_directory import (
     FLUSHED_FILE,
     HISTORY_FILE,
@@ -160,6 +162,24 @@ class Recording:
         """The samples of the nodes' `flushed` offsets, in time order. Most systems have none."""
         path = self.directory / FLUSHED_FILE
         return tuple(sample for _, sample in json_lines.read(path, FlushedSample)) if path.exists() else ()
+
+    @cached_property
+    def disk_log(self) -> DiskLog | None:
+        """What the disk log showed. None if the run had none, or ended before the search."""
+        path = self.directory / DISK_LOG_FILE
+        return json_lines.read_record(path, DiskLog) if path.exists() else None
+
+    def replay(self, number: int) -> "Recording":
+        """Return the recording of a replay of the disk log. Its scenario has no faults and permits no loss."""
+        scenario = replace(
+            self.scenario,
+            steps=(),
+            faults=(),
+            disk_log=False,
+            final_power_cut=False,
+            guarantee=Guarantee.NO_LOSS,
+        )
+        return Recording(self.directory / replay_directory(number), scenario, self.system, self.workload)
 
     def refuse_code(self) -> None:
         """Raise UsageError if using the run could execute code that the user has not chosen to trust."""

@@ -17,6 +17,7 @@ from harness.api.injection import Injection
 from harness.api.run_state import RunState
 from harness.history.history import Int64
 from harness.history.json_lines import FORMAT
+from harness.record import disk_log
 from harness.text import lost_of, plural
 from harness.verdict import Verdict, merge
 
@@ -248,6 +249,8 @@ class RunOutcome(Struct, frozen=True, kw_only=True):
     stretches: tuple[InjectionStatistics, ...] = ()
     measurement: Measurement | None = None
     """Which copies of a write must exist before it is acknowledged. None unless the run measured this."""
+    on_disks: disk_log.DiskLogTally | None = None
+    """None unless the run had a disk log."""
     causes: tuple[RootCause, ...] = ()
     """The findings of all checks, grouped by cause. The most severe cause comes first."""
     preconditions: tuple[PreconditionResult, ...] = ()
@@ -297,8 +300,10 @@ class RunResult(RunOutcome, frozen=True, kw_only=True):
             return f"{what}: {self.skipped}"
         if self.verdict is Verdict.PASSED:
             searched = (fact.text for fact in self.preconditions if fact.that == "crash-points")
+            on_disks = (check.summary for check in self.checks if check.checker == disk_log.CHECK)
             return qualify(
-                "; ".join((_passed_headline(self), *searched, *_tolerated_crashes(self))), self.state.caveats
+                "; ".join((_passed_headline(self), *searched, *on_disks, *_tolerated_crashes(self))),
+                self.state.caveats,
             )
         if self.interrupted and self.verdict is Verdict.INCONCLUSIVE:
             return "the run was interrupted" + ("" if self.checks else " before it could be checked")

@@ -96,7 +96,7 @@ def of_batch(result: BatchResult) -> bytes:
         text(result.about),
         text(overview.describe_totals(result)),
         text(result.protocol),
-        *map(text, summary_text.disk_models(overview.examples(result.test_cases))),
+        *map(text, summary_text.disk_notes(overview.examples(result.test_cases))),
     ]
     for section in sections:
         blocks += _section(section)
@@ -118,7 +118,7 @@ def _causes(result: RunSummary, about: str) -> Iterator[str]:
     yield title(result.verdict, result.headline)
     yield text(overview.why(result))
     yield text(about)
-    yield from map(text, summary_text.disk_models([result]))
+    yield from map(text, summary_text.disk_notes([result]))
     for cause in result.causes[:MOST_CAUSES]:
         if len(result.causes) > 1 or cause.title != result.headline:
             yield f"### {SYMBOLS[cause.verdict]} {text(brief(cause.title))}"

@@ -82,7 +82,7 @@ def _engine() -> jinja2.Environment:
         outages=summary_text.outages,
         lost=summary_text.lost,
         loss=summary_text.loss,
-        disk_models=summary_text.disk_models,
+        disk_notes=summary_text.disk_notes,
         repairs=summary_text.repairs,
         saturation=summary_text.saturation,
         upper_first=_upper_first,

@@ -18,10 +18,11 @@ from harness.api.contract import TEXTS, Contract
 from harness.errors import AckedError, PluginError, UsageError
 from harness.history import json_lines
 from harness.record import run_directory, summary
+from harness.record.disk_log import REPLAYS
 from harness.record.recording import Recording, check_command
 from harness.record.result import RunResult
 from harness.record.run_directory import PROGRESS_FILE, RESULTS_FILE, RunInfo
-from harness.report import confidence, junit, markdown, pages, sequence, step_table
+from harness.report import confidence, copy_table, junit, markdown, pages, sequence, step_table
 from harness.report.sequence import Chart
 from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
@@ -60,9 +61,13 @@ def files_of(directory: Path) -> RunFiles:
 
     paths = [*sorted(directory.glob(f"{run_directory.LOGS}/*/*")), directory / run_directory.ERROR_FILE]
     logs = [path.relative_to(directory) for path in paths if path.is_file()]
+    links = {"/".join(log.parts[-2:]): log for log in logs}
+    for path in sorted(directory.glob(f"{REPLAYS}/*/{run_directory.LOGS}/*/*")):
+        _, number, _, node, name = path.relative_to(directory).parts
+        links[f"{node}/{name} of replay {number}"] = path.relative_to(directory)
     return RunFiles(
         main={text: name for text, name in _MAIN_FILES.items() if (directory / name).is_file()},
-        logs={"/".join(log.parts[-2:]): quote(os.fsencode(log)) for log in logs},
+        logs={text: quote(os.fsencode(log)) for text, log in links.items()},
     )
 
 
@@ -99,6 +104,7 @@ class RunPage(Struct, frozen=True, kw_only=True):
     in_batch: bool = False
     steps: tuple[step_table.StepRow, ...] = ()
     """Empty for the short form of a scenario, for which the table of faults says everything."""
+    copies: tuple[copy_table.CopyRow, ...] = ()
     sequence: Chart | None = None
     """The sequence chart. Only a failed run has one."""
     sequence_error: str | None = None
@@ -168,6 +174,7 @@ def load(recording: Recording, result: RunResult | None = None) -> RunPage:
         files=files_of(directory),
         in_batch=(directory.parent.parent / PROGRESS_FILE).exists(),
         steps=tuple(step_table.rows(steps, recording.step_outcomes, result.injections)),
+        copies=tuple(copy_table.rows(recording, result.causes)) if contract else (),
         sequence=chart,
         sequence_error=sequence_error,
     )

@@ -18,7 +18,7 @@ from harness.api.machine import describe_unexpected_exits
 from harness.record.result import Latency, Outage, Rpo, RunResult
 from harness.record.summary import CheckLine, FirstAttempt, RunSummary, summarize
 from harness.report import confidence, next_steps, overview
-from harness.text import brief, first_few, plural
+from harness.text import brief, first_few, plural, share_of
 from harness.verdict import NOT_APPLICABLE, Verdict
 
 NOT_CHECKED = "not checked"
@@ -53,7 +53,7 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
     yield from (f"  note: {line}" for line in repairs(result))
     if not short:
         yield from (f"  note: {line}" for line in storage_limits([result]))
-    yield from (f"  note: {line}" for line in disk_models([result], short=short))
+    yield from (f"  note: {line}" for line in disk_notes([result], short=short))
     if result.state.server and not short:
         yield f"  server: SHA-256 {result.state.server.sha256[:12]}, from {result.state.server.source}"
     if result.error:
@@ -155,8 +155,8 @@ def storage_limits(runs: Iterable[RunResult | RunSummary]) -> list[str]:
     return [f"{', '.join(sorted(systems[rules]))}: {rules.summary}" for rules in limited]
 
 
-def disk_models(runs: Sequence[RunResult | RunSummary], *, short: bool = False) -> list[str]:
-    """Return a sentence for each way in which the runs' disks were mounted, and sentences about partial writes.
+def disk_notes(runs: Sequence[RunResult | RunSummary], *, short: bool = False) -> list[str]:
+    """Return a sentence for each way in which the runs' disks were mounted, and what happened on them.
 
     If `short` is true, Acked's default is mentioned only if a run with it failed, because it may be the cause.
     """
@@ -170,7 +170,19 @@ def disk_models(runs: Sequence[RunResult | RunSummary], *, short: bool = False) 
         if auto_da_alloc or has_failure or not short:
             scope = f" of {first_few([run.name for run in alike], 3)}" if len(by_option) > 1 else ""
             sentences.append(f"The disk model{scope} was {_DISK_MODELS[auto_da_alloc]}.")
-    return [*sentences, *_partial_writes(runs, short=short)]
+    return [*sentences, *_partial_writes(runs, short=short), *_disk_logs(runs)]
+
+
+def _disk_logs(runs: Sequence[RunResult | RunSummary]) -> Iterator[str]:
+    """Yield the totals of the runs' disk logs, and what they left open."""
+    if tallies := [run.on_disks for run in runs if run.on_disks and run.on_disks.measured]:
+        measured = sum(tally.measured for tally in tallies)
+        unsuspected = measured - sum(tally.suspect for tally in tallies)
+        yield f"In disk logs, {share_of(unsuspected, measured, 'write')} were always on enough disks."
+    if untested := sum(tally.untested for tally in tallies):
+        yield f"No replay confirmed or refuted {plural(untested, 'suspect write')}."
+    if names := [run.name for run in runs if run.on_disks and not run.on_disks.measured]:
+        yield f"The copies on the disks were not measured in {first_few(names, 2)}."
 
 
 def _partial_writes(runs: Sequence[RunResult | RunSummary], *, short: bool) -> Iterator[str]:

@@ -31,6 +31,7 @@ BUILT_IN: Mapping[Capability, str] = {
     capabilities.StopsAtTriggers: "simulated machines, which can stop at a trigger",
     capabilities.FaultyDisk: "machines whose disks can be made to fail",
     capabilities.StallsFlushes: "machines whose disks can stall their flushes",
+    capabilities.LoggedDisk: "local machines, whose disks can be logged",
     capabilities.RottingDisk: "machines on whose disks bits can flip",
     capabilities.Clocks: "machines with clocks of their own",
     capabilities.Switch: "a network whose links can be cut",
@@ -46,13 +47,15 @@ BUILT_IN: Mapping[Capability, str] = {
 
 def of_fields(scenario: Scenario) -> Mapping[Capability, str]:
     """Return the capabilities that the fields of a scenario need, each with the name of the field."""
-    if scenario.crash_points_s:
-        return dict.fromkeys((capabilities.TracesFiles, capabilities.PowerControl), "crash_points_s")
     needs: dict[Capability, str] = {}
     if scenario.trace_files:
         needs[capabilities.TracesFiles] = "trace_files"
     if scenario.auto_da_alloc:
         needs[capabilities.PowerControl] = "auto_da_alloc"
+    if scenario.crash_points_s:
+        needs |= dict.fromkeys((capabilities.TracesFiles, capabilities.PowerControl), "crash_points_s")
+    if scenario.disk_log:
+        needs[capabilities.LoggedDisk] = "disk_log"
     return needs
 
 

@@ -56,6 +56,7 @@ from harness.run.hangs import Watchdog
 from harness.run.interrupts import Interrupts, unless
 from harness.run.nemesis import Nemesis, Plan
 from harness.run.sequencer import Sequencer
+from harness.run.stored_values import StoredValues
 from harness.run.traffic import Traffic
 from harness.scenario import assembly
 from harness.scenario.scenario import FINAL_CUT
@@ -84,6 +85,8 @@ class RunContext:
     """It exists once the clients have started."""
     sequencer: Sequencer | None = None
     """It exists from the start of the clients until the steps are ended."""
+    stored_values: StoredValues | None = None
+    """It exists if the clients store values that can be recognized in a disk log."""
     _actions: LineFile | None = None
     _log_times: LineFile | None = None
 
@@ -156,6 +159,8 @@ class RunContext:
         # The clients' writes by operation id, including those that are still pending.
         self.writes: dict[int, Operation] = {}
         self.samples: list[StatusSample] = []
+        self.adapter_roles: list[tuple[int, object]] = []
+        """With a disk log, regular samples of the time and of the roles that the adapter knew."""
         self.readable: set[str] = set()
         """The nodes that have answered all final reads."""
 

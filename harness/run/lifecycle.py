@@ -1,7 +1,7 @@
 """Executes a run by calling its phases in order: up, start, run, heal, recover, read, logs, check, down.
 
 A scenario can request a final power cut. In that case, if all checks pass after the `read` phase, all nodes lose
-power, and the phases `recover` and `read` are repeated.
+power, and the phases `recover` and `read` are repeated. With a disk log, the phase `replay` precedes `check`.
 
 Even after an error, the run heals its faults, checks what it recorded, and tears down the machines. Three events
 end a run early:
@@ -38,7 +38,7 @@ from harness.record import run_state, starvation
 from harness.record.recording import Recording
 from harness.record.result import RunResult
 from harness.record.run_directory import FLUSHED_FILE, RESULTS_FILE, SCENARIO_FILE, STATUS_FILE
-from harness.run import capabilities, crash_points, final_reads, phases, progress, rebuilds, recovery
+from harness.run import capabilities, crash_points, final_reads, phases, progress, rebuilds, recovery, replays
 from harness.run.context import RunContext
 from harness.run.flushed_offsets import FlushedOffsets
 from harness.run.interrupts import Interrupted, Interrupts, unless
@@ -96,8 +96,11 @@ async def execute(run: RunContext) -> RunResult:
             lambda _, context: run.warn(context["message"], context.get("exception"))
         )
     try:
-        with _detect_blocked_loop(run):
-            await _record(run)
+        with _detect_blocked_loop(run), contextlib.ExitStack() as stack:
+            await _record(run, partial(_execute_phases, run, stack))
+            if run.scenario.disk_log and _has_recovered(run):
+                with _continue_after_errors(run), run.phase("replay"):
+                    await replays.search_and_replay(run, _record_replay)
         _note_blocked_loop(run)
         result = _save(run, _analyze(run))
     except asyncio.CancelledError:
@@ -141,14 +144,14 @@ def _note_blocked_loop(run: RunContext) -> None:
         run.fail(error)
 
 
-async def _record(run: RunContext) -> None:
+async def _record(run: RunContext, execute_phases: replays.Phases) -> None:
     """Open the run's files, start the background tasks, and execute the phases that precede the analysis."""
     try:
         with Spool(threaded=not run.simulated) as spool, contextlib.closing(run.evidence):
             run.open_files(spool)
             async with _run_background_tasks(run, spool):
-                with contextlib.ExitStack() as stack, contextlib.suppress(Interrupted):
-                    work = _execute_phases(run, stack)
+                with contextlib.suppress(Interrupted):
+                    work = execute_phases()
                     if not run.simulated:
                         work = unless(run.aborted.wait(), work)
                     await work
@@ -156,6 +159,19 @@ async def _record(run: RunContext) -> None:
                 run.fail(failure)
     except DirectoryError as error:
         run.fail(error)
+
+
+async def _record_replay(replay: RunContext, execute_phases: replays.Phases) -> None:
+    with _continue_after_errors(replay):
+        await _record(replay, execute_phases)
+
+
+def _has_recovered(run: RunContext) -> bool:
+    """Return whether the run has reached its end with a working cluster and adapter."""
+    state = run.state
+    if state.error or state.interrupted or run.aborted.is_set():
+        return False
+    return bool(state.recovered) and False not in (state.settled, state.protected)
 
 
 async def _execute_phases(run: RunContext, stack: contextlib.ExitStack) -> None:
@@ -207,7 +223,8 @@ async def _passes_so_far(run: RunContext) -> bool:
     if run.interrupts.stop.is_set() or run.state.error:
         return False
     run.spool.drain()
-    so_far = Recording(run.directory, replace(run.scenario, final_power_cut=False), run.system, run.workload)
+    scenario = replace(run.scenario, final_power_cut=False, disk_log=False)
+    so_far = Recording(run.directory, scenario, run.system, run.workload)
     so_far.state = _completed_state(run)
     analyze_so_far = partial(analyze, so_far, live=True)
     # Use a thread, because a blocked event loop would make the adapter's calls time out.
@@ -230,7 +247,8 @@ async def _until_clients_stop(run: RunContext, stack: contextlib.ExitStack) -> N
         stack.enter_context(masking.withhold())
     if phases.check_capabilities(run):  # some backends know their capabilities only after `up`
         await phases.start(run)
-        await phases.run_clients(run, generator)
+        if not run.scenario.disk_log or await run.with_grace(replays.store_large_values(run)):
+            await phases.run_clients(run, generator)
 
 
 async def _machine_lost(cluster: DetectsUnreachableMachines) -> None:
@@ -266,6 +284,8 @@ async def _run_background_tasks(run: RunContext, spool: Spool) -> AsyncIterator[
     if run.observed or run.condition_kinds.intersection(SAMPLED):
         samples = progress.sample(run, spool.open(run.directory / STATUS_FILE), offsets)
         tasks["status-sampling"] = asyncio.create_task(samples)
+    if run.scenario.disk_log:
+        tasks["role-sampling"] = asyncio.create_task(replays.sample_roles(run))
     if rebuilds.is_needed(run):
         tasks["rebuilds"] = asyncio.create_task(rebuilds.operate(run))
     if not run.simulated:

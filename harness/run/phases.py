@@ -75,6 +75,8 @@ def check_capabilities(run: RunContext) -> bool:
         )
     if run.scenario.final_power_cut and isinstance(run.workload, SetWorkload) and run.workload.drains:
         run.state.skipped = "final_power_cut repeats the final reads, but a queue can be drained only once"
+    if run.scenario.disk_log and run.steering:
+        run.state.skipped = "disk_log needs a scenario that lists its faults"
     return run.state.skipped is None
 
 
@@ -191,7 +193,7 @@ async def run_clients(run: RunContext, generator: Generator) -> None:
     scenario = run.scenario
     state = run.state
     with run.phase("run"):
-        nemesis = run.nemesis = _new_nemesis(run)
+        nemesis = run.nemesis = new_nemesis(run)
         sequencer = _new_sequencer(run, nemesis)
         source = by_turns(rate(generator, scenario.rate), int(scenario.quiet_s * 1e9))
         overtime_s = _overtime_s(run)
@@ -244,7 +246,9 @@ def _new_sequencer(run: RunContext, nemesis: Nemesis) -> Sequencer:
     return Sequencer(steps, ids, run.plan, nemesis, conditions, record=run.record_step)
 
 
-def _new_nemesis(run: RunContext) -> Nemesis:
+def new_nemesis(run: RunContext) -> Nemesis:
+    """Return a nemesis that records its injections in this run."""
+
     def pause_clients(draws: Draws) -> contextlib.AbstractAsyncContextManager[None]:
         needs_latency = ConditionKind.OVERDUE in run.condition_kinds
         single_writes = 1 + draws.below(MOST_SINGLE_WRITES) if needs_latency else 0

@@ -130,10 +130,12 @@ async def write_until_acknowledged(
     *,
     degraded: bool = True,
     progress: NodeProgress | None = None,
+    nodes: tuple[str, ...] = (),
 ) -> str:
     """Pop and perform `writes` until the primary acknowledges one, and return that primary.
 
-    With `degraded=False`, a write counts only if the system was keeping its usual number of copies.
+    With `degraded=False`, a write counts only if the system was keeping its usual number of copies. If
+    `nodes` are given, only they are asked for their status.
     Raises NodeError or DataMissingError after `deadline_s`.
     """
     loop = asyncio.get_running_loop()
@@ -148,7 +150,7 @@ async def write_until_acknowledged(
         began = loop.time()
         try:
             async with asyncio.timeout(left_s):
-                statuses = await ask(run.system, run.nodes)
+                statuses = await ask(run.system, nodes or run.nodes)
                 if progress is not None:
                     progress.take(statuses, loop.time())
                 if await _cannot_recover(run, statuses):

@@ -22,6 +22,7 @@ from functools import partial
 from typing import Any
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from harness.api.clients import Client, find_operation
 from harness.api.system import routed_client
@@ -154,6 +155,9 @@ class Session:
         """Make a call without recording it. Raises what the client raises, or TimeoutError."""
         node = invocation.node
         system = self._run.system
+        stored_values = self._run.stored_values
+        if stored_values:
+            invocation = stored_values.encode(invocation)
         with self._timer:
             if node not in self._clients:
                 self._clients[node] = (
@@ -168,7 +172,7 @@ class Session:
             raise UsageError(
                 f"the client's operation {invocation.f!r} returned {type(reply).__name__}, not Reply"
             )
-        return reply
+        return replace(reply, value=stored_values.decode(reply.value)) if stored_values else reply
 
     def abandon(self, worker: asyncio.Task[None]) -> None:
         """Discard the result of the call in progress, and cancel `worker` if no timeout has cancelled it yet.

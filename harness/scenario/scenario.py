@@ -150,6 +150,8 @@ class Scenario(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """if the run passes, cut the power of all nodes, and then repeat the recovery, final reads and checks"""
     unflushed_setup: bool = False
     """let setup tools flush as they do by default, and flush only the files that Acked wrote"""
+    disk_log: bool = False
+    """check which disks had each write, and replay power cuts at a few instants; this needs `local` and root"""
     trace_files: bool = False
     """record the file operations of the servers as crash points; this needs the `local` backend"""
     crash_points_s: Annotated[float, Range(least=0, most=3600)] = 0.0

@@ -270,11 +270,15 @@ class ProcessTable:
 
     def __init__(self, machine: str, config: ClusterConfig) -> None:
         self.machine = machine
-        self._config = config
-        self._directory = config.directory.absolute()
+        self.report_to(config)
         self._processes: list[ProcessHandle] = []
         self._crash_watches: list[CrashReportWatch] = []
         """One for each of `_processes`."""
+
+    def report_to(self, config: ClusterConfig) -> None:
+        """Use the directory and the callbacks of `config` from now on."""
+        self._config = config
+        self._directory = config.directory.absolute()
 
     def add(self, name: str, supervisor: Supervisor, on_line: OnLine | None) -> ProcessHandle:
         """Open the log of a process that is about to start; raises NodeError if its name is already in use."""
@@ -285,7 +289,7 @@ class ProcessTable:
         recorder = None if config.on_line is None else partial(config.on_line, self.machine)
         streams = open_log(log, recorder=recorder, on_line=on_line, limit_mb=config.log_limit_mb)
         for stream in streams:
-            stream.on_write = partial(self._report_log_time, self._log(name))
+            stream.on_write = partial(self._report_log_time, config, self._log(name))
         record = partial(config.on_action, self.machine)
         process = ProcessHandle(name, len(self._processes), supervisor, streams, record)
         self._processes.append(process)
@@ -356,8 +360,8 @@ class ProcessTable:
     def _log(self, process: str) -> str:
         return f"logs/{self.machine}/{process}.log"
 
-    def _report_log_time(self, log: str, at_ns: int, offset_bytes: int) -> None:
-        self._config.on_log_time(LogTime(log=log, offset_bytes=offset_bytes, at_ns=at_ns))
+    def _report_log_time(self, config: ClusterConfig, log: str, at_ns: int, offset_bytes: int) -> None:
+        config.on_log_time(LogTime(log=log, offset_bytes=offset_bytes, at_ns=at_ns))
 
     def _describe_exit(
         self, process: ProcessHandle, status: int, event: Mapping[str, Any], *, child: bool = False

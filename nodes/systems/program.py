@@ -66,7 +66,8 @@ class _Options(api.Options, frozen=True, kw_only=True):
     ] = ()
     settings: Annotated[Mapping[str, _Value], Meta(description="your own settings, with their defaults")] = {}
     snapshot_settings: Annotated[
-        Mapping[str, _Value], Meta(description="values for `crash-points` that cause frequent snapshots")
+        Mapping[str, _Value],
+        Meta(description="values for `crash-points` and `disk-log` that cause frequent snapshots"),
     ] = {}
     crash_settings: Annotated[
         Mapping[str, _Value],

@@ -24,6 +24,7 @@ from functools import partial
 from harness import plugins
 from harness.api.conditions import Condition, ConditionKind
 from harness.api.contract import Contract, Mode
+from harness.api.events import Medium
 from harness.api.fault_scenario import (
     BRIEF_S,
     DELAY,
@@ -67,6 +68,8 @@ NONE = "none"
 """The baseline, which has no fault."""
 
 CRASH_POINTS = "crash-points"
+
+DISK_LOG = "disk-log"
 
 PRIMARY_DESTROYED = "primary-destroyed"
 
@@ -120,6 +123,12 @@ def _needs_operator_after_power_cut(contract: Contract) -> str:
     if contract.copies.quorum_shrinks:
         return "an operator must restart the cluster after each power cut"
     return ""
+
+
+def _without_replay(contract: Contract) -> str:
+    if not contract.has_primary and contract.copies.replica_storage is Medium.MEMORY:
+        return "an acknowledged write need not be on any disk"
+    return _needs_operator_after_power_cut(contract)
 
 
 def _crash_point_search_s(timing: ScenarioTiming) -> float:
@@ -191,6 +200,32 @@ def _restart_all(timing: ScenarioTiming) -> Iterator[Step]:
     """Restart all nodes, so that the traced file operations include those of a recovery and an election."""
     yield timing.require(NEXT_WRITE)
     yield from restart(Inject("power-cut", "all", name="crash"))
+
+
+def _restarts_with_few_copies(timing: ScenarioTiming) -> Iterator[Step]:
+    """Restart the nodes that have the only copies of some writes, and then the primary alone.
+
+    A server is most likely to remove a copy when it recovers its log, or when it follows a new primary.
+    """
+    contract = timing.contract
+    has_spares = contract.has_primary and contract.spare and contract.copies.count > 1
+    if has_spares:
+        yield timing.require(NEXT_WRITE)
+        yield Inject("kill", "spare", name="lagging")
+        yield sleep(LAG_S)
+        yield timing.require(writes_acknowledged(since="lagging"))
+    yield timing.require(NEXT_WRITE)
+    yield from restart(Inject("kill", "all - $lagging" if has_spares else "all", name="holders"))
+    if has_spares:
+        yield timing.prefer(writes_acknowledged(after="holders"))
+        yield heal("lagging")
+    yield timing.require(writes_acknowledged(after="holders"), timing.bound_s + timing.start_s)
+    if has_spares and not timing.manual:
+        yield from rejoin(timing, "lagging")
+        yield timing.require(NEXT_WRITE)
+        yield Inject("kill", "primary", name="old")
+        yield timing.prefer(writes_acknowledged(since="old"))
+        yield heal("old")
 
 
 def _primary_destroyed(timing: ScenarioTiming) -> Iterator[Step]:
@@ -439,6 +474,14 @@ FAULT_SCENARIOS: Mapping[str, FaultScenario] = {
         search_s=_crash_point_search_s,
         ruled_out=_needs_operator_after_power_cut,
     ),
+    DISK_LOG: FaultScenario(
+        group=Group.DISKS,
+        what="nodes restart while their disks are logged, and power cuts are replayed at the riskiest instants",
+        asks="was every acknowledged write on enough disks at every instant?",
+        steps=_restarts_with_few_copies,
+        disk_log=True,
+        ruled_out=_without_replay,
+    ),
     **ELECTIONS,
     **MAINTENANCE,
 }
@@ -446,7 +489,7 @@ FAULT_SCENARIOS: Mapping[str, FaultScenario] = {
 
 _WITHOUT_ROLES = (
     PROBE, NONE, "all-lose-power", "early-power-cut", "flush-fails", "disk-fills", "record-damaged", "disk-erased",
-    "partial-writes", CRASH_POINTS,
+    "partial-writes", CRASH_POINTS, DISK_LOG,
 )  # fmt: skip
 
 WITHOUT_PRIMARY: Mapping[str, FaultScenario] = {

@@ -411,6 +411,7 @@ def scenario(
         steps=placed.steps,
         crash_points_s=crash_points_s,
         unflushed_setup=base_scenario.unflushed_setup or fault_scenario.unflushed_setup,
+        disk_log=base_scenario.disk_log or fault_scenario.disk_log,
         time_limit_s=placed.time_limit_s,
         settings={
             **base_scenario.settings,
@@ -520,7 +521,7 @@ def _file_settings(base_scenario: Scenario, fault_scenario: FaultScenario) -> Ma
     settings = traits.crash_settings if fault_scenario.small_files else {}
     if fault_scenario.long_logs:
         settings = traits.long_log_settings
-    if fault_scenario is FAULT_SCENARIOS[fault_scenarios.CRASH_POINTS]:
+    if fault_scenario is FAULT_SCENARIOS[fault_scenarios.CRASH_POINTS] or fault_scenario.disk_log:
         settings = traits.snapshot_settings
     return {name: value for name, value in settings.items() if name not in base_scenario.settings}
 

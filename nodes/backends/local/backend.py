@@ -11,7 +11,14 @@ from pathlib import Path
 
 from harness import files, host, interpreter
 from harness.api.backend import Backend
-from harness.api.capabilities import Clocks, FaultyDisk, ResetsConnections, StallsFlushes, TracesFiles
+from harness.api.capabilities import (
+    Clocks,
+    FaultyDisk,
+    LoggedDisk,
+    ResetsConnections,
+    StallsFlushes,
+    TracesFiles,
+)
 from harness.api.machine import CLIENTS, Check, Cluster, ClusterConfig, MissingCapability, require
 from harness.errors import HarnessError, MissingError, UsageError
 from harness.files import temporary_directory
@@ -24,6 +31,7 @@ from nodes.agent.linux.programs import feed, find, last_line
 from nodes.agent.service import missing_capabilities
 from nodes.backends.local import disks_directory, launcher, namespaces, network
 from nodes.backends.local.fuse_disk import FuseDisk, why_no_fuse
+from nodes.backends.local.logged_disk import LoggedFuseDisk
 from nodes.backends.local.machine import LocalMachine
 from nodes.backends.local.network import PROBE_PORT
 from nodes.backends.local.shaper import BridgeShaper
@@ -39,7 +47,7 @@ ELSEWHERE: Mapping[str, MissingCapability] = {
 
 LEAST_OPEN_FILES = 256
 
-_ON_FUSE = (FaultyDisk, StallsFlushes)
+_ON_FUSE = (FaultyDisk, StallsFlushes, LoggedDisk)
 _NEEDED = ("ip", "nft", "unshare", "mount")
 _SELF_CHECK_S = 60.0
 _POWERED_OFF_PROBE_S = 0.1
@@ -117,7 +125,8 @@ class LocalCluster(BridgeShaper):
         if no_tracer := crash_tracer.why_unavailable():
             self.missing[TracesFiles.__name__] = no_tracer
         faulty = not no_fuse and (config.needs is None or any(need in config.needs for need in _ON_FUSE))
-        ext4 = partial(FuseDisk if faulty else Ext4Disk, auto_da_alloc=config.auto_da_alloc)
+        fuse_disk = LoggedFuseDisk if LoggedDisk in (config.needs or ()) else FuseDisk
+        ext4 = partial(fuse_disk if faulty else Ext4Disk, auto_da_alloc=config.auto_da_alloc)
         self.machines: dict[str, LocalMachine] = {}
         for name in config.names:
             directory = disks_directory.PATH / name

@@ -50,19 +50,7 @@ class FuseDisk(Ext4Disk):
     def format(self) -> None:
         super().format()
         if self._server is None:
-            self._backing.touch()
-            argv = interpreter.command("-m", "nodes.backends.local.fuse_server", str(self._backing))
-            with self._log.open("wb") as log:
-                self._server = subprocess.Popen(
-                    argv,
-                    bufsize=0,
-                    stdin=subprocess.PIPE,
-                    stdout=subprocess.PIPE,
-                    stderr=log,
-                    # Without this variable, mfusepy would load libfuse 2.
-                    env={**os.environ, "FUSE_LIBRARY_PATH": _libfuse()},
-                    start_new_session=True,
-                )
+            self._start_server()
         journal = mapper.journal(str(self.image))
         self._ask("load", str(self.image), journal.start * mapper.SECTOR, journal.length * mapper.SECTOR)
 
@@ -102,6 +90,21 @@ class FuseDisk(Ext4Disk):
             self._server = None
             with suppress(OSError):  # the server may have failed before the mount
                 kernel.unmount(str(self._backing))
+
+    def _start_server(self) -> None:
+        self._backing.touch()
+        argv = interpreter.command("-m", "nodes.backends.local.fuse_server", str(self._backing))
+        with self._log.open("wb") as log:
+            self._server = subprocess.Popen(
+                argv,
+                bufsize=0,
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=log,
+                # Without this variable, mfusepy would load libfuse 2.
+                env={**os.environ, "FUSE_LIBRARY_PATH": _libfuse()},
+                start_new_session=True,
+            )
 
     def _settle(self) -> None:
         # A page whose write failed never reached the disk, so remove it from the writes that survive.

@@ -13,13 +13,13 @@ is SETUP until the node first reports a status, and STARTING from each later sta
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Collection, Sequence
+from collections.abc import AsyncIterator, Collection, Iterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
 import msgspec
 
-from harness.api.capabilities import SETUP, STARTING, CrashPoint, Moment, Point, TracesFiles
+from harness.api.capabilities import SETUP, STARTING, CrashPoint, DiskChange, Moment, Point, TracesFiles
 from harness.api.machine import CLIENTS, ClusterConfig
 from harness.errors import HarnessError
 from harness.tasks import run_to_completion
@@ -29,8 +29,10 @@ from nodes.agent.linux.disk import DataDisk, Ext4Disk
 from nodes.agent.linux.file_operations import pattern_of
 from nodes.agent.service import MachineService
 from nodes.backends.agent_machine import AgentMachine
+from nodes.backends.local import block_log, ext4_reader
 from nodes.backends.local.fuse_disk import FuseFaults
 from nodes.backends.local.launcher import launch
+from nodes.backends.local.logged_disk import LoggedFuseDisk
 from nodes.backends.local.shaper import BridgeShaper
 from nodes.backends.local.tracer_process import TracerProcess
 from nodes.backends.process_output import ProcessTable
@@ -197,6 +199,28 @@ class LocalMachine(AgentMachine, FuseFaults):
             if list(self._stalls.active) != [key]:
                 return None
             return int(await self._fuse.ask("release_earlier", more))
+
+    async def end_disk_log(self) -> int:
+        return int(await self._logged_disk.ask("end_log"))
+
+    def disk_changes(self) -> Iterator[DiskChange]:
+        return ext4_reader.follow(block_log.read(self._logged_disk.log_path))
+
+    async def restore_disk(self, at_ns: int) -> None:
+        if self.service.hardware.boot:
+            raise HarnessError(f"the disk of {self.name} cannot be restored while it is mounted")
+        await run_to_completion(asyncio.to_thread(self._logged_disk.restore, at_ns))
+
+    async def save_disk(self, at_ns: int, path: Path) -> None:
+        await asyncio.to_thread(self._logged_disk.save, at_ns, path)
+
+    def report_to(self, config: ClusterConfig) -> None:
+        self.processes.report_to(config)
+
+    @property
+    def _logged_disk(self) -> LoggedFuseDisk:
+        assert isinstance(self.disk, LoggedFuseDisk), "the cluster was created with the need `LoggedDisk`"
+        return self.disk
 
     @property
     def _mount_point(self) -> Path | None:

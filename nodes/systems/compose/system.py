@@ -71,6 +71,7 @@ _UNSUPPORTED = {
     "brief-failovers": "a deployment does not declare how long its clients must wait for a failover",
     "switchover": "Acked does not know how a deployment performs a switchover",
     "crash-points": "Acked cannot trace the file operations of a container",
+    "disk-log": "Acked cannot restart a deployment on earlier disks",
     "early-power-cut": "Acked must let a deployment settle first, and the kernel flushes its files meanwhile",
     "replica-rebuilt": "Acked cannot observe the rebuild of a replica in a deployment",
     **dict.fromkeys(

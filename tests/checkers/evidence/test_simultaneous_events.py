@@ -3,10 +3,10 @@
 import pytest
 
 from checkers.evidence.copy_holders import count_copies
-from checkers.evidence.copy_lifetimes import Copy
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.surviving_writes import SurvivingWrites
 from harness.api.contract import Mode
+from harness.api.copies import Copy
 from tests.support.checkers.recorded_runs import NODES, Script, ms
 
 

@@ -17,6 +17,7 @@ from harness.api.contract import Mode
 from harness.cli import batch_output, command_line, common, help_text
 from harness.cli.display import Display
 from harness.record.batch_result import BatchResult
+from harness.record.disk_log import DiskLogTally
 from harness.record.recording import Recording
 from harness.record.result import FaultTally, LogQuote, PreconditionResult, Resemblance, RootCause, RunResult
 from harness.report import batch_report, markdown
@@ -53,6 +54,8 @@ def conclude(
             "backend": run.scenario.backend,
             "failovers": int(plan.nodes > 1),
         }
+        if run.fault == "disk-log":
+            fields["on_disks"] = DiskLogTally(measured=10)
         if run.fault == "probe":
             copies = tuple(
                 replace(WAITS, copy=each, nodes=1 + (each is not Copy.PRIMARY_DISK)) for each in WITH_PRIMARY
@@ -71,7 +74,7 @@ def show(result: BatchResult) -> list[str]:
 
 def test_a_passing_default_matrix_needs_one_line_per_scenario_and_20_more() -> None:
     lines = ["the header", *show(conclude(Plan(), {}))]
-    assert len(lines) <= 25 + 20 and max(map(len, lines)) <= 80
+    assert len(lines) <= 27 + 20 and max(map(len, lines)) <= 80
     assert ["primary-destroyed", "111*", *"00000"] in map(str.split, lines)
     assert re.fullmatch(r"\d+ passed in 3m 43s", lines[-1])
 
@@ -91,6 +94,23 @@ def test_the_miss_rate_of_group_commit_is_stated_separately(primary: int, replic
     probe = replace(result.probes[0], measurement=Measurement(copies=copies, behaves_as=Mode.SYNC))
     output = " ".join(" ".join(show(replace(result, probes=(probe,)))).split())
     assert f"At least 100 stalls per guarantee (would detect a miss rate above 3%), {text}" in output
+
+
+@pytest.mark.parametrize(
+    ("measured", "text"),
+    [
+        (
+            10,
+            "19 of 20 writes were always on enough disks. - No replay confirmed or refuted 1 suspect write.",
+        ),
+        (0, "were not measured in quorum-disk-log."),
+    ],
+)
+def test_disk_logs_are_added_up_unless_one_measured_nothing(measured: int, text: str) -> None:
+    plan = Plan(modes=(Mode.SYNC, Mode.QUORUM), fault_scenarios=("disk-log",))
+    tally = DiskLogTally(measured=measured, suspect=1, untested=1)
+    lines = show(conclude(plan, {"on_disks": tally}))
+    assert text in " ".join(" ".join(lines).split())
 
 
 def test_the_output_names_the_version_that_was_tested() -> None:

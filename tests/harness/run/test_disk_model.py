@@ -76,7 +76,7 @@ def test_the_option_needs_disks_that_can_lose_power() -> None:
 def test_a_report_says_which_runs_had_which_model() -> None:
     models = {"a": False, "b": True, "simulated": None}
     runs = [entry(name, state=RunState(auto_da_alloc=model)).summary for name, model in models.items()]
-    strict, default = summary_text.disk_models(runs)
+    strict, default = summary_text.disk_notes(runs)
     assert strict.startswith("The disk model of a was ext4 with noauto_da_alloc")
     assert default.startswith("The disk model of b was ext4 with its default")
 
@@ -89,7 +89,7 @@ def test_short_output_names_a_model_that_may_explain_the_verdict(
     auto_da_alloc: bool, verdict: Verdict, shown: bool
 ) -> None:
     run = entry("a", verdict, state=RunState(auto_da_alloc=auto_da_alloc)).summary
-    assert bool(summary_text.disk_models([run], short=True)) == shown
+    assert bool(summary_text.disk_notes([run], short=True)) == shown
 
 
 def test_a_report_counts_partial_writes_and_names_a_run_that_lacked_them() -> None:
@@ -99,14 +99,14 @@ def test_a_report_counts_partial_writes_and_names_a_run_that_lacked_them() -> No
         "other": PartialWrites(torn=0, short=None, intended=False),
     }
     runs = [entry(name, state=RunState(partial_writes=writes)).summary for name, writes in counts.items()]
-    *totals, not_torn, not_short = summary_text.disk_models(runs)
+    *totals, not_torn, not_short = summary_text.disk_notes(runs)
     assert totals == ["Power cuts tore 3 writes.", "Full disks visibly shortened 1 write."]
     assert not_torn.startswith("No write was torn in neither, so")
     assert not_short.startswith("No short write was seen in neither.")
-    assert summary_text.disk_models(runs, short=True) == [not_torn, not_short]
+    assert summary_text.disk_notes(runs, short=True) == [not_torn, not_short]
 
 
 def test_a_report_says_that_a_backend_tears_no_writes() -> None:
     state = RunState(partial_writes=PartialWrites(torn=None, short=None, intended=False))
-    (sentence,) = summary_text.disk_models([entry("a", state=state).summary])
+    (sentence,) = summary_text.disk_notes([entry("a", state=state).summary])
     assert "does not tear writes" in sentence

@@ -215,8 +215,8 @@ WRONG: dict[str, tuple[str, list[str]]] = {
             "time_limit_s, operation_timeout_s, "
             "keep_clients, "
             "ready_s, "
-            "recovery_s, log_limit_mb, seed, steps, faults, final_power_cut, unflushed_setup, trace_files, "
-            "crash_points_s, crash_point_share, does_not_apply, generated, checkers, expect"
+            "recovery_s, log_limit_mb, seed, steps, faults, final_power_cut, unflushed_setup, disk_log, "
+            "trace_files, crash_points_s, crash_point_share, does_not_apply, generated, checkers, expect"
         ],
     ),
     "a name with a slash": (
@@ -439,8 +439,8 @@ WRONG: dict[str, tuple[str, list[str]]] = {
             "s.yaml:4:1: bogus: unknown field; allowed: name, description, system, mode, nodes, backend, ip, "
             "disk_mb, auto_da_alloc, config, compose, settings, guarantee, workload, time_limit_s, "
             "operation_timeout_s, keep_clients, ready_s, "
-            "recovery_s, log_limit_mb, seed, steps, faults, final_power_cut, unflushed_setup, trace_files, "
-            "crash_points_s, crash_point_share, does_not_apply, generated, checkers, expect",
+            "recovery_s, log_limit_mb, seed, steps, faults, final_power_cut, unflushed_setup, disk_log, "
+            "trace_files, crash_points_s, crash_point_share, does_not_apply, generated, checkers, expect",
             f"s.yaml:2:7: mode: 'asinc' is not known; did you mean 'async'? allowed: {MODES}",
             "s.yaml:3:8: nodes: 0 is not allowed; allowed: a whole number from 1 to 99",
             f"s.yaml:6:6: faults.0.kil: unknown fault; did you mean 'kill'? allowed: {FAULTS}, {STEP}",

@@ -28,7 +28,7 @@ from harness.verdict import Verdict
 from harness.verify.outcome import VerifyResult
 from harness.verify.verification import Verification
 from harness.verify.verify_run import VerifyRun
-from tests.support.campaigns.known_bad import KnownBadResult, KnownBadRuns
+from tests.support.campaigns.known_bad import NOT_SIMULATED, KnownBadResult, KnownBadRuns
 from tests.support.campaigns.known_bad_configurations import BY_SYSTEM, STORE, KnownBad
 from tests.support.effort import size
 from tests.support.fakes.batch import batch, entry
@@ -59,10 +59,8 @@ def test_each_system_accepts_its_known_bad_configurations_and_their_scenarios_ap
     assert {run.skipped for run in KnownBadRuns(Plan(system=system)).runs} == {None}
 
 
-SIMULATED = [
-    configuration for configuration in STORE if configuration.fault_scenario != fault_scenarios.CRASH_POINTS
-]
-"""The simulator has no tracer, so `test_crash_points.py` runs that configuration on real processes."""
+SIMULATED = [configuration for configuration in STORE if configuration.fault_scenario not in NOT_SIMULATED]
+"""`make test-known-bad` runs the other configurations on real processes."""
 
 
 @pytest.mark.slow

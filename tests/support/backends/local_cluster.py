@@ -17,7 +17,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from types import ModuleType
 
-from harness.api.capabilities import FaultyDisk, TracesFiles
+from harness.api.capabilities import FaultyDisk, LoggedDisk, TracesFiles
 from harness.api.machine import Capability, ClusterConfig, UnexpectedExit
 from nodes.backends.local.backend import LocalBackend, LocalCluster
 
@@ -33,6 +33,7 @@ def on_cluster(
     ip: int = 4,
     faulty: bool = False,
     traced: bool = False,
+    logged: bool = False,
     timeout_s: float = 120.0,
     command: Sequence[str] = (sys.executable,),
     env: Mapping[str, str] | None = None,
@@ -40,6 +41,7 @@ def on_cluster(
     """Run `function`, of the top level of its module, with a cluster that is up in `directory`.
 
     With `faulty`, its disks can fail, and with `traced`, its file operations are recorded.
+    With `logged`, each disk keeps a disk log.
     `command` is what starts Python there. Raises AssertionError with all that
     it printed when it fails.
     """
@@ -51,7 +53,7 @@ def on_cluster(
         [
             *(*command, script),
             *(source, function.__name__, str(directory), str(machines), str(ip)),
-            *(str(int(faulty)), str(int(traced))),
+            *(str(int(faulty)), str(int(traced)), str(int(logged))),
         ],
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
@@ -101,11 +103,11 @@ def _load(source: Path) -> ModuleType:
 
 
 async def _run(
-    function: OnCluster, directory: Path, machines: int, ip: int, *, faulty: bool, traced: bool
+    function: OnCluster, directory: Path, machines: int, ip: int, *, faulty: bool, traced: bool, logged: bool
 ) -> None:
     names = tuple(f"n{index}" for index in range(1, machines + 1))
     unexpected_exits: list[UnexpectedExit] = []
-    needs = frozenset[Capability]([FaultyDisk] * faulty + [TracesFiles] * traced)
+    needs = frozenset[Capability]([FaultyDisk] * faulty + [TracesFiles] * traced + [LoggedDisk] * logged)
     cluster = LocalCluster(
         ClusterConfig(
             names=names, directory=directory, ip=ip, needs=needs, on_unexpected_exit=unexpected_exits.append
@@ -121,7 +123,7 @@ async def _run(
 
 def main(source: str, function: str, directory: str, *numbers: str) -> None:
     """Enter new namespaces and run `function` of the module `source` there."""
-    machines, ip, faulty, traced = map(int, numbers)
+    machines, ip, faulty, traced, logged = map(int, numbers)
     LocalBackend.enter()
     asyncio.run(
         _run(
@@ -131,6 +133,7 @@ def main(source: str, function: str, directory: str, *numbers: str) -> None:
             ip,
             faulty=bool(faulty),
             traced=bool(traced),
+            logged=bool(logged),
         )
     )
 

@@ -21,7 +21,7 @@ from harness.record.batch_result import BatchResult, Omission, Section, TestCase
 from harness.record.summary import RunSummary
 from harness.scenario import assembly, overrides, scenario
 from harness.scenario.builtin import matrix
-from harness.scenario.builtin.fault_scenarios import CRASH_POINTS
+from harness.scenario.builtin.fault_scenarios import CRASH_POINTS, DISK_LOG
 from harness.scenario.builtin.matrix import Plan
 from harness.scenario.overrides import Override
 from harness.text import plural
@@ -32,6 +32,9 @@ from tests.support.campaigns.known_bad_configurations import BY_SYSTEM, KnownBad
 from tests.support.campaigns.provoked_run import ProvokedRun
 
 COLUMNS = ("fault_scenario", "configuration", "caught", "inconclusive", "missed")
+
+NOT_SIMULATED = (CRASH_POINTS, DISK_LOG)
+"""The simulator has neither a tracer nor a disk log."""
 
 _WORDS = {TestCaseState.PASSING: "caught", TestCaseState.FAILING: "wrongly passed"}
 
@@ -135,8 +138,8 @@ def command(*, batch: BatchOptions, fault_scenarios: tuple[str, ...], seed: int,
 
 
 def _plan_run(name: str, configuration: KnownBad, plan: Plan, changes: Sequence[Override]) -> ProvokedRun:
-    if configuration.fault_scenario == CRASH_POINTS and plan.backends == (scenario.SIMULATOR,):
-        plan = replace(plan, backends=(scenario.DEFAULT_BACKEND,))  # the simulator has no tracer
+    if configuration.fault_scenario in NOT_SIMULATED and plan.backends == (scenario.SIMULATOR,):
+        plan = replace(plan, backends=(scenario.DEFAULT_BACKEND,))
     plan = replace(
         plan,
         modes=(configuration.mode,),

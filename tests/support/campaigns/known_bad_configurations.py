@@ -54,6 +54,7 @@ STORE = (
     _bug("record-damaged", Mode.SEMI_SYNC, "damage-in-the-middle-skipped", failover="manual"),
     _bug("disk-erased", Mode.QUORUM, "wiped-member-votes-at-once", loses=True),
     _bug("disk-erased", Mode.SEMI_SYNC, "blank-primary-goes-on", loses=True, failover="manual"),
+    _bug("disk-log", Mode.QUORUM, "ack-before-replica-flush"),
     _bug("crash-points", Mode.QUORUM, "snapshot-renamed-before-flush"),
     _bug("voter-crashes", Mode.QUORUM, "vote-forgotten-by-a-restart", lease_ms=300, election_ms=350),
     _bug("majority-restarts", Mode.QUORUM, "promote-the-shortest-log", loses=True),

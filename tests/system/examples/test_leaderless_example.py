@@ -44,6 +44,7 @@ BUGS = {
     "probe": NO_FLUSH,
     "all-lose-power": NO_FLUSH,
     "early-power-cut": NO_FLUSH,
+    "disk-log": NO_FLUSH,
     "crash-points": (
         'Path(directory, "log.new").open',
         'Path(directory, "log").unlink(True) or Path(directory, "log.new").open',

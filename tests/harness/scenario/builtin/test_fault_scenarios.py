@@ -80,7 +80,7 @@ SWEEP = [
     for fault_scenario in FAULT_SCENARIOS
     for failover in FAILOVERS
     for nodes in (3, 5)
-    if fault_scenario != "crash-points"  # the simulator has no tracer
+    if fault_scenario not in ("crash-points", "disk-log")  # the simulator cannot run them
     if failover == "automatic" or fault_scenario not in ELECTIONS  # the matrix has no such test cases
     if not FAULT_SCENARIOS[fault_scenario].ruled_out(
         contract_for(mode, node_names(nodes), failover=Failover(failover))

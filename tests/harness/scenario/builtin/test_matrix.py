@@ -287,6 +287,7 @@ def test_hosts_can_never_run_the_fault_scenarios_that_need_a_faulty_disk(tmp_pat
         "flush-fails",
         "disk-fills",
         "crash-points",
+        "disk-log",
     }
 
 

@@ -1,0 +1,226 @@
+"""Checks the replays of a run, and explains a loss with the copies that the disk log shows."""
+
+from collections.abc import Iterator, Sequence
+from functools import partial
+
+from msgspec import UNSET
+from msgspec.structs import asdict, replace
+
+from harness.analysis import servers
+from harness.analysis.disk_log.planning import Planner, acknowledged_ns, holders_at
+from harness.api.checker import (
+    CheckResult,
+    Diagnosis,
+    ExplanationLine,
+    Finding,
+    LossSite,
+    Operation,
+    Outcome,
+    RecordedRun,
+    Uncertainty,
+    Verdict,
+    decisive,
+    in_order,
+    inconclusive_finding,
+    inconclusive_result,
+    result_of,
+    violation,
+)
+from harness.api.copies import Copy
+from harness.api.suspects import find_suspects
+from harness.record.disk_log import CHECK, DiskLog, DiskLogTally, Replay, replay_directory
+from harness.scenario import assembly
+from harness.scenario.scenario import CheckerSpec
+from harness.text import listed, plural, share_of
+
+
+def check(run: RecordedRun, log: DiskLog | None, replayed: Sequence[RecordedRun]) -> CheckResult:
+    """Check a run's disk log. `replayed` has the record of each of its replays."""
+    if log is None:
+        why = "the run ended before the disk log was searched"
+        return inconclusive_result(CHECK, why, uncertainty=Uncertainty.NO_FINAL_STATE)
+    planner = Planner(run, log)
+    findings: list[Finding] = []
+    tested = set[int]()
+    lost_count = 0
+    recovered_count = 0
+    for number, (replay, record) in enumerate(zip(log.replays, replayed, strict=True), 1):
+        replay_check = _ReplayCheck(run, log, planner, number, record)
+        findings += replay_check.findings()
+        lost_count += len(replay_check.missing)
+        if replay_check.recovered:
+            recovered_count += 1
+            tested.update(shortage.write for shortage in planner.shortages if shortage.is_tested_by(replay))
+    if not findings and not (log.complete and log.replays):
+        why = "no instant could be replayed" if log.complete else "the run ended before its last replay"
+        findings.append(inconclusive_finding(why, uncertainty=Uncertainty.UNTESTED))
+    suspects = {shortage.write for shortage in planner.shortages}
+    searched = len(planner.searched)
+    if planner.is_measured:
+        parts = [f"{share_of(searched - len(suspects), searched, 'write')} were always on enough disks"]
+    else:
+        recognized = share_of(planner.recognized, searched, "write")
+        parts = [f"the copies were not measured, because only {recognized} could be recognized on a disk"]
+    if planner.until_ns < (run.state.stopped_ns or 0):
+        why = "a disk log was full" if planner.until_ns == log.until_ns else "a fault exceeded the guarantee"
+        parts.append(f"the check ends at {_at(planner.until_ns)}, when {why}")
+    permitted = ", which the mode permits" if lost_count and not findings else ""
+    parts.append(
+        f"{plural(recovered_count, 'replayed power cut')} lost {plural(lost_count, 'write')}{permitted}"
+    )
+    if untested := suspects - tested:
+        parts.append(f"no replay confirmed or refuted {plural(len(untested), 'suspect write')}")
+    tally = DiskLogTally(
+        measured=searched if planner.is_measured else 0, suspect=len(suspects), untested=len(untested)
+    )
+    return result_of(CHECK, "; ".join(parts), findings, statistics=asdict(tally))
+
+
+class _ReplayCheck:
+    """Applies the checkers to one replay, in whose history only protected writes are acknowledged."""
+
+    def __init__(
+        self, run: RecordedRun, log: DiskLog, planner: Planner, number: int, record: RecordedRun
+    ) -> None:
+        self._run = run
+        self._log = log
+        self._planner = planner
+        self._record = record
+        self._replay = log.replays[number - 1]
+        self._name = f"the replay of a power cut at {_at(self._replay.at_ns)}"
+        self._directory = replay_directory(number)
+        self.recovered = record.state.recovered and not record.state.absences
+        self._problems = []
+        self.missing: dict[int, Operation] = {}
+        """The acknowledged writes that the replay did not return, by id."""
+        for finding in _run_checkers(record):
+            if finding.diagnosis is not UNSET and finding.diagnosis.lost:
+                writes = record.history.with_ids(finding.diagnosis.operations)
+                self.missing |= {write.id: write for write in writes if not write.degraded}
+            elif finding.verdict is not Verdict.PASSED:
+                self._problems.append(finding)
+
+    def findings(self) -> Iterator[Finding]:
+        """Yield the violations of the replay, or the reason why it confirms nothing."""
+        state = self._record.state
+        where = f"Its history, logs and disks are in {self._directory}."
+        if self._shows_later_writes():
+            title = (
+                f"{self._name} returned later writes, so the system keeps data outside of its nodes' disks"
+            )
+            yield inconclusive_finding(title, where, label="outside-data", uncertainty=Uncertainty.UNTESTED)
+            return
+        is_permitted = partial(self._planner.permits_loss, self._replay, self._record)
+        forbidden = [write for write in self.missing.values() if not is_permitted(write)]
+        if earlier := [write for write in forbidden if write.call_ns <= self._replay.at_ns]:
+            yield self._loss(earlier)
+        elif forbidden:
+            title = f"a write was acknowledged during {self._name}, and was then lost"
+            yield inconclusive_finding(title, where, label="lost-during-replay")
+        if not self.recovered:
+            exits = [ending.description for ending in state.unexpected_exits if not ending.intended]
+            reason = next(filter(None, (*exits, state.unsettled)), "a server did not return")
+            uncertainty = Uncertainty.UNEXPLAINED if exits else Uncertainty.TIMEOUT
+            title = f"the cluster did not recover in {self._name} (see {self._directory}): {reason}"
+            yield inconclusive_finding(title, label="no-recovery", uncertainty=uncertainty)
+        elif not forbidden:
+            for problem in self._problems:
+                title = f"in {self._name}, {problem.title}"
+                yield replace(problem, title=title, lines=(where, *problem.lines), diagnosis=UNSET)
+
+    def _shows_later_writes(self) -> bool:
+        workload = self._run.workload
+        later = {element for op in self._run.history for element in workload.writes(op)}
+        later -= {element for op in self._record.history for element in workload.writes(op)}
+        answered = (op for op in self._record.history if op.outcome is Outcome.OK)
+        return any(not later.isdisjoint(workload.sees(op)) for op in answered)
+
+    def _loss(self, writes: Sequence[Operation]) -> Finding:
+        replay = self._replay
+        suspects = {shortage.write for shortage in self._planner.shortages}
+        writes = sorted(writes, key=lambda write: (write.id not in suspects, -acknowledged_ns(write)))
+        write = writes[0]
+        key, element = self._run.workload.writes(write)[0]
+        copies = self._log.copies.get(write.id, ())
+        acknowledgement = f"{write.node or 'the system'} acknowledged {key}={element}"
+        kind, sentences = _describe_copies(self._log, write, replay, is_suspect=write.id in suspects)
+        missing = (
+            f"{plural(len(writes), 'acknowledged write')} {'was' if len(writes) == 1 else 'were'} missing"
+        )
+        how = "last" if self._run.contract.has_primary else "empty"
+        late = f", from which {listed(replay.withheld)} returned {how}" if replay.withheld else ""
+        lines = (
+            ExplanationLine(write.return_ns, acknowledgement),
+            *_copy_lines(copies),
+            decisive(replay.at_ns, f"in the replay, all nodes lost power{late}", kind),
+            ExplanationLine(None, f"the replay's history, logs and disks are in {self._directory}"),
+        )
+        removers = tuple({copy.node: None for copy in copies if copy.lost_by(replay.at_ns)})
+        nodes = removers or tuple(node for node in self._run.contract.nodes if node not in replay.withheld)
+        faults = find_suspects(self._run.injections, nodes, [replay.at_ns], replay.at_ns)
+        diagnosis = Diagnosis(
+            clause="lost-in-replay",
+            title=f"{missing} after {self._name}",
+            sentence=f"At {_at(acknowledged_ns(write))}, {acknowledgement}. {sentences} "
+            f"After a power cut at {_at(replay.at_ns)}{late}, {missing}.",
+            lines=in_order(lines),
+            injections=tuple(fault.id for fault in faults.likeliest),
+            operations=[write.id for write in writes],
+            lost=True,
+            lost_ns=replay.at_ns,
+            site=LossSite(nodes=nodes, from_ns=write.call_ns, until_ns=replay.at_ns, cause_ns=replay.at_ns),
+        )
+        return violation(diagnosis.title, diagnosis=diagnosis)
+
+
+def _run_checkers(record: RecordedRun) -> Iterator[Finding]:
+    """Yield the findings of the checks that concern recovery. The others would need the original run's epochs."""
+    for name in ("durability", "integrity"):
+        yield from assembly.checker(CheckerSpec(name=name)).check(replace(record, statuses=())).findings
+    if record.state.unexpected_exits:
+        acknowledged = sum(
+            bool(record.workload.writes(op)) for op in record.history if op.outcome is Outcome.OK
+        )
+        yield from servers.check_servers(record, acknowledged=acknowledged).findings
+
+
+def _describe_copies(log: DiskLog, write: Operation, replay: Replay, *, is_suspect: bool) -> tuple[str, str]:
+    """Return the kind of a loss, and sentences about where the write was at the instant of the replay."""
+    at_ns = replay.at_ns
+    copies = log.copies.get(write.id, ())
+    holders = holders_at(copies, at_ns)
+    if not is_suspect and set(holders) - set(replay.withheld):
+        places = [f"`{copy.file}` on {copy.node}" for copy in copies if holders_at([copy], at_ns)]
+        return "not-recovered", f"It had reached {listed(places)}, but the servers did not recover it."
+    disks = f"only on the disk of {listed(holders)}" if holders else "on no disk"
+    removed = [copy for copy in copies if copy.lost_by(at_ns) and not copy.lost_by(acknowledged_ns(write))]
+    if removed := [copy for copy in removed if copy.node not in holders]:
+        copy = max(removed, key=lambda copy: copy.lost_ns or 0)
+        removal = (
+            f"At {_at(copy.lost_ns or 0)}, {copy.node} removed the copy that it had written to `{copy.file}`"
+        )
+        return "removed", f"{removal}, so the write was {disks}."
+    when = "At that instant" if at_ns == write.return_ns else f"At {_at(at_ns)}"
+    sentences = [f"{when}, it was {disks}." if copies else "Acked never recognized it on a disk."]
+    later = {copy.node: copy for copy in reversed(copies) if not copy.is_durable_by(at_ns)}
+    for node in sorted(later.keys() - set(holders)):
+        delay_ms = ((later[node].disk_ns or 0) - at_ns) / 1e6
+        sentences.append(f"On {node}, it reached `{later[node].file}` {delay_ms:,.1f} ms later.")
+    # If the write first became durable in a snapshot, only an earlier write shows which log was not flushed.
+    others = (copy for copies in log.copies.values() for copy in copies if copy.node in later)
+    flushed = (copy for copy in others if copy.is_durable_by(at_ns))
+    last = max(flushed, key=lambda copy: copy.disk_ns or 0, default=None)
+    if last and last.file != later[last.node].file:
+        sentences.append(f"The last write that {last.node} had flushed before was in `{last.file}`.")
+    return "not-flushed", " ".join(sentences)
+
+
+def _copy_lines(copies: Sequence[Copy]) -> Iterator[ExplanationLine]:
+    for copy in copies:
+        yield ExplanationLine(copy.disk_ns, f"the write became durable in `{copy.file}` on {copy.node}")
+        if copy.lost_ns is not None:
+            yield ExplanationLine(copy.lost_ns, f"no durable file of {copy.node} had the write any longer")
+
+
+def _at(at_ns: int) -> str:
+    return f"{at_ns / 1e9:.3f} s"

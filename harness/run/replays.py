@@ -1,0 +1,304 @@
+"""Replays instants of a run's disk log. `harness.analysis.disk_log` explains the method.
+
+A replay is a short run of its own, with its own `RunContext` and directory. It has the machines and the adapter of
+the original run, so the accounts are the same and no setup is repeated. Its history begins with the original one
+up to the instant. It cuts the power of all nodes, rebuilds their disks, and then recovers and reads as usual.
+
+The adapter must start each node in the role that the node had at the instant. Otherwise it could make a stale node
+the primary, and cause a loss itself. A `ReplicaGroup` can return to earlier roles. Any other adapter cannot, so an
+instant is replayed only if the roles that the adapter knew then are still the current ones.
+"""
+
+import asyncio
+import contextlib
+import itertools
+from bisect import bisect_right
+from collections import deque
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from functools import partial
+from operator import attrgetter, itemgetter
+from typing import Any, cast
+
+from msgspec.structs import replace
+
+from harness import files
+from harness.analysis.disk_log import planning, search
+from harness.analysis.run_analysis import build_recorded_run, check_disk_log
+from harness.api import Cluster, NodeError, ReplicaGroup, Role, runbook
+from harness.api.capabilities import LoggedDisk
+from harness.api.checker import Effect, Failover, Limits, Outcome, RecordedRun, Verdict
+from harness.api.injection import DAMAGE
+from harness.api.interfaces import ManualFailover
+from harness.api.machine import ClusterConfig
+from harness.api.progress import ProgressHooks
+from harness.api.replica_group import GroupRoles
+from harness.api.steps import MOST_ADVANCED, Inject
+from harness.api.system import primary_of, receive_repairs
+from harness.api.workload import Element, SetWorkload
+from harness.history.history import Invocation, Reply
+from harness.randomness import Draws, derive
+from harness.record import run_state
+from harness.record.disk_log import DISK_LOG_FILE, DiskLog, Replay
+from harness.run import final_reads, phases, recovery
+from harness.run.context import RunContext
+from harness.run.interrupts import unless
+from harness.run.nemesis import ActiveFault
+from harness.run.readiness import PAUSE_S, write_until_acknowledged
+from harness.run.session import harness_session
+from harness.run.status import ask, extremes
+from harness.run.stored_values import StoredValues
+from harness.scenario import assembly
+from harness.tasks import together
+from harness.text import listed
+
+Phases = Callable[[], Coroutine[Any, Any, None]]
+Record = Callable[[RunContext, Phases], Awaitable[None]]
+"""Opens the files of a run and starts its background tasks, and then awaits its phases."""
+
+_LARGE_VALUE_ATTEMPTS = 20
+_ROLES_EVERY_S = 0.02
+_FIRST_PROCESS = -1_000_000
+"""Acked's own calls in a replay count down from this process id, which the original run has not used."""
+
+
+async def store_large_values(run: RunContext) -> bool:
+    """Switch to `StoredValues`, and return whether the system returns one unchanged. If not, skip the run.
+
+    A system that rounds or truncates such values would seem to lose every write. A queue keeps its small values,
+    because the test would remove elements from it.
+    """
+    if isinstance(run.workload, SetWorkload) and run.workload.drains:
+        return True
+    stored_values = StoredValues()
+    writes = [write for write in run.first_writes if stored_values.encode(write) != write]
+    if not writes or "get" not in run.workload.operations:
+        return True
+    run.stored_values = stored_values
+    async with harness_session(run) as session:
+        for write in writes[:_LARGE_VALUE_ATTEMPTS]:
+            run.first_writes.remove(write)
+            answer = await session.perform(write)
+            await asyncio.sleep(PAUSE_S)
+            for key, element in set(run.workload.writes(write)) & set(stored_values.elements.values()):
+                reply = (await session.perform(Invocation(f="get", args=(key,)))).reply
+                if reply and element in (reply.value or ()):
+                    return True
+    problem = answer.error or "a read did not return the value"
+    run.state.skipped = f"disk_log needs a system that stores integers of 48 bits: {problem}"
+    run.state.unsupported = answer.error != "timeout"
+    return False
+
+
+async def sample_roles(run: RunContext) -> None:
+    """Fill `run.adapter_roles`, until this task is cancelled."""
+    await run.started.wait()
+    while True:
+        run.adapter_roles.append((run.clock.now_ns(), _adapter_roles(run)))
+        await asyncio.sleep(_ROLES_EVERY_S)
+
+
+async def search_and_replay(run: RunContext, record: Record) -> None:
+    """Search the disk logs, and replay the chosen instants until one does not pass. Save the result after each."""
+    original = build_recorded_run(run.recording, run.state, Limits())
+    log = await _search(run, original)
+    files.write_json(run.directory / DISK_LOG_FILE, log)
+    planner = planning.Planner(original, log)
+    draws = Draws(derive(run.scenario.seed, "replays"))
+    for number, replay in enumerate(planner.replays(draws, partial(_can_restore, run)), 1):
+        replayer = _Replayer(run, original, planner, replay, number)
+        context = replayer.context
+        await record(context, replayer.execute)
+        files.write_json(context.directory / run_state.STATE_FILE, context.state)
+        run.state.error = run.state.error or context.state.error
+        if context.state.error or run.aborted.is_set() or run.interrupts.stop.is_set():
+            run.state.interrupted = run.interrupts.stop.is_set()
+            return
+        log = replace(log, replays=(*log.replays, replayer.replay))
+        result = await asyncio.to_thread(check_disk_log, original, run.recording, replace(log, complete=True))
+        files.write_json(run.directory / DISK_LOG_FILE, log)
+        if result.verdict is not Verdict.PASSED:
+            at_ns = run.clock.origin.monotonic_ns + replay.at_ns
+            for node, disk in _disks(run).items():
+                await disk.save_disk(at_ns, context.directory / f"{node}.img.gz")
+            break
+        if replayer.has_promoted and not ReplicaGroup.of(run.system):
+            break
+    files.write_json(run.directory / DISK_LOG_FILE, replace(log, complete=True))
+
+
+async def _search(run: RunContext, original: RecordedRun) -> DiskLog:
+    origin_ns = run.clock.origin.monotonic_ns
+    ends_ns = await together(disk.end_disk_log() for disk in _disks(run).values())
+    changes = {node: _disks(run)[node].disk_changes() for node in run.nodes}
+    elements = run.stored_values.elements if run.stored_values else {}
+    by_value = await run.with_grace(asyncio.to_thread(search.find_copies, changes, elements, origin_ns))
+    by_element = {elements[value]: tuple(copies) for value, copies in by_value.items()}
+    by_write = {}
+    for write in planning.protected_writes(original).values():
+        element = run.workload.writes(write)[0]
+        if element in by_element:
+            by_write[write.id] = by_element[element]
+    return DiskLog(until_ns=min(ends_ns) - origin_ns, copies=by_write)
+
+
+class _Replayer:
+    """Performs one replay. If the other nodes need the withheld ones, `replay` afterwards withholds none."""
+
+    def __init__(
+        self, run: RunContext, original: RecordedRun, planner: planning.Planner, replay: Replay, number: int
+    ) -> None:
+        self._run = run
+        self._original = original
+        self._planner = planner
+        self.replay = replay
+        self.has_promoted = False
+        recording = run.recording.replay(number)
+        self.context = RunContext(recording, self._adopt_cluster, (), run.interrupts, ProgressHooks())
+        self.context.clock = run.clock
+        self.context.aborted = run.aborted
+        self.context.stored_values = run.stored_values
+        self.context.own_processes = itertools.count(_FIRST_PROCESS, -1)
+        phases.reserve_writes(self.context)
+        self.context.state.first_start_s = run.state.first_start_s
+        self.context.state.settings = run.state.settings
+        self.context.state.first_primary = planner.primary_at(replay.at_ns)
+        receive_repairs(run.system, self.context.record_repair)
+
+    async def execute(self) -> None:
+        """Execute the phases of the replay."""
+        context = self.context
+        self._copy_history()
+        self._copy_storage_faults()
+        context.nemesis = phases.new_nemesis(context)
+        context.state.started_ns = context.clock.now_ns()
+        try:
+            await unless(context.interrupts.stop.wait(), self._restart_on_earlier_disks())
+        finally:
+            context.state.stopped_ns = context.clock.now_ns()
+            await phases.heal(context)
+        await recovery.recover(context)
+        await final_reads.read(context, partial(recovery.recover_again, context))
+        await phases.fetch_logs(context)
+
+    def _adopt_cluster(self, config: ClusterConfig) -> Cluster:
+        for disk in _disks(self._run).values():
+            disk.report_to(config)
+        return self._run.cluster
+
+    def _copy_history(self) -> None:
+        """Record the calls before the instant. Only the protected writes that had been acknowledged return."""
+        recorder = self.context.recorder
+        at_ns = self.replay.at_ns
+        written = set[Element]()
+        for op in sorted(self._original.history, key=attrgetter("id")):
+            if op.call_ns <= at_ns:
+                recorder.call(Invocation(f=op.f, args=op.args), process=op.process, call_ns=op.call_ns)
+                written.update(self.context.workload.writes(op))
+        unused = (
+            write
+            for write in self.context.first_writes
+            if written.isdisjoint(self.context.workload.writes(write))
+        )
+        self.context.first_writes = deque(unused)
+        for write in self._planner.writes.values():
+            return_ns = planning.acknowledged_ns(write)
+            if return_ns <= at_ns:
+                reply = Reply(value=write.value, node=write.node)
+                recorder.returned(write.id, Outcome.OK, return_ns=return_ns, reply=reply)
+
+    def _copy_storage_faults(self) -> None:
+        """Record the faults after which a server may refuse its disk, so that it is rebuilt as in any run."""
+        for fault in self._original.injections:
+            if fault.from_ns <= self.replay.at_ns and fault.has_effect(Effect.DISK_FAILED, *DAMAGE):
+                self.context.injections.record(replace(fault, id=self.context.next_injection_id(), healed=()))
+
+    async def _restart_on_earlier_disks(self) -> None:
+        context = self.context
+        withheld = self.replay.withheld
+        machines = tuple(context.cluster.machines)
+        cuts = await together(self._inject(runbook.POWER_CUT, name) for name in machines)
+        at_ns = context.clock.origin.monotonic_ns + self.replay.at_ns
+        await together(disk.restore_disk(at_ns) for disk in _disks(context).values())
+        if group := ReplicaGroup.of(context.system):
+            await group.restore(cast(GroupRoles, _roles_at(self._run, self.replay.at_ns)))
+        context.started.set()
+        await together(cut.heal() for name, cut in zip(machines, cuts, strict=True) if name not in withheld)
+        if not withheld:
+            return
+        if not context.system.contract().has_primary:  # such nodes would repair the others when they return
+            await together(self._inject("disk-loss", name) for name in withheld)
+            return
+        try:
+            async with asyncio.timeout(context.scenario.recovery_s):
+                await self._recover_without_withheld()
+        except (NodeError, TimeoutError):
+            self._run.warn(f"in a replay, the other nodes did not recover until {listed(withheld)} returned")
+            if not self.has_promoted:
+                self.replay = replace(self.replay, withheld=())
+
+    async def _recover_without_withheld(self) -> None:
+        """Wait until the other nodes have a primary and, if they are enough for that, acknowledge a write."""
+        context = self.context
+        contract = context.system.contract()
+        nodes = tuple(node for node in context.nodes if node not in self.replay.withheld)
+        is_manual = contract.failover.kind is Failover.MANUAL and isinstance(context.system, ManualFailover)
+        must_promote = is_manual and context.state.first_primary in self.replay.withheld
+        while not self.has_promoted:
+            statuses = await ask(context.system, nodes)
+            if primary_of(statuses):
+                break
+            replicas = {node: status for node, status in statuses.items() if status.role is Role.REPLICA}
+            if must_promote and len(replicas) == len(nodes):
+                with contextlib.suppress(NodeError):  # a replica may not know the end of its log yet
+                    best, *_ = await extremes(MOST_ADVANCED, context.system, replicas)
+                    promotion = (await self._inject(runbook.PROMOTE, best)).injection
+                    self.has_promoted = promotion is not None and not promotion.idle
+            await asyncio.sleep(PAUSE_S)
+        if planning.can_acknowledge(contract, self.replay.withheld):
+            async with harness_session(context) as session:
+                await write_until_acknowledged(
+                    context, session, context.first_writes, context.scenario.recovery_s, nodes=nodes
+                )
+
+    async def _inject(self, fault: str, node: str) -> ActiveFault:
+        assert self.context.nemesis, "the replay has begun"
+        step = Inject(fault, node)
+        active = self.context.nemesis.begin(step, assembly.fault(step))
+        await active.wait()
+        return active
+
+
+def _disks(run: RunContext) -> Mapping[str, LoggedDisk]:
+    return cast(Mapping[str, LoggedDisk], run.cluster.machines)
+
+
+def _adapter_roles(run: RunContext) -> object:
+    """Return a value that changes when the adapter's view of the roles does, or None during such a change.
+
+    Without a `ReplicaGroup`, it consists of Acked's promotions, and of the adapter's attributes that name a node.
+    """
+    if group := ReplicaGroup.of(run.system):
+        return group.roles()
+    injections = run.injections.injections
+    promotions = [fault for fault in injections if fault.has_effect(Effect.PROMOTED, Effect.SWITCHED_OVER)]
+    if any(fault.injected_ns is None and fault.error is None for fault in promotions):
+        return None
+    machines = run.cluster.machines.values()
+    nodes = (*run.nodes, *machines, *(machine.address for machine in machines))
+    return len(promotions), {name: value for name, value in vars(run.system).items() if value in nodes}
+
+
+def _roles_at(run: RunContext, at_ns: int) -> object:
+    """Return the adapter's roles at an instant, or None if they changed between the samples around it."""
+    samples = run.adapter_roles
+    index = bisect_right(samples, at_ns, key=itemgetter(0))
+    if not 0 < index < len(samples):
+        return None
+    _, before = samples[index - 1]
+    _, after = samples[index]
+    return before if before == after else None
+
+
+def _can_restore(run: RunContext, at_ns: int) -> bool:
+    roles = _roles_at(run, at_ns)
+    return roles is not None and (isinstance(roles, GroupRoles) or roles == _adapter_roles(run))

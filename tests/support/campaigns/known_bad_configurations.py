@@ -49,7 +49,7 @@ STORE = (
     _bug("flush-fails", Mode.QUORUM, "log-trusted-after-a-failed-flush"),
     _bug("disk-fills", Mode.QUORUM, "short-write-acknowledged"),
     _bug("replica-disk-fails", Mode.SEMI_SYNC, "log-never-flushed", loses=True, failover="manual"),
-    _bug("partial-writes", Mode.QUORUM, "short-write-acknowledged"),
+    _bug("partial-writes", Mode.QUORUM, "short-write-acknowledged", segment_kb=4),
     _bug("record-damaged", Mode.QUORUM, "damage-taken-for-a-torn-tail", loses=True),
     _bug("record-damaged", Mode.SEMI_SYNC, "damage-in-the-middle-skipped", failover="manual"),
     _bug("disk-erased", Mode.QUORUM, "wiped-member-votes-at-once", loses=True),

@@ -174,7 +174,8 @@ def disk_notes(runs: Sequence[RunResult | RunSummary], *, short: bool = False) -
 
 
 def _disk_logs(runs: Sequence[RunResult | RunSummary]) -> Iterator[str]:
-    """Yield the totals of the runs' disk logs, and what they left open."""
+    """Yield the totals of a batch's disk logs. A single result has them in its headline or its checks."""
+    runs = [run for run in runs if isinstance(run, RunSummary)]
     if tallies := [run.on_disks for run in runs if run.on_disks and run.on_disks.measured]:
         measured = sum(tally.measured for tally in tallies)
         unsuspected = measured - sum(tally.suspect for tally in tallies)

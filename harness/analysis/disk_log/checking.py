@@ -162,7 +162,7 @@ class _ReplayCheck:
             clause="lost-in-replay",
             title=f"{missing} after {self._name}",
             sentence=f"At {_at(acknowledged_ns(write))}, {acknowledgement}. {sentences} "
-            f"After a power cut at {_at(replay.at_ns)}{late}, {missing}.",
+            f"After a replayed power cut at {_at(replay.at_ns)}{late}, {missing}.",
             lines=in_order(lines),
             injections=tuple(fault.id for fault in faults.likeliest),
             operations=[write.id for write in writes],

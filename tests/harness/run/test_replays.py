@@ -59,7 +59,7 @@ def test_the_copies_on_the_disks_agree_with_the_events_of_the_reference_store(tm
 def test_a_missing_flush_fails_and_the_saved_disks_repeat_the_loss(tmp_path: Path) -> None:
     system = toy_system(tmp_path, "    os.fsync(directory)\n", "")
     outcome = run(tmp_path, 1, system=system, mode="async", nodes=1, workload={"clients": 1})
-    assert "After a power cut at" in outcome.text
+    assert "After a replayed power cut at" in outcome.text
     assert "The durable copies of the lost write" in (tmp_path / "run/report.html").read_text()
     result = acked("check", "run", "--trust", "--json", cwd=tmp_path, code=1).json
     assert result["lost"] == result["forbidden"] == 1

@@ -5,7 +5,7 @@ destroyed, the node restores the database from that directory.
 """
 
 import json
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from urllib.parse import quote
 
 from harness import api
@@ -18,10 +18,13 @@ _SCHEMA = "PRAGMA journal_mode = WAL; CREATE TABLE elements (list BLOB, element 
 class SqliteProgramClient:
     """Runs the program `sqlite3` on the node for each operation. After any error, the outcome is unknown."""
 
-    def __init__(self, machine: api.Machine) -> None:
+    def __init__(self, machine: api.Machine, is_running: Callable[[], bool]) -> None:
         self._machine = machine
+        self._is_running = is_running
 
     async def append(self, key: str, element: int) -> api.Reply:
+        if not self._is_running():  # the application is down for as long as a fault keeps its node down
+            raise api.OperationFailed(f"{self._machine.name} is down")
         await self.execute(f"INSERT INTO elements VALUES ({_literal(key)}, {element:d});")
         return api.Reply(node=self._machine.name)
 
@@ -102,20 +105,23 @@ class LitestreamSystem(SystemWithBuild):
 
     async def status(self, node: str) -> api.NodeStatus:
         """Report the node as the primary, with the number of rows as its log position."""
-        if self._process is None or self._process.returncode is not None:
+        if not self._is_running():
             raise api.NodeError(f"{node}: litestream is not running")
-        (rows,) = await SqliteProgramClient(self._machine).execute("SELECT count(*) FROM elements;")
+        (rows,) = await self.client(node).execute("SELECT count(*) FROM elements;")
         return api.NodeStatus(role=api.Role.PRIMARY, applied=rows)
 
     async def version(self, node: str) -> str:
         return (await output_of(self._machine, self._program, "version")).decode().strip()
 
     def client(self, node: str) -> SqliteProgramClient:
-        return SqliteProgramClient(self._machine)
+        return SqliteProgramClient(self._machine, self._is_running)
 
     async def disconnect(self) -> None:
         if self._process is not None:
             await self._process.stop()
+
+    def _is_running(self) -> bool:
+        return self._process is not None and self._process.returncode is None
 
 
 def _database(machine: api.Machine) -> str:

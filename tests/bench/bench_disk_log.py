@@ -10,7 +10,6 @@ import tempfile
 import time
 from pathlib import Path
 
-from harness.analysis.disk_log.search import find_copies
 from harness.api.capabilities import LoggedDisk
 from harness.api.machine import ClusterConfig
 from harness.history.history import Invocation
@@ -27,6 +26,8 @@ for value in sys.stdin.read().split():
 
 
 async def measure(directory: Path, count: int) -> None:
+    from harness.analysis.disk_log.search import find_copies  # numpy must start no thread before `enter`
+
     values = StoredValues()
     for element in range(count):
         values.encode(Invocation(f="append", args=("list-0", element)))

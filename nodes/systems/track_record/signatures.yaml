@@ -81,7 +81,8 @@ redis-log-trusted-after-a-failed-flush:
   cause: A replica that uses GTIDs deleted its relay log at a restart, and was promoted without the commits that it had
     confirmed but not yet applied.
   fix: No server option prevents this. A replica that uses file positions instead of GTIDs keeps its relay log.
-    `acked run 12b-mariadb-relay-log-flushed` tests this.
+    `acked run 12b-mariadb-relay-log-flushed` tests this. After a crash, such a replica may try to apply a transaction again,
+    which stops its replication.
 
 13f-mariadb-binlog-flush-fails:
   system: mariadb

@@ -1,14 +1,18 @@
 """Litestream's replica survives a disk loss, and is removed with its run."""
 
+import asyncio
 import os
 import subprocess
 import sys
 import time
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
+from harness import api
 from harness.batch import retention
+from nodes.systems.litestream import SqliteProgramClient
 
 STAND_IN = f"""#!{sys.executable} -IS
 import json, pathlib, sys, time
@@ -43,3 +47,10 @@ def test_a_killed_run_leaves_nothing_that_pruning_would_miss(tmp_path: Path) -> 
         assert time.monotonic() < deadline, "the run was not pruned"
         retention.remove(next(tmp_path.glob("runs/2*")))
         time.sleep(0.1)
+
+
+def test_a_killed_node_acknowledges_no_write() -> None:
+    machine = AsyncMock()
+    with pytest.raises(api.OperationFailed, match="is down"):
+        asyncio.run(SqliteProgramClient(machine, lambda: False).append("list-0", 1))
+    machine.run.assert_not_called()

@@ -22,7 +22,7 @@ from typing import Any, cast
 from msgspec.structs import replace
 
 from harness import files
-from harness.analysis.disk_log import planning, search
+from harness.analysis.disk_log import planning
 from harness.analysis.run_analysis import build_recorded_run, check_disk_log
 from harness.api import Cluster, NodeError, ReplicaGroup, Role, runbook
 from harness.api.capabilities import LoggedDisk
@@ -127,6 +127,8 @@ async def search_and_replay(run: RunContext, record: Record) -> None:
 
 
 async def _search(run: RunContext, original: RecordedRun) -> DiskLog:
+    from harness.analysis.disk_log import search  # it imports numpy, which is slow and starts threads
+
     origin_ns = run.clock.origin.monotonic_ns
     ends_ns = await together(disk.end_disk_log() for disk in _disks(run).values())
     changes = {node: _disks(run)[node].disk_changes() for node in run.nodes}

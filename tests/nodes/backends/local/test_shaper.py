@@ -60,7 +60,13 @@ async def each_fault(cluster: LocalCluster) -> None:
         assert await arrived(100) == NUMBERS, "the heal ends the backlog"
     await cluster.clog("key", [LINK])
     await send(PacketFaults())
-    assert (await cluster.held(), lines.seen) == ({LINK: 100}, [])
+
+    async def has_received_all() -> bool:  # the relay answers a call while frames still wait in its socket
+        return (await cluster.held()).get(LINK, 0) >= 100
+
+    await until(has_received_all, "the relay receives 100 packets")
+    held = await cluster.held()
+    assert (held, lines.seen) == ({LINK: 100}, []), (held, lines.seen)
     await cluster.unclog("key")
     assert await arrived(100) == NUMBERS
 

@@ -37,10 +37,9 @@ probe-table: install ## Print the probe's results for all systems (needs root)
 track-record: install ## Update the track record from the last `make databases`
 	$(RUN) tests.support.pages.track_record docs/explanation/track-record.md < runs/databases/batch.json
 
-# Without KVM, this takes up to three hours on two cores. A second call resumes.
-vm-report: install ## Update the report from virtual machines (needs root)
-	cd .. && .ci/vm .venv/bin/acked nightly .ci/matrix-vms.yaml --results runs/vm-report $(ARGS)
-	$(RUN) tests.support.pages.single_report runs/vm-report/latest docs/vm-report.html
+# If the plan ran in shards, merge them first. ARGS="DIRECTORY" selects another nightly run.
+vm-report: install ## Publish the report of the last `make nightly-vm`
+	$(RUN) tests.support.pages.single_report $(or $(ARGS),nightly/latest) docs/vm-report.html
 
 # ARGS="RUNS FIRST" sets the number of simulated runs and the first seed.
 black-box: install ## Print how verdicts differ with and without node events

@@ -8,6 +8,7 @@ import re
 import sys
 from collections.abc import Iterator
 from datetime import date
+from importlib import metadata
 from pathlib import Path
 
 import msgspec
@@ -39,7 +40,8 @@ def write(page: Path, printed: bytes) -> None:
 
 
 def _lines(result: TrackRecord) -> Iterator[str]:
-    yield f"These results were measured on {date.today()}, with `--repeat {result.repeat}`.\n"
+    release = metadata.version("acked")
+    yield f"These results were measured on {date.today()}, with Acked {release} and `--repeat {result.repeat}`.\n"
     yield f"| known issue | {' | '.join(_SHOWN)} |"
     yield "| --- |" + " --- |" * len(_SHOWN)
     catalogue = {path.stem: (path, known) for path, known in known_issues.catalogue()}

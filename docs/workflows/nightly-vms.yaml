@@ -1,5 +1,5 @@
 # An example plan for virtual machines. It runs as it is; add your own system under `systems`.
-# A run takes about a minute. The test cases that do not fit into the budget are deferred to later nightly runs.
+# The test cases that do not fit into the budget are deferred to later nightly runs.
 budget: 1h
 run_limit: 15m
 keep: {size: 300M}

@@ -39,7 +39,9 @@ NOT_RUN = {
     "acked nightly plan.yaml --name 412 --shard 2/4 --results shard-2": SHARDS,
     "acked merge shard-*": SHARDS,
     "docker build --tag acked .": IN_IMAGE_TEST,
-    'docker run --rm -it --privileged --stop-timeout 120 --volume "$PWD:/work" acked verify': IN_IMAGE_TEST,
+    'docker run --rm -it --privileged --stop-timeout 120 --volume "$PWD:/work" acked verify --quick': (
+        IN_IMAGE_TEST
+    ),
     "make test": "it runs the other tests",
 }
 

@@ -175,7 +175,8 @@ def test_a_scenario_finds_its_bug(name: str) -> None:
     edit("server.py", *BUGS[name])
     output = run(f"{VERIFY} --scenario {name} --no-shrink --set recovery_s=8", code=1)
     findings = json.loads(Path("runs/latest/batch.json").read_text())["findings"]
-    assert any(re.search("forbidden-loss|copies/ack", json.dumps(finding)) for finding in findings)
+    key = "disk-log/lost-in-replay" if name == "disk-log" else "forbidden-loss|copies/ack"
+    assert any(re.search(key, json.dumps(finding)) for finding in findings)
     assert roles_in_reports(output) == []
 
 

@@ -143,7 +143,7 @@ def _show_trade_offs(result: BatchResult, display: Display) -> None:
     if costs.rows:
         display.say("")
         display.say(trade_off_text.GUARANTEE)
-        width = max(map(len, costs.columns))
+        width = max(len(trade_off.mode) for trade_off in result.trade_offs)
         for trade_off in result.trade_offs:
             display.paragraph(f"{trade_off.mode:<{width}}  ", trade_off.guarantee)
         _show_table(costs, display)

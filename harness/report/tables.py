@@ -52,7 +52,8 @@ class Table(NamedTuple):
         return [*sorted(symbols), *self.notes]
 
 
-_ABSENT = Entry("-", legend=(f"- {NOT_APPLICABLE}",))
+_INAPPLICABLE = Entry("-", legend=(f"- {NOT_APPLICABLE}",))
+_UNSELECTED = Entry(".", legend=(". not selected, or in another shard",))
 
 _COUNTED_AS = {
     TestCaseState.ERROR: "ended in an error",
@@ -85,7 +86,7 @@ def losses(test_cases: Sequence[TestCaseResult]) -> Table:
     entries = {
         (case.row, case.column): _loss(case) for case in test_cases if case.row not in ("", PROBE, LATENCY)
     }
-    return _table("Writes lost", entries)
+    return _table("Writes lost", entries, missing=_UNSELECTED)
 
 
 def costs(trade_offs: Sequence[TradeOff]) -> Table:
@@ -126,9 +127,9 @@ def waits_for(probes: Sequence[ProbeAnswer]) -> Table:
     return table._replace(notes=(note,))
 
 
-def _table(title: str, entries: Mapping[tuple[str, str], Entry]) -> Table:
+def _table(title: str, entries: Mapping[tuple[str, str], Entry], missing: Entry = _INAPPLICABLE) -> Table:
     columns = tuple(dict.fromkeys(column for _, column in entries))
-    rows = {row: tuple(entries.get((row, column), _ABSENT) for column in columns) for row, _ in entries}
+    rows = {row: tuple(entries.get((row, column), missing) for column in columns) for row, _ in entries}
     return Table(title, columns, rows)
 
 
@@ -140,7 +141,7 @@ def _loss(test_case: TestCaseResult) -> Entry:
     if state is TestCaseState.WAITING:
         return Entry(_COUNTED_AS[state], test_case=test_case)
     if not state.counts and not lost:
-        return _ABSENT._replace(test_case=test_case)
+        return _INAPPLICABLE._replace(test_case=test_case)
     if state in (TestCaseState.NOT_RUN, TestCaseState.ERROR):
         return Entry(state.outcome, state.verdict if test_case.counts else None, test_case=test_case)
     symbols = {
@@ -149,7 +150,7 @@ def _loss(test_case: TestCaseResult) -> Entry:
         "* permitted by the mode": lost and state in (TestCaseState.PASSING, TestCaseState.FLAKY),
         "# known finding": state is TestCaseState.KNOWN,
         "~ passed on retry": state is TestCaseState.FLAKY,
-        _ABSENT.legend[0]: not state.counts,
+        _INAPPLICABLE.legend[0]: not state.counts,
     }
     legend = tuple(line for line, applies in symbols.items() if applies)
     text = ("unknown" if lost is None else str(lost)) + "".join(line[0] for line in legend)

@@ -14,7 +14,7 @@ from harness.batch.protocol import WithProtocol
 from harness.batch.records import JournalEntry
 from harness.batch.suite import PlannedRun
 from harness.cli.batch_output import summary_line
-from harness.record.batch_result import BatchResult
+from harness.record.batch_result import BatchResult, TestCaseResult, TestCaseState
 from harness.report import batch_report, batch_text, junit, markdown, tables
 from harness.scenario.builtin.matrix import Plan
 from harness.verdict import Verdict
@@ -134,6 +134,16 @@ def test_the_summary_line_and_the_tables_agree_with_the_runs(drawn):
     assert shown == {run.name: entries.get(ending, "not run") for run, ending in in_matrix}
     listed = [row[0] for row in batch_text.all_test_cases(result).rows if row[1]]
     assert sorted(listed) == sorted(run.test_case for run, _ in endings)
+
+
+def test_a_test_case_of_another_shard_is_not_called_inapplicable():
+    test_cases = [
+        TestCaseResult(name=row, row=row, column=mode, state=TestCaseState.NOT_RUN, headline="")
+        for row, mode in (("switchover", "async"), ("flush-fails", "sync"))
+    ]
+    table = tables.losses(test_cases)
+    assert [entry.text for entry in table.rows["switchover"]] == ["not run", "."]
+    assert table.legend == [". not selected, or in another shard"]
 
 
 @given(batches())

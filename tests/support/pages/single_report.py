@@ -9,6 +9,7 @@ from harness.record.batch_result import BATCH_FILE, BatchResult
 from harness.report import batch_report
 
 if __name__ == "__main__":
-    directory, page = map(Path, sys.argv[1:])
+    # The directory is usually the link `latest`, and the functions that read results follow no links.
+    directory, page = (Path(argument).resolve() for argument in sys.argv[1:])
     result = json_lines.read_record(directory / BATCH_FILE, BatchResult)
     page.write_text(batch_report.render(result, run_directory.info_of(directory), with_pages=()), "utf-8")

@@ -12,4 +12,6 @@ if __name__ == "__main__":
     # The directory is usually the link `latest`, and the functions that read results follow no links.
     directory, page = (Path(argument).resolve() for argument in sys.argv[1:])
     result = json_lines.read_record(directory / BATCH_FILE, BatchResult)
-    page.write_text(batch_report.render(result, run_directory.info_of(directory), with_pages=()), "utf-8")
+    report = batch_report.render(result, run_directory.info_of(directory), with_pages=())
+    # A merged report names the directory of each shard. The location of the checkout is not published.
+    page.write_text(report.replace(f"{Path.cwd()}/", ""), "utf-8")

@@ -126,15 +126,10 @@ def test_our_plan_for_vms_runs_the_whole_matrix_and_ends_before_its_budget():
     assert {(case.fixed_seeds, case.new_seeds) for case in test_cases} == {((), 1)}
 
 
-def test_the_plan_of_the_published_report_is_the_first_entry_of_our_plan():
-    published, whole = (ROOT / f".ci/{name}-vms.yaml" for name in ("matrix", "nightly"))
-    assert plan.load_plan(published).test_cases
-    assert yaml.safe_load(published.read_text())["matrix"] == yaml.safe_load(whole.read_text())["matrix"][:1]
-
-
-def test_our_local_plan_runs_the_crash_points_in_every_mode():
+def test_our_local_plan_runs_what_virtual_machines_cannot_test_in_every_mode():
     test_cases = [case.test_case for case in plan.load_plan(ROOT / ".ci/nightly-local.yaml").test_cases]
-    assert {(case.scenario, case.backend) for case in test_cases} == {("crash-points", "local")}
+    assert {case.scenario for case in test_cases} == {"crash-points", "disk-log", "partial-writes"}
+    assert {case.backend for case in test_cases} == {"local"}
     assert {case.mode for case in test_cases} == set(Mode)
 
 

@@ -325,5 +325,7 @@ def test_a_replica_that_takes_a_minute_to_clone_is_a_node():
         db=postgres("initdb --no-sync; echo host all,replication all all trust >>/tmp/data/pg_hba.conf"),
         copy=postgres("until pg_basebackup -h db -D /tmp/data -R -c fast --max-rate=350k; do sleep 1; done"),
     )
-    output = verify("compose.yaml", "postgresql://postgres@db/postgres", "--scenario=switchover", code=2)
+    # No deployment can run this scenario, so the command ends as soon as it has found the nodes.
+    output = verify("compose.yaml", "postgresql://postgres@db/postgres", "--scenario=switchover", code=64)
     assert "PostgreSQL nodes: copy, db (primary)" in output
+    assert "switchover cannot run" in output

@@ -259,6 +259,12 @@ def _tried(window: _Window) -> PreconditionResult:
         and window.end_ns(write) > window.from_ns
         and (write.forwarded_by in window.nodes or not window.went_elsewhere(write))
     ]
+    if window.observed.has_peers:
+        # A write from before the window may have reached the other nodes, so its acknowledgement proves no
+        # lack of copies. Such writes can occupy all clients of a node, and the period must then start after them.
+        writes = [
+            write for write in writes if write.call_ns >= window.from_ns or write.outcome is not Outcome.OK
+        ]
     if not writes:
         return window.fact(f"no client wrote to {window.who} {window.when}", met=False)
     first_ns = max(window.from_ns, min(write.call_ns for write in writes))

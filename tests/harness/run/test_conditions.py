@@ -72,6 +72,20 @@ def test_a_primary_is_tried_until_it_gives_up_or_steps_down(seen: list[Seen], me
     assert fact(TRIED, *seen).met is met
 
 
+@pytest.mark.parametrize(
+    ("seen", "met"),
+    [
+        pytest.param([ok(9, 40), in_vain(40, 90)], False, id="it acknowledges an earlier write late"),
+        pytest.param([ok(9, 15), in_vain(15, 90)], True, id="it blocks a later write for long enough"),
+        pytest.param([in_vain(9, 40), in_vain(40, 90)], True, id="it blocks an earlier write"),
+    ],
+)
+def test_a_peer_is_tried_until_it_has_had_time_to_acknowledge_a_new_write(
+    seen: list[Seen], met: bool
+) -> None:
+    assert fact(TRIED, *seen, *says("n1", Role.PEER)).met is met
+
+
 def test_the_fact_says_when_the_primary_gave_up() -> None:
     found = fact(TRIED, in_vain(10, 18), ok(18, 19), ok(19, 20))
     assert (found.waited_s, found.gave_up_s, found.stepped_down_s) == (10, 9, None)

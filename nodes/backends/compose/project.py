@@ -272,6 +272,7 @@ def _single_containers(config: Document) -> Iterator[tuple[str, Document]]:
                 for needed, how in service.get("depends_on", {}).items()
                 for replica in copies.get(needed, ())
             }
+            service |= _shared_namespaces(name, original, copies)
             if not service.get("network_mode", "").startswith(("none", "service:")):
                 service.pop("network_mode", None)
                 service["networks"] = {
@@ -282,6 +283,25 @@ def _single_containers(config: Document) -> Iterator[tuple[str, Document]]:
                     for network, options in service.get("networks", {"default": None}).items()
                 }
             yield new_name, service
+
+
+def _shared_namespaces(name: str, service: Document, copies: Mapping[str, list[str]]) -> dict[str, str]:
+    """Return the options with which a service joins the namespaces of another, with that service's new name.
+
+    As in Compose, a service joins the first container of a scaled service. Raises UsageError if there is none.
+    """
+    options = {}
+    for option in _NAMESPACES:
+        kind, _, owner = service.get(option, "").partition(":")
+        if kind != "service":
+            continue
+        if not copies.get(owner):
+            raise UsageError(
+                f"the service {name} has `{option}: service:{owner}`, but {owner} has no container. "
+                f"Give {owner} a replica, or leave out {name}."
+            )
+        options[option] = f"service:{copies[owner][0]}"
+    return options
 
 
 def _in_memory(config: Document) -> Iterator[tuple[str, Document]]:

@@ -49,6 +49,19 @@ def test_a_scaled_service_becomes_one_service_for_each_container():
     assert list(rewritten.document["services"]["app"]["depends_on"]) == ["db-1", "db-2"]
 
 
+def test_a_sidecar_joins_the_first_container_of_a_scaled_service():
+    sidecar = {"network_mode": "service:db", "pid": "service:db", "ipc": "shareable"}
+    rewritten = project.rewrite(config(db={"scale": 2}, sidecar=sidecar))
+    assert rewritten.services["sidecar"].host == "db-1"
+    options = rewritten.document["services"]["sidecar"]
+    assert [options[option] for option in sidecar] == ["service:db-1", "service:db-1", "shareable"]
+
+
+def test_a_sidecar_of_a_service_without_containers_is_refused():
+    with pytest.raises(UsageError, match="sidecar has `network_mode: service:db`, but db has no container"):
+        project.rewrite(config(db={"scale": 0}, sidecar={"network_mode": "service:db"}))
+
+
 def test_networks_are_private_and_keep_the_addresses_that_the_user_chose():
     given = config(
         a={"networks": {"own": None, "outside": None}, "ports": [{"published": "5432"}]},

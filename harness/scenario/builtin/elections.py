@@ -86,20 +86,16 @@ def _voter_crashes(timing: ScenarioTiming) -> Iterator[Step]:
         timing.require(writes_acknowledged(after="voters")),
         heal("winner"),
         *rejoin(timing, "winner"),
+        # The old primary usually wins. Without another election, each attempt would repeat the same roles.
+        *_replace_primary(timing, "last"),
     )
     yield Repeat(attempt, _attempts(timing, 6))
 
 
 def _majority_restarts(timing: ScenarioTiming) -> Iterator[Step]:
     """Raise the epoch by two elections before all nodes restart. Only kills are used, so no flush is tested."""
-    election = (
-        Inject("kill", "primary", name="old"),
-        timing.require(writes_acknowledged(since="old")),
-        heal("old"),
-        *rejoin(timing, "old"),
-    )
     yield timing.require(NEXT_WRITE)
-    yield Repeat(election, 2)
+    yield Repeat(_replace_primary(timing, "old"), 2)
     yield from _change_majorities(timing, Inject("kill"), 4)
 
 
@@ -119,6 +115,16 @@ def _longer_log_returns(timing: ScenarioTiming) -> Iterator[Step]:
     yield timing.require(NEXT_WRITE)
     yield Repeat(attempt, _attempts(timing, 3))
     yield from _change_majorities(timing, Inject("power-cut", otherwise="kill"), 3)
+
+
+def _replace_primary(timing: ScenarioTiming, name: str) -> tuple[Step, ...]:
+    """Return steps that kill the primary under `name`, and let it rejoin once a successor acknowledges writes."""
+    return (
+        Inject("kill", "primary", name=name),
+        timing.require(writes_acknowledged(since=name)),
+        heal(name),
+        *rejoin(timing, name),
+    )
 
 
 def _change_majorities(timing: ScenarioTiming, crash: Inject, times: int) -> Iterator[Step]:

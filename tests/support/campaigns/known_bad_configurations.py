@@ -47,7 +47,7 @@ STORE = (
     _bug("brief-failovers", Mode.QUORUM, "abandoned-write-is-acknowledged", loses=True),
     _bug("flush-fails", Mode.QUORUM, "fsync-error-swallowed"),
     _bug("flush-fails", Mode.QUORUM, "log-trusted-after-a-failed-flush"),
-    _bug("disk-fills", Mode.QUORUM, "short-write-acknowledged"),
+    _bug("disk-fills", Mode.QUORUM, "short-write-acknowledged", segment_kb=4),
     _bug("replica-disk-fails", Mode.SEMI_SYNC, "log-never-flushed", loses=True, failover="manual"),
     _bug("partial-writes", Mode.QUORUM, "short-write-acknowledged", segment_kb=4),
     _bug("record-damaged", Mode.QUORUM, "damage-taken-for-a-torn-tail", loses=True),

@@ -46,7 +46,7 @@ _BUGS = (
             ),
         ),
         where=Where(modes=(Mode.SEMI_SYNC_MEMORY,)),
-        needs=("flush-error", "kill"),
+        needs=("flaky", "flush-error", "kill", "power-cut"),
     ),
     Bug(
         name="alone-without-the-witness",

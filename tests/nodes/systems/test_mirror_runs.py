@@ -56,6 +56,35 @@ def test_the_matrix_finds_a_planted_bug(tmp_path: Path, bug: str) -> None:
     assert (run["verdict"], run["forbidden"] > 0) == ("failed", True), run
 
 
+FAILOVER_BEFORE_THE_REPAIR = """
+name: failover-before-the-repair
+system: mirror
+mode: semi_sync_memory
+steps:
+  - wait: {acknowledged: 50}
+  # Without a delay, the secondary is resynchronized before the next fault.
+  - {flaky: {delay_ms: 60}, target: all, as: delay}
+  - {flush-error: {}, target: replica, as: failed}
+  - {kill: {}, target: primary, as: old}
+  - {power-cut: {}, target: $failed, as: cut}
+  - heal: delay
+  - heal: failed
+  - heal: cut
+  - {wait: {successor: old}, within_s: 10, else: continue}
+  - heal: old
+  - sleep: 2
+"""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("bug", [None, "inconsistent-side-promoted"])
+def test_a_secondary_must_not_take_over_after_a_failed_flush(tmp_path: Path, bug: str | None) -> None:
+    (tmp_path / "scenario.yaml").write_text(FAILOVER_BEFORE_THE_REPAIR)
+    options = [f"--set=settings.bug={bug}"] if bug else []
+    result = acked("run", "scenario.yaml", *options, "--json", cwd=tmp_path, separate=True).json
+    assert (result["verdict"], result["lost"] > 0) == (("failed", True) if bug else ("passed", False))
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("bug", [bug for bug in BUGS if bug not in BY_THE_MATRIX])
 def test_fuzzing_finds_a_planted_bug(tmp_path: Path, bug: str) -> None:

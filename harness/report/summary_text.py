@@ -28,7 +28,8 @@ MOST_OUTAGES = 10
 """The text summary lists at most this many outages."""
 
 _DISK_MODELS = {
-    False: "ext4 with noauto_da_alloc, which is stricter than ext4's default (--set auto_da_alloc=true)",
+    False: "ext4 with noauto_da_alloc, which is stricter than ext4's default. "
+    "To use the default, add --set auto_da_alloc=true",
     True: "ext4 with its default, auto_da_alloc, which can hide a missing flush of a replaced file",
 }
 

@@ -259,15 +259,16 @@ def _tried(window: _Window) -> PreconditionResult:
         and window.end_ns(write) > window.from_ns
         and (write.forwarded_by in window.nodes or not window.went_elsewhere(write))
     ]
+    start_ns = window.from_ns
     if window.observed.has_peers:
         # A write from before the window may have reached the other nodes, so its acknowledgement proves no
-        # lack of copies. Such writes can occupy all clients of a node, and the period must then start after them.
-        writes = [
-            write for write in writes if write.call_ns >= window.from_ns or write.outcome is not Outcome.OK
-        ]
+        # lack of copies. Later writes can be queued behind it, so the period starts after that acknowledgement.
+        earlier = [write for write in writes if write.call_ns < start_ns and write.outcome is Outcome.OK]
+        start_ns = max(map(window.end_ns, earlier), default=start_ns)
+        writes = [write for write in writes if window.end_ns(write) > start_ns]
     if not writes:
         return window.fact(f"no client wrote to {window.who} {window.when}", met=False)
-    first_ns = max(window.from_ns, min(write.call_ns for write in writes))
+    first_ns = max(start_ns, min(write.call_ns for write in writes))
     waited_s = (max(map(window.end_ns, writes)) - first_ns) / 1e9
     # A window before the first fault is a warm-up, in which the usual latency is still changing.
     blocked_s = BLOCKED_LATENCIES * _usual_latency_s(window) if window.observed.injections else 0

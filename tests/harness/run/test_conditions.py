@@ -76,6 +76,7 @@ def test_a_primary_is_tried_until_it_gives_up_or_steps_down(seen: list[Seen], me
     ("seen", "met"),
     [
         pytest.param([ok(9, 40), in_vain(40, 90)], False, id="it acknowledges an earlier write late"),
+        pytest.param([ok(9, 40), in_vain(11, 90)], False, id="a later write is queued behind that write"),
         pytest.param([ok(9, 15), in_vain(15, 90)], True, id="it blocks a later write for long enough"),
         pytest.param([in_vain(9, 40), in_vain(40, 90)], True, id="it blocks an earlier write"),
     ],

@@ -86,7 +86,7 @@ def _voter_crashes(timing: ScenarioTiming) -> Iterator[Step]:
         timing.require(writes_acknowledged(after="voters")),
         heal("winner"),
         *rejoin(timing, "winner"),
-        # The old primary usually wins. Without another election, each attempt would repeat the same roles.
+        # In some servers, the old primary usually wins. Each attempt would then repeat the same roles.
         *_replace_primary(timing, "last"),
     )
     yield Repeat(attempt, _attempts(timing, 6))

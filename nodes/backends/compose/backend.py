@@ -328,7 +328,7 @@ class ComposeCluster(AddressSwitch):
         disk = disk_type(directory, self._config.disk_mb, auto_da_alloc=self._config.auto_da_alloc)
         host = self.containers[machine.name].service.host
         members = [container for container in self.containers.values() if container.service.host == host]
-        await machine.install(sorted(members, key=lambda member: member.name != host), engine, disk)
+        await machine.install(sorted(members, key=lambda member: member.service.depth), engine, disk)
 
     async def _write_project(self) -> None:
         """Move the project's volumes to the machines' disks, and write the Compose file that the engine uses."""

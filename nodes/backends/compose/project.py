@@ -63,6 +63,8 @@ class Service(Struct, frozen=True, kw_only=True):
     """The name of the container in the engine."""
     host: str
     """The service whose network namespace the container uses. This differs from `name` only for a sidecar."""
+    depth: int
+    """The length of the longest chain of containers whose namespaces this one joins. They must start first."""
     addresses: Mapping[str, str]
     """The IP address on each network."""
     aliases: frozenset[str]
@@ -98,9 +100,12 @@ def describe_exclusion(config: Document, refused: Collection[str]) -> str:
     excluded = [
         name for name, service in services.items() if {name, *_container_names(name, service)} & set(refused)
     ]
-    modes = {f"service:{name}" for name in excluded}
-    sidecars = [name for name, service in services.items() if service.get("network_mode") in modes]
-    excluded = list(dict.fromkeys((*excluded, *sidecars)))
+    while joining := [
+        name
+        for name, service in services.items()
+        if name not in excluded and any(owner in excluded for owner in _namespace_owners(service).values())
+    ]:
+        excluded += joining
     lines = ["To test the other services, save these lines as exclude.yaml, and add --compose exclude.yaml:"]
     lines += ["services:", *(f"  {name}: {{profiles: !override [excluded]}}" for name in excluded)]
     for name in sorted(services.keys() - excluded):
@@ -261,6 +266,7 @@ def _container_names(name: str, service: Document) -> list[str]:
 def _single_containers(config: Document) -> Iterator[tuple[str, Document]]:
     """Yield a service for each container. All containers of a scaled service keep its name as an alias."""
     copies = {name: _container_names(name, service) for name, service in config["services"].items()}
+    _refuse_ambiguous_names(copies)
     for name, original in config["services"].items():
         for number, new_name in enumerate(copies[name], 1):
             service = {key: copy.deepcopy(value) for key, value in original.items() if key not in _DROPPED}
@@ -272,6 +278,8 @@ def _single_containers(config: Document) -> Iterator[tuple[str, Document]]:
                 for needed, how in service.get("depends_on", {}).items()
                 for replica in copies.get(needed, ())
             }
+            if "links" in service:
+                service["links"] = list(_links(service, copies))
             service |= _shared_namespaces(name, original, copies)
             if not service.get("network_mode", "").startswith(("none", "service:")):
                 service.pop("network_mode", None)
@@ -285,16 +293,41 @@ def _single_containers(config: Document) -> Iterator[tuple[str, Document]]:
             yield new_name, service
 
 
+def _refuse_ambiguous_names(copies: Mapping[str, list[str]]) -> None:
+    """Raise UsageError if a service has the name that Acked gives to a container of a scaled service."""
+    for name, containers in copies.items():
+        for container in containers:
+            if container != name and container in copies:
+                raise UsageError(
+                    f"the service {container} has the name that Acked gives to a container of the scaled "
+                    f"service {name}. Rename one of the two services."
+                )
+
+
+def _links(service: Document, copies: Mapping[str, list[str]]) -> Iterator[str]:
+    """Yield a link to each container of each linked service, under the alias of the original link."""
+    for link in service["links"]:
+        target, _, alias = link.partition(":")
+        for container in copies.get(target, ()):
+            yield f"{container}:{alias or target}"
+
+
+def _namespace_owners(service: Document) -> dict[str, str]:
+    """Return the name of the other service for each option with which a service joins a namespace."""
+    return {
+        option: service[option].removeprefix("service:")
+        for option in _NAMESPACES
+        if service.get(option, "").startswith("service:")
+    }
+
+
 def _shared_namespaces(name: str, service: Document, copies: Mapping[str, list[str]]) -> dict[str, str]:
     """Return the options with which a service joins the namespaces of another, with that service's new name.
 
     As in Compose, a service joins the first container of a scaled service. Raises UsageError if there is none.
     """
     options = {}
-    for option in _NAMESPACES:
-        kind, _, owner = service.get(option, "").partition(":")
-        if kind != "service":
-            continue
+    for option, owner in _namespace_owners(service).items():
         if not copies.get(owner):
             raise UsageError(
                 f"the service {name} has `{option}: service:{owner}`, but {owner} has no container. "
@@ -353,6 +386,11 @@ def _free_addresses(subnet: IPv4Network, taken: Collection[str]) -> Iterator[str
     return (address for address in map(str, subnet.hosts()) if address not in taken)
 
 
+def _depth(name: str, services: Mapping[str, Document]) -> int:
+    owners = _namespace_owners(services[name]).values()
+    return max((1 + _depth(owner, services) for owner in owners), default=0)
+
+
 def _describe(name: str, services: Mapping[str, Document]) -> Service:
     service = services[name]
     host = name
@@ -365,6 +403,7 @@ def _describe(name: str, services: Mapping[str, Document]) -> Service:
         name=name,
         container=service["container_name"],
         host=host,
+        depth=_depth(name, services),
         addresses={network: member["ipv4_address"] for network, member in networks.items()},
         aliases=frozenset(
             map(str.lower, (name, service["container_name"], service.get("hostname", name), *aliases))

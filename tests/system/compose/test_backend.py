@@ -98,6 +98,19 @@ def test_a_durable_server_passes_under_the_faults_that_it_tolerates_and_its_pass
     ] == []
 
 
+def test_services_can_join_a_sidecar_and_link_to_a_scaled_service():
+    idle = {"image": "acked-example", "command": "sleep 1d", "init": True}
+    sidecar = idle | {"network_mode": "service:db"}
+    write_compose(
+        db=redis(links=["cache:store"]),
+        cache=idle | {"scale": 2},
+        sidecar=sidecar,
+        agent=sidecar | {"pid": "service:sidecar"},
+    )
+    run_scenarios(write_scenario("crashes", {"kill": {}}, {"power-cut": {}}), code=0)
+    assert result_of("crashes")["verdict"] == "passed"
+
+
 def test_a_flush_error_reaches_the_server_and_the_verdict_says_whether_it_recovered():
     """Redis exits after a failed flush. It can restart only while the kernel still caches the unwritten page."""
     write_compose(db=redis())

@@ -132,10 +132,9 @@ def test_every_refusal_shows_how_to_leave_out_the_service(options, problem):
         "db": image,
         "app": image | options,
         "sidecar": image | {"network_mode": "service:app"},
+        "agent": image | {"pid": "service:sidecar"},
         "proxy": image | {"links": ["app:web", "db"]},
     }
-    if "deploy" in options:
-        del services["sidecar"]
     secrets = {"dump": {"file": "large/dump"}}
     Path("compose.yaml").write_text(json.dumps({"services": services, "secrets": secrets}))
     with pytest.raises((UsageError, MissingError), match=problem) as refusal:

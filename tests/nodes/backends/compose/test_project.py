@@ -57,6 +57,23 @@ def test_a_sidecar_joins_the_first_container_of_a_scaled_service():
     assert [options[option] for option in sidecar] == ["service:db-1", "service:db-1", "shareable"]
 
 
+def test_a_link_to_a_scaled_service_reaches_each_container():
+    rewritten = project.rewrite(config(db={"scale": 2}, cache={}, app={"links": ["db:sql", "cache"]}))
+    assert rewritten.document["services"]["app"]["links"] == ["db-1:sql", "db-2:sql", "cache:cache"]
+
+
+@pytest.mark.parametrize("options", [{}, {"network_mode": "service:db"}])
+def test_a_service_with_the_name_of_a_scaled_container_is_refused(options):
+    with pytest.raises(UsageError, match=r"the service db-1 has the name .* scaled service db\. Rename"):
+        project.rewrite(config(**{"db": {"scale": 2}, "db-1": options}))
+
+
+def test_a_container_is_deeper_than_those_whose_namespaces_it_joins():
+    agent = {"network_mode": "service:db", "pid": "service:manager"}
+    rewritten = project.rewrite(config(agent=agent, db={}, manager={"network_mode": "service:db"}))
+    assert [service.depth for service in rewritten.services.values()] == [2, 0, 1]
+
+
 def test_a_sidecar_of_a_service_without_containers_is_refused():
     with pytest.raises(UsageError, match="sidecar has `network_mode: service:db`, but db has no container"):
         project.rewrite(config(db={"scale": 0}, sidecar={"network_mode": "service:db"}))

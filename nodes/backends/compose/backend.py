@@ -177,7 +177,7 @@ class ComposeCluster(AddressSwitch):
             *inputs.project.gateways.values(),
             *(ip for proxy in proxies for ip in proxy.service.addresses.values()),
         }
-        addresses = {name: set(self.resolve(name)[0].service.addresses.values()) for name in self.machines}
+        addresses = {name: set(self._container_of(name).service.addresses.values()) for name in self.machines}
         await self._create_table({**addresses, CLIENTS: clients.difference(*addresses.values())})
         if why := why_no_ext4(engine.directory):
             raise MissingError(f"Acked cannot put the data on a disk that loses power: {why}")
@@ -316,6 +316,14 @@ class ComposeCluster(AddressSwitch):
                 f"the {purpose} command removed or recreated a container, so Acked cannot cut that container's "
                 "power. The command must only configure the containers that Acked has started."
             )
+
+    def _container_of(self, machine: str) -> Container:
+        """Return the container after which a machine is named. Raises UsageError, also for a mere alias."""
+        matches = self.resolve(machine)
+        if machine not in self.containers:
+            names = ", ".join(match.name for match in matches)
+            raise UsageError(f'in `compose.nodes` or `compose.others`, replace "{machine}" with {names}.')
+        return self.containers[machine]
 
     async def _install(self, machine: ContainerMachine) -> None:
         """Give a machine its disk, and all containers that share its network namespace."""

@@ -107,8 +107,10 @@ def test_services_can_join_a_sidecar_and_link_to_a_scaled_service():
         sidecar=sidecar,
         agent=sidecar | {"pid": "service:sidecar"},
     )
-    run_scenarios(write_scenario("crashes", {"kill": {}}, {"power-cut": {}}), code=0)
-    assert result_of("crashes")["verdict"] == "passed"
+    refusal = run_scenarios(write_scenario("alias", compose={**KNOWN, "others": ["cache"]}), code=3)
+    assert 'replace "cache" with cache-1, cache-2.' in " ".join(refusal.split())
+    deployment = {**KNOWN, "others": ["cache-1", "cache-2"]}
+    run_scenarios(write_scenario("crashes", {"kill": {}}, {"power-cut": {}}, compose=deployment), code=0)
 
 
 def test_a_flush_error_reaches_the_server_and_the_verdict_says_whether_it_recovered():

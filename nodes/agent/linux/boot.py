@@ -42,6 +42,9 @@ Wait = Callable[[], Awaitable[object]]
 Launch = Callable[[str, int, int], Awaitable[Wait]]
 """Starts a PID 1 in new namespaces, given a host name and the descriptors of the control socket and the log."""
 
+OnOrphanExit = Callable[[int], None]
+"""Receives the status of each failed process that had outlived its parent, such as a daemon."""
+
 
 class Child(NamedTuple):
     """A process with its pid inside the machine. `status` is its exit code, or -N if signal N killed it."""
@@ -62,8 +65,6 @@ class Boot:
         self.pid = pid
         self.root = Path(f"/proc/{pid}/root")
         self.ending = False
-        self.on_orphan_exit: Callable[[int], None] = lambda status: None
-        """Receives the status of each failed process that had outlived its parent, such as a daemon."""
         self.pid_namespace = Path(f"/proc/{pid}/ns/pid").stat().st_ino
         self._environment = {"PATH": search_path(), "HOME": str(home), "LANG": "C.UTF-8"}
         self._environment["PYTHONDONTWRITEBYTECODE"] = "1"  # a server may be a script in the user's directory
@@ -72,6 +73,10 @@ class Boot:
         self._ids = itertools.count(1)
         self._replies: dict[int, asyncio.Future[Mapping[str, Any]]] = {}
         self._exits: dict[int, asyncio.Future[int]] = {}
+        self._orphan_listeners: list[OnOrphanExit] = [lambda status: None]
+        """The listeners in the order in which their processes have started. Only the last one is called."""
+        self._pending_orphan_listeners: dict[int, OnOrphanExit] = {}
+        """The listeners of the processes whose start PID 1 has not yet confirmed, by the id of the request."""
         self._pidfd = kernel.open_process(pid)
         self.network = os.open(f"/proc/{pid}/ns/net", os.O_RDONLY | os.O_CLOEXEC)
         asyncio.get_running_loop().add_reader(control.fileno(), self._read)
@@ -82,20 +87,32 @@ class Boot:
         return self._control.fileno() >= 0
 
     async def spawn(
-        self, argv: Sequence[str], env: Mapping[str, str], stdio: Sequence[int], *, supervised: bool
+        self,
+        argv: Sequence[str],
+        env: Mapping[str, str],
+        stdio: Sequence[int],
+        *,
+        on_orphan_exit: OnOrphanExit | None,
     ) -> Child:
         """Start a process in a new process group; raises NodeError. Cancelling this call kills the process.
 
         The process inherits only the descriptors `stdio`. Its environment is PATH, HOME, LANG,
         PYTHONDONTWRITEBYTECODE and `env`.
+
+        The process is supervised if `on_orphan_exit` is given. That function is in use from the start of this
+        process to the start of the next supervised one, so it may be called before this call returns.
         """
+        supervised = on_orphan_exit is not None
         request = {"argv": list(argv), "env": {**self._environment, **env}, "supervised": supervised}
-        task = asyncio.create_task(self._spawn(request, stdio))
+        task = asyncio.create_task(self._spawn(request, stdio, on_orphan_exit))
         try:
             return await asyncio.shield(task)
         except asyncio.CancelledError:
             with suppress(NodeError):  # the process never started, or the machine is off
-                await self.signal(-(await task).pid, signal.SIGKILL)
+                child = await task
+                if on_orphan_exit is not None:
+                    self._orphan_listeners.remove(on_orphan_exit)
+                await self.signal(-child.pid, signal.SIGKILL)
             raise
 
     async def signal(self, to: int, number: int) -> None:
@@ -129,17 +146,22 @@ class Boot:
         """Return the error to raise for a request that arrives after the machine has stopped."""
         return NodeError(f"{self.name} {'has no power' if self.ending else 'is gone: its PID 1 exited'}")
 
-    async def _spawn(self, request: dict[str, Any], fds: Sequence[int]) -> Child:
+    async def _spawn(
+        self, request: dict[str, Any], fds: Sequence[int], on_orphan_exit: OnOrphanExit | None
+    ) -> Child:
         number = next(self._ids)
         # Register the future before sending the request, because the process may exit before the reply is read.
         status = asyncio.get_running_loop().create_future()
         self._exits[number] = status
+        if on_orphan_exit is not None:
+            self._pending_orphan_listeners[number] = on_orphan_exit
         try:
             reply = await self._request(number, request, fds)
             if "error" in reply:
                 raise NodeError(f"{self.name}: cannot start {request['argv'][0]}: {reply['error']}")
         except BaseException:
             self._exits.pop(number, None)
+            self._pending_orphan_listeners.pop(number, None)
             raise
         return Child(reply["pid"], status)
 
@@ -176,8 +198,11 @@ class Boot:
                     if (status := self._exits.pop(message["id"], None)) is not None:
                         status.set_result(message["exit"])
                 elif "orphan" in message:
-                    self.on_orphan_exit(message["orphan"])
+                    self._orphan_listeners[-1](message["orphan"])
                 else:
+                    # Add the listener here, because the next message may report the crash of a new daemon.
+                    if "pid" in message and message["id"] in self._pending_orphan_listeners:
+                        self._orphan_listeners.append(self._pending_orphan_listeners.pop(message["id"]))
                     reply = self._replies.get(message["id"])
                     if reply is not None and not reply.done():
                         reply.set_result(message)
@@ -298,9 +323,9 @@ async def spawn(
     stdin: bytes,
     pipes: Sequence[OutputPipe],
     *,
-    supervised: bool,
+    on_orphan_exit: OnOrphanExit | None = None,
 ) -> Child:
-    """Start a process whose standard output and error go to the two `pipes`; raises NodeError."""
+    """Call `Boot.spawn` for a process whose standard output and error go to the two `pipes`; raises NodeError."""
     try:
         # Pass the input in a memory file, because a pipe would need a separate task to feed it.
         with open(kernel.memory_file() if stdin else os.devnull, "w+b") as source:  # noqa: ASYNC230, PTH123
@@ -308,7 +333,7 @@ async def spawn(
             source.flush()
             os.lseek(source.fileno(), 0, os.SEEK_SET)
             stdio = (source.fileno(), pipes[0].write_end, pipes[1].write_end)
-            return await boot.spawn(argv, env, stdio, supervised=supervised)
+            return await boot.spawn(argv, env, stdio, on_orphan_exit=on_orphan_exit)
     finally:
         for pipe in pipes:
             os.close(pipe.write_end)
@@ -328,7 +353,7 @@ async def run_command(
     stdout_pipe = OutputPipe(stdout.extend)
     stderr_pipe = OutputPipe(stderr.extend)
     try:
-        child = await spawn(boot, argv, env, stdin, (stdout_pipe, stderr_pipe), supervised=False)
+        child = await spawn(boot, argv, env, stdin, (stdout_pipe, stderr_pipe))
         try:
             finished, _ = await asyncio.wait([child.status], timeout=timeout_s)
         finally:

@@ -46,10 +46,11 @@ class _Supervised:
     """A supervised process. `expect_exit` marks any exit as expected, and `expect_kill` only one by SIGKILL."""
 
     boot: Boot
-    pid: int
-    pipes: Sequence[OutputPipe]
     oom_kills: int
     """The host's count of processes killed for lack of memory, when this process started."""
+    pipes: Sequence[OutputPipe] = ()
+    pid: int = field(init=False)
+    """This is unset until PID 1 has answered, so the handlers of output and of orphans must not read it."""
     signals: set[int] = field(default_factory=set)
     """The signals that Acked has sent to the process."""
     expect_kill: bool = False
@@ -82,17 +83,18 @@ class Supervisor:
     async def start(self, number: int, name: str, argv: Sequence[str], env: Mapping[str, str]) -> None:
         """Start a supervised process; raises NodeError."""
         boot = self._hardware.powered_boot()
-        pipes = [OutputPipe(partial(self._on_output, number, stream)) for stream in range(2)]
+        process = _Supervised(boot, shortages.count_oom_kills())
+        process.pipes = [OutputPipe(partial(self._on_output, number, process, stream)) for stream in range(2)]
+        on_orphan_exit = partial(self._on_orphan_exit, number, process)
         try:
-            child = await spawn(boot, argv, env, b"", pipes, supervised=True)
+            child = await spawn(boot, argv, env, b"", process.pipes, on_orphan_exit=on_orphan_exit)
         except BaseException:
-            for pipe in pipes:
+            for pipe in process.pipes:
                 pipe.close()
             self._emit({"event": "exit", "process": number, "status": KILLED, "unexpected": False})
             raise
-        process = _Supervised(boot, child.pid, pipes, shortages.count_oom_kills())
+        process.pid = child.pid
         self._running[number] = self._by_name[name] = process
-        boot.on_orphan_exit = partial(self._on_orphan_exit, number, process)
         child.status.add_done_callback(lambda status: self._on_exit(number, status.result()))
 
     async def stop(self, number: int, grace_s: float) -> None:
@@ -262,12 +264,12 @@ class Supervisor:
                 )
             await asyncio.sleep(0.001)
 
-    def _on_output(self, number: int, stream: int, data: bytes) -> None:
+    def _on_output(self, number: int, process: _Supervised, stream: int, data: bytes) -> None:
         event = {"event": "output", "process": number, "stream": stream, "data": data}
         if self._losing_power:
             event["losing_power"] = True
-        elif _ABOUT_A_CRASH.search(data) and number in self._running:
-            event["shortage"] = self._find_shortage(self._running[number], was_killed=False)
+        elif _ABOUT_A_CRASH.search(data) and process.boot.running:
+            event["shortage"] = self._find_shortage(process, was_killed=False)
         self._emit(event)
 
     def _on_exit(self, number: int, status: int) -> None:

@@ -14,7 +14,7 @@ from nodes.agent.linux.processes import Supervisor
 class LastWords:
     """A boot whose process prints until a signal comes. The event loop gets no turn to read that."""
 
-    async def spawn(self, argv: object, env: object, stdio: tuple[int, int, int], **_: bool) -> Child:
+    async def spawn(self, argv: object, env: object, stdio: tuple[int, int, int], **_: object) -> Child:
         self.outputs = [os.dup(fd) for fd in stdio[1:]]
         return Child(2, asyncio.get_running_loop().create_future())
 

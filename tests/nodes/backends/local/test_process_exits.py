@@ -3,6 +3,8 @@
 import asyncio
 import os
 import signal
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -85,6 +87,10 @@ def test_a_process_that_is_stopped_on_purpose_or_awaited_is_no_unexpected_exit(t
     on_cluster(by_us, tmp_path, machines=1)
 
 
+CRASH_AS_ORPHAN = "while kill -0 $0 2>/dev/null; do sleep 0.1; done; echo orphaned; kill -ABRT $$"
+"""A script that waits until the process `$0`, which is its parent, has ended, and then aborts."""
+
+
 async def hidden_crashes(cluster: LocalCluster, unexpected_exits: list[UnexpectedExit]) -> None:
     n1 = cluster.machines["n1"]
     lines = Lines()
@@ -94,8 +100,7 @@ async def hidden_crashes(cluster: LocalCluster, unexpected_exits: list[Unexpecte
     await stopping.stop(grace_s=60)
     await n1.start("supervisor", ["sh", "-c", "sh -c 'kill -SEGV $$'; sleep 60"])
     await until(lambda: len(unexpected_exits) == 2, "the child's crash is reported")
-    daemon = "while kill -0 $0 2>/dev/null; do sleep 0.1; done; kill -ABRT $$"
-    await n1.start("daemon", ["sh", "-c", 'sh -c "$0" $$ &', daemon])
+    await n1.start("daemon", ["sh", "-c", 'sh -c "$0" $$ &', CRASH_AS_ORPHAN])
     await until(lambda: len(unexpected_exits) == 3, "the daemon's crash is reported")
     panic = r"printf 'panic: x\n\ngoroutine 1 [running]:\nmain.main()\n' >&2; exit 2"
     await n1.start("wrapper", ["sh", "-c", 'sh -c "$0"; sleep 60', panic])
@@ -105,11 +110,90 @@ async def hidden_crashes(cluster: LocalCluster, unexpected_exits: list[Unexpecte
         ("supervisor", "SIGSEGV", True),
         ("daemon", "SIGABRT", True),
         ("wrapper", "panic", True),
-    ]
+    ], unexpected_exits
 
 
 def test_a_crash_is_reported_during_a_shutdown_under_a_supervisor_and_in_a_daemon(tmp_path: Path) -> None:
     on_cluster(hidden_crashes, tmp_path, machines=1)
+
+
+@contextmanager
+def unread_replies(machine: LocalMachine) -> Iterator[None]:
+    """Leave the messages of a machine's PID 1 unread for a while, as a busy harness does."""
+    running_boot = machine.service.hardware.powered_boot()
+    control = running_boot._control.fileno()
+    loop = asyncio.get_running_loop()
+    loop.remove_reader(control)
+    try:
+        yield
+    finally:
+        loop.add_reader(control, running_boot._read)
+
+
+async def early_daemon_crashes(cluster: LocalCluster, unexpected_exits: list[UnexpectedExit]) -> None:
+    n1 = cluster.machines["n1"]
+    for name in ("first", "second"):
+        lines = Lines()
+        argv = ["sh", "-c", 'sh -c "$0" $$ &', CRASH_AS_ORPHAN]
+        with unread_replies(n1):
+            starting = asyncio.create_task(n1.start(name, argv, on_line=lines))
+            await lines.wait_for(b"orphaned")
+            await until(nobody_on(n1), "the daemon has crashed")
+        await starting
+        await until(lambda: any(ending.child for ending in unexpected_exits), "the crash is reported")
+        crashes = [(ending.process, ending.crashed_by) for ending in unexpected_exits if ending.child]
+        assert crashes == [(name, "SIGABRT")], unexpected_exits
+        unexpected_exits.clear()
+
+
+def test_a_daemon_that_crashes_before_its_start_returns_is_reported_under_its_own_name(
+    tmp_path: Path,
+) -> None:
+    on_cluster(early_daemon_crashes, tmp_path, machines=1)
+
+
+async def cancelled_start(cluster: LocalCluster, unexpected_exits: list[UnexpectedExit]) -> None:
+    n1 = cluster.machines["n1"]
+    daemon = "until [ -e /run/crash ]; do sleep 0.1; done; kill -ABRT $$"
+    parent = await n1.start("daemon", ["sh", "-c", 'sh -c "$0" &', daemon])
+    await parent.wait()
+    lines = Lines()
+    with unread_replies(n1):
+        starting = asyncio.create_task(
+            n1.start("cancelled", ["sh", "-c", "echo up; sleep 60"], on_line=lines)
+        )
+        await lines.wait_for(b"up")
+        starting.cancel()
+    await asyncio.wait([starting])
+    await n1.run(["touch", "/run/crash"])
+    await until(lambda: bool(unexpected_exits), "the crash is reported")
+    assert [ending.process for ending in unexpected_exits] == ["daemon"], unexpected_exits
+
+
+def test_the_crash_of_a_daemon_is_not_attributed_to_a_cancelled_start(tmp_path: Path) -> None:
+    on_cluster(cancelled_start, tmp_path, machines=1)
+
+
+async def reports_on_a_full_disk(cluster: LocalCluster, unexpected_exits: list[UnexpectedExit]) -> None:
+    n1 = cluster.machines["n1"]
+    await n1.run(["sh", "-c", 'cat /dev/zero >"$0/file"', n1.directory])
+    report = "echo 'server process (PID 9) was terminated by signal 6'; exec sleep 60"
+    with unread_replies(n1):
+        starting = asyncio.create_task(n1.start("early", ["sh", "-c", report]))
+        await until(lambda: len(unexpected_exits) == 1, "the first crash is reported")
+    await starting
+    daemon = f"until [ -e /run/crash ]; do sleep 0.1; done; {report}"
+    parent = await n1.start("daemon", ["sh", "-c", 'sh -c "$0" &', daemon])
+    await parent.wait()
+    await n1.run(["touch", "/run/crash"])
+    await until(lambda: len(unexpected_exits) == 2, "the second crash is reported")
+    assert [ending.process for ending in unexpected_exits] == ["early", "daemon"], unexpected_exits
+    assert all("disk_mb" in ending.shortage for ending in unexpected_exits), unexpected_exits
+
+
+@pytest.mark.needs("power cuts")
+def test_a_full_disk_is_measured_for_a_crash_report_during_a_start_and_from_a_daemon(tmp_path: Path) -> None:
+    on_cluster(reports_on_a_full_disk, tmp_path, machines=1)
 
 
 async def full_disk(cluster: LocalCluster, unexpected_exits: list[UnexpectedExit]) -> None:
@@ -197,9 +281,9 @@ def test_a_machine_whose_pid_1_crashes_is_reported_once_and_torn_down(tmp_path: 
 
 
 async def stuck_machine(cluster: LocalCluster) -> None:
-    boot._ANSWER_S = 0.2
     n1 = cluster.machines["n1"]
     await n1.start("store", ["sleep", "60"])
+    boot._ANSWER_S = 0.2
     os.kill(init_of(n1), signal.SIGSTOP)
     await raises_node_error(n1.run(["true"]), "n1: its PID 1 did not answer within 0.2 s")
     await asyncio.wait_for(cluster.down(), 60)

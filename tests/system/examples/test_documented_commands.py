@@ -22,7 +22,7 @@ PAGES = {
 }
 
 INSTALLS = "it installs packages on the host, as `make test-system` has done before this test"
-SHARDS = "tests/harness/cli/commands/test_merge.py runs it with all four shards"
+SHARDS = "tests/harness/cli/commands/merge/test_merged_results.py runs it with all four shards"
 IN_IMAGE_TEST = "tests/system/packaging/test_image.py builds and runs the image without a registry"
 NOT_RUN = {
     "make install install-databases": INSTALLS,

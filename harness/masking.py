@@ -228,6 +228,18 @@ def withhold() -> Iterator[None]:
         _withheld.clear()
 
 
+@contextlib.contextmanager
+def reveal() -> Iterator[None]:
+    """Restore the withheld variables during a block, which must not let the event loop run."""
+    restored = _withheld.keys() - os.environ.keys()
+    os.environ.update({name: _withheld[name] for name in restored})
+    try:
+        yield
+    finally:
+        for name in restored & _withheld.keys():
+            del os.environ[name]
+
+
 def read_original() -> Mapping[str, str]:
     """Return the environment with the withheld variables restored. The user's own programs are run with it."""
     return {**_withheld, **os.environ}

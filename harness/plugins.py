@@ -22,6 +22,7 @@ from importlib.machinery import PathFinder
 from pathlib import Path
 from typing import Any, ClassVar, NamedTuple, TypeGuard, TypeVar
 
+from harness import masking
 from harness.errors import AckedError, PluginError, SettingError, UsageError
 from harness.installation import pip_command
 from harness.text import suggest
@@ -120,14 +121,14 @@ def load(base: type[P], name: str) -> type[P]:
 
 
 def make(base: type[P], name: str, *arguments: object) -> P:
-    """Load a plugin's class and call it with the arguments.
+    """Load a plugin's class and call it with the arguments. It sees the user's environment, even during a run.
 
     Raises UsageError for a missing or misspelled member, SettingError if the class rejects its options, and
     PluginError for any other exception.
     """
     maker = load(base, name)
     kind = f"{GROUPS[base.entry_point_group]} {name}"
-    with translate_errors(f"{kind} cannot be created"):
+    with translate_errors(f"{kind} cannot be created"), masking.reveal():
         instance = maker(*arguments)
         if mistake := _mistake_in_attributes(instance):
             raise UsageError(f"{kind} {mistake}")

@@ -1,10 +1,15 @@
 """Secrets are masked by their context and by their value, and nothing else is."""
 
 import json
+import os
+from collections.abc import Mapping
+from typing import Any
 
 import pytest
 
-from harness import masking
+from faults.process import Kill
+from harness import masking, plugins
+from harness.api.fault import Fault
 from harness.masking import Mask
 
 MASKED_NAMES = """masterauth requirepass tls-key-file-pass tls-client-key-file-pass ssl_passphrase_command
@@ -100,3 +105,19 @@ def test_a_known_secret_is_masked_wherever_it_is_quoted(monkeypatch: pytest.Monk
         "system": "redis",
         "command": "x ***",
     }
+
+
+def test_a_plugin_that_is_created_during_a_run_can_read_the_environment(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    class Reader(Kill):
+        def __init__(self, options: Mapping[str, Any]) -> None:
+            super().__init__(options)
+            self.bug = os.environ["MY_BUG"]
+
+    monkeypatch.setenv("MY_BUG", "no-flush")
+    monkeypatch.setattr(plugins, "load", lambda base, name: Reader)
+    with masking.withhold():
+        assert vars(plugins.make(Fault, "mine", {}))["bug"] == "no-flush"
+        assert "MY_BUG" not in os.environ
+    assert os.environ["MY_BUG"] == "no-flush"

@@ -5,6 +5,7 @@ With `--json`, exactly one JSON object is written to standard output, even after
 
 import ast
 import contextlib
+import difflib
 import errno
 import functools
 import importlib
@@ -21,7 +22,7 @@ import click
 from harness import host
 from harness.cli import help_text
 from harness.errors import AckedError, UsageError
-from harness.text import escape_invisible
+from harness.text import escape_invisible, listed
 from harness.verdict import ExitCode, Verdict
 
 _GROUPS = {
@@ -33,6 +34,9 @@ _GROUPS = {
 
 _BAD_PATH = (errno.EACCES, errno.ELOOP, errno.ENAMETOOLONG)
 """Errors that are reported as usage errors, because they indicate an unusable path."""
+
+_TYPO_SIMILARITY = 0.85
+"""Another command's option counts as a misspelling of one that is this similar, as `--seeds` is of `--seed`."""
 
 _NO_THREADS = {"OPENBLAS_NUM_THREADS": "1"}
 """Stops numpy from starting threads, because a multithreaded process cannot safely call unshare(2) or fork(2)."""
@@ -155,12 +159,31 @@ def interrupted(args: Sequence[str]) -> int:
 
 
 def _describe_usage_error(error: click.ClickException) -> str:
-    # The other commands that run scenarios have these two options, so users try them with `acked run` too.
-    option = error.option_name if isinstance(error, click.NoSuchOption) else ""
-    context = error.ctx if isinstance(error, click.UsageError) else None
-    if option in ("--mode", "--nodes") and context and context.info_name == "run":
-        return f"This command has no option {option}. Use --set {option[2:]}=VALUE."
-    return error.format_message()
+    """Return click's message, unless the user has given an option that belongs to another command."""
+    if not (isinstance(error, click.NoSuchOption) and error.ctx):
+        return error.format_message()
+    option = error.option_name
+    is_run = error.ctx.info_name == "run"
+    message = f"This command has no option {option}."
+    if is_run and option in ("--mode", "--nodes"):
+        return f"{message} Use --set {option[2:]}=VALUE."
+    owners = [name for name in cli.commands if option in _options_of(cli.get_command(error.ctx, name))]
+    if not owners:
+        return error.format_message()
+    if similar := difflib.get_close_matches(
+        option, _options_of(error.ctx.command), n=1, cutoff=_TYPO_SIMILARITY
+    ):
+        message += f" Did you mean {similar[0]}?"
+    message += f" {option} is an option of {listed([f'`acked {name}`' for name in owners])}."
+    if is_run and "verify" in owners:
+        message += " To use it with a scenario file, run `acked verify FILE`."
+    return message
+
+
+def _options_of(command: click.Command | None) -> list[str]:
+    parameters = command.params if command else ()
+    options = (option for option in parameters if isinstance(option, click.Option) and not option.hidden)
+    return [name for option in options for name in (*option.opts, *option.secondary_opts)]
 
 
 def _masked(args: Sequence[str], message: str) -> str:

@@ -590,3 +590,18 @@ def test_a_known_bad_configuration_that_passes_gives_exit_code_1(monkeypatch: py
         "--backend=local", "--scenario=primary-destroyed", "--repeat=2", "--json", command=known_bad.command
     )
     assert (code, [test_case["missed"] for test_case in json.loads(out)["test_cases"]]) == (1, [2])
+
+
+@pytest.mark.parametrize(
+    ("line", "advice"),
+    [
+        ("run s.yaml --known k.yaml", "run `acked verify FILE`"),
+        ("run s.yaml --expect-no-loss", "run `acked verify FILE`"),
+        ("run s.yaml --seeds 3", "Did you mean --seed? --seeds is an option of `acked fuzz`."),
+        ("check runs --known k.yaml", "is an option of `acked verify`, `acked fuzz` and `acked nightly`."),
+    ],
+)
+def test_an_option_of_another_command_names_that_command(line: str, advice: str) -> None:
+    error = acked(*line.split(), code=64).err
+    assert advice in error
+    assert "--json" not in error

@@ -18,7 +18,7 @@ import inspect
 import os
 import signal
 import tempfile
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from typing import Annotated, Any, cast
 
 from msgspec import Meta
@@ -47,6 +47,7 @@ from harness.api.fault import (
 from harness.api.planning import FuzzSpec, InjectionSpec
 from harness.masking import Mask
 from harness.tasks import cancel_and_wait
+from harness.text import suggest
 
 _PROMOTED_S = 10.0
 """How long to wait for a node to receive a promotion, and then to report that it is the primary."""
@@ -173,6 +174,16 @@ class _OperateOptions(Options, frozen=True):
     within_s: Annotated[float, Meta(ge=30, lt=3600, description="how long the method may take")] = 30
 
 
+def _describe_unknown_method(system: System, method: str, allowed: Collection[str]) -> str:
+    unknown = f"{system.name} has no method {method!r}"
+    if allowed:
+        return f"{unknown}{suggest(method, allowed) or ';'} allowed: {', '.join(allowed)}"
+    return (
+        f"{unknown}, and declares none for `operate`. To replace a node with an empty one, use the fault "
+        "disk-loss. Run `acked list faults` to see all faults"
+    )
+
+
 class Operate(Fault):
     """Calls a method of the system's adapter once for each target, to imitate an action of an operator.
 
@@ -192,7 +203,7 @@ class Operate(Fault):
         listed = system.operations if isinstance(system, interfaces.Maintenance) else {}
         method = getattr(system, self._method, None)
         if self._method.startswith("_") or not inspect.iscoroutinefunction(method):
-            raise SettingError("method", f"{system.name} has no method {self._method!r}", tuple(listed))
+            raise SettingError("method", _describe_unknown_method(system, self._method, listed))
         try:
             inspect.signature(method).bind("node", **self._args)
         except TypeError as error:

@@ -132,9 +132,9 @@ class Diagnostics(Interface):
 class Maintenance(Interface):
     """The adapter can perform maintenance on a node. Override either member."""
 
-    operations: Mapping[str, Collection[Effect]] = {}
-    """The methods that the fault `operate` may invoke, and their effects. A method without effects must not cause
-    any lost writes.
+    operations: Mapping[str, Collection[Effect] | None] = {}
+    """The methods that the fault `operate` may invoke, and their effects, or None if those are unknown. A method
+    without effects must not cause any lost writes.
 
     Each method is a coroutine `method(node, **args)`. It returns a sentence that describes what it observed, or a
     mapping from each affected node to such a sentence, or a tuple of `Evidence`. It raises OperationFailed if it

@@ -202,11 +202,11 @@ class NatsSystem(SystemWithBuild, api.ManualFailover, api.Switchover):
 
     name = "nats"
     traits = api.Traits(client_class=NatsClient)
-    # The effects of the maintenance operations. Those of `remove_server` are unknown, so it has no entry.
-    operations: Mapping[str, Collection[api.Effect]] = {
+    operations: Mapping[str, Collection[api.Effect] | None] = {
         "add_consumer": (),
         "flip_bit": (api.Effect.BIT_FLIPPED,),
         "lead_metadata": (),
+        "remove_server": None,
     }
     switchover_by = "the stream's leader step-down"
     modes = (api.Mode.ASYNC, api.Mode.QUORUM)

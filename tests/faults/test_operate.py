@@ -7,6 +7,8 @@ from typing import Any
 import pytest
 
 from harness.cli.command_line import main
+from harness.errors import UsageError
+from harness.scenario import scenario_file
 
 MINE = """
 from faults.process import Kill
@@ -88,6 +90,7 @@ def test_a_method_that_is_not_listed_has_unknown_effects(tmp_path: Path) -> None
     "step,message",
     [
         ("operate: {method: gret}", "did you mean 'greet'"),
+        ("operate: {method: xyz}", "no method 'xyz'; allowed: greet, refuse, mute, spread\n"),
         ("operate: {method: greet}", "missing a required argument: 'word'"),
         ("operate: {}", "method is missing"),
         ("./mine.py:Crush: {}", "has no 'Crush'"),
@@ -120,3 +123,9 @@ def test_a_scenario_guarantee_forbids_a_loss_that_the_contract_permits(tmp_path:
     assert result(tmp_path)["forbidden"] == lost > 0
     assert "guarantees more" in (tmp_path / "runs/latest/report.html").read_text()
     assert run(tmp_path, "kill: {}, target: replica", guarantee) == 0
+
+
+def test_a_system_without_methods_says_so_and_names_the_fault_that_replaces_a_node() -> None:
+    text = "{name: s, system: etcd, mode: quorum, steps: [{operate: {method: remove_member}}]}"
+    with pytest.raises(UsageError, match=r"declares none for `operate`.*disk-loss"):
+        scenario_file.parse(text, "s.yaml")

@@ -244,6 +244,7 @@ class PatroniSystem(SqlSystem[PostgresNode], api.ManualFailover, api.LogComparis
         return first - second if len(timelines) == 1 else None
 
     async def cancel_waits(self, node: str) -> str:
+        """Cancel the commits that wait for a standby. Each one then succeeds with a warning."""
         return await self._servers[node].cancel_waits()
 
     async def disconnect(self) -> None:

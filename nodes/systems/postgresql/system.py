@@ -246,6 +246,7 @@ class PostgresSystem(BackedUpSystem[PostgresServer]):
         return postgresql_procedure(self._settings, fix)
 
     async def cancel_waits(self, node: str) -> str:
+        """Cancel the commits that wait for a standby. Each one then succeeds with a warning."""
         return await self._servers[node].cancel_waits()
 
     async def empty_standby_names(self, node: str) -> str:

@@ -17,7 +17,7 @@ import click
 import msgspec
 
 from harness import plugins
-from harness.api import SettingError, System, SystemConfig
+from harness.api import Maintenance, SettingError, System, SystemConfig
 from harness.api.conditions import AFTER_HEAL, EVENTS, ConditionKind
 from harness.api.options import OptionField, OptionSurvey
 from harness.cli import catalog
@@ -50,7 +50,7 @@ def current_pages() -> dict[Path, str]:
             "conditions": _conditions(),
             "workloads": _plugins("workloads"),
         },
-        "systems.md": _settings(),
+        "systems.md": {**_settings(), "methods": _methods()},
         "../explanation/verdicts.md": {
             "losses": rule_tables.losses(),
             "failovers": rule_tables.failovers(),
@@ -181,6 +181,27 @@ def _settings() -> dict[str, Iterable[str]]:
         "settings of the store": _table("setting", store),
         "settings of a program": _table("setting", program),
     }
+
+
+def _methods() -> Iterator[str]:
+    """Describe each method of `operate` with the first line of its docstring, and name the systems without any."""
+    systems = defaultdict(list)
+    without_methods = []
+    for name in sorted(plugins.installed("acked.systems")):
+        adapter = plugins.load(System, name)
+        operations = adapter.operations if issubclass(adapter, Maintenance) else {}
+        if not operations:
+            without_methods.append(f"`{name}`")
+        for operation in operations:
+            method = getattr(adapter, operation)
+            assert method.__doc__, f"the method {operation} of {name} has no docstring"
+            _, _, *arguments = inspect.signature(method).parameters
+            spelled_arguments = ", ".join(f"`{argument}`" for argument in arguments)
+            systems[f"`{operation}`", spelled_arguments, method.__doc__.splitlines()[0]].append(name)
+    yield from ("| Method | Systems | `args` | Description |", "| --- " * 4 + "|")
+    for (operation, *rest), names in sorted(systems.items(), key=lambda item: item[1]):
+        yield _row(operation, ", ".join(names), *rest)
+    yield from ("", f"These systems have no such methods: {', '.join(without_methods)}.")
 
 
 def _survey(system: str) -> list[OptionField]:

@@ -342,6 +342,7 @@ class _PauseCycle:
         self._rounds = self._rounds_with_processes = self._seen_paused = self._resumes = (
             self._seen_running
         ) = 0
+        self._longest_pause_s = 0.0
         self._first_round_done = asyncio.Event()
         self._task = asyncio.create_task(self._cycle())
 
@@ -360,8 +361,8 @@ class _PauseCycle:
         if not self._resumes:
             return idle(f"{self._name} was paused by another fault the whole time", self._name)
         what = (
-            f"{self._name} was stopped {self._rounds} times, for {self._share:.0%} of the time, and was observed "
-            f"paused {self._seen_paused} times and running {self._seen_running} times"
+            f"{self._name} was stopped {self._rounds} times, for up to {self._longest_pause_s:.2f} s, and was "
+            f"observed paused {self._seen_paused} times and running {self._seen_running} times"
         )
         return Evidence(what=what, shown=self._seen_paused > 0 and self._seen_running > 0)
 
@@ -372,20 +373,30 @@ class _PauseCycle:
 
     async def _cycle(self) -> None:
         machine = self._world.machine(self._name)
+        loop = asyncio.get_running_loop()
+        pause_s = self._share * self._period_s
         while True:
+            began_s = loop.time()
             await self._world.pause(self._name, self._by)
+            paused_at_s = loop.time()
             self._rounds += 1
             if await machine.alive():
                 self._rounds_with_processes += 1
             if await self._target.stopped():
                 self._seen_paused += 1
-            await asyncio.sleep(self._share * self._period_s)
-            if await self._world.resume(self._name, self._by):
+            # The observations are part of the pause, because they take long on a slow machine.
+            await asyncio.sleep(pause_s - (loop.time() - paused_at_s))
+            is_resumed = await self._world.resume(self._name, self._by)
+            took_s = loop.time() - began_s
+            self._longest_pause_s = max(self._longest_pause_s, took_s)
+            if is_resumed:
                 self._resumes += 1
                 if await machine.alive() and not await self._target.stopped():
                     self._seen_running += 1
             self._first_round_done.set()
-            await asyncio.sleep((1 - self._share) * self._period_s)
+            # If the pause took too long, the whole period grows. Otherwise the target would hardly run at all.
+            overrun_s = round(took_s - pause_s, 3)
+            await asyncio.sleep((1 - self._share) * (self._period_s + overrun_s / self._share))
 
 
 async def _resume(world: World, name: str, *, by: object) -> Evidence:

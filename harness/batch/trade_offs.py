@@ -62,7 +62,10 @@ def _latency(test_case: TestCaseResult | None, step: str) -> MeasuredValue | Non
     detail = f"{plural(period.acknowledged, 'write')} in {period.seconds:.1f} s"
     if 2 * period.acknowledged < period.called:  # most writes got no answer, so the median is unknown
         median_s = None
-        text = "most time out" if period.acknowledged else "writes stop"
+        detail = f"{period.acknowledged:,} of {plural(period.called, 'write')} in {period.seconds:.1f} s"
+        # Only the period with a dead replica outlasts all timeouts. In the others, the writes may just be slow.
+        without_answer = "writes stop" if step == latency.DEAD else "none in time"
+        text = "few in time" if period.acknowledged else without_answer
     if period.degraded:
         text += ", degraded"
         detail += f", {period.degraded} with too few copies"

@@ -5,6 +5,7 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from harness.record.batch_result import MeasuredValue, TradeOff
+from harness.scenario.builtin.latency import PAUSE_S
 
 TITLE = "What each mode guarantees and costs"
 GUARANTEE = "An acknowledged write is"
@@ -49,7 +50,8 @@ def notes(trade_offs: Sequence[TradeOff]) -> Iterator[str]:
     if any(trade_off.latency for trade_off in trade_offs):
         yield (
             "A latency is the median of the writes in one run of the latency scenario. The slow replica is paused "
-            "for 80% of the time. The dead one stays down until the system's timeouts have expired."
+            f"repeatedly, for at least {PAUSE_S:g} s each time. The dead one stays down until "
+            "the system's timeouts have expired."
         )
     if any(trade_off.lost_with_primary or trade_off.lost_with_power for trade_off in trade_offs):
         yield "The number of lost writes depends on the write rate and on the timing of the faults."

@@ -37,6 +37,11 @@ SLOW = "slow"
 DEAD = "dead"
 """The names of the injections during which the writes are measured."""
 
+PAUSE_S = 0.2
+"""How long each pause of the slow replica lasts, without the time that the backend needs to begin and end it."""
+
+_PAUSED_SHARE = 0.8
+
 _RATE = 50.0
 _CLIENTS = 24
 """With this many clients at `_RATE`, a write that waits for a slow replica does not delay the next one."""
@@ -53,7 +58,8 @@ def _steps(timing: ScenarioTiming) -> Iterator[Step]:
     yield heal(HEALTHY)
     yield Inject(DELAY, "all", name="delay", options=delay)
     yield sleep(MOMENT_S)
-    yield Inject("slow", "replica-1", name=SLOW, options={"share": 0.8, "period_s": 0.25})
+    slowdown = {"share": _PAUSED_SHARE, "period_s": PAUSE_S / _PAUSED_SHARE}
+    yield Inject("slow", "replica-1", name=SLOW, options=slowdown)
     yield sleep(period_s)
     yield heal(SLOW)
     yield sleep(2 * MOMENT_S)

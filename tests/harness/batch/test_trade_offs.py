@@ -1,5 +1,8 @@
 """The comparison of modes shows what its own test cases measured, and nothing else."""
 
+import asyncio
+import json
+
 import pytest
 from msgspec.structs import replace
 
@@ -14,6 +17,7 @@ from harness.run import lifecycle
 from harness.scenario import overrides
 from harness.scenario.builtin.matrix import Plan
 from harness.verify.verification import Verification
+from nodes.backends.sim.machine import SimulatedMachine
 from tests.support.fakes.batch import batch
 
 pytestmark = pytest.mark.slow
@@ -100,3 +104,56 @@ def test_a_mode_that_stops_waiting_for_a_dead_replica_is_shown_as_degraded(tmp_p
     (trade_off,) = suite.conclude(batch(simulate(run, tmp_path))).trade_offs
     assert trade_off.with_dead_replica.text.endswith(", degraded")
     assert "degraded" not in trade_off.latency.text
+
+
+def measure_with_slow_machines(directory, monkeypatch, method, delay_s):
+    """Return the trade-off of `sync` if a method of the machines takes as long as with emulated processors."""
+    original = getattr(SimulatedMachine, method)
+
+    async def delayed(machine):
+        await asyncio.sleep(delay_s)
+        return await original(machine)
+
+    monkeypatch.setattr(SimulatedMachine, method, delayed)
+    plan = Plan(
+        modes=(Mode.SYNC,),
+        fault_scenarios=("latency",),
+        backends=("sim",),
+        rate=20.0,
+        time_limit_s=12,
+        least_timeout_s=10,
+    )
+    suite = Verification(plan)
+    (run,) = suite.runs
+    (trade_off,) = suite.conclude(batch(simulate(run, directory))).trade_offs
+    return trade_off
+
+
+def test_the_observation_of_a_pause_does_not_lengthen_it(tmp_path, monkeypatch):
+    trade_off = measure_with_slow_machines(tmp_path, monkeypatch, "stopped", 0.15)
+    assert trade_off.with_slow_replica.number is not None
+    injections = json.loads((tmp_path / "results.json").read_text())["injections"]
+    (slow,) = (injection for injection in injections if injection["fault"] == "slow")
+    assert "for up to 0.20 s" in slow["injected"][0]["what"]
+
+
+@pytest.mark.parametrize(("acknowledged", "text"), [(0, "none in time"), (1, "few in time")])
+def test_writes_that_wait_too_long_for_a_slow_replica_are_not_said_to_stop(result, acknowledged, text):
+    (test_case,) = (case for case in result.test_cases if case.name == "sync-latency")
+    stretches = tuple(replace(period, acknowledged=acknowledged) for period in test_case.example.stretches)
+    example = replace(test_case.example, stretches=stretches)
+    (trade_off,) = trade_offs.compare([replace(test_case, example=example)])
+    assert trade_off.with_slow_replica.text == text
+
+
+def test_a_longer_pause_is_followed_by_a_longer_time_to_run(tmp_path, monkeypatch):
+    pauses_s = []
+    pause = SimulatedMachine.pause
+
+    async def recorded_pause(machine):
+        pauses_s.append(asyncio.get_running_loop().time())
+        await pause(machine)
+
+    monkeypatch.setattr(SimulatedMachine, "pause", recorded_pause)
+    measure_with_slow_machines(tmp_path, monkeypatch, "resume", 0.6)
+    assert pauses_s[1] - pauses_s[0] == pytest.approx((0.2 + 0.6) / 0.8)

@@ -186,6 +186,8 @@ def conclude_test_case(
 
 
 def _omission(skipped_runs: Sequence[JournalEntry]) -> Omission:
+    if any(run.summary.interrupted for run in skipped_runs):
+        return Omission.UNFINISHED
     is_unsupported = all(run.optional and run.summary.unsupported for run in skipped_runs)
     return Omission.UNSUPPORTED if is_unsupported else Omission.SKIPPED
 

@@ -28,8 +28,9 @@ def apply_known_bad_results(batch: Batch, groups: Mapping[str, Hashable]) -> Bat
         run for run in batch.runs if run.known_bad_for and run.summary.applies and run.test_case in groups
     ]
     cases_with_loss = {run.test_case for run in known_bad if run.summary.lost}
+    finished = [run for run in known_bad if not run.summary.interrupted]
     lossless_by_group = {
-        groups[run.test_case]: run for run in known_bad if run.test_case not in cases_with_loss
+        groups[run.test_case]: run for run in finished if run.test_case not in cases_with_loss
     }
     runs = (_make_inconclusive(run, lossless_by_group.get(groups.get(run.test_case))) for run in batch.runs)
     return replace(batch, runs=tuple(runs))

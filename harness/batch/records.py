@@ -266,6 +266,11 @@ def occurrence_of(run: JournalEntry, key: str) -> Occurrence:
     )
 
 
+def is_covered(run: JournalEntry, entry: KnownFinding) -> bool:
+    """Return whether a known finding applies to the test case of a run."""
+    return entry.covers(run.test_case) or entry.covers(_full_name(run))
+
+
 def _full_name(run: JournalEntry) -> str:
     """Return the name that a nightly plan gives to the test case, so that one entry serves all commands."""
     summary = run.summary
@@ -313,6 +318,14 @@ def is_conclusive(run: JournalEntry) -> bool:
     return verdicts <= {Verdict.PASSED, Verdict.FAILED} and not (summary.error or summary.interrupted)
 
 
+def was_cut_short(run: JournalEntry, known: Sequence[KnownFinding]) -> bool:
+    """Return whether an interrupt ended a run that had no error and showed nothing new. It counts as not run."""
+    summary = run.summary
+    return (
+        summary.interrupted and summary.verdict is not Verdict.ERROR and not has_unknown_problem(run, known)
+    )
+
+
 def state_of(runs: Iterable[JournalEntry], known: Sequence[KnownFinding]) -> TestCaseState:
     """Return the most severe state among the runs of one test case.
 
@@ -334,6 +347,8 @@ def state_of(runs: Iterable[JournalEntry], known: Sequence[KnownFinding]) -> Tes
 
 def _state(run: JournalEntry, known: Sequence[KnownFinding]) -> TestCaseState:
     summary = run.summary
+    if was_cut_short(run, known):
+        return TestCaseState.NOT_RUN
     if findings_in(run):
         rest = [Verdict.PASSED, *(cause.verdict for cause in causes_except_known(run, known))]
         if summary.interrupted:

@@ -30,14 +30,14 @@ from harness.batch.attempts import Attempts
 from harness.batch.concurrency import MEASURE_EVERY_S, Concurrency
 from harness.batch.counterexamples import ShrinkQueue, ShrinkRequest
 from harness.batch.journal import Journal, is_violation, recover_problem
-from harness.batch.records import Batch, BatchRecord, JournalEntry, has_unknown_problem
+from harness.batch.records import Batch, BatchRecord, JournalEntry, findings_in, has_unknown_problem
 from harness.batch.retention import Pruner
 from harness.batch.retries import Retries
 from harness.batch.setup_errors import SetupErrors
 from harness.batch.suite import Budget, PlannedRun, Purpose, RecordingPolicy, Suite
 from harness.errors import AckedError
 from harness.files import remove_abandoned
-from harness.record.recording import why_refused
+from harness.record.recording import check_command, why_refused
 from harness.record.run_directory import HISTORY_FILE, RESULTS_FILE, TEST_CASES
 from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
@@ -232,7 +232,8 @@ class Runner:
         """Execute a run, and record its result.
 
         An interrupted run is written to the journal only if it shows a violation or a problem that is not known.
-        Otherwise it appears only in the reports, or is discarded.
+        Otherwise it appears only in the reports, or is left out. Its files are discarded only if they are known
+        to show no finding.
         """
         if self._stopped_early:  # a violation was found after this task was created
             return
@@ -245,6 +246,11 @@ class Runner:
         elif self._is_worth_keeping(entry, directory):
             self._journal.unsaved.append(entry)
             self._watcher.ended(planned, entry, self._budget.spent_s)
+        elif _is_unchecked(directory) or (findings_in(entry) and entry.summary.directory):
+            command = check_command(directory, planned.scenario)
+            self._watcher.note(
+                f"{planned.name} was stopped before its end; `{command}` checks what it recorded"
+            )
         else:
             retention.discard_attempts(self._directory, planned.name)
 
@@ -252,8 +258,7 @@ class Runner:
         """Return whether to report a run. One that `fail_fast` had to kill is kept for `acked check`."""
         if interrupted.summary.checks:
             return self._stopped_early or self._executor.interrupts.stop.is_set()
-        was_killed = (directory / HISTORY_FILE).exists() and not (directory / RESULTS_FILE).exists()
-        return self._stopped_early and was_killed
+        return self._stopped_early and _is_unchecked(directory)
 
     async def _make(self, planned: PlannedRun, directory: Path) -> JournalEntry:
         """Execute a run. If a simulation shows something new but saved no files, run it again to save them."""
@@ -331,6 +336,10 @@ class Runner:
         self._watcher.note(f"shrinking {request.key} in {request.test_case}{limit}")
         with self._budget.reserve(slice_s):
             await request.shrink(self._executor, slice_s, self._room_for, self._watcher.note)
+
+
+def _is_unchecked(directory: Path) -> bool:
+    return (directory / HISTORY_FILE).exists() and not (directory / RESULTS_FILE).exists()
 
 
 def _event_keys(entry: JournalEntry) -> set[tuple[str, str]]:

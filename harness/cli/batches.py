@@ -30,6 +30,7 @@ from harness.api import sharing
 from harness.api.backend import Hosts
 from harness.api.deployed_system import DeployedSystem
 from harness.batch import batch_directory, bundles, conclusion, workers
+from harness.batch.absent_findings import with_absent_findings
 from harness.batch.attempts import Attempts
 from harness.batch.availability import require_host, trial_directory
 from harness.batch.bundles import BundleWriter
@@ -129,7 +130,7 @@ def execute(suite: Suite, options: BatchOptions, defaults: SuiteDefaults) -> int
         ruled_out=defaults.ruled_out,
     )
     batch = work(suite, progress, with_bundle(settings, bundle, directory), options, remote)
-    result, links = write_bundle(save(suite.conclude(batch)), batch, bundle)
+    result, links = write_bundle(save(with_absent_findings(suite.conclude(batch), batch)), batch, bundle)
     show(result, options, suite.scenarios, links)
     return exit_code_of(result, options.fail_on)
 

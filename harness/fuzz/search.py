@@ -14,7 +14,7 @@ from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from harness.batch import conclusion
-from harness.batch.records import Batch, JournalEntry, by_test_case, count_distinct
+from harness.batch.records import Batch, JournalEntry, by_test_case, count_distinct, was_cut_short
 from harness.batch.shards import WHOLE, Shard
 from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy
 from harness.fuzz import coverage
@@ -68,10 +68,11 @@ class FuzzOutline(Struct, frozen=True, kw_only=True):
             conclusion.conclude_test_case(name, runs[name], batch.record.known, group="search")
             for name in self.modes or [ANY_MODE]
         ]
-        seeds = count_distinct(batch.runs)
+        made = [run for run in batch.runs if not was_cut_short(run, batch.record.known)]
+        seeds = count_distinct(made)
         missing = self.limit and seeds < self.limit
         gaps = [f"only {seeds} of {self.limit} seeds ran"] if missing else []
-        result = summarize_seeds(conclusion.conclude_batch(batch, test_cases, gaps=gaps), batch.runs)
+        result = summarize_seeds(conclusion.conclude_batch(batch, test_cases, gaps=gaps), made)
         counts = ", ".join(f"{count} {verdict}" for verdict, count in sorted(result.verdicts.items()))
         findings = f"{plural(len(result.findings), 'finding')} in " if result.findings else ""
         headline = f"{findings}{plural(seeds, 'seed')} starting at {self.first}"

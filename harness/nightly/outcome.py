@@ -18,7 +18,7 @@ from typing import Literal
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
-from harness.batch import conclusion, trade_offs
+from harness.batch import absent_findings, conclusion, trade_offs
 from harness.batch.known_findings import KnownFinding
 from harness.batch.missing_flushes import link_losses_to_probes
 from harness.batch.records import (
@@ -27,7 +27,6 @@ from harness.batch.records import (
     JournalEntry,
     NightlyTestCase,
     by_test_case,
-    findings_in,
     is_conclusive,
     known_finding_for,
     occurrence_of,
@@ -263,11 +262,7 @@ def _findings(nightly_run: Batch, after: NightlyHistory) -> Iterator[NightlyFind
 
 def _known(entry: KnownFinding, nightly_run: Batch, after: NightlyHistory) -> KnownOutcome:
     """Return whether a known finding still occurs. It counts as gone only if its failing seeds were retested."""
-    if any(
-        entry.describes(occurrence_of(run, cause.key))
-        for run in nightly_run.runs
-        for cause in findings_in(run)
-    ):
+    if absent_findings.occurs(entry, nightly_run):
         return KnownOutcome(**asdict(entry), state="still occurs")
     test_cases = set(filter(entry.covers, after.planned))
     still_open = any(
@@ -371,7 +366,7 @@ def _sections(result: NightlyResult) -> Iterator[Section]:
         )
     absent = (known for known in result.known if known.state != "still occurs")
     yield Section(
-        "Known findings that did not occur",
+        absent_findings.TITLE,
         tuple(f"{known.subject} ({known.issue}) {known.state}." for known in absent),
     )
     ages = Counter(case.last_ran for case in result.test_cases if case.state is TestCaseState.WAITING)

@@ -110,6 +110,8 @@ class RunSummary(RunOutcome, frozen=True, kw_only=True):
         """The outcome as it is shown in tables."""
         if self.skipped:
             return "not run" if self.applies else "not applicable"
+        if self.interrupted and self.verdict is Verdict.INCONCLUSIVE:
+            return "interrupted"
         return f"{self.verdict}, flaky" if self.flaky else self.verdict
 
 

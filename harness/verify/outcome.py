@@ -173,12 +173,12 @@ class VerifyOutline(Struct, frozen=True, kw_only=True):
             yield replace(test_case, row=row, column=column)
 
     def _without_failover(self, done: Sequence[tuple[RunOutline, RunSummary]]) -> Mapping[str, str]:
-        """Return the modes that had no failover, each with the reason. Skipped runs and errors are ignored."""
+        """Return the modes that had no failover, each with the reason. Only complete runs count."""
         if not self.needs_failover:
             return {}
         by_mode: dict[str, list[RunOutline]] = {}
         for planned, run in done:
-            if not run.skipped and not run.error:
+            if not (run.skipped or run.error or run.interrupted):
                 by_mode.setdefault(run.mode, []).append(planned)
         seen = {run.mode for _, run in done if run.failovers and not run.error}
         return {mode: self._why_no_failover(runs) for mode, runs in by_mode.items() if mode not in seen}

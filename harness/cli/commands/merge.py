@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from harness import files
 from harness.batch import batch_directory, merging
+from harness.batch.absent_findings import with_absent_findings
 from harness.batch.merging import Shards
 from harness.batch.protocol import ProtocolOutline
 from harness.batch.records import NIGHTLY, Batch
@@ -88,7 +89,7 @@ def _merge_batch(shards: Shards, root: Path) -> BatchResult:
     protocol = _protocol_of_all(shards)
     batch = merge.save(common.new_directory(root, record.command, record.seed), record)
     result = protocol.conclude(batch, outline.conclude) if protocol else outline.conclude(batch)
-    return batches.save(merging.with_shards(result, batch))
+    return batches.save(merging.with_shards(with_absent_findings(result, batch), batch))
 
 
 def _outline_of_all(shards: Shards, kind: type[OutlineT]) -> OutlineT:

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from harness.api.checker import Uncertainty
 from harness.batch import known_findings
+from harness.batch.absent_findings import with_absent_findings
 from harness.batch.suite import conclude_listed
 from harness.cli import batch_output
 from harness.cli.display import Display
@@ -147,3 +148,21 @@ def test_the_printed_entries_can_be_pasted_and_the_findings_stay_visible(tmp_pat
     if "--expect-no-loss" in command:
         (tmp_path / "known.yaml").write_text(entries.replace("loses: true, ", ""))
         acked(*command.split(), "--known=known.yaml", cwd=tmp_path, code=1)
+
+
+@pytest.mark.slow
+def test_verify_names_the_entries_that_matched_nothing(tmp_path):
+    (tmp_path / "known.yaml").write_text(
+        "known:\n"
+        "  - {finding: recency, test_cases: 'none.*', issue: DB-1, reason: later}\n"
+        "  - {finding: recency, test_cases: other, issue: DB-2, reason: later}\n"
+    )
+    command = "verify --backend sim --mode async --scenario none --set workload.rate=10 --known known.yaml"
+    output = acked(*command.split(), cwd=tmp_path, code=0).out
+    assert "- recency (DB-1) matched no finding.\n- recency (DB-2) was not tested." in output
+
+
+def test_an_entry_that_matched_is_not_listed_as_absent(tmp_path):
+    batch = nightly_run("1", run_with(STALE), known=load(tmp_path, BY_NAME))
+    result = conclude_listed(batch, {"a": ("sync", 1)})
+    assert with_absent_findings(result, batch) == result

@@ -12,10 +12,12 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from harness import files
 from harness.batch import attempts, batch_directory
 from harness.batch.attempts import Attempts
 from harness.batch.concurrency import Concurrency
-from harness.batch.suite import RecordingPolicy
+from harness.batch.records import JournalEntry
+from harness.batch.suite import PlannedRun, RecordingPolicy
 from harness.errors import DirectoryError
 from harness.run import signals
 from harness.run.interrupts import Interrupts
@@ -232,7 +234,7 @@ def test_a_run_that_passes_only_on_retry_reduces_the_concurrency(tmp_path: Path)
 @pytest.mark.parametrize(
     ("other", "state", "is_final"),
     [
-        ("cut-inconclusive", "inconclusive", False),
+        ("cut-inconclusive", "not run", False),
         ("cut-failed", "failing", True),
         ("inconclusive-at-the-signal", "inconclusive", True),
     ],
@@ -255,8 +257,19 @@ def test_fail_fast_kills_a_run_that_does_not_stop_and_keeps_its_history(
     monkeypatch.setattr(attempts, "STOP_S", 0.1)
     deaf = planned("deaf-with-history", limit_s=86_400)
     result = work(tmp_path, deaf, "failed-beside-another", fail_fast=True)
-    assert states(result)[deaf.name] == "inconclusive"
+    assert states(result)[deaf.name] == "not run"
     assert (tmp_path / "test_cases" / deaf.name / "history.jsonl").exists()
+
+
+def test_the_end_of_the_budget_does_not_delete_a_history_that_was_not_checked(tmp_path: Path) -> None:
+    class Killing(Attempts):
+        async def make(self, run: PlannedRun, directory: Path, left_s: float) -> JournalEntry:
+            files.write(directory / "history.jsonl", b"")
+            return batch.entry(run.name, Verdict.INCONCLUSIVE, interrupted=True)
+
+    result = work(tmp_path, "killed", maker=Killing(Interrupts()))
+    assert states(result) == {"killed": "not run"}
+    assert (tmp_path / "test_cases/killed/history.jsonl").exists()
 
 
 def test_fail_fast_interrupts_a_simulation_in_a_worker(tmp_path: Path) -> None:

@@ -35,6 +35,7 @@ from harness.analysis import (
     log_quotes,
     observers,
     outages,
+    own_causes,
     preconditions,
     recognition,
     servers,
@@ -115,16 +116,17 @@ def analyze(recording: Recording, *, limits: Limits | None = None, live: bool = 
                 result = replace(result, warnings=(*result.warnings, *alarms))
                 result = replace(result, causes=log_quotes.add_quotes(result.causes, recording))
                 result = replace(result, causes=recognition.add_resemblances(result.causes, run, recording))
+            has_own_settings = own_causes.has_own_settings(scenario, recording.system)
             is_known = not isinstance(recording.system, UnknownReplication)
             result = replace(
                 result,
                 system=name,
-                fault_patterns=fault_patterns.find(run, result.causes) if scenario.config else (),
+                fault_patterns=fault_patterns.find(run, result.causes) if has_own_settings else (),
                 has_primary=run.contract.has_primary,
                 required_copies=run.contract.guarantee if is_known else "",
                 storage=run.contract.storage if is_known else None,
             )
-            return _explain_replay(result, recording, limits)
+            return own_causes.add_own_causes(_explain_replay(result, recording, limits), recording)
 
 
 def unchecked_result(scenario: Scenario, state: RunState, verdict: Verdict) -> RunResult:
@@ -238,7 +240,8 @@ def _explain_replay(result: RunResult, recording: Recording, limits: Limits) -> 
         quote = replace(resemblance.evidence, place=f"{directory}/{resemblance.evidence.place}")
         return replace(cause, resembles=replace(resemblance, evidence=quote))
 
-    patterns = fault_patterns.find(replayed, ()) if recording.scenario.config else ()
+    has_own_settings = own_causes.has_own_settings(recording.scenario, recording.system)
+    patterns = fault_patterns.find(replayed, ()) if has_own_settings else ()
     return replace(
         result,
         causes=tuple(map(recognize, result.causes)),

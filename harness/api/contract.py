@@ -213,10 +213,11 @@ class StorageRules(Struct, frozen=True, kw_only=True):
             effects.append(Effect.DISK_LOST)
         return [injection for injection in injections if injection.has_effect(*effects)]
 
-    @property
-    def summary(self) -> str:
-        """A sentence for reports."""
-        faults = {"a damaged record": self.tolerates_damage, "an erased node": self.tolerates_erasure}
+    def describe(self, *, replicated: bool) -> str:
+        """Return a sentence for reports. It mentions erasure only if other nodes have copies."""
+        faults = {"a damaged record": self.tolerates_damage}
+        if replicated:
+            faults["an erased node"] = self.tolerates_erasure
         covered = " and ".join(fault for fault, tolerated in faults.items() if tolerated)
         others = " or ".join(fault for fault, tolerated in faults.items() if not tolerated)
         if not covered:

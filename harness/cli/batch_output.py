@@ -35,6 +35,7 @@ from harness.record.batch_result import (
     TestCaseResult,
     TestCaseState,
 )
+from harness.record.result import EXPECTATIONS
 from harness.record.run_directory import TEST_CASES
 from harness.record.summary import RunSummary
 from harness.report import batch_text, next_steps, overview, sequence, summary_text, tables, trade_off_text
@@ -176,7 +177,7 @@ def _show_table(table: tables.Table, display: Display) -> None:
         parts[-1].append(index)
     for part in parts:
         display.say("")
-        if not title_fits:
+        if not title_fits and part is parts[0]:
             display.say(table.title)
         display.say(corner.ljust(label_width), *(table.columns[i].rjust(widths[i]) for i in part))
         for label, row in table.rows.items():
@@ -307,9 +308,7 @@ def _test_case(test_case: TestCaseResult, result: BatchResult) -> Iterator[_Fiel
     if run:
         failed = [cause for cause in run.causes if cause.verdict is Verdict.FAILED]
         if not explanation or explanation.lost:
-            yield from (
-                ("also", cause.title) for cause in failed[1:] if cause.checker != overview.EXPECTATIONS
-            )
+            yield from (("also", cause.title) for cause in failed[1:] if cause.checker != EXPECTATIONS)
         yield from next_steps.of_run(run, has_cause=bool(explanation and explanation.causes))
         yield "retry", summary_text.first_attempt(run.first_attempt) if run.first_attempt else ""
 

@@ -137,9 +137,10 @@ class BatchProgress:
         if why and run.verdict is not Verdict.FAILED:
             first = self._first_places.setdefault(why, place)
             return f": {why.splitlines()[0]}" if first == place else f": see {first}"
-        failovers = (
-            f", {plural(run.failovers, 'failover')}" if planned.scenario.nodes > 1 and run.has_primary else ""
-        )
+        # A switchover is not a failover, and maintenance is not expected to cause one.
+        can_fail_over = planned.scenario.nodes > 1 and run.has_primary
+        is_notable = run.failovers or not run.only_maintenance
+        failovers = f", {plural(run.failovers, 'failover')}" if can_fail_over and is_notable else ""
         statistics = f"{run.acknowledged:,} acknowledged, {summary_text.losses(run)}{failovers}"
         if run.fault:
             parts = (statistics, summary_text.stop(run), summary_text.left_out(run))

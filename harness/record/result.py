@@ -24,6 +24,9 @@ from harness.verdict import Verdict, merge
 Ids = Annotated[str, Meta(pattern=r"^([0-9]{1,19}([,-][0-9]{1,19})*)?$")]
 """Ids of operations as ascending ranges, such as "4-9,11"."""
 
+EXPECTATIONS = "expectations"
+"""The name of the checker that evaluates a scenario's `expect` field."""
+
 
 class LogQuote(Struct, frozen=True, kw_only=True):
     """A line of a node's log, with its secrets masked. `place` is the file and the line number."""
@@ -54,6 +57,19 @@ class Resemblance(Struct, frozen=True, kw_only=True):
         """The entry, in YAML, with which a file of known findings accepts the issue."""
         loses = ", loses: true" if self.loses else ""
         return f"{{known_issue: {self.known_issue}{loses}, reason: TODO}}"
+
+
+class RiskySetting(Struct, frozen=True, kw_only=True):
+    """A way in which the user's own settings can lose writes."""
+
+    setting: str
+    """The name and value of the setting, and where it was set. Empty if no single setting is responsible."""
+    effect: str
+    is_cause: bool
+    """Whether the run had the faults after which the setting loses writes, and lost some or had too few copies."""
+
+    def __str__(self) -> str:
+        return f"{self.setting}: {self.effect}" if self.setting else self.effect
 
 
 class RootCause(Struct, frozen=True, kw_only=True):
@@ -226,7 +242,11 @@ class RunOutcome(Struct, frozen=True, kw_only=True):
     """How long the clients ran. In a simulation, this is virtual time."""
     faults: FaultTally = FaultTally()
     fault_patterns: tuple[FaultPattern, ...] = ()
-    """The patterns that occurred. They are determined only for a run with a user's configuration."""
+    """The patterns that occurred. They are determined only for a run with a user's configuration or settings."""
+    risky_settings: tuple[RiskySetting, ...] = ()
+    """Empty if the run passed."""
+    departures: tuple[str, ...] = ()
+    """The parts of the scenario that may cause a failure in a correct system. Empty if the run passed."""
     acknowledged: int = 0
     failed_operations: int = 0
     unknown: int = 0

@@ -1,4 +1,4 @@
-"""Tells the user what to do about a failure: the known issue that it resembles, or how to investigate it.
+"""Tells the user what to do about a failure: the known issue or the setting behind it, or how to investigate it.
 
 Each piece of advice is a label and a text, which all report formats show in their own way.
 """
@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 
 from harness.analysis.problems import problems_of
 from harness.record.batch_result import BatchResult, Section
-from harness.record.result import RootCause
+from harness.record.result import EXPECTATIONS, RootCause, RunOutcome
 from harness.record.run_directory import LOGS
 from harness.record.summary import RunSummary
 from harness.text import listed
@@ -30,8 +30,19 @@ def of_resemblances(causes: Sequence[RootCause]) -> Iterator[tuple[str, str]]:
         yield "fix", resemblance.fix
 
 
+def of_settings(run: RunOutcome) -> Iterator[tuple[str, str]]:
+    """Yield the user's settings that explain a run's losses. If none does, yield the other risky settings."""
+    if causes := [risk for risk in run.risky_settings if risk.is_cause]:
+        yield from (("setting", str(risk)) for risk in causes)
+    else:
+        yield from (("risk", str(risk)) for risk in run.risky_settings)
+
+
 def of_run(run: RunSummary, key: str | None = None, *, has_cause: bool = False) -> Iterator[tuple[str, str]]:
-    """Yield the advice for the finding `key`, or for all findings. `has_cause` means that a risk explains them."""
+    """Yield the advice for the finding `key`, or for all findings.
+
+    `has_cause` means that the report has already named the setting that explains them.
+    """
     causes = [cause for cause in run.causes if key in (None, cause.key)]
     yield from of_resemblances(causes)
     violations = [cause for cause in causes if cause.verdict is Verdict.FAILED]
@@ -39,13 +50,13 @@ def of_run(run: RunSummary, key: str | None = None, *, has_cause: bool = False) 
         cause for cause in problems_of(run) if cause in causes and cause.verdict is not Verdict.ERROR
     ]
     unrecognized = [cause for cause in violations or inconclusive if not cause.resembles]
+    if unrecognized and not has_cause:
+        yield from of_settings(run)
     if unrecognized and any(cause.resembles for cause in causes):
-        yield (
-            "next",
-            f"That issue does not explain why {unrecognized[0].title}. {_investigate(unrecognized[0])}",
-        )
+        advice = _investigate(unrecognized[0], run)
+        yield "next", f"That issue does not explain why {unrecognized[0].title}. {advice}"
     elif unrecognized and not has_cause:
-        yield "next", f"Acked recognizes no known issue. {_investigate(unrecognized[0])}"
+        yield "next", f"Acked recognizes no known issue. {_investigate(unrecognized[0], run)}"
     elif run.verdict is Verdict.INCONCLUSIVE and not inconclusive and _has_unmet_precondition(run):
         yield "next", _UNMET_PRECONDITION
 
@@ -59,12 +70,24 @@ def to_accept(result: BatchResult) -> Section:
 
 
 def _has_unmet_precondition(run: RunSummary) -> bool:
+    if run.interrupted:  # the run had no time to meet it
+        return False
     return any(precondition.applies and not precondition.met for precondition in run.preconditions)
 
 
-def _investigate(cause: RootCause) -> str:
+def _investigate(cause: RootCause, run: RunSummary) -> str:
+    """Return how to find the cause. Suggest a bug report only if nothing in the scenario can be the cause."""
+    if any(risk.is_cause for risk in run.risky_settings):
+        return "Your settings explain the failure. Change them and repeat the run, or accept the finding."
+    if cause.checker == EXPECTATIONS:
+        return (
+            "The scenario's `expect` or --expect-no-loss may demand more than the mode guarantees. "
+            "If so, change the expectation, or test a safer mode."
+        )
     advice = "Follow the events in the run's report"
     if cause.logged:
         logs = listed(list(dict.fromkeys(f"{LOGS}/{quote.node}" for quote in cause.logged)))
         advice += f", and read {logs} beside it"
-    return f"{advice}. If your settings do not explain them, send the scenario to the system's developers."
+    if run.departures:
+        return f"{advice}. The scenario itself may be the cause, so first rule out {listed(run.departures)}."
+    return f"{advice}. If they show a bug, send the scenario to the system's developers."

@@ -22,7 +22,7 @@ from harness.record.batch_result import (
     TestCaseResult,
     TestCaseState,
 )
-from harness.record.result import Latency, RootCause
+from harness.record.result import EXPECTATIONS, Latency, RootCause
 from harness.record.summary import Confidence, RunSummary
 from harness.report import next_steps
 from harness.text import brief, first_few, listed, lost_of, plural
@@ -33,9 +33,6 @@ MOST_NAMED = 3
 
 LONG_WAIT_S = 8.0
 """The report of a batch of runs mentions a blocked primary only if it was blocked for at least this long."""
-
-EXPECTATIONS = "expectations"
-"""The name of the checker that evaluates a scenario's `expect` field."""
 
 _WHAT_HAPPENED = {
     TestCaseState.FAILING: "broke {its} guarantee",

@@ -20,7 +20,7 @@ from harness.analysis.checking import meaning
 from harness.api import machine, sharing
 from harness.api.checker import CheckResult, Finding
 from harness.record.result import RootCause
-from harness.report import summary_text
+from harness.report import next_steps, summary_text
 from harness.text import brief, plural, visible
 from harness.verdict import Verdict
 
@@ -84,6 +84,7 @@ def _engine() -> jinja2.Environment:
         loss=summary_text.loss,
         disk_notes=summary_text.disk_notes,
         repairs=summary_text.repairs,
+        risky_settings=next_steps.of_settings,
         saturation=summary_text.saturation,
         upper_first=_upper_first,
         left_out=summary_text.left_out,

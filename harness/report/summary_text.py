@@ -13,11 +13,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from harness.analysis import problems
 from harness.api import events
 from harness.api.checker import CheckResult
-from harness.api.contract import StorageRules
 from harness.api.machine import describe_unexpected_exits
-from harness.record.result import Latency, Outage, Rpo, RunResult
+from harness.record.result import EXPECTATIONS, Latency, Outage, Rpo, RunResult
 from harness.record.summary import CheckLine, FirstAttempt, RunSummary, summarize
-from harness.report import confidence, next_steps, overview
+from harness.report import confidence, next_steps
 from harness.text import brief, first_few, plural, share_of
 from harness.verdict import NOT_APPLICABLE, Verdict
 
@@ -108,6 +107,7 @@ def finding(result: RunResult) -> Iterator[str]:
         if cause.consequences:
             yield f"  Other effects of this cause: {'; '.join(cause.consequences)}."
     yield from (f"  {label}: {text}" for label, text in next_steps.of_resemblances(result.causes))
+    yield from (f"  {label}: {text}" for label, text in next_steps.of_settings(result))
     for finding in (finding for check in result.checks for finding in check.findings):
         if finding.verdict is Verdict.ERROR:
             yield from (f"    {line}" for line in finding.lines)
@@ -146,14 +146,18 @@ def storage_limits(runs: Iterable[RunResult | RunSummary]) -> list[str]:
 
     If the runs have different guarantees, each sentence starts with the systems to which it applies.
     """
-    systems = defaultdict[StorageRules, set[str]](set)
+    systems = defaultdict[str, set[str]](set)
+    limits: dict[str, None] = {}
     for run in runs:
         if run.storage:
-            systems[run.storage].add(run.system)
-    limited = [rules for rules in systems if not rules.tolerates_both]
+            replicated = run.nodes != 1
+            sentence = run.storage.describe(replicated=replicated)
+            systems[sentence].add(run.system)
+            if not (run.storage.tolerates_both if replicated else run.storage.tolerates_damage):
+                limits[sentence] = None
     if len(systems) == 1:
-        return [rules.summary for rules in limited]
-    return [f"{', '.join(sorted(systems[rules]))}: {rules.summary}" for rules in limited]
+        return list(limits)
+    return [f"{', '.join(sorted(systems[sentence]))}: {sentence}" for sentence in limits]
 
 
 def disk_notes(runs: Sequence[RunResult | RunSummary], *, short: bool = False) -> list[str]:
@@ -227,7 +231,7 @@ def losses(result: RunResult | RunSummary) -> str:
         text += f" of {result.looked_for:,} that were checked"
     if not result.lost:
         return text
-    if _only_unexpected(result):
+    if only_unexpected(result):
         return f"{text} (none expected)"
     permitted = result.permitted or 0
     forbidden = result.forbidden or 0
@@ -240,7 +244,7 @@ def loss(run: RunSummary) -> str:
     """Summarize a run's losses, for example as "nothing lost", "7 lost, permitted" or "7 lost, forbidden"."""
     if not run.lost:
         return "nothing lost" if run.lost == 0 else f"losses {NOT_CHECKED}"
-    if _only_unexpected(run):
+    if only_unexpected(run):
         return f"{run.lost:,} lost, none expected"
     if run.permitted == run.lost:
         return f"{run.lost:,} lost, permitted"
@@ -249,10 +253,10 @@ def loss(run: RunSummary) -> str:
     return f"{run.lost:,} lost, " + (f"{run.forbidden:,} forbidden" if run.forbidden else "inconclusive")
 
 
-def _only_unexpected(run: RunResult | RunSummary) -> bool:
+def only_unexpected(run: RunResult | RunSummary) -> bool:
     """Return whether the losses fail the run only because its scenario expects no loss, as with `--config`."""
     failed = {(cause.checker, cause.clause) for cause in run.causes if cause.verdict is Verdict.FAILED}
-    return not run.forbidden and (overview.EXPECTATIONS, "loss") in failed
+    return not run.forbidden and (EXPECTATIONS, "loss") in failed
 
 
 def stop(run: RunSummary) -> str:

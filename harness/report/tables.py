@@ -21,6 +21,8 @@ from harness.record.batch_result import (
     TestCaseState,
     TradeOff,
 )
+from harness.record.summary import RunSummary
+from harness.report import summary_text
 from harness.scenario.builtin.latency import LATENCY
 from harness.scenario.builtin.probe import PROBE
 from harness.verdict import NOT_APPLICABLE, Verdict
@@ -38,7 +40,7 @@ class Entry(NamedTuple):
 
 
 class Table(NamedTuple):
-    """A table with one column for each mode. Every row has one entry for each column."""
+    """A table that compares the modes. Every row has one entry for each column."""
 
     title: str
     columns: tuple[str, ...]
@@ -54,6 +56,8 @@ class Table(NamedTuple):
 
 _INAPPLICABLE = Entry("-", legend=(f"- {NOT_APPLICABLE}",))
 _UNSELECTED = Entry(".", legend=(". not selected, or in another shard",))
+_PERMITTED = "* permitted by the mode"
+_INCONCLUSIVE = "? inconclusive"
 
 _COUNTED_AS = {
     TestCaseState.ERROR: "ended in an error",
@@ -99,7 +103,7 @@ def costs(trade_offs: Sequence[TradeOff]) -> Table:
             ("a dead replica", trade_off.with_dead_replica),
         ):
             if value:
-                entries[label, trade_off.mode] = Entry(value.text)
+                entries[trade_off.mode, label] = Entry(value.text)
     if not entries:
         return _table("", entries)
     return _table(f"Median latency of a write, at a round trip of {trade_offs[0].round_trip_ms} ms", entries)
@@ -144,10 +148,12 @@ def _loss(test_case: TestCaseResult) -> Entry:
         return _INAPPLICABLE._replace(test_case=test_case)
     if state in (TestCaseState.NOT_RUN, TestCaseState.ERROR):
         return Entry(state.outcome, state.verdict if test_case.counts else None, test_case=test_case)
+    if state is TestCaseState.FAILING and run and (entry := _other_violation(run)):
+        return entry._replace(test_case=test_case)
     symbols = {
         "! failed": state is TestCaseState.FAILING,
-        "? inconclusive": state is TestCaseState.INCONCLUSIVE,
-        "* permitted by the mode": lost and state in (TestCaseState.PASSING, TestCaseState.FLAKY),
+        _INCONCLUSIVE: state is TestCaseState.INCONCLUSIVE,
+        _PERMITTED: lost and state in (TestCaseState.PASSING, TestCaseState.FLAKY),
         "# known finding": state is TestCaseState.KNOWN,
         "~ passed on retry": state is TestCaseState.FLAKY,
         _INAPPLICABLE.legend[0]: not state.counts,
@@ -155,6 +161,17 @@ def _loss(test_case: TestCaseResult) -> Entry:
     legend = tuple(line for line, applies in symbols.items() if applies)
     text = ("unknown" if lost is None else str(lost)) + "".join(line[0] for line in legend)
     return Entry(text, state.verdict if state.counts else None, legend, test_case)
+
+
+def _other_violation(run: RunSummary) -> Entry | None:
+    """Return the entry of a failed run, unless it was not checked for lost writes or failed because of them."""
+    if run.lost is None or run.forbidden or (run.lost and summary_text.only_unexpected(run)):
+        return None
+    legend = "other! a violation other than a lost write"
+    if not run.lost:
+        return Entry("other!", Verdict.FAILED, (legend,))
+    of_losses = _PERMITTED if run.lost == run.permitted else _INCONCLUSIVE
+    return Entry(f"{run.lost}{of_losses[0]} other!", Verdict.FAILED, (of_losses, legend))
 
 
 def _wait(copy: MeasuredCopy) -> Entry:

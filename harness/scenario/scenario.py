@@ -54,6 +54,7 @@ CRASH_POINT_SHARES = 4
 """The number of runs among which `acked verify --scenario crash-points` divides the crash points."""
 
 RATE = 200.0
+RECOVERY_S = 20.0
 
 WORKLOAD_FIELDS = ("clients", "rate", "quiet_s")
 """The fields of `Scenario` that a file has below `workload`, next to the workload's name and its own options."""
@@ -136,7 +137,7 @@ class Scenario(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """reuse a client after an operation with an unknown outcome, if the client supports that"""
     ready_s: Annotated[float, Range(above=0, most=3600)] = 60.0
     """how long the system may take to start"""
-    recovery_s: Annotated[float, Range(above=0, most=3600)] = 20.0
+    recovery_s: Annotated[float, Range(above=0, most=3600)] = RECOVERY_S
     """how long the system may take to acknowledge writes again after the last fault is healed"""
     log_limit_mb: Annotated[int, Range(least=1, most=1 << 20)] = LOG_LIMIT_MB
     """the maximum size of each log file, and of the events that each node records"""

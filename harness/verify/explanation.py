@@ -23,16 +23,17 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from harness.analysis import log_patterns
+from harness.analysis.own_causes import applicable_risks, explains, exposes, lacks_copies
 from harness.api import Failover
 from harness.api.configuration import Configuration, Fix, Risk
 from harness.api.interfaces import ServerConfiguration
 from harness.batch.suite import Purpose
 from harness.masking import Mask
 from harness.record.batch_result import ConfigAnswer, Explanation, LossCause, Snippet
+from harness.record.result import EXPECTATIONS
 from harness.record.run_directory import LOGS
 from harness.record.summary import RunSummary
 from harness.report import overview, summary_text
-from harness.report.overview import EXPECTATIONS
 from harness.scenario import assembly, overrides, scenario_file
 from harness.scenario.scenario import Scenario
 from harness.scenario.yaml_document import ScenarioError
@@ -120,10 +121,7 @@ class Explainer:
 
     def _explaining_risks(self, run: RunSummary) -> list[Risk]:
         """Return the risks that explain why a run lost writes, or acknowledged them with too few copies."""
-        if run.measurement:
-            return [risk for risk in self._risks if run.measurement.broken.intersection(risk.skips)]
-        lost_or_short = run.lost or _lacks_copies(run)
-        return [risk for risk in self._risks if _exposes(run, risk) and lost_or_short]
+        return [risk for risk in self._risks if explains(risk, run)]
 
     def _snippets(
         self, fix: Fix, runs: Sequence[RunSummary], tried: Mapping[str, RunSummary]
@@ -172,7 +170,7 @@ class Explainer:
                 change = self._describe_change(risk, fix)
                 causes.append(self._describe_cause(risk, change, quote))
                 causes += (
-                    self._describe_hidden(revealed, change) for revealed in hidden if _exposes(run, revealed)
+                    self._describe_hidden(revealed, change) for revealed in hidden if exposes(run, revealed)
                 )
         violations = (
             cause.title
@@ -185,7 +183,7 @@ class Explainer:
             what=what,
             test_case=run.name,
             lost=run.lost,
-            too_few_copies=_lacks_copies(run),
+            too_few_copies=lacks_copies(run),
             outcome=outcome,
             causes=tuple(causes),
             is_recognized=_is_recognized(run),
@@ -204,7 +202,7 @@ class Explainer:
         text = risk.effect
         if risk.setting:
             text = f"{self._settings.get(risk.setting, risk.setting)}: {text}"
-        if any(_exposes(run, risk) and _was_checked(run) for run in runs):
+        if any(exposes(run, risk) and _was_checked(run) for run in runs):
             text += " No run showed this problem."
         elif risk.faults:
             text += f" No run was checked in which {', or '.join(risk.faults)}."
@@ -234,10 +232,6 @@ def plan_trial(planned: VerifyRun, scenario: Scenario) -> VerifyRun:
     return replace(trial, announcement=f"testing the suggested fix in {planned.fault or planned.name}")
 
 
-def _exposes(run: RunSummary, risk: Risk) -> bool:
-    return not set(risk.faults).isdisjoint(run.fault_patterns)
-
-
 def _is_recognized(run: RunSummary) -> bool:
     violations = [cause for cause in run.causes if cause.verdict is Verdict.FAILED]
     return bool(violations) and all(cause.resembles for cause in violations)
@@ -245,10 +239,6 @@ def _is_recognized(run: RunSummary) -> bool:
 
 def _was_checked(run: RunSummary) -> bool:
     return run.lost is not None and run.verdict in (Verdict.PASSED, Verdict.FAILED)
-
-
-def _lacks_copies(run: RunSummary) -> bool:
-    return any(check.checker == "copies" and check.verdict is Verdict.FAILED for check in run.checks)
 
 
 def _lost(run: RunSummary) -> str:
@@ -260,7 +250,7 @@ def _caveat(before: RunSummary, after: RunSummary | None) -> str:
     if after and after.lost:
         return f"NOT ENOUGH: {before.fault or before.name} still loses writes with the fix ({_lost(after)})."
     passed_after = after and after.lost == 0 and after.verdict is Verdict.PASSED
-    if (before.lost or _lacks_copies(before)) and not passed_after:
+    if (before.lost or lacks_copies(before)) and not passed_after:
         return (
             f"NOT CONFIRMED: {before.fault or before.name} may still lose writes. "
             "That scenario has not passed with the fix."
@@ -326,13 +316,7 @@ def find_risks(base_scenario: Scenario) -> Iterator[tuple[Risk, list[Risk]]]:
 
 
 def _applicable_risks(base_scenario: Scenario) -> Iterator[Risk]:
-    """Yield the adapter's risks. For a single node, omit the risks and the faults that need replicas."""
-    for risk in _system(base_scenario).risks():
-        possible = tuple(pattern for pattern in risk.faults if not pattern.needs_replicas)
-        if base_scenario.nodes > 1:
-            yield risk
-        elif not risk.replicas and (possible or not risk.faults):
-            yield replace(risk, faults=possible)
+    return applicable_risks(_system(base_scenario), base_scenario.nodes)
 
 
 def merge(risks: Iterable[Risk]) -> Fix:

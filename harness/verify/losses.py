@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from harness.batch.conclusion import measurements
 from harness.record.batch_result import LossesByMode, TestCaseResult, TestCaseState
-from harness.record.result import qualify
+from harness.record.result import EXPECTATIONS, qualify
 from harness.record.summary import RunSummary
 from harness.report import overview, summary_text
 from harness.scenario.builtin.fault_scenarios import MEASUREMENTS
@@ -177,4 +177,4 @@ def _breaks_more(run: RunSummary) -> bool:
     The result is False for any run with a forbidden loss, even if that run has other violations too.
     """
     checkers = {check.checker for check in run.checks if check.verdict is Verdict.FAILED}
-    return not run.forbidden and checkers != {overview.EXPECTATIONS}
+    return not run.forbidden and checkers != {EXPECTATIONS}

@@ -14,9 +14,10 @@ from msgspec.structs import replace
 from harness.api.checker import ExplanationLine, Uncertainty
 from harness.api.configuration import Copy, MeasuredCopy, Measurement
 from harness.api.contract import Mode
+from harness.api.run_state import RunState
 from harness.cli import batch_output, command_line, common, help_text
 from harness.cli.display import Display
-from harness.record.batch_result import BatchResult
+from harness.record.batch_result import BatchResult, MeasuredValue, TradeOff
 from harness.record.disk_log import DiskLogTally
 from harness.record.recording import Recording
 from harness.record.result import FaultTally, LogQuote, PreconditionResult, Resemblance, RootCause, RunResult
@@ -28,6 +29,8 @@ from harness.verify.verification import Verification
 from tests.support.fakes.batch import batch, entry
 
 TWO = Plan(modes=(Mode.SYNC,), fault_scenarios=("primary-destroyed", "primary-restarts"))
+INTERRUPTED = {"verdict": Verdict.INCONCLUSIVE, "interrupted": True}
+UNEXPECTED_LOSS = RootCause(verdict=Verdict.FAILED, checker="expectations", clause="loss", key="k", title="t")
 WITH_PRIMARY = (Copy.PRIMARY_DISK, Copy.REPLICA_MEMORY, Copy.REPLICA_DISK)
 WAITS = MeasuredCopy(
     copy=Copy.PRIMARY_DISK,
@@ -134,7 +137,7 @@ def test_columns_that_do_not_fit_continue_below() -> None:
         ({"warnings": ("odd",), "directory": "x"}, "0", "sync-primary-restarts: odd", "2 passed"),
         ({"skipped": "no root"}, "not run", "sync-primary-restarts: no root", "1 passed, 1 not run"),
         ({"skipped": "no log", "applies": False}, "-", "no log", "1 passed, 1 not applicable"),
-        ({"verdict": Verdict.FAILED}, "0!", "FAILED: sync-primary-restarts", "1 failed, 1 passed"),
+        ({"verdict": Verdict.FAILED}, "other!", "FAILED: sync-primary-restarts", "1 failed, 1 passed"),
         ({"verdict": Verdict.INCONCLUSIVE, "lost": 7}, "7?", "INCONCLUSIVE: sync-", "1 inconclusive, 1 passed"),
         ({"verdict": Verdict.ERROR, "headline": "boom"}, "error", "boom", "1 ended in an error, 1 passed"),
     ],
@@ -273,3 +276,49 @@ def test_an_unmet_precondition_gets_a_next_step() -> None:
         conclude(TWO, {"verdict": Verdict.INCONCLUSIVE, "preconditions": (unmet,), "causes": (cause,)})
     )
     assert any(line.split()[:4] == ["next", "The", "run's", "report"] for line in lines)
+
+
+@pytest.mark.parametrize(
+    ("losses", "text"),
+    [
+        ({"lost": 7, "forbidden": 7}, "7!"),
+        ({"lost": 7, "permitted": 7}, "7* other!"),
+        ({"lost": 7}, "7? other!"),
+        ({"lost": 7, "permitted": 7, "causes": (UNEXPECTED_LOSS,)}, "7!"),
+    ],
+)
+def test_losses_are_marked_as_the_failure_only_if_they_are(losses: dict[str, Any], text: str) -> None:
+    lines = show(conclude(TWO, {"verdict": Verdict.FAILED, **losses}))
+    assert lines[3].split(maxsplit=1) == ["primary-restarts", text]
+
+
+def test_the_latencies_of_all_modes_are_one_table() -> None:
+    result = conclude(Plan(fault_scenarios=("latency",)), {})
+    value = MeasuredValue(text="writes stop", test_case="x")
+    values = {"latency": value, "with_slow_replica": value, "with_dead_replica": value}
+    unselected = {"lost_with_primary": None, "lost_with_power": None}
+    trade_offs = [
+        TradeOff(mode=mode, guarantee="", round_trip_ms=100, **values, **unselected) for mode in Mode
+    ]
+    text = "\n".join(show(replace(result, trade_offs=tuple(trade_offs))))
+    assert text.count("Median latency") == text.count("healthy nodes") == 1
+
+
+def test_the_notes_on_the_disks_are_a_section_of_the_page() -> None:
+    page = batch_report.render(conclude(TWO, {"state": RunState(auto_da_alloc=True)}), None, ())
+    assert re.search(r"<summary>Disks</summary>\s*<ul><li>The disk model", page)
+
+
+def test_an_interrupted_run_is_not_run_and_needs_no_advice() -> None:
+    unmet = PreconditionResult(that="failover", met=False, text="no failover")
+    result = conclude(TWO, {**INTERRUPTED, "preconditions": (unmet,)}, allow_skipped=True)
+    assert show(result)[-1] == "1 not run, 1 passed in 3m 43s"
+    assert result.verdict is Verdict.INCONCLUSIVE
+    assert "idle host" not in batch_report.render(result, None, ())
+
+
+def test_an_interrupted_known_bad_configuration_says_nothing_about_other_modes() -> None:
+    plan = Plan(modes=(Mode.SYNC, Mode.ASYNC), fault_scenarios=("primary-destroyed",))
+    result = conclude(plan, {**INTERRUPTED, "lost": 0, "permitted": 0, "failovers": 0})
+    assert [test_case.state for test_case in result.test_cases] == ["passing", "not run"]
+    assert not result.without_failover

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from harness.api.injection import Effect, Injection
 from harness.cli.display import Display, LiveView
 from harness.cli.progress import BatchProgress
 from harness.record.result import FaultTally, RootCause
@@ -54,6 +55,10 @@ def test_each_finished_run_prints_one_line_with_its_statistics(capsys: pytest.Ca
     assert "812 acknowledged, losses not checked, 0 failovers" in unread
     assert line(Verdict.INCONCLUSIVE, skipped="no root").endswith("(primary): not run: no root\n")
     assert line(Verdict.ERROR, error="boom").endswith("(primary): error: boom\n")
+    switchover = Injection(
+        id=0, fault="switchover", targets=("n2",), effects=(Effect.SWITCHED_OVER,), from_ns=0
+    )
+    assert "failover" not in line(injections=(switchover,))
 
 
 def test_a_reason_is_spelled_out_once(capsys: pytest.CaptureFixture[str]) -> None:

@@ -1,5 +1,7 @@
 """An adapter's repairs and the limits of its guarantee are shown next to the verdict."""
 
+import pytest
+
 from harness.analysis import run_analysis
 from harness.api.checker import Limits
 from harness.api.contract import StorageRules
@@ -74,3 +76,14 @@ def test_different_storage_guarantees_name_their_systems():
     assert summary_text.storage_limits(runs) == [
         "mysql, redis: The guarantee covers an erased node, but not a damaged record."
     ]
+
+
+@pytest.mark.parametrize(
+    ("storage", "sentences"),
+    [
+        (StorageRules(tolerates_damage=False), ["The guarantee does not cover a damaged record."]),
+        (StorageRules(tolerates_erasure=False), []),
+    ],
+)
+def test_nothing_is_claimed_about_the_erasure_of_a_single_server(storage, sentences):
+    assert summary_text.storage_limits([entry("a", storage=storage, nodes=1).summary]) == sentences

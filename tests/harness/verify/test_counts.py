@@ -124,7 +124,7 @@ def test_the_summary_line_and_the_tables_agree_with_the_runs(drawn):
     assert set(re.findall(r". (\d+ [a-z ]+)</span>", banner)) == phrases
     assert markdown.text(result.headline) in markdown.of_batch(result).decode()
 
-    entries = {"passed": "0", "flaky": "0~", "failed": "0!", "inconclusive": "0?", "error": "error"}
+    entries = {"passed": "0", "flaky": "0~", "failed": "other!", "inconclusive": "0?", "error": "error"}
     entries |= {"ruled out": "-"}
     in_matrix = [
         (run, ending) for run, ending in endings if not run.protocol and run.fault not in MEASUREMENTS

@@ -146,7 +146,7 @@ def outage(seconds: float, *, ended: bool = True) -> Outage:
         ({}, "passed", "0"),
         ({"lost": 7, "permitted": 7}, "passed lost", "7*"),
         ({"verdict": Verdict.FAILED, "lost": 7, "forbidden": 7}, "failed lost", "7 ✘"),
-        ({"verdict": Verdict.FAILED}, "failed", "0 ✘"),
+        ({"verdict": Verdict.FAILED}, "failed", "other ✘"),
         ({"verdict": Verdict.INCONCLUSIVE}, "inconclusive", "0?"),
         ({"verdict": Verdict.INCONCLUSIVE, "lost": 7}, "inconclusive lost", "7?"),
         ({"verdict": Verdict.ERROR, "error": "boom", "lost": None, "checks": ()}, "error", "error"),

@@ -164,7 +164,7 @@ def test_the_repair_command_runs_before_a_restart_and_its_output_is_reported(
 def test_the_contract_says_which_storage_faults_it_tolerates(file: Path, field: str, summary: str) -> None:
     file.write_text(file.read_text().replace("automatic,", f"automatic, {field}"))
     scenario = scenario_file.parse(json.dumps(SCENARIO | {"system": str(file)}), "own")
-    assert assembly.system(scenario).contract().storage.summary == summary
+    assert assembly.system(scenario).contract().storage.describe(replicated=True) == summary
 
 
 @pytest.fixture

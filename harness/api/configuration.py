@@ -12,6 +12,7 @@ system waits for before it acknowledges the write.
 import enum
 import math
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import Literal
 
 from msgspec import Struct
@@ -125,6 +126,7 @@ class Configuration(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     """What Acked keeps from the user's configuration files."""
 
     files: tuple[str, ...]
+    """The files that were read, apart from included ones. A scenario has their absolute paths."""
     taken: tuple[ConfigLine, ...] = ()
     """The options that Acked passes to its test servers, in their original order."""
     left_out: Mapping[str, str] = {}
@@ -143,6 +145,13 @@ class Configuration(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     """The options that the adapter checks for risks. Each value is replaced by the name of the matching check."""
     answers: tuple[ServerSetting, ...] = ()
     """The settings that a server reported when it ran with this configuration. Empty before it has run."""
+    outdated: str = ""
+    """If a recorded run is repeated with this copy, a sentence that says how the files have changed since."""
+
+    @property
+    def label(self) -> str:
+        """The files as messages name them. Those below the working directory have relative paths."""
+        return ", ".join(file.removeprefix(f"{Path.cwd()}/") for file in self.files)
 
     @property
     def unused(self) -> tuple[str, ...]:

@@ -18,6 +18,7 @@ from pathlib import Path
 import msgspec
 
 from harness import files, plugins
+from harness.api.compose import Compose
 from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
 from harness.text import escape_invisible
@@ -73,6 +74,8 @@ def _referenced_paths(scenario: Scenario) -> Iterator[Path]:
     if plugins.is_yaml(scenario.system):
         settings = assembly.build(Path(scenario.system), scenario.settings, dict)
         values += (str(Path(settings["directory"], text)) for text in ("", *_strings_in(settings)))
+    if scenario.compose:
+        yield from _deployment_paths(scenario.compose)
     for text in _strings_in(values):
         file = text.rpartition(":")[0]
         if file.endswith(".py"):
@@ -81,6 +84,33 @@ def _referenced_paths(scenario: Scenario) -> Iterator[Path]:
             path = os.path.expanduser(word)  # noqa: PTH111 - pathlib raises errors for some strings
             if os.path.isfile(path) or ("/" in word and word.strip("/") and os.path.isdir(path)):  # noqa: PTH112, PTH113
                 yield Path(path)
+
+
+def _deployment_paths(deployment: Compose) -> set[Path]:
+    """Return the Compose files, and the paths that they or the deployment's commands name, such as a mount."""
+    named = list(map(Path, deployment.files))
+    project = named[0] if named[0].is_dir() else named[0].parent
+    documents = [
+        file for path in named for file in (path.glob("*compose*.y*ml") if path.is_dir() else [path])
+    ]
+    paths = {*documents, *_paths_in(f".env {deployment.setup} {deployment.rejoin}", project)}
+    while documents:
+        document = documents.pop()
+        with contextlib.suppress(OSError):
+            text = document.read_text(errors="replace")
+            new = {*_paths_in(text, project), *_paths_in(text, document.parent)} - paths
+            paths |= new
+            documents += (path for path in new if path.suffix in (".yaml", ".yml") and path.is_file())
+    return paths
+
+
+def _paths_in(text: str, base: Path) -> Iterator[Path]:
+    """Yield the files and directories that the words of a text name relative to `base`."""
+    for word in set(re.findall(r"[\w./@+-]+", text)):
+        path = os.path.normpath(base / word)
+        is_directory = word.startswith("./") and os.path.isdir(path)  # noqa: PTH112
+        if not word.startswith("/") and (is_directory or os.path.isfile(path)):  # noqa: PTH113
+            yield Path(path)
 
 
 def _strings_in(value: object) -> Iterator[str]:

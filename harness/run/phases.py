@@ -139,7 +139,8 @@ async def _start(run: RunContext) -> None:
         except (NodeError, TimeoutError) as error:
             run.warn(f"the origin of the server on {node} is unknown: {str(error) or 'timed out'}")
     if run.scenario.config and isinstance(system, ServerConfiguration):
-        run.state.caveats = tuple(map(run.mask.text, system.deployment().warnings))
+        caveats = filter(None, (run.scenario.config.outdated, *system.deployment().warnings))
+        run.state.caveats = tuple(map(run.mask.text, caveats))
     elif isinstance(system, DeployedSystem):
         run.state.caveats = tuple(map(run.mask.text, await system.caveats()))
     for warning in run.state.caveats:

@@ -61,7 +61,8 @@ def ask(scenario: Scenario, hosts: Hosts | None, directory: Path) -> Configurati
     Raises UsageError if the server rejects the configuration, and another AckedError if the server cannot start.
     """
     assert scenario.config is not None, "the scenario must have a configuration"
-    reply = _call_child(_Request(scenario, hosts, str(directory)))
+    unanswered = replace(scenario, config=replace(scenario.config, answers=()))
+    reply = _call_child(_Request(unanswered, hosts, str(directory)))
     mask = Mask(scenario)
     if not reply.error:
         return replace(scenario.config, answers=reply.answers)
@@ -98,7 +99,7 @@ def describe_refusal(config: Configuration, pattern: str, output: str) -> str | 
     words = re.findall(r"[a-z]\w*", reason.lower().replace("-", "_"))
     applied = {setting.name.replace("-", "_"): setting.origin for setting in config.taken}
     named = (origins[word] for origins in (applied, config.left_out) for word in words if word in origins)
-    where = next(named, ", ".join(config.files))
+    where = next(named, config.label)
     return f"{where}: the server rejects this configuration: {reason}"
 
 

@@ -10,6 +10,7 @@ from dataclasses import replace
 import msgspec
 from msgspec import Struct
 
+from harness.api.configuration import Configuration
 from harness.scenario import yaml_document
 from harness.scenario.yaml_document import InvalidValue, Problem, ScenarioError, YamlNode
 
@@ -33,8 +34,13 @@ def of_option(option: str, path: str, value: str | int) -> Override:
 
 
 def of_value(label: str, path: str, value: object) -> Override:
-    """Return the override that puts any value at `path`, such as a list or a record."""
-    node = yaml_document.of_value(msgspec.to_builtins(value, enc_hook=str), label)
+    """Return the override that puts any value at `path`, such as a list or a record.
+
+    A `Configuration` keeps its type, which tells `scenario_file` that its files have already been read.
+    """
+    if not isinstance(value, Configuration):
+        value = msgspec.to_builtins(value, enc_hook=str)
+    node = yaml_document.of_value(value, label)
     return Override(label=label, path=tuple(path.split(".")), node=node)
 
 

@@ -14,8 +14,13 @@ has it, and any other error at `named`.
 
 Two fields let users test their own setup. `config` names a server's configuration files, from which the mode is
 derived. `compose` describes a *deployment* of containers, and implies the system and the backend.
+
+`dump` writes a copy of the configuration's settings next to the names of its files. Parsing reads the files again,
+and uses a copy only if the caller passes it as a `Configuration`, which no text can contain. A command thus reads
+the files once for all its runs, and only a recorded run is repeated with old settings (see `saved_config`).
 """
 
+import os
 import re
 from collections.abc import Collection, Mapping, Sequence
 from functools import partial
@@ -46,6 +51,7 @@ from harness.scenario.scenario import (
     Scenario,
 )
 from harness.scenario.yaml_document import InvalidValue, YamlNode, hint
+from harness.text import first_few
 
 Content = str | Mapping[str, Any]
 """The text of a scenario file, or its fields."""
@@ -98,11 +104,7 @@ def build(
     content: Content, source: str, changes: Sequence[Override] = (), *, base: Path | None = None
 ) -> tuple[Scenario, System, Workload]:
     """Parse a scenario, and return it with the system and the workload that were built to validate it."""
-    if isinstance(content, str):
-        root = yaml_document.read(content, source)
-    else:
-        root = yaml_document.of_value(content, source)
-    root = overrides.applied(root, changes)
+    root = overrides.applied(_document(content, source), changes)
     validator = Validator(root, "a scenario", base or Path())
     scenario = _read_fields(root, validator)
     system = None
@@ -117,7 +119,7 @@ def build(
     if system is not None and scenario.config is not None:
         mode = system.contract().mode
         if "mode" in root.keys and mode is not scenario.mode:
-            message = f"the configuration implies {mode}, not {scenario.mode}: remove the field `mode`"
+            message = f"{scenario.config.label} implies {mode}, not {scenario.mode}: remove the field `mode`"
             validator.reject(root["mode"], message)
         scenario = replace(scenario, mode=mode)
     if validator.valid("workload"):
@@ -131,15 +133,56 @@ def build(
     return scenario, system, workload
 
 
-def dump(scenario: Scenario) -> str:
-    """Return the scenario as the text of a file that `parse` reads back as an equal scenario."""
-    values = plain(scenario)
+def saved_config(content: Content, source: str) -> Configuration | None:
+    """Return the copy of a configuration that `dump` or `plain` has put into a scenario, if there is one."""
+    node = _document(content, source)["config"]
+    if isinstance(node.value, Configuration):
+        return node.value
+    if "taken" not in node.keys:
+        return None
+    try:
+        return msgspec.convert(node.plain(), Configuration)
+    except msgspec.ValidationError:  # `build` reports this with its position
+        return None
+
+
+def describe_changes(saved: Configuration, system: str, base: Path) -> str:
+    """Return a clause that says how the files differ from their saved copy, or "" if the settings are the same.
+
+    `base` is the directory of the scenario that contains the copy.
+    """
+    try:
+        current = _config_reader(system).read_config(_named_files(saved, base))
+    except (UsageError, InvalidValue) as error:
+        return str(error)
+    old = _settings_of(saved)
+    new = _settings_of(current)
+    changed = [name for name in old | new if old.get(name) != new.get(name)]
+    return f"{saved.label} has changed ({first_few(changed, 3)})" if changed else ""
+
+
+def dump(scenario: Scenario, *, with_copy: bool = True) -> str:
+    """Return the scenario as the text of a file that `parse` reads back as an equal scenario.
+
+    Without `with_copy`, a configuration is written as the names of its files, and the mode is left to them.
+    """
+    values = plain(scenario, mode=with_copy)
+    if scenario.config and with_copy:
+        values["config"] = msgspec.to_builtins(scenario.config)
+    elif scenario.config:
+        values["config"] = [str(path) for path in _named_files(scenario.config, Path())]
     values["workload"] = _compact(values["workload"])
     # The steps come last, because they are the longest part.
     for name in ("settings", "steps", "faults"):
         if name in values:
             values[name] = _compact(values.pop(name))
     return yaml_document.quote(values)
+
+
+def _document(content: Content, source: str) -> YamlNode:
+    if isinstance(content, str):
+        return yaml_document.read(content, source)
+    return yaml_document.of_value(content, source)
 
 
 def _compact(value: Any) -> Any:
@@ -155,7 +198,7 @@ def _compact(value: Any) -> Any:
 
 
 def plain(scenario: Scenario, *, mode: bool = True) -> dict[str, Any]:
-    """Return the fields of a scenario as they are written in a file.
+    """Return the fields of a scenario as they are written in a file, except that `config` keeps its type.
 
     If the scenario has a server configuration (`config`), parsing can derive the mode. The field `mode` is then
     written only if the argument `mode` is true and a running server has reported its settings.
@@ -165,6 +208,7 @@ def plain(scenario: Scenario, *, mode: bool = True) -> dict[str, Any]:
         workload["quiet_s"] = scenario.quiet_s
     values: dict[str, Any] = {
         **msgspec.to_builtins(scenario),
+        "config": scenario.config,
         "workload": {**workload, **scenario.workload_options},
         "steps": [step_file.entry(step) for step in scenario.steps],
         "faults": [step_file.timed_entry(fault) for fault in scenario.faults],
@@ -321,19 +365,58 @@ def _read_pattern(node: YamlNode) -> str:
 
 
 def _read_config(system: str, validator: Validator, node: YamlNode) -> Configuration:
-    """Read the field `config`. It names configuration files, or holds the sanitized copy that `dump` wrote."""
+    """Read the files that the field `config` names, also if it holds the sanitized copy that `dump` wrote."""
     try:
-        maker = plugins.load(System, system)
-        if not issubclass(maker, ServerConfiguration):
-            raise InvalidValue(
-                f"{system} reads no configuration file; choose a system such as --system postgresql"
-            )
+        reader = _config_reader(system)
+        if isinstance(node.value, Configuration):
+            return node.value
         if isinstance(node.value, dict):
-            return msgspec.convert(node.plain(), Configuration)
-        paths = [validator.home(node) / fields.text(item) for item in node.elements or [node]]
-        return maker.read_config(paths)
+            saved = msgspec.convert(node.plain(), Configuration)
+            # The field `mode` was derived from these answers. They apply until a server has been asked again.
+            config = reader.read_config(_named_files(saved, validator.home(node)))
+            config = replace(config, answers=saved.answers)
+        else:
+            names = map(fields.text, node.elements or [node])
+            config = reader.read_config([validator.home(node) / name for name in names])
     except (UsageError, msgspec.ValidationError) as error:
         raise InvalidValue(str(error)) from error
+    return replace(config, files=tuple(str(Path(file).absolute()) for file in config.files))
+
+
+def _config_reader(system: str) -> type[ServerConfiguration]:
+    adapter = plugins.load(System, system)
+    if not issubclass(adapter, ServerConfiguration):
+        raise InvalidValue(
+            f"{system} reads no configuration file; choose a system such as --system postgresql"
+        )
+    return adapter
+
+
+def _named_files(config: Configuration, base: Path) -> list[Path]:
+    """Return the files of a copy that the user had named. Raises InvalidValue."""
+    automatic = {Path(file).name for file in config.beside}
+    paths = [_locate(file, base) for file in config.files if Path(file).name not in automatic]
+    if not paths:
+        raise InvalidValue("`files` is empty; name the configuration file")
+    return paths
+
+
+def _locate(file: str, base: Path) -> Path:
+    """Find a file of a copy. Release 0.7 wrote its path relative to the directory in which the command ran."""
+    beside_scenario = base / file
+    if not os.path.exists(file):  # noqa: PTH110 - pathlib raises errors for some strings
+        return beside_scenario
+    if os.path.exists(beside_scenario) and not beside_scenario.samefile(file):  # noqa: PTH110
+        raise InvalidValue(f"{file} may mean {beside_scenario} or ./{file}; give its absolute path")
+    return Path(file)
+
+
+def _settings_of(config: Configuration) -> dict[str, list[object]]:
+    """Return what a copy says about each option, without the positions of the lines."""
+    settings: dict[str, list[object]] = {name: [name in config.followed] for name in config.left_out}
+    for line in (*config.taken, *config.watched):
+        settings.setdefault(line.name, []).append((line.value, line.loose))
+    return settings
 
 
 def _read_workload(node: YamlNode, validator: Validator) -> dict[str, Any]:

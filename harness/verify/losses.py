@@ -84,13 +84,13 @@ def headline(
     configured: Scenario, planned: Sequence[RunOutline], test_cases: Sequence[TestCaseResult]
 ) -> str:
     """Return the one-line summary of the fault scenarios in `planned`, for the configuration of a scenario."""
-    files = configured.config.files if configured.config else ()
+    files = configured.config.label if configured.config else ""
     examples = (test_case.example for test_case in test_cases)
     tested = (f"{run.system} {run.version}" for run in examples if run and run.fault and run.version)
     system = next(tested, configured.system)
     if all(run.fault == PROBE for run in planned):
-        return f"{system} with {', '.join(files)}: {'; '.join(count_losses(planned, test_cases))}"
-    return f"{system} with {', '.join(files)} {_describe(planned, test_cases, counted=True)}"
+        return f"{system} with {files}: {'; '.join(count_losses(planned, test_cases))}"
+    return f"{system} with {files} {_describe(planned, test_cases, counted=True)}"
 
 
 def _probed(test_cases: Sequence[TestCaseResult]) -> Iterator[str]:

@@ -292,7 +292,7 @@ class Parameters:
         files = self._files or Configuration(files=("the scenario",))
         own = (line for line in self.lines if line.origin != "Acked")
         origins = {**files.left_out, **{line.name: line.origin for line in (*files.watched, *own)}}
-        return f"{origins.get(name, ', '.join(files.files))}: {name}"
+        return f"{origins.get(name, files.label)}: {name}"
 
     def refusal(self, name: str, why: str) -> SettingError:
         """Return the error that rejects an option. The message is the option's name, followed by `why`."""

@@ -11,6 +11,7 @@ import re
 import socket
 import sys
 from collections.abc import Iterator, Sequence
+from enum import Enum, auto
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -19,6 +20,7 @@ import click
 from msgspec.structs import replace
 
 from harness import files
+from harness.api.configuration import Configuration
 from harness.api.system import System
 from harness.api.workload import Workload
 from harness.batch import attempts, protocol
@@ -26,7 +28,7 @@ from harness.batch.suite import ListedRuns, PlannedRun
 from harness.cli import batch_options, batches, common, options, progress
 from harness.cli.batch_options import BatchOptions
 from harness.cli.batches import SuiteDefaults
-from harness.cli.display import Display
+from harness.cli.display import Display, say
 from harness.errors import DamagedError, KilledError, PluginError, UsageError
 from harness.record import run_directory
 from harness.record.batch_result import SCHEDULE_SUFFIX
@@ -44,11 +46,23 @@ from harness.text import suggest
 from harness.verdict import FailOn
 
 
+class _Origin(Enum):
+    """Where a scenario comes from. This decides whether its copy of a server's configuration is used."""
+
+    FILE = auto()
+    """The configuration files are read again."""
+    RECORDED_RUN = auto()
+    """The copy is used, and the result says if the files have changed."""
+    BATCH = auto()
+    """The copy is used, because the batch has read the files for all its runs."""
+
+
 class _Source(NamedTuple):
-    """A scenario and its path."""
+    """A scenario, its path and its origin."""
 
     content: scenario_file.Content
     path: Path
+    origin: _Origin
 
 
 @click.command(help=__doc__)
@@ -131,9 +145,10 @@ def _source(path: Path, *, trust: bool) -> _Source:
     if run_directory.is_name_of_run(path) or (path / SCENARIO_FILE).is_file():
         run = common.open_run(path, trust=trust)
         run.refuse_code()  # `open_run` checks nothing if the scenario is missing at that moment
-        return _Source(scenario_file.plain(run.scenario), path)
+        return _Source(scenario_file.plain(run.scenario), path, _Origin.RECORDED_RUN)
     file = _scenario_path(path)
-    return _Source(yaml_document.read_text(file), file)
+    is_recorded = file.name == "scenario.yaml" and file.with_name(SCENARIO_FILE).is_file()
+    return _Source(yaml_document.read_text(file), file, _Origin.RECORDED_RUN if is_recorded else _Origin.FILE)
 
 
 def _source_of_batch(path: Path, expected_hash: str) -> _Source:
@@ -144,7 +159,7 @@ def _source_of_batch(path: Path, expected_hash: str) -> _Source:
         raise DamagedError(f"{path}: cannot be read: {error.strerror}") from error
     if hashlib.sha256(content).hexdigest() != expected_hash:
         raise DamagedError(f"{path}: the file was changed after Acked wrote it, so it is not run")
-    return _Source(content.decode(), path)
+    return _Source(content.decode(), path, _Origin.BATCH)
 
 
 def _build(
@@ -152,7 +167,24 @@ def _build(
 ) -> tuple[Scenario, System, Workload]:
     """Build a scenario. If it has the user's configuration or deployment, add what a trial start reports."""
     build = partial(scenario_file.build, source.content, str(source.path), base=source.path.parent)
-    built = build(changes)
+    replaces_config = any(change.path[0] == "config" for change in changes)
+    saved = None if replaces_config else scenario_file.saved_config(source.content, str(source.path))
+
+    def with_config(config: Configuration) -> list[Override]:
+        return [*changes, overrides.of_value(str(source.path), "config", config)]
+
+    if saved and source.origin is not _Origin.FILE:
+        built = build(with_config(saved))
+        if source.origin is _Origin.RECORDED_RUN:
+            difference = scenario_file.describe_changes(saved, built[0].system, source.path.parent)
+            outdated = difference and f"{difference}. This run used the copy that the recorded run had saved."
+            built = build(with_config(replace(saved, outdated=outdated)))
+        if saved.answers:
+            return built
+    else:
+        built = build(changes)
+        if difference := saved and scenario_file.describe_changes(saved, built[0].system, source.path.parent):
+            say(f"{difference}. This run does not use the copy in {source.path}.", err=True)
     answers = batches.ask_server(built[0], batch)
     return build([*changes, *answers]) if answers else built
 

@@ -25,11 +25,12 @@ from harness.cli.batches import SuiteDefaults
 from harness.errors import PluginError, UsageError
 from harness.installation import acked_command
 from harness.masking import Mask
-from harness.scenario import scenario, scenario_file
+from harness.scenario import overrides, scenario, scenario_file
 from harness.scenario.builtin import matrix
 from harness.scenario.builtin.fault_scenarios import BUILT_IN
 from harness.scenario.builtin.matrix import Plan
 from harness.scenario.builtin.probe import PROBE
+from harness.scenario.scenario import Scenario
 from harness.verify.verification import Verification
 
 _DURATION = options.Finite(min=1)
@@ -150,6 +151,8 @@ def command(
             batch, configured = batches.with_server_settings(
                 batch, system=plan.system, backend=plan.backends[0], nodes=plan.nodes
             )
+            answered = (_with_answers(own, batch, plan.backends[0]) for own in plan.scenarios)
+            plan = replace(plan, scenarios=tuple(answered))
         # `configured` is a scenario with the user's own configuration or deployment, if any. It determines
         # the default mode. With a configuration, any lost write fails a test case.
         if configured:
@@ -169,7 +172,7 @@ def command(
             error, common.new_directory(batch.results, "verify", plan.seed)
         ) from error
     if only_print:
-        click.echo(scenario_file.dump(suite.only_scenario()), nl=False)
+        click.echo(scenario_file.dump(suite.only_scenario(), with_copy=False), nl=False)
         return 0
     # A search is one run of the protocol simulator. Without `--nodes`, it chooses the size of each cluster.
     any_size = click.get_current_context().get_parameter_source("nodes") is ParameterSource.DEFAULT
@@ -202,6 +205,15 @@ def command(
         bundle=bundle,
     )
     return batches.execute(WithProtocol(suite, searches, first=batch.fail_fast), batch, defaults)
+
+
+def _with_answers(from_file: Scenario, batch: BatchOptions, backend: str) -> Scenario:
+    """Return the scenario of a file with the settings that a server now reports for its own configuration."""
+    if batch.configured or not from_file.config:
+        return from_file
+    changes = [*batch.changes, overrides.of_option("--backend", "backend", backend)]
+    answers = batches.ask_server(scenario_file.change(from_file, changes), batch)
+    return scenario_file.change(from_file, answers)
 
 
 def _complete_command(plan: Plan) -> str:

@@ -520,7 +520,10 @@ class Deployment:
         hosts = {container.service.host for name in lasting for container in self._cluster.resolve(name)}
         for other in self._cluster.containers.values():
             while other.address and other.service.host not in hosts and await other.state() != "finished":
-                self._waiting_for = f"the container {other.name} did not finish"
+                self._waiting_for = (
+                    f"the container {other.name} did not finish; if it is new in the Compose file, remove "
+                    "`nodes`, `proxies` and `others` from the scenario's field `compose`"
+                )
                 await asyncio.sleep(_POLL_S)
 
     async def _wait_for_replicas(self, clone_s: float) -> None:

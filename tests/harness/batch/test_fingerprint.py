@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from harness.api.compose import Compose
 from harness.batch import fingerprint
 from harness.scenario.scenario import Scenario
 from harness.scenario.timed_faults import TimedFault
@@ -59,3 +60,32 @@ def test_another_version_of_acked_changes_the_fingerprint(monkeypatch):
     monkeypatch.setattr(fingerprint, "_hash_installed_code", fingerprint._hash_installed_code.__wrapped__)
     monkeypatch.setattr(fingerprint.metadata, "version", lambda _: "99")
     assert take_fingerprint() != before
+
+
+DEPLOYED = (
+    "compose.yaml",
+    "compose.override.yaml",
+    ".env",
+    "patroni.yml",
+    "base/db.yaml",
+    "base/my.cnf",
+    "init.sh",
+)
+
+
+@pytest.mark.parametrize("named", ["deployment", "deployment/compose.yaml"])
+@pytest.mark.parametrize("name", [*DEPLOYED, "known.yaml"])
+def test_the_fingerprint_covers_the_files_that_a_deployment_names(named, name):
+    Path("deployment/base").mkdir(parents=True)
+    for file in (*DEPLOYED, "known.yaml"):
+        Path("deployment", file).touch()
+    Path("deployment/compose.yaml").write_text(
+        "include: [base/db.yaml]\nvolumes: [./patroni.yml:/etc/p.yml:ro]"
+    )
+    Path("deployment/base/db.yaml").write_text("volumes: [./my.cnf:/etc/my.cnf]")
+    compose = Compose(files=(str(Path(named).absolute()),), setup="sh init.sh")
+    scenario = Scenario(name="s", mode="async", compose=compose)
+    before = fingerprint.fingerprint(scenario)
+    Path("deployment", name).write_text("changed")
+    is_unused = name == "known.yaml" or (name == "compose.override.yaml" and named != "deployment")
+    assert (fingerprint.fingerprint(scenario) == before) == is_unused

@@ -250,10 +250,12 @@ def test_the_servers_answer_outranks_the_spelling_until_a_setting_changes():
     assert scenario_file.parse(scenario_file.dump(made), "", changes).mode is Mode.SEMI_SYNC_MEMORY
 
 
-def test_a_saved_scenario_needs_the_file_no_more():
+def test_a_saved_copy_needs_the_file_no_more():
     made = scenario("postgresql", "fsync = off")
     Path("my.conf").unlink()
-    assert scenario_file.parse(scenario_file.dump(made), "") == made
+    text = scenario_file.dump(made)
+    saved = overrides.of_value("", "config", scenario_file.saved_config(text, ""))
+    assert scenario_file.parse(text, "", [saved]) == made
 
 
 def test_a_file_does_not_weaken_the_mode_that_a_scenario_states():

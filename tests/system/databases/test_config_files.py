@@ -7,6 +7,7 @@ import subprocess
 import pytest
 
 from harness import interpreter
+from tests.support.command import acked
 
 pytestmark = pytest.mark.needs("power cuts", "PostgreSQL", "mariadbd", "redis-server")
 
@@ -120,3 +121,14 @@ def test_warnings_about_removed_options_do_not_hide_a_refusal(tmp_path):
     assert done.stderr.startswith(
         "acked: my.conf:6: the server rejects this configuration: unknown variable 'sync_binlgo=1'. "
     )
+
+
+def test_a_changed_file_applies_to_a_printed_scenario_and_is_named_by_a_recorded_run(tmp_path):
+    (tmp_path / "my.conf").write_text("appendonly yes\nappendfsync always\n")
+    options = ("--system=redis", "--config=my.conf", "--nodes=1", "--scenario=all-lose-power", "--print")
+    (tmp_path / "mine.yaml").write_text(acked("verify", *options, cwd=tmp_path, separate=True, code=0).out)
+    (tmp_path / "my.conf").write_text("appendonly no\n")
+    acked("run", "mine.yaml", "--directory=recorded", cwd=tmp_path, separate=True, code=1)
+    (tmp_path / "my.conf").write_text("appendonly yes\nappendfsync always\n")
+    repeated = acked("run", "recorded/scenario.yaml", cwd=tmp_path, separate=True, code=1)
+    assert "warning: my.conf has changed (appendonly, appendfsync)" in repeated.text

@@ -64,8 +64,15 @@ HEADER = "shard.json"
 
 MOST_BYTES = 4 << 30
 """The limit on the size of a bundle's contents."""
-MOST_EXPANSION = 200
-"""The limit on the ratio of that size to the size of the file."""
+MOST_EXPANSION = 100
+"""The limit on the ratio of that size to the size of the file. A journal of identical runs reaches about 40."""
+MOST_PARTS_PER_BYTE = 5
+"""The limit on the lines, JSON values or HTML tags of one member, for each byte of the file. Each of them needs up
+to 100 bytes of memory, however short it is. A journal of identical runs has about 2."""
+
+_LEAST_COUNTED_BYTES = 100_000
+"""A smaller file has the same limits as one of this size."""
+_CHUNK_BYTES = 1 << 20
 
 _LOCAL_HEADER_BYTES = 30
 
@@ -109,7 +116,7 @@ class Bundle(Struct, frozen=True, kw_only=True):
     path: Path
     header: Header
     runs: tuple[JournalEntry, ...]
-    archive: zipfile.ZipFile
+    archive: "_Archive"
 
     def run_files(self) -> Iterator[tuple[Path, bytes]]:
         """Yield the relative path and the content of each file for a batch's directory. Raises DamagedError.
@@ -118,7 +125,7 @@ class Bundle(Struct, frozen=True, kw_only=True):
         """
         for name in filter(_RUN_FILE.fullmatch, self.archive.namelist()):
             path = Path(name)
-            data = _member(self.archive, name)
+            data = self.archive.read_member(name)
             if path.name == REPORT_FILE:
                 yield path, pages.confine(data)
             elif path.name == RESULTS_FILE:
@@ -303,9 +310,9 @@ def read(path: Path) -> Bundle:
     """Read a bundle. Raises DamagedError, or NewerFormatError if a later version of Acked wrote it."""
     try:
         archive = _open(path)
-        header = json_lines.decode(_member(archive, HEADER), Header, HEADER)
+        header = json_lines.decode(archive.read_member(HEADER), Header, HEADER)
         _check_members(archive)
-        lines = enumerate(_member(archive, JOURNAL).splitlines(), 1)
+        lines = enumerate(io.BytesIO(archive.read_member(JOURNAL)), 1)
         runs = tuple(json_lines.decode(line, JournalEntry, f"{JOURNAL}:{number}") for number, line in lines)
         if len(runs) != header.progress.runs:
             raise DamagedError(f"{JOURNAL} has {plural(len(runs), 'run')} instead of {header.progress.runs}")
@@ -316,34 +323,51 @@ def read(path: Path) -> Bundle:
     return Bundle(path=path, header=header, runs=runs, archive=archive)
 
 
-def _open(path: Path) -> zipfile.ZipFile:
+class _Archive(zipfile.ZipFile):
+    """A ZIP file whose members need memory only in proportion to its own size. Raises DamagedError."""
+
+    def __init__(self, content: bytes) -> None:
+        super().__init__(io.BytesIO(content))
+        counted_bytes = max(len(content), _LEAST_COUNTED_BYTES)
+        self._most_parts = MOST_PARTS_PER_BYTE * counted_bytes
+        if sum(member.file_size for member in self.infolist()) > min(
+            MOST_BYTES, MOST_EXPANSION * counted_bytes
+        ):
+            raise DamagedError("its contents are too large for a bundle")
+
+    def read_member(self, name: str) -> bytes:
+        separators = b"<" if name.endswith(REPORT_FILE) else b"\n,[{"
+        content = io.BytesIO()
+        parts = 0
+        try:
+            member = self.getinfo(name)
+            # The other methods do not limit the memory that they use.
+            if member.compress_type not in (zipfile.ZIP_DEFLATED, zipfile.ZIP_STORED):
+                raise DamagedError(f"{name} has an unknown type of compression")
+            with self.open(member) as file:
+                while chunk := file.read(_CHUNK_BYTES):
+                    parts += sum(map(chunk.count, separators))
+                    if parts > self._most_parts:
+                        raise DamagedError(f"{name} is too large for a bundle of this size")
+                    content.write(chunk)
+        except KeyError as error:
+            raise DamagedError(f"{name} is missing") from error
+        except _ZIP_DAMAGE as error:
+            raise DamagedError(f"{name} is damaged") from error
+        return content.getvalue()
+
+
+def _open(path: Path) -> _Archive:
     try:
         with files.open_to_read(path) as file:
             size_bytes = os.fstat(file.fileno()).st_size
             if size_bytes > MOST_BYTES:
                 raise DamagedError("too large for a bundle")
-            archive = zipfile.ZipFile(io.BytesIO(file.read(size_bytes)))
+            return _Archive(file.read(size_bytes))
     except OSError as error:
         raise DamagedError(f"cannot be read: {error.strerror or error}") from error
     except _ZIP_DAMAGE as error:
         raise DamagedError("truncated, or not the bundle of a shard") from error
-    if sum(member.file_size for member in archive.infolist()) > min(MOST_BYTES, MOST_EXPANSION * size_bytes):
-        raise DamagedError("its contents are too large for a bundle")
-    return archive
-
-
-def _member(archive: zipfile.ZipFile, name: str) -> bytes:
-    try:
-        member = archive.getinfo(name)
-        # The other methods do not limit the memory that they use.
-        if member.compress_type not in (zipfile.ZIP_DEFLATED, zipfile.ZIP_STORED):
-            raise DamagedError(f"{name} has an unknown type of compression")
-        with archive.open(member) as file:
-            return file.read(member.file_size + 1)
-    except KeyError as error:
-        raise DamagedError(f"{name} is missing") from error
-    except _ZIP_DAMAGE as error:
-        raise DamagedError(f"{name} is damaged") from error
 
 
 def _check_members(archive: zipfile.ZipFile) -> None:

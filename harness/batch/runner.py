@@ -243,7 +243,7 @@ class Runner:
         entry = await self._make(planned, directory)
         if not entry.summary.interrupted or has_unknown_problem(entry, self._record.known):
             self._take_result(planned, entry)
-        elif self._is_worth_keeping(entry, directory):
+        elif planned.purpose is not Purpose.AUXILIARY and self._is_worth_keeping(entry, directory):
             self._journal.unsaved.append(entry)
             self._watcher.ended(planned, entry, self._budget.spent_s)
         elif _is_unchecked(directory) or (findings_in(entry) and entry.summary.directory):

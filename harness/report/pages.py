@@ -37,6 +37,12 @@ _TIMELINE_SCRIPTS = (
     *(f"timeline/{name}.js" for name in ("data", "words", "plots", "tip", "view", "input")),
 )
 
+_NO_EXTERNAL_SCRIPTS = (
+    b"""<meta http-equiv="Content-Security-Policy" content="script-src 'unsafe-inline'">\n"""
+)
+"""A second policy, which a script must also satisfy. The hashes of the first one would let the browser request a
+script from any URL, if the element has such a hash in its attribute `integrity`."""
+
 
 def render(template: str, **values: object) -> str:
     """Fill in a template of this package."""
@@ -48,7 +54,9 @@ def confine(page: bytes) -> bytes:
     head, _, _ = render("base.html", scripts=_TIMELINE_SCRIPTS).partition("<title>")
     _, title, rest = page.partition(b"<title>")
     # A `meta` element could redirect the browser, and a `link` element could make it contact another host.
-    return head.encode() + title + re.sub(rb"(?i)<(?=meta|link|i?frame)", b"&lt;", rest)
+    return (
+        head.encode() + _NO_EXTERNAL_SCRIPTS + title + re.sub(rb"(?i)<(?=meta|link|i?frame)", b"&lt;", rest)
+    )
 
 
 class _SharedTemplates(jinja2.BytecodeCache):

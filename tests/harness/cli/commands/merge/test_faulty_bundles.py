@@ -3,11 +3,14 @@
 import json
 import os
 import shutil
+import tracemalloc
 import zipfile
 from pathlib import Path
 
 import pytest
 
+from harness.batch import bundles
+from harness.errors import DamagedError
 from tests.support.shards import (
     BUNDLE,
     code_and_result,
@@ -98,6 +101,34 @@ def test_a_damaged_bundle_never_passes_and_never_writes_outside_the_results(runs
         assert code == 2, name
         assert any("shard 2/4" in gap for gap in merged["gaps"]) or states(merged)["b"] == "not run", name
         assert {path for path in Path().rglob("*") if path.parts[0] != "nightly"} == before, name
+
+
+@pytest.mark.parametrize(
+    ("member", "part"),
+    [
+        ("journal.jsonl", b"{}\n"),
+        ("shard.json", b"[],"),
+        ("test_cases/b/scenario.json", b"[],"),
+        ("test_cases/b/report.html", b"<meta"),
+    ],
+)
+def test_padding_does_not_let_a_small_bundle_use_much_memory(runs, member, part):
+    run_plan(numbers=(2,))
+    with zipfile.ZipFile(BUNDLE) as archive:
+        members = {name: archive.read(name) for name in archive.namelist()}
+    members[member] = b"<title>" + part * 3_000_000
+    members["test_cases/padding/report.html"] = os.urandom(200_000)
+    with zipfile.ZipFile(BUNDLE, "w", zipfile.ZIP_DEFLATED) as archive:
+        for name, data in members.items():
+            archive.writestr(name, data)
+    tracemalloc.start()
+    try:
+        with pytest.raises(DamagedError, match=f"{member} is too large"):
+            list(bundles.read(BUNDLE).run_files())
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak_bytes < 20 << 20
 
 
 def test_a_bundle_that_cannot_be_concluded_stays_out_of_the_history(runs):

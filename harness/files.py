@@ -43,6 +43,7 @@ _STARTED_AS_ROOT = os.geteuid() == 0
 """An unprivileged run later becomes root in a user namespace, where it cannot give files away."""
 
 _FULL = {errno.ENOSPC, errno.EDQUOT}
+_MOST_LINKS = 40  # the limit of Linux, which ends a loop of links
 _DEFAULT_ACL = "system.posix_acl_default"
 
 
@@ -65,10 +66,43 @@ def resolve(named: Path) -> Path:
     """Return a path without links for a path that the user has named. Raises UsageError.
 
     A path that has neither links nor `..` is returned unchanged, so that messages show it as the user wrote it.
+    Another user's link in a sticky directory such as /tmp is refused, whatever `fs.protected_symlinks` says.
     """
     with explain_write_errors(named):  # the current directory may have been deleted
-        real = Path(os.path.realpath(named))
-        return named if real == named.absolute() else real
+        absolute = named.absolute()
+        real = Path("/")
+        names = list(absolute.parts[1:])
+        links = 0
+        while names:
+            name = names.pop(0)
+            if name == "..":
+                real = real.parent
+            elif links < _MOST_LINKS and (target := _read_link(real / name)):
+                links += 1
+                names[:0] = (real / target).parts[1:]
+                real = Path("/")
+            else:
+                real /= name
+        return named if real == absolute else real
+
+
+def _read_link(path: Path) -> str | None:
+    """Return the target of a link, or None for any other path. Raises UsageError for a link that is unsafe."""
+    # The owner and the target are read through one descriptor, because the link could be swapped between the two.
+    with contextlib.suppress(OSError), _closing(os.open(path, os.O_PATH | os.O_NOFOLLOW)) as descriptor:
+        status = os.fstat(descriptor)
+        if not stat.S_ISLNK(status.st_mode):
+            return None
+        directory = path.parent.stat()
+        invoking_uid, _ = _invoking_user() or (0, 0)
+        trusted = (0, os.geteuid(), invoking_uid, directory.st_uid)
+        if directory.st_mode & stat.S_ISVTX and status.st_uid not in trusted:
+            raise UsageError(
+                f"{path}: this symbolic link belongs to another user and is in a shared directory, so Acked does "
+                "not follow it; remove it, or name another path"
+            )
+        return os.readlink("", dir_fd=descriptor)
+    return None
 
 
 def open_to_read(path: Path) -> BinaryIO:
@@ -94,9 +128,12 @@ def open_named_output(named: Path) -> BinaryIO:
 
     It may be a link, a pipe or a device, such as /dev/stdout. Its directory must exist.
     """
-    if named.exists() or not named.parent.is_dir():
-        return named.open("wb")
-    return create(resolve(named.parent) / named.name)
+    place = resolve(named.parent) / named.name
+    if resolve(place) != place and place.exists():
+        return place.open("wb")
+    if place.exists() or not place.parent.is_dir():
+        return os.fdopen(os.open(place, os.O_WRONLY | os.O_TRUNC | os.O_NOFOLLOW), "wb")
+    return create(place)
 
 
 def open_to_append(path: Path, *, mode: int = 0o666) -> BinaryIO:

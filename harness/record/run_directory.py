@@ -154,7 +154,7 @@ def find(run: Path) -> Path:
     The directory may be untrusted. Raises DamagedError if it contains a symbolic link, a pipe or a device, because
     reading one could expose other files or block forever.
     """
-    directory = Path(os.path.realpath(run))  # `resolve` raises RuntimeError for a loop of links
+    directory = files.resolve(run).absolute()
     try:
         directory.stat()  # since Python 3.14, `is_dir` hides why a path cannot be reached
     except OSError as error:

@@ -6,6 +6,7 @@ acked-files.txt                  the list of files that the batch created
 test_cases/RUN/, RUN.yaml        the directory and the scenario of each run, until they are pruned
 shortest/*.json, *.yaml, *-run/  a record, a scenario file and a sample run for each shrunk (minimized) scenario
 shard-inputs.json                for a merged batch, what its shards tested
+keep.json                        for a merged nightly run, the limits of `keep` in its bundles
 failed/*.yaml                    the scenarios that failed
 batch.json, report.html, junit.xml, summary.md    the reports, which are generated from the files above
 """

@@ -11,8 +11,9 @@ did not create. A *manifest* lists the files that Acked created.
 import functools
 import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from datetime import datetime
+from datetime import datetime, timedelta
 from pathlib import Path
+from typing import TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -25,9 +26,16 @@ from harness.errors import DamagedError
 from harness.files import Manifest, lock_if_unused, remove_abandoned
 from harness.history import json_lines
 from harness.record import run_directory
+from harness.record.batch_result import BatchResult, Section
 from harness.record.run_directory import RESULTS_FILE, TEST_CASES
 from harness.record.summary import AGAIN
+from harness.text import first_few, plural
 from harness.verdict import Verdict
+
+ResultT = TypeVar("ResultT", bound=BatchResult)
+
+LONGEST_GAP = timedelta(days=7)
+"""The most time that counts between two readings of the clock. A longer gap may be an error of the clock."""
 
 
 class KeptRun(Struct, frozen=True, kw_only=True):
@@ -113,20 +121,54 @@ class KeepPolicy(Struct, frozen=True, kw_only=True):
     failed_s: float = math.inf
 
 
+class SteadyClock:
+    """Turns successive readings of a clock into times that never go back, and never jump by over `LONGEST_GAP`.
+
+    For example, readings on the days 1, 2, 403 and 4 become the days 1, 2, 9 and 9.
+    """
+
+    def __init__(self) -> None:
+        self._latest: tuple[datetime, datetime] | None = None
+        """The latest reading and its steady time."""
+
+    def advance(self, reading: datetime) -> datetime:
+        """Take the next reading, and return its steady time."""
+        steady = self._convert(reading, least=timedelta())
+        self._latest = reading, steady
+        return steady
+
+    def convert(self, moment: datetime) -> datetime:
+        """Return the steady time of a moment shortly before or after the latest reading."""
+        return self._convert(moment, least=-LONGEST_GAP)
+
+    def _convert(self, moment: datetime, least: timedelta) -> datetime:
+        if self._latest is None:
+            return moment
+        reading, steady = self._latest
+        return steady + min(max(moment - reading, least), LONGEST_GAP)
+
+
 class Pruner:
     """Tracks the runs below `root`, and deletes those that exceed the policy's limits."""
 
-    def __init__(
-        self, root: Path, policy: KeepPolicy, known: Sequence[KnownFinding] = (), runs: Iterable[KeptRun] = ()
-    ) -> None:
+    def __init__(self, root: Path, policy: KeepPolicy, known: Sequence[KnownFinding] = ()) -> None:
         self._root = root
         self._policy = policy
         self._known = known
-        self.kept = {run.directory: run for run in runs}
+        self.clock = SteadyClock()
+        """Measures the ages of the runs. Advance it to the start of a batch before adding the batch's runs."""
+        self.kept: dict[str, KeptRun] = {}
         """Maps each run's directory, relative to `root`, to the run."""
+        self.deleted_batches: list[str] = []
+        """The names of the nightly runs that the caller has deleted entirely, for `describe_deletions`."""
+        self._deleted: list[KeptRun] = []
         self.pruned_batches: set[Path] = set()
         """The directories of the batches from which runs were deleted."""
         self._batches: set[Path] = set()
+
+    def track(self, run: KeptRun) -> None:
+        """Track a run whose `directory` is relative to `root`."""
+        self.kept[run.directory] = replace(run, started=self.clock.convert(run.started))
 
     def add_batch(self, batch: Batch) -> None:
         """Track the runs of a batch. If the batch has ended, also track directories that a crash left behind."""
@@ -148,17 +190,19 @@ class Pruner:
     def add_and_prune(self, directory: Path, run: JournalEntry, now: datetime) -> None:
         """Track a run that has just ended, and prune to make room for it."""
         if run.summary.directory and directory in self._batches:
+            self.clock.advance(now)
             self._add_run(directory, run)
             self.prune(now)
 
     def prune(self, now: datetime) -> None:
         """Delete the runs that are too old, and then more runs until the size limit is met."""
         policy = self._policy
+        steady_now = self.clock.advance(now)
         manifest_of = functools.cache(Manifest)
 
         def too_old(run: KeptRun) -> bool:
             limit_s = policy.passed_s if run.is_clean_pass else policy.failed_s
-            return (now - run.started).total_seconds() >= limit_s
+            return (steady_now - run.started).total_seconds() >= limit_s
 
         to_delete = choose_runs_to_delete(self.kept.values(), expired=too_old, most_bytes=policy.size_bytes)
         for run in list(to_delete):
@@ -167,6 +211,26 @@ class Pruner:
             if manifest.original:
                 discard(manifest, path, scenario=run.is_clean_pass or too_old(run))
                 self.pruned_batches.add(path.parents[1])
+                if not path.exists():
+                    self._deleted.append(run)
+
+    def describe_deletions(self) -> Iterator[str]:
+        """Yield sentences that say what has been deleted."""
+        if self.deleted_batches:
+            expired = plural(len(self.deleted_batches), "expired nightly run")
+            yield f"Deleted {expired}: {', '.join(self.deleted_batches)}."
+        if passed := sum(run.is_clean_pass for run in self._deleted):
+            yield f"Deleted the files of {plural(passed, 'passed run')}, because of the limits on age and size."
+        if others := [run.directory for run in self._deleted if not run.is_clean_pass]:
+            yield (
+                f"Deleted the files of {plural(len(others), 'run')} that did not pass cleanly, because of the "
+                f"limits on age and size: {first_few(others, 5)}."
+            )
+
+    def with_deletions(self, result: ResultT) -> ResultT:
+        """Return the result of a batch with a section that says what has been deleted, if anything."""
+        lines = tuple(self.describe_deletions())
+        return replace(result, sections=(*result.sections, Section("Deleted", lines))) if lines else result
 
     def _add_run(self, directory: Path, run: JournalEntry) -> None:
         causes = (*findings_in(run), *problems.tolerated_crashes(run.summary))
@@ -180,8 +244,7 @@ class Pruner:
 
     def _add(self, path: Path, started: datetime, **facts: str | bool) -> None:
         """Track a directory. `facts` sets the fields of its `KeptRun` that only the journal knows."""
-        name = self._name(path)
-        self.kept[name] = replace(describe(path, started), directory=name, **facts)
+        self.track(replace(describe(path, started), directory=self._name(path), **facts))
 
     def _name(self, path: Path) -> str:
         return str(path.relative_to(self._root))

@@ -130,7 +130,10 @@ def execute(suite: Suite, options: BatchOptions, defaults: SuiteDefaults) -> int
         ruled_out=defaults.ruled_out,
     )
     batch = work(suite, progress, with_bundle(settings, bundle, directory), options, remote)
-    result, links = write_bundle(save(with_absent_findings(suite.conclude(batch), batch)), batch, bundle)
+    result = with_absent_findings(suite.conclude(batch), batch)
+    if pruner:
+        result = pruner.with_deletions(result)
+    result, links = write_bundle(save(result), batch, bundle)
     show(result, options, suite.scenarios, links)
     return exit_code_of(result, options.fail_on)
 
@@ -218,14 +221,14 @@ def _hosts_for(scenario: Scenario, options: BatchOptions) -> Hosts | None:
 def ask_server(scenario: Scenario, options: BatchOptions) -> tuple[Override, ...]:
     """Start a server to read its effective settings, and return an override that adds them to the scenario.
 
-    Returns an empty tuple if the scenario has no server configuration or already contains the effective settings.
+    Returns an empty tuple if the scenario has no server configuration.
     Raises UsageError if the backend or the configuration is unsuitable, and another AckedError for other failures.
     For a user's deployment, start that instead, and return overrides with the role of each machine.
     """
     assembly.require_compatible(scenario.system, scenario.backend)
     if assembly.is_deployment(scenario.system):
         return _inspect_deployment(scenario, options)
-    if scenario.config is None or scenario.config.answers:
+    if scenario.config is None:
         return ()
     hosts = _hosts_for(scenario, options)
     assembly.backend(scenario, hosts).refuse_directory(options.results)

@@ -155,17 +155,12 @@ def _begin(directory: Path, record: BatchRecord, *, is_new: bool) -> None:
     run_directory.point_latest(directory.parent, nightly_runs_in(directory.parent)[-1])
 
 
-def remove_if_old(directory: Path, plan: NightlyPlan, now: datetime) -> None:
-    """Delete a nightly run if it belongs to `plan`, has expired and is not in use. The user's files are kept."""
-    record = batch_directory.record_in(directory)
-    if not record or not plan.made(record):
-        return
-    if (now - record.updated).total_seconds() < plan.keep.nightly_runs_s:
-        return
+def remove(directory: Path) -> bool:
+    """Delete a nightly run unless it is in use or a copy, and return whether it did. The user's files are kept."""
     with files.explain_write_errors(directory), lock_if_unused(directory) as unused:
         manifest = Manifest(directory)
         if not unused or not manifest.original:
-            return
+            return False
         for path in list(directory.glob(f"{TEST_CASES}/*")):
             retention.discard(manifest, path if path.is_dir() else path.with_suffix(""))
         # Delete the progress file and the manifest last. They are needed to resume an interrupted deletion.
@@ -176,6 +171,7 @@ def remove_if_old(directory: Path, plan: NightlyPlan, now: datetime) -> None:
                 manifest.remove(path)
         if not any(directory.iterdir()):
             files.remove(directory)
+    return True
 
 
 def _make_room(directory: Path) -> BatchRecord | None:

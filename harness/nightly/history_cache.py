@@ -22,11 +22,12 @@ from harness import files
 from harness.batch import batch_directory
 from harness.batch.retention import KeptRun, Pruner
 from harness.errors import AckedError
-from harness.nightly import directories, history_page
+from harness.nightly import directories, expiry, history_page
 from harness.nightly.history import NightlyHistory, history_of
 from harness.nightly.history_page import NightlyRunColumn
 from harness.nightly.plan import NightlyPlan
 from harness.record.run_directory import SHORTEST, TEST_CASES
+from harness.text import escape_invisible
 
 FILE = ".earlier.msgpack.z"
 
@@ -49,22 +50,32 @@ def recall_and_prune(
     *before, current = nightly_runs
     root = current.parent
     earlier = NightlyHistory()
+    keys = {directory: _cache_key(directory, plan) for directory in before}
     entries = {}
     cached = _load(root / FILE)
     for directory in before:
-        key = _cache_key(directory, plan)
-        entry = cached.get(key) or _read(directory, plan, earlier)
-        earlier = earlier.then(entry.history)
-        directories.remove_if_old(directory, plan, now)
-        remaining = tuple(run for run in entry.kept if _is_run_of(directory, root / run.directory))
-        entries[key] = replace(entry, kept=remaining)
-    pruner = Pruner(root, plan.keep, plan.known, (run for entry in entries.values() for run in entry.kept))
+        entries[directory] = cached.get(keys[directory]) or _read(directory, plan, earlier)
+        earlier = earlier.then(entries[directory].history)
+    pruner = Pruner(root, plan.keep, plan.known)
+    histories = {directory: entry.history for directory, entry in entries.items()}
+    for directory in expiry.expired(histories, earlier, plan, now):
+        if directories.remove(directory):
+            pruner.deleted_batches.append(escape_invisible(directory.name))
+    cache = {}
+    for directory, entry in entries.items():
+        if record := batch_directory.record_in(directory):
+            remaining = tuple(run for run in entry.kept if _is_run_of(directory, root / run.directory))
+            cache[keys[directory]] = replace(entry, kept=remaining)
+            pruner.clock.advance(record.started)
+            for run in remaining:
+                pruner.track(run)
     nightly_run = batch_directory.read(current)
+    pruner.clock.advance(nightly_run.record.started)
     if plan.made(nightly_run.record):
         pruner.add_batch(nightly_run)
     pruner.prune(now)
     with contextlib.suppress(AckedError):  # if the disk is full, the next nightly run rebuilds the cache
-        files.write(root / FILE, zlib.compress(msgspec.msgpack.encode(entries), 1))
+        files.write(root / FILE, zlib.compress(msgspec.msgpack.encode(cache), 1))
     return earlier, pruner
 
 

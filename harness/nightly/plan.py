@@ -112,7 +112,7 @@ class PlannedTestCase(Struct, frozen=True, kw_only=True):
 
 
 class NightlyKeepPolicy(KeepPolicy, frozen=True, kw_only=True):
-    """How long to keep results. After `nightly_runs_s`, the whole nightly run is deleted."""
+    """How long to keep results. After `nightly_runs_s`, the whole nightly run may be deleted (see `expiry`)."""
 
     size_bytes: int = 2 * 10**9
     passed_s: float = 2 * DAY_S

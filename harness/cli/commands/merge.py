@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TypeVar
 
 import click
+from msgspec import Struct
 from msgspec.structs import replace
 
 from harness import files
@@ -26,7 +27,7 @@ from harness.cli.display import Display, print_json
 from harness.errors import AckedError, DamagedError, UsageError
 from harness.fuzz.search import FuzzOutline
 from harness.history import json_lines
-from harness.nightly import directories, history_page, merged_runs, outcome
+from harness.nightly import directories, expiry, history_page, merged_runs, outcome
 from harness.nightly.history import NightlyHistory
 from harness.nightly.plan import NightlyKeepPolicy, NightlyPlan
 from harness.record.batch_result import BatchResult
@@ -35,6 +36,7 @@ from harness.verdict import FailOn
 from harness.verify.outcome import VerifyOutline
 
 OutlineT = TypeVar("OutlineT", VerifyOutline, FuzzOutline)
+StructT = TypeVar("StructT", bound=Struct)
 
 
 @click.command(help=__doc__)
@@ -94,11 +96,14 @@ def _merge_batch(shards: Shards, root: Path) -> BatchResult:
 
 def _outline_of_all(shards: Shards, kind: type[OutlineT]) -> OutlineT:
     """Return an outline with the test cases of every shard, even if their plans differ."""
-    outlines = [
+    return functools.reduce(kind.including, _outlines(shards, kind))
+
+
+def _outlines(shards: Shards, kind: type[StructT]) -> list[StructT]:
+    return [
         json_lines.decode(bytes(bundle.header.whole.outline), kind, str(bundle.path))
         for bundle in shards.bundles
     ]
-    return functools.reduce(kind.including, outlines)
 
 
 def _protocol_of_all(shards: Shards) -> ProtocolOutline | None:
@@ -122,7 +127,14 @@ def _withdrawing_reports_on_error(shards: Shards, root: Path) -> Iterator[None]:
 
 def _merge_nightly_run(shards: Shards, root: Path, display: Display) -> tuple[BatchResult, Sequence[str]]:
     """Add the nightly run to the history in `root`. Return its result, and the lines that name further reports."""
-    keep = json_lines.decode(bytes(shards.whole.outline), NightlyKeepPolicy, str(shards.bundles[0].path))
+    requested = expiry.most_generous(_outlines(shards, NightlyKeepPolicy))
+    # A bundle is untrusted, so it cannot lower the limits under which the latest nightly runs were saved.
+    keep = expiry.most_generous([requested, *expiry.latest_policies(root)])
+    if keep != requested:
+        display.say(
+            f"The lower limits of `keep` in these bundles apply once {expiry.LATEST_KEPT} earlier nightly runs "
+            "in a row have had them."
+        )
     place = merged_runs.find_place(root, shards)
     namesakes = merged_runs.problems_of_namesakes(root, shards, place)
     merge = shards.combine(datetime.now(UTC), place.earlier, place.previous_start, namesakes)
@@ -138,10 +150,12 @@ def _merge_nightly_run(shards: Shards, root: Path, display: Display) -> tuple[Ba
     files.hold(directory)
     batches.remove_reports(directory)
     common.record_start(directory, 0, record.started)
+    expiry.save_policy(directory, requested)
     batch = merge.save(directory, record)
     earlier, pruner = nightly_results.recall(directory, plan, display)
     nightly_results.unlink_pruned_runs(pruner, directory)
-    result = batches.save(merging.with_shards(outcome.conclude(batch, earlier), batch))
+    result = merging.with_shards(outcome.conclude(batch, earlier), batch)
+    result = batches.save(pruner.with_deletions(result))
     return nightly_results.with_history(
         result, root, nightly_results.write_history(root, plan, link_runs=True)
     )

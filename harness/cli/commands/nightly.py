@@ -13,6 +13,7 @@ from pathlib import Path
 import click
 from msgspec.structs import replace
 
+from harness import files
 from harness.batch import batch_directory, bundles
 from harness.batch.bundles import BundleWriter
 from harness.batch.records import BatchRecord
@@ -25,7 +26,6 @@ from harness.cli.batch_options import BatchOptions
 from harness.cli.display import Display, print_result, say
 from harness.cli.progress import BatchProgress
 from harness.errors import DirectoryError, NodeError, UsageError
-from harness.files import hold
 from harness.nightly import directories, history_cache, history_page
 from harness.nightly.plan import USUAL_SHRINK, NightlyPlan, TestCaseList, load_plan
 from harness.nightly.schedule import NightlySuite
@@ -115,10 +115,10 @@ def command(
 def _place(batch: BatchOptions, name: str | None) -> tuple[Path, str | None]:
     """Return the directory that contains the nightly runs, and the name of this one if the user has chosen it."""
     if not batch.resume:
-        return batch.results.resolve(), name
+        return files.resolve(batch.results).absolute(), name
     if name:
         raise UsageError("--resume already selects a nightly run, so leave out --name")
-    directory = batch.resume.resolve()
+    directory = files.resolve(batch.resume).absolute()
     if directory not in directories.nightly_runs_in(directory.parent):
         raise UsageError(
             f"--resume {batch.resume}: not a nightly run; to start one there, use --results and --name"
@@ -167,7 +167,9 @@ def _open(root: Path, plan: NightlyPlan, name: str | None, *, must_resume: bool)
         return directories.open_nightly_run(root, plan, name, now, must_resume=must_resume)
     except DirectoryError:  # The disk may be full. Prune old runs and retry.
         if nightly_runs := directories.nightly_runs_in(root):
-            history_cache.recall_and_prune(nightly_runs, plan, now)
+            _, pruner = history_cache.recall_and_prune(nightly_runs, plan, now)
+            for line in pruner.describe_deletions():
+                say(line, err=True)
         return directories.open_nightly_run(root, plan, name, now, must_resume=must_resume)
 
 
@@ -186,7 +188,7 @@ def _run(
     `remote` is the Dask cluster of `--scheduler`, if any. The second return value has lines that name the bundle.
     """
     directory, record = _open(root, plan, name, must_resume=bool(batch.resume))
-    hold(directory)
+    files.hold(directory)
     display = Display(stderr=batch.as_json)
     size = f"{plural(len(plan.test_cases), 'test case')}, budget {duration(plan.budget_s)}"
     subject = ", ".join(map(str, filter(None, (directory.name, plan.shard, size))))
@@ -195,7 +197,7 @@ def _run(
     nightly_runs = directories.nightly_runs_in(root)
     _name_refused_records(nightly_runs[: nightly_runs.index(directory)], plan, display)
     if history:
-        earlier = history_cache.recall_combined(history.resolve(), plan)
+        earlier = history_cache.recall_combined(files.resolve(history).absolute(), plan)
         display.say(f"{history} has {plural(len(earlier.nightly_runs), 'earlier nightly run')}.")
     if plan.shard:
         earlier = earlier.part_for({case.name: case.shard for case in plan.test_cases})
@@ -220,7 +222,7 @@ def _run(
         progress = BatchProgress(directory, record, total=None, verbose=batch.verbose)
         nightly_run = batches.work(suite, progress, settings, batch, remote)
     nightly_results.unlink_pruned_runs(pruner, directory)
-    result = batches.save(suite.conclude(nightly_run), ends_now=not record.finished)
+    result = batches.save(pruner.with_deletions(suite.conclude(nightly_run)), ends_now=not record.finished)
     return batches.write_bundle(result, nightly_run, bundle)
 
 

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from harness.batch import batch_directory
 from harness.batch.simulation import SimulationRequest, simulate
 from harness.errors import DirectoryError
+from harness.nightly import expiry
 from harness.scenario import scenario_file
 from tests.support.command import ACKED, acked
 from tests.support.nightly_records import day, nightly_run
@@ -291,7 +292,8 @@ def test_the_options_replace_what_the_plan_says():
         acked("nightly", "plan.yaml", *options, *other, code=64)
 
 
-def test_the_history_page_has_no_link_to_a_deleted_run():
+def test_the_history_page_has_no_link_to_a_deleted_run(monkeypatch):
+    monkeypatch.setattr(expiry, "LATEST_KEPT", 1)
     plan("reference")
     (test_case,) = nightly("--name", "1", code=0)["test_cases"]
     run = f"{test_case['example']['directory']}/report.html"
@@ -301,8 +303,9 @@ def test_the_history_page_has_no_link_to_a_deleted_run():
     assert links() == {"1/report.html", "2/report.html"}
     assert run not in Path("nightly/1/report.html").read_text()
     plan("reference", keep={"nightly_runs": "0s"})
-    nightly("--name", "3", code=0)
-    assert links() == {"3/report.html", f"3/{run}"}
+    sections = {section["title"]: section["lines"] for section in nightly("--name", "3", code=0)["sections"]}
+    assert sections["Deleted"] == ["Deleted 1 expired nightly run: 1."]
+    assert links() == {"2/report.html", "3/report.html", f"3/{run}"}
 
 
 def test_the_history_page_is_written_after_an_interrupt():

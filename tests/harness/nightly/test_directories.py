@@ -7,13 +7,15 @@ from msgspec.structs import replace
 from harness import files
 from harness.batch import batch_directory
 from harness.batch.known_findings import KnownFinding
+from harness.batch.retention import Pruner
 from harness.errors import UsageError
 from harness.nightly import directories, history_cache
-from harness.nightly.plan import NightlyKeepPolicy, NightlyPlan, PlannedTestCase
+from harness.nightly.plan import DAY_S, NightlyKeepPolicy, NightlyPlan, PlannedTestCase
 from harness.scenario.scenario import Scenario
 from tests.support.nightly_records import day, make_test_case, nightly_run, run
 
 PLAN = NightlyPlan(name="plan", budget_s=60, test_cases=())
+BRIEF = replace(PLAN, keep=NightlyKeepPolicy(failed_s=DAY_S))
 RUNS = (
     run("a", "rare", seed=1, directory="test_cases/a-s1"),
     run("a", "often", seed=2, directory="test_cases/a-s2"),
@@ -52,19 +54,18 @@ def prune(root, plan, now):
         (290_000, 2, "13"),
         (0, 2, ""),
         (10**6, 4, "123"),
-        (10**6, 30.5, "3"),
+        (10**6, 5.5, "3"),
     ],
 )
 def test_pruning_keeps_an_example_of_each_failure_longest(directory, size_bytes, today, seeds):
-    prune(directory.parent, replace(PLAN, keep=NightlyKeepPolicy(size_bytes=size_bytes)), day(today))
+    keep = NightlyKeepPolicy(size_bytes=size_bytes, failed_s=5 * DAY_S)
+    prune(directory.parent, replace(PLAN, keep=keep), day(today))
     assert {path.stem[-1] for path in directory.glob("test_cases/*")} == set(seeds)
     assert batch_directory.read(directory).runs == RUNS
 
 
-def test_an_old_nightly_run_is_removed_entirely(directory):
-    directories.remove_if_old(directory, PLAN, day(179))
-    assert batch_directory.read(directory).runs == RUNS
-    directories.remove_if_old(directory, PLAN, day(181))
+def test_a_nightly_run_is_removed_entirely(directory):
+    assert directories.remove(directory)
     assert not directory.exists()
 
 
@@ -73,7 +74,7 @@ def test_foreign_files_and_linked_directories_stay(directory, tmp_path):
         (directory / name).touch()
     (directory / "test_cases/a-s2").symlink_to((directory / "test_cases/a-s2").rename(tmp_path / "moved"))
     prune(directory.parent, replace(PLAN, keep=NightlyKeepPolicy(size_bytes=0)), day(999))
-    directories.remove_if_old(directory, PLAN, day(999))
+    directories.remove(directory)
     assert (directory / "notes.txt").exists()
     assert {path.parent.name for path in tmp_path.rglob("history.jsonl")} == {"a-s1", "moved"}
 
@@ -84,9 +85,9 @@ def test_pruning_keeps_user_files_and_copies_that_are_named_like_ours(directory,
         path.touch()
     copies = [shutil.copytree(directory / "test_cases/a-s1", directory / "test_cases/a-s7")]
     copies.append(shutil.copytree(directory, tmp_path / "1.saved") / "test_cases/a-s2")
-    prune(tmp_path, PLAN, day(999))
+    prune(tmp_path, BRIEF, day(999))
     for each in directories.nightly_runs_in(tmp_path):
-        directories.remove_if_old(each, PLAN, day(999))
+        directories.remove(each)
     assert all(path.exists() for path in mine)
     assert all((copy / "history.jsonl").exists() for copy in copies)
     assert not (directory / "test_cases/a-s1").exists()
@@ -195,17 +196,17 @@ def test_a_known_finding_does_not_push_out_another_failure(directory):
 
 
 def test_pruning_for_one_plan_keeps_the_runs_of_another(directory):
-    prune(directory.parent, replace(PLAN, name="other"), day(99))
+    prune(directory.parent, replace(BRIEF, name="other"), day(99))
     assert len(list(directory.rglob("history.jsonl"))) == len(RUNS)
 
 
 def test_a_later_nightly_run_prunes_a_run_that_was_spared_before(directory, tmp_path):
     directories.open_nightly_run(tmp_path, PLAN, "2", day(40))
     (theirs := directory / "test_cases/a-s1/KEEP").touch()
-    prune(tmp_path, PLAN, day(40))
+    prune(tmp_path, BRIEF, day(40))
     assert [path.name for path in directory.glob("test_cases/*/")] == ["a-s1"]
     theirs.unlink()
-    prune(tmp_path, PLAN, day(41))
+    prune(tmp_path, BRIEF, day(41))
     assert not any(directory.glob("test_cases/*"))
 
 
@@ -218,3 +219,27 @@ def test_the_runs_of_earlier_nightly_runs_are_pruned_by_the_plan_as_it_is_now(di
     known = [KnownFinding(finding="often", issue="1", reason="by design")]
     prune(tmp_path, replace(PLAN, keep=NightlyKeepPolicy(size_bytes=190_000), known=known), day(2))
     assert {path.stem for path in directory.glob("test_cases/*")} == {"a-s1"}
+
+
+@pytest.mark.parametrize("error_days", [400, -400])
+def test_a_wrong_clock_does_not_expire_the_files_of_failures(directory, tmp_path, error_days):
+    for name, now in (("2", day(2 + error_days)), ("3", day(3))):
+        directories.open_nightly_run(tmp_path, PLAN, name, now)
+        prune(tmp_path, PLAN, now)
+    assert {path.name for path in directory.glob("test_cases/*/")} == {"a-s1", "a-s2", "a-s3"}
+
+
+def test_a_clock_that_jumps_during_a_nightly_run_does_not_expire_the_files_of_failures(directory, tmp_path):
+    pruner = Pruner(tmp_path, PLAN.keep)
+    pruner.add_batch(batch_directory.read(directory))
+    pruner.prune(day(1))
+    pruner.add_and_prune(directory, replace(RUNS[2], started=day(401)), day(401))
+    assert {path.name for path in directory.glob("test_cases/*/")} == {"a-s1", "a-s2", "a-s3"}
+
+
+def test_the_pruner_names_only_what_it_has_deleted(directory, tmp_path):
+    (directory / "test_cases/a-s1/KEEP").touch()
+    _, pruner = history_cache.recall_and_prune([directory], BRIEF, day(5))
+    passed, others = pruner.describe_deletions()
+    assert "1 passed run" in passed
+    assert others.endswith(": 1/test_cases/a-s2, 1/test_cases/a-s3.")

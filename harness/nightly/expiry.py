@@ -1,0 +1,79 @@
+"""Decides which nightly runs may be deleted, so that no clock and no bundle can destroy a history.
+
+A nightly run expires after `keep.nightly_runs`, as measured by a `SteadyClock`. These are kept whatever their age:
+
+- the `LATEST_KEPT` latest nightly runs of the plan;
+- each one that showed a finding or a problem that is still open, unless the user had accepted it;
+- each one without which the remaining history would have other open findings.
+
+For example, Monday's run shows the findings A and B, and Tuesday's run closes B. While A is open, Monday's run is
+kept. So is Tuesday's, because B would otherwise be open again.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from datetime import datetime
+from pathlib import Path
+
+from msgspec.structs import astuple
+
+from harness import files
+from harness.batch import batch_directory
+from harness.batch.retention import SteadyClock
+from harness.errors import DamagedError
+from harness.files import Manifest
+from harness.history import json_lines
+from harness.nightly import directories
+from harness.nightly.history import NightlyHistory
+from harness.nightly.plan import NightlyKeepPolicy, NightlyPlan
+
+LATEST_KEPT = 7
+
+_POLICY_FILE = "keep.json"
+
+
+def expired(
+    earlier: Mapping[Path, NightlyHistory], combined: NightlyHistory, plan: NightlyPlan, now: datetime
+) -> Iterator[Path]:
+    """Yield the nightly runs to delete. `earlier` has the results of each, oldest first, and `combined` of all."""
+    clock = SteadyClock()
+    started = {}
+    for directory in earlier:
+        record = batch_directory.record_in(directory)
+        if record and plan.made(record) and Manifest(directory).original:
+            started[directory] = clock.advance(record.started)
+    steady_now = clock.advance(now)
+    old = {
+        directory
+        for directory in list(started)[:-LATEST_KEPT]
+        if (steady_now - started[directory]).total_seconds() >= plan.keep.nightly_runs_s
+    }
+    remaining = NightlyHistory()
+    for directory, history in earlier.items():
+        extended = remaining.then(history)
+        has_open_failure = not history.unresolved().keys().isdisjoint(combined.open)
+        findings = (*remaining.open, *combined.open)
+        changes_findings = any(extended.open.get(key) != remaining.open.get(key) for key in findings)
+        if directory in old and not (has_open_failure or changes_findings):
+            yield directory
+        else:
+            remaining = extended
+
+
+def most_generous(policies: Sequence[NightlyKeepPolicy]) -> NightlyKeepPolicy:
+    """Return the policy that has the highest of each limit."""
+    limits = map(max, zip(*map(astuple, policies), strict=True))
+    return NightlyKeepPolicy(**dict(zip(NightlyKeepPolicy.__struct_fields__, limits, strict=True)))
+
+
+def save_policy(directory: Path, policy: NightlyKeepPolicy) -> None:
+    """Record the policy that the bundles of a merged nightly run asked for."""
+    files.write_json(directory / _POLICY_FILE, policy)
+
+
+def latest_policies(root: Path) -> Iterator[NightlyKeepPolicy]:
+    """Yield the policy of each of the latest nightly runs in `root`, or the default for one that has none."""
+    for directory in directories.nightly_runs_in(root)[-LATEST_KEPT:]:
+        try:
+            yield json_lines.read_record(directory / _POLICY_FILE, NightlyKeepPolicy)
+        except DamagedError:
+            yield NightlyKeepPolicy()

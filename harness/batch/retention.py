@@ -34,8 +34,8 @@ from harness.verdict import Verdict
 
 ResultT = TypeVar("ResultT", bound=BatchResult)
 
-LONGEST_GAP = timedelta(days=7)
-"""The most time that counts between two readings of the clock. A longer gap may be an error of the clock."""
+LONGEST_GAP = timedelta(days=10)
+"""A longer time between two readings of the clock may be an error of the clock, and counts as one day."""
 
 
 class KeptRun(Struct, frozen=True, kw_only=True):
@@ -124,7 +124,7 @@ class KeepPolicy(Struct, frozen=True, kw_only=True):
 class SteadyClock:
     """Turns successive readings of a clock into times that never go back, and never jump by over `LONGEST_GAP`.
 
-    For example, readings on the days 1, 2, 403 and 4 become the days 1, 2, 9 and 9.
+    For example, readings on the days 1, 2, 403 and 4 become the days 1, 2, 3 and 3.
     """
 
     def __init__(self) -> None:
@@ -145,7 +145,10 @@ class SteadyClock:
         if self._latest is None:
             return moment
         reading, steady = self._latest
-        return steady + min(max(moment - reading, least), LONGEST_GAP)
+        gap = moment - reading
+        if gap > LONGEST_GAP:
+            gap = timedelta(days=1)
+        return steady + max(gap, least)
 
 
 class Pruner:

@@ -85,7 +85,7 @@ def test_pruning_keeps_user_files_and_copies_that_are_named_like_ours(directory,
         path.touch()
     copies = [shutil.copytree(directory / "test_cases/a-s1", directory / "test_cases/a-s7")]
     copies.append(shutil.copytree(directory, tmp_path / "1.saved") / "test_cases/a-s2")
-    prune(tmp_path, BRIEF, day(999))
+    prune(tmp_path, BRIEF, day(9))
     for each in directories.nightly_runs_in(tmp_path):
         directories.remove(each)
     assert all(path.exists() for path in mine)
@@ -196,17 +196,17 @@ def test_a_known_finding_does_not_push_out_another_failure(directory):
 
 
 def test_pruning_for_one_plan_keeps_the_runs_of_another(directory):
-    prune(directory.parent, replace(BRIEF, name="other"), day(99))
+    prune(directory.parent, replace(BRIEF, name="other"), day(9))
     assert len(list(directory.rglob("history.jsonl"))) == len(RUNS)
 
 
 def test_a_later_nightly_run_prunes_a_run_that_was_spared_before(directory, tmp_path):
-    directories.open_nightly_run(tmp_path, PLAN, "2", day(40))
+    directories.open_nightly_run(tmp_path, PLAN, "2", day(4))
     (theirs := directory / "test_cases/a-s1/KEEP").touch()
-    prune(tmp_path, BRIEF, day(40))
+    prune(tmp_path, BRIEF, day(4))
     assert [path.name for path in directory.glob("test_cases/*/")] == ["a-s1"]
     theirs.unlink()
-    prune(tmp_path, BRIEF, day(41))
+    prune(tmp_path, BRIEF, day(5))
     assert not any(directory.glob("test_cases/*"))
 
 
@@ -222,19 +222,19 @@ def test_the_runs_of_earlier_nightly_runs_are_pruned_by_the_plan_as_it_is_now(di
 
 
 @pytest.mark.parametrize("error_days", [400, -400])
-def test_a_wrong_clock_does_not_expire_the_files_of_failures(directory, tmp_path, error_days):
-    for name, now in (("2", day(2 + error_days)), ("3", day(3))):
+def test_a_wrong_clock_does_not_expire_the_files_of_runs(directory, tmp_path, error_days):
+    for name, now in (("2", day(1 + error_days)), ("3", day(1.5))):
         directories.open_nightly_run(tmp_path, PLAN, name, now)
         prune(tmp_path, PLAN, now)
-    assert {path.name for path in directory.glob("test_cases/*/")} == {"a-s1", "a-s2", "a-s3"}
+    assert len(list(directory.glob("test_cases/*/"))) == len(RUNS)
 
 
-def test_a_clock_that_jumps_during_a_nightly_run_does_not_expire_the_files_of_failures(directory, tmp_path):
+def test_a_clock_that_jumps_during_a_nightly_run_does_not_expire_the_files_of_runs(directory, tmp_path):
     pruner = Pruner(tmp_path, PLAN.keep)
     pruner.add_batch(batch_directory.read(directory))
     pruner.prune(day(1))
     pruner.add_and_prune(directory, replace(RUNS[2], started=day(401)), day(401))
-    assert {path.name for path in directory.glob("test_cases/*/")} == {"a-s1", "a-s2", "a-s3"}
+    assert len(list(directory.glob("test_cases/*/"))) == len(RUNS)
 
 
 def test_the_pruner_names_only_what_it_has_deleted(directory, tmp_path):

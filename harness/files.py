@@ -75,9 +75,10 @@ def resolve(named: Path) -> Path:
         links = 0
         while names:
             name = names.pop(0)
+            target = _read_link(real / name)
             if name == "..":
                 real = real.parent
-            elif links < _MOST_LINKS and (target := _read_link(real / name)):
+            elif target and links < _MOST_LINKS:
                 links += 1
                 names[:0] = (real / target).parts[1:]
                 real = Path("/")

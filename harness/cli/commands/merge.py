@@ -154,8 +154,8 @@ def _merge_nightly_run(shards: Shards, root: Path, display: Display) -> tuple[Ba
     batch = merge.save(directory, record)
     earlier, pruner = nightly_results.recall(directory, plan, display)
     nightly_results.unlink_pruned_runs(pruner, directory)
-    result = merging.with_shards(outcome.conclude(batch, earlier), batch)
-    result = batches.save(pruner.with_deletions(result))
+    concluded = merging.with_shards(outcome.conclude(batch, earlier), batch)
+    result = batches.save(pruner.with_deletions(concluded))
     return nightly_results.with_history(
         result, root, nightly_results.write_history(root, plan, link_runs=True)
     )

@@ -166,7 +166,8 @@ def _build(
     source: _Source, changes: Sequence[Override], batch: BatchOptions
 ) -> tuple[Scenario, System, Workload]:
     """Build a scenario. If it has the user's configuration or deployment, add what a trial start reports."""
-    build = partial(scenario_file.build, source.content, str(source.path), base=source.path.parent)
+    base = source.path.parent
+    build = partial(scenario_file.build, source.content, str(source.path), base=base)
     replaces_config = any(change.path[0] == "config" for change in changes)
     saved = None if replaces_config else scenario_file.saved_config(source.content, str(source.path))
 
@@ -176,14 +177,15 @@ def _build(
     if saved and source.origin is not _Origin.FILE:
         built = build(with_config(saved))
         if source.origin is _Origin.RECORDED_RUN:
-            difference = scenario_file.describe_changes(saved, built[0].system, source.path.parent)
+            difference = scenario_file.describe_changes(saved, built[0].system, base)
             outdated = difference and f"{difference}. This run used the copy that the recorded run had saved."
             built = build(with_config(replace(saved, outdated=outdated)))
         if saved.answers:
             return built
     else:
         built = build(changes)
-        if difference := saved and scenario_file.describe_changes(saved, built[0].system, source.path.parent):
+        difference = scenario_file.describe_changes(saved, built[0].system, base) if saved else ""
+        if difference:
             say(f"{difference}. This run does not use the copy in {source.path}.", err=True)
     answers = batches.ask_server(built[0], batch)
     return build([*changes, *answers]) if answers else built

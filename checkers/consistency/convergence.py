@@ -20,6 +20,7 @@ from checkers.consistency.node_differences import (
     elements_of,
 )
 from checkers.consistency.set_differences import Gap, GapCause, find_gaps
+from checkers.evidence.exemptions import Rule
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import unless_corrupted
 from checkers.evidence.onsets import find_arrivals, first_gap
@@ -84,7 +85,9 @@ class Convergence(Checker):
             summary or f"{names(run.state.read_through)} returned every acknowledged element that survived"
         )
         statistics = {"keys": 1, "differing": int(bool(gaps))}
-        return result_of(self.name, summary, findings, statistics=statistics)
+        partial = sum(gap.cause is GapCause.CONTRACT for gap in gaps)
+        exemptions = Rule.PARTIAL_READS.permits("the final reads through a node lacked elements", partial)
+        return result_of(self.name, summary, findings, statistics=statistics, exemptions=exemptions)
 
     def _check_keys(self, run: RecordedRun) -> CheckResult:
         comparison = compare_nodes(run)
@@ -249,8 +252,7 @@ def _gap_finding(facts: RunFacts, gap: Gap) -> Finding:
     run = facts.run
     title = _describe_gap(gap)
     if gap.cause is GapCause.CONTRACT:
-        sentence = "The contract has `partial_reads`, so a node need not return every element."
-        note = Diagnosis(clause="partial-reads", title=title, sentence=sentence)
+        note = Diagnosis(clause="partial-reads", title=title, sentence=Rule.PARTIAL_READS.value)
         return Finding(verdict=Verdict.PASSED, title=title, diagnosis=note)
     if gap.cause:
         return inconclusive_finding(

@@ -31,6 +31,7 @@ from checkers.durability.explanation import VERDICTS
 from checkers.durability.lost_writes import LossTotals
 from checkers.durability.reasons import conclusion
 from checkers.evidence.anomalous_reads import AnomalousReads, ReadSummary
+from checkers.evidence.exemptions import Rule
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.keys import NODE_READS
 from checkers.evidence.ledger import LedgerRow
@@ -66,6 +67,8 @@ from harness.api.checker import (
 from harness.history.history import INFO, OK
 from harness.text import plural
 
+_ANOMALY = "an element was read and later disappeared"
+
 
 class DirtyReads(Checker):
     """Checks that no read showed a value that was lost later, unless the mode permits that."""
@@ -88,22 +91,28 @@ class DirtyReads(Checker):
             )
         losses = sorted(_read_and_lost(facts), key=lambda lost: _first_read(facts, lost).return_ns)
         statistics = _statistics(losses)
+        exempt = len(run.derived(AnomalousReads).absent) - len(run.derived(_checked_reads))
         summary = f"reads showed {plural(len(losses), 'element')} that later disappeared"
         if run.contract.reads.visibility is Visibility.ON_APPLY and run.guarantee is not Guarantee.READS_LAST:
-            return result_of(self.name, f"{summary}, as on_apply allows", statistics=statistics)
-        if not losses:
-            if exempt := len(run.derived(AnomalousReads).absent) - len(run.derived(_checked_reads)):
-                who = "`peek`" if run.contract.reads.peek_shows_pending_writes else "replicas"
-                summary = (
-                    f"only {who} showed {plural(exempt, 'unacknowledged element')} that later disappeared"
-                )
-                return result_of(self.name, f"{summary}, as the contract allows", statistics=statistics)
-            return result_of(self.name, "every value that a read showed survived", statistics=statistics)
-        counts = ", ".join(f"{statistics[status]} {status}" for status in LossStatus if statistics[status])
+            exemptions = Rule.PENDING_WRITE.permits(_ANOMALY, len(losses) + exempt)
+            summary += ", as on_apply allows"
+            return result_of(self.name, summary, statistics=statistics, exemptions=exemptions)
+        if losses:
+            counts = ", ".join(
+                f"{statistics[status]} {status}" for status in LossStatus if statistics[status]
+            )
+            summary += f": {counts}"
+        elif exempt:
+            who = "`peek`" if run.contract.reads.peek_shows_pending_writes else "replicas"
+            summary = f"only {who} showed {plural(exempt, 'unacknowledged element')} that later disappeared"
+            summary += ", as the contract allows"
+        else:
+            summary = "every value that a read showed survived"
         findings = LossTotals(losses).findings(
             partial(_explanation, facts), partial(_diagnosis, facts), what="read and then lost"
         )
-        return result_of(self.name, f"{summary}: {counts}", findings, statistics=statistics)
+        exemptions = Rule.PENDING_WRITE.permits(_ANOMALY, exempt)
+        return result_of(self.name, summary, findings, statistics=statistics, exemptions=exemptions)
 
 
 def _read_and_lost(facts: RunFacts) -> Iterator[LostElement]:

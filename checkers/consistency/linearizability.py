@@ -28,10 +28,10 @@ from checkers.evidence.keys import (
     KeyAction,
     keys,
     link_to_causes,
+    ordered_until,
     unanswered_transactions,
-    why_not_ordered,
 )
-from checkers.evidence.text import with_suspects
+from checkers.evidence.text import at, with_suspects
 from harness.api.checker import (
     Checker,
     CheckResult,
@@ -389,18 +389,19 @@ class Linearizable(Checker):
     """Checks that each key behaves as if every operation happened at one instant.
 
     It checks the lists, sets and registers that a client read from the primary. It applies only if the system
-    guarantees linearizable reads under the faults of the run.
+    guarantees linearizable reads, and only until the first event that ends this guarantee.
     """
 
     name = "linearizable"
 
     def check(self, run: RecordedRun) -> CheckResult:
-        if why := why_not_ordered(run):
+        until_ns, why = ordered_until(run)
+        if not until_ns:
             return not_applicable(self.name, why)
         violations: list[_Violation] = []
         keys_by_limit: dict[str, list[str]] = {}
         checked = unchecked = operations = 0
-        for batch in keys(run):
+        for batch in keys(run, until_ns):
             budget = Budget(
                 started_s=time.monotonic(),
                 time_limit_s=run.limits.time_limit_s,
@@ -422,7 +423,7 @@ class Linearizable(Checker):
                     keys_by_limit.setdefault(str(limit), []).append(quoted(key))
         unanswered = list(unanswered_transactions(run))
         if not checked and not unanswered:
-            return not_applicable(self.name, "no list, set or register was read")
+            return not_applicable(self.name, why or "no list, set or register was read")
         violations.sort(key=lambda violated: _end_ns(violated.proof[-1]))  # explain the first evidence
         findings = [
             _finding(run, violations, index, checked) for index in range(min(len(violations), MAX_FINDINGS))
@@ -436,10 +437,15 @@ class Linearizable(Checker):
             )
             for why, names in keys_by_limit.items()
         )
+        summary = (
+            f"{plural(operations, 'operation')} on {plural(checked, 'key')} that "
+            f"{'was' if checked == 1 else 'were'} read: {len(violations)} not linearizable"
+        )
+        if why:
+            summary += f"; the check ends at {at(until_ns)}, when {why}"
         result = result_of(
             self.name,
-            f"{plural(operations, 'operation')} on {plural(checked, 'key')} that "
-            f"{'was' if checked == 1 else 'were'} read: {len(violations)} not linearizable",
+            summary,
             (*findings, *unanswered),
             statistics={"keys": checked, "not_applicable": unchecked, "failed": len(violations)},
             anomalies=("not-linearizable",) if violations else (),

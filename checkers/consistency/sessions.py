@@ -7,9 +7,9 @@
 - Prefix: if A is acknowledged before B is invoked, a read that shows B also shows A.
 
 Only the primary guarantees the first two. Every node guarantees the last three, because all nodes apply one log in
-order. If the system does not guarantee linearizable reads under the faults of this run, the checker only collects
-statistics. Lost writes are ignored. If replicas are allowed to show unacknowledged writes, reading such a write on
-a replica does not constrain the client's later reads.
+order. Where the contract or a fault has ended the guarantee of linearizable reads, `ReadGuarantees` decides which
+anomalies are still violations. Lost writes are ignored. If replicas are allowed to show unacknowledged writes,
+reading such a write on a replica does not constrain the client's later reads.
 
 There are three kinds of read. A `get` reads one key from the primary. A `get_within` reads one key from a specific
 node, with a bound on its staleness. A `peek` reads several keys from a specific node. The last two count as reads
@@ -30,9 +30,11 @@ from operator import attrgetter
 import numpy as np
 from msgspec import Struct
 
+from checkers.evidence.exemptions import Rule, exemptions_of
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import FOREVER
 from checkers.evidence.ledger import Ledger, LedgerRow
+from checkers.evidence.read_guarantees import ReadGuarantees
 from checkers.evidence.surviving_writes import (
     SurvivingWrite,
     SurvivingWrites,
@@ -100,39 +102,72 @@ class Sessions(Checker):
         surviving = SurvivingWrites(run)
         clients = _Clients(run, surviving)
         counts = Counter[str]()
-        exemption = facts.why_not_linearizable()
+        permitted = Counter[tuple[str, Rule]]()
         lags_ns: dict[str, list[int]] = defaultdict(list)
         violations = []
         for read in _reads(run):
             shown = _shown(run, surviving, read)
             role = "primary" if read.f == "get" else "replica"
             counts[f"{role}_reads"] += 1
-            for anomaly in clients.observe(read, shown):
+            for anomaly, rule in _decide(facts, read, clients.observe(read, shown)):
                 counts[f"{role}_{anomaly.guarantee.name.lower()}"] += 1
-                if not exemption and (role == "primary" or anomaly.guarantee not in _PRIMARY_ONLY):
+                if rule:
+                    permitted[f"a read missed {anomaly.guarantee.value}", rule] += 1
+                else:
                     violations.append((read, anomaly))
             if role == "replica" and read.node is not None:
                 lags_ns[read.node].append(_lag_ns(surviving, read, shown))
         late, window_ns = _late_acknowledgements(facts.ledger)
+        fenced_until_ns = facts.fencing_end[0] if run.contract.fenced else 0
+        forbidden = [rows for rows in late if facts.ledger.return_ns[rows[0]] < fenced_until_ns]
+        permitted["a replaced primary acknowledged a write", Rule.NO_FENCING] = len(late) - len(forbidden)
         statistics = {
             **dict(sorted(counts.items())),
             **dict(_lag_statistics(lags_ns)),
-            "late_acknowledgements": 0 if exemption else len(late),
+            "late_acknowledgements": len(late),
             "epoch_window_s": window_ns / 1e9,
         }
         summary = f"{plural(counts['primary_reads'], 'read')} of the primary"
         summary += f", {counts['replica_reads']} of specific nodes"
         if lags_ns:
             summary += f"; replicas up to {seconds(max(map(max, lags_ns.values())))} behind"
-        if not (exemption or late or counts["primary_reads"] or counts["replica_reads"]):
-            exemption = "no client read anything"
-        if exemption:
-            summary += f"; not applicable: {exemption}"
+        if not (late or counts["primary_reads"] or counts["replica_reads"]):
+            summary += "; not applicable: no client read anything"
             return result_of(self.name, summary, statistics=statistics, applies=False)
-        fencing = (_late_finding(*map(facts.ledger.write, rows)) for rows in late[:EXPLANATIONS])
+        fencing = (_late_finding(*map(facts.ledger.write, rows)) for rows in forbidden[:EXPLANATIONS])
         findings = (*_findings(run, violations), *fencing)
+        exemptions = exemptions_of(permitted)
+        result = result_of(self.name, summary, findings, statistics=statistics, exemptions=exemptions)
         # A pass becomes inconclusive if the final reads left out a key, because its writes were not checked.
-        return unless_unread(run, result_of(self.name, summary, findings, statistics=statistics))
+        return unless_unread(run, result)
+
+
+def _decide(
+    facts: RunFacts, read: Operation, anomalies: Iterable[_Violation]
+) -> Iterable[tuple[_Violation, Rule | None]]:
+    """Return one anomaly of a read for each guarantee, with the rule that permits it. Prefer a forbidden one."""
+    decided: dict[SessionGuarantee, tuple[_Violation, Rule | None]] = {}
+    forbidden = set[SessionGuarantee]()
+    for anomaly in anomalies:
+        if anomaly.guarantee in forbidden:
+            continue
+        rule = _permitting_rule(facts, read, anomaly)
+        if rule is None:
+            forbidden.add(anomaly.guarantee)
+        if rule is None or anomaly.guarantee not in decided:
+            decided[anomaly.guarantee] = anomaly, rule
+    return decided.values()
+
+
+def _permitting_rule(facts: RunFacts, read: Operation, anomaly: _Violation) -> Rule | None:
+    linearizable_until_ns, _ = facts.linearizability_end
+    is_linearizable = (read.return_ns or read.call_ns) < linearizable_until_ns
+    if is_linearizable and (read.f == "get" or anomaly.guarantee not in _PRIMARY_ONLY):
+        return None
+    guarantees = facts.run.derived(ReadGuarantees)
+    if anomaly.later is None:
+        return guarantees.rule_for_stale_read(read, anomaly.missed)
+    return guarantees.rule_for_disorder(read, anomaly.missed, anomaly.later)
 
 
 class _Clients:
@@ -149,10 +184,8 @@ class _Clients:
         """The values of each key that any client has read so far."""
 
     def observe(self, read: Operation, shown: _Shown) -> Iterable[_Violation]:
-        """Return a read's first violation of each guarantee, and remember what the read showed."""
-        first: dict[SessionGuarantee, _Violation] = {}
-        for anomaly in (*self._of_session(read, shown), *self._out_of_order(shown)):
-            first.setdefault(anomaly.guarantee, anomaly)
+        """Return the anomalies of a read, and remember what the read showed."""
+        anomalies = (*self._of_session(read, shown), *self._out_of_order(shown))
         return_ns = read.return_ns or read.call_ns
         time_and_id = (return_ns, read.id)
         may_show_pending = (self._rules.replicas_show_pending_writes and read.f != "get") or (
@@ -168,7 +201,7 @@ class _Clients:
                     first_reads[value] = time_and_id
             if self._last_read_ids[key] == read.id:
                 del self._first_reads[key], self._seen_by_any[key]
-        return first.values()
+        return anomalies
 
     def _of_session(self, read: Operation, shown: _Shown) -> Iterator[_Violation]:
         """Yield the violations of "read your writes" and "monotonic reads" in one read."""

@@ -2,18 +2,22 @@
 
 `Recency` checks that a `get` from the primary shows every write that was acknowledged before the read began. A
 deposed primary that has not noticed the failover, or a new primary that has not caught up, can return an old
-state. Only leases prevent this. The check does not apply with manual failover or after a forced promotion, because
-neither waits for a lease to expire. A `peek`, which reads from one specific node, is always allowed to be stale.
+state. Only leases prevent this. Manual failover and a forced promotion do not wait for a lease to expire, so a
+stale read is then a violation only if the primary did not change. A `peek`, which reads from one specific node,
+is always allowed to be stale.
 
 `Staleness` checks that a `get_within` with a staleness bound of L ms shows every write that was acknowledged more
 than L ms earlier. A replica must refuse such a read unless a primary with a valid lease has contacted it in the
-last L ms. The guarantee therefore also applies during partitions, pauses and failovers. It does not apply if an
-operator promotes a node, because the old primary may still hold its lease.
+last L ms. The guarantee therefore also applies during partitions, pauses and failovers. It ends when an operator
+promotes a node, because the old primary may still hold its lease.
 """
 
-from collections.abc import Iterator, Sequence
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
+from checkers.evidence.exemptions import Rule, exemptions_of
 from checkers.evidence.facts import RunFacts
+from checkers.evidence.read_guarantees import ReadGuarantees
 from checkers.evidence.surviving_writes import (
     SurvivingWrite,
     SurvivingWrites,
@@ -27,9 +31,9 @@ from harness.api.checker import (
     Checker,
     CheckResult,
     Diagnosis,
+    Exemption,
     Finding,
     Operation,
-    Permit,
     Reads,
     RecordedRun,
     not_applicable,
@@ -41,6 +45,8 @@ from harness.text import plural
 EXPLANATIONS = 5
 """The number of missed writes that get an explanation."""
 
+_Miss = tuple[Operation, SurvivingWrite]
+
 
 class Recency(Checker):
     """Checks that reads from the primary show every earlier acknowledged write that was not lost."""
@@ -48,43 +54,49 @@ class Recency(Checker):
     name = "recency"
 
     def check(self, run: RecordedRun) -> CheckResult:
-        if run.contract.primary_reads is Reads.STALE:
+        if run.contract.reads.stale_reads:
             return not_applicable(self.name, "without leases an old primary may answer reads")
         if result := without_final_state(self.name, run):
             return result
-        surviving = SurvivingWrites(run)
-        facts = RunFacts(run)
-        answered = 0
-        stale = []
-        for read in run.history.answered("get"):
-            # `forced_ns` is when an operator first forced a promotion, or a time after the run if none did.
-            if (read.return_ns or 0) < facts.forced_ns:
-                answered += 1
-                missed = surviving.missed(read, before_ns=read.call_ns)
-                stale += [(read, write) for write in missed if not _perhaps_restored(facts, read, write)]
+        answered = run.history.answered("get")
         if not answered:
             return not_applicable(self.name, "the primary answered no read")
-        reads_checked = plural(answered, "read")
+        surviving = SurvivingWrites(run)
+        misses = (
+            (read, write) for read in answered for write in surviving.missed(read, before_ns=read.call_ns)
+        )
+        stale, exemptions = _apply_rules(misses, run.derived(ReadGuarantees).rule_for_stale_read)
+        reads_checked = plural(len(answered), "read")
         if not stale:
-            return unless_unread(
-                run, result_of(self.name, f"{reads_checked} showed every earlier write that survived")
-            )
-        groups: dict[str, list[tuple[Operation, SurvivingWrite]]] = {}
+            summary = f"{reads_checked} showed every earlier write that survived{_except(exemptions)}"
+            return unless_unread(run, result_of(self.name, summary, exemptions=exemptions))
+        groups: dict[str, list[_Miss]] = {}
         for read, write in stale:
             groups.setdefault(_answered_by(read, write), []).append((read, write))
         findings = (finding for kind, misses in groups.items() for finding in _findings(run, kind, misses))
         count = len({read.id for read, _ in stale})
-        return result_of(
-            self.name, f"of {reads_checked}, {count} missed an earlier acknowledged write", findings
-        )
+        summary = f"of {reads_checked}, {count} missed an earlier acknowledged write"
+        return result_of(self.name, summary, findings, exemptions=exemptions)
 
 
-def _perhaps_restored(facts: RunFacts, read: Operation, write: SurvivingWrite) -> bool:
-    """Return whether a failover may have dropped the write and a later promotion may have brought it back."""
-    if facts.run.reports or Permit.FAILOVER_SUFFIX not in facts.contract.permits:
-        return False
-    later = {node for fault in facts.promotions if fault.from_ns >= read.call_ns for node in fault.targets}
-    return bool(later) if write.node is None else write.node in later - {read.node}
+def _apply_rules(
+    misses: Iterable[_Miss], rule_for: Callable[[Operation, SurvivingWrite], Rule | None]
+) -> tuple[list[_Miss], tuple[Exemption, ...]]:
+    """Return the misses that no rule permits, and the exemptions of the others, in which each read counts once."""
+    forbidden = []
+    rules: dict[int, Rule] = {}
+    for read, write in misses:
+        if rule := rule_for(read, write):
+            rules.setdefault(read.id, rule)
+        else:
+            forbidden.append((read, write))
+    anomaly = "a read missed an earlier acknowledged write"
+    return forbidden, exemptions_of(Counter((anomaly, rule) for rule in rules.values()))
+
+
+def _except(exemptions: Sequence[Exemption]) -> str:
+    count = sum(exemption.count for exemption in exemptions)
+    return f", except {plural(count, 'read')} that a rule permits" if count else ""
 
 
 def _answered_by(read: Operation, write: SurvivingWrite) -> str:
@@ -96,9 +108,7 @@ def _answered_by(read: Operation, write: SurvivingWrite) -> str:
     return "same-primary" if read.node == write.node else "other-primary"
 
 
-def _findings(
-    run: RecordedRun, kind: str, misses: Sequence[tuple[Operation, SurvivingWrite]]
-) -> Iterator[Finding]:
+def _findings(run: RecordedRun, kind: str, misses: Sequence[_Miss]) -> Iterator[Finding]:
     role = "as the primary"
     what = "from the primary missed a write that had been acknowledged"
     diagnosis = miss_diagnosis(run, misses, clause="fresh-reads", what=what, role=role, kind=kind)
@@ -120,25 +130,34 @@ class Staleness(Checker):
         answered = run.history.answered("get_within")
         if not answered:
             return not_applicable(self.name, "no bounded read was answered")
-        if run.contract.replica_reads is not Reads.BOUNDED or RunFacts(run).operator_promoted:
-            return not_applicable(self.name, "leases do not apply when an operator promotes a node")
+        if run.contract.replica_reads is not Reads.BOUNDED:
+            return not_applicable(self.name, "without leases a replica cannot know its lag")
         if result := without_final_state(self.name, run):
             return result
         surviving = SurvivingWrites(run)
+        promoted_ns = RunFacts(run).promoted_ns
+
+        def rule_for(read: Operation, write: SurvivingWrite) -> Rule | None:
+            if (read.return_ns or 0) >= promoted_ns:
+                return Rule.NO_FENCING
+            return Rule.RESTORED_WRITE if surviving.dropped(write, read.epoch) else None
+
         reads_checked = plural(len(answered), "bounded read")
-        stale = [
+        misses = (
             (read, write)
             for read in answered
             for write in surviving.missed(read, before_ns=read.call_ns - round(_bound_ns(read) * (1 + DRIFT)))
-        ]
+        )
+        stale, exemptions = _apply_rules(misses, rule_for)
         if not stale:
-            return unless_unread(run, result_of(self.name, f"{reads_checked} stayed within the bound"))
+            summary = f"{reads_checked} stayed within the bound{_except(exemptions)}"
+            return unless_unread(run, result_of(self.name, summary, exemptions=exemptions))
         summary = f"of {reads_checked}, {len({read.id for read, _ in stale})} exceeded the bound"
         role = f"a read with a bound of {seconds(_bound_ns(stale[0][0]))}"
         what = "returned older data than the client allowed"
         diagnosis = miss_diagnosis(run, stale, clause="lag-bound", what=what, role=role)
         findings = (_finding(read, write, diagnosis) for read, write in stale[:EXPLANATIONS])
-        return result_of(self.name, summary, findings)
+        return result_of(self.name, summary, findings, exemptions=exemptions)
 
 
 def _bound_ns(read: Operation) -> int:

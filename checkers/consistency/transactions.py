@@ -27,14 +27,15 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from checkers.evidence.branches import LostBranches, lost_branches
+from checkers.evidence.exemptions import Rule
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.keys import (
     STRICTEST,
     link_to_causes,
+    ordered_until,
     parts,
     unanswered_transactions,
     unknown_operations,
-    why_not_ordered,
 )
 from checkers.evidence.text import NO_FINAL_STATE, NO_RECOVERY
 from harness.api.checker import (
@@ -149,7 +150,8 @@ class ModelOptions(Options, frozen=True):
             return self.consistency
         level = run.contract.reads.isolation
         _require_level("isolation", level)
-        return "serializable" if level == STRICTEST and RunFacts(run).why_not_linearizable() else level
+        _, why_not_linearizable = RunFacts(run).linearizability_end
+        return "serializable" if level == STRICTEST and why_not_linearizable else level
 
 
 class RunTransactions(Checker):
@@ -171,14 +173,15 @@ class RunTransactions(Checker):
         """Return one finding per kind of anomaly. Only the kinds that the level forbids are violations."""
         level = self._options.model(run)
         lost = LostBranches()
-        if run.left_down:
-            return not_applicable(self.name, NO_RECOVERY)
         if why := unknown_operations(run):
             return not_applicable(self.name, why)
         # If this run need not be linearizable, a failover may have discarded committed transactions. `lost.ids`
         # are the operations that wrote or read discarded data, and they get an unknown outcome. `lost.orphans`
         # pairs each transaction that survived although it had read a lost write with that write.
-        if why_not_ordered(run):
+        _, why_not_ordered = ordered_until(run)
+        if why_not_ordered:
+            if run.left_down:
+                return not_applicable(self.name, NO_RECOVERY)
             if run.final_primary is None:
                 return inconclusive_result(self.name, NO_FINAL_STATE, uncertainty=Uncertainty.NO_FINAL_STATE)
             lost = lost_branches(run)
@@ -214,7 +217,13 @@ class RunTransactions(Checker):
             "left_out": len(lost.ids),
         }
         summary = "; ".join((summary, *unchecked))
-        result = result_of(self.name, summary, findings, statistics=statistics, anomalies=(*counts,))
+        exemptions = Rule.DISCARDED_BRANCH.permits("the result of a transaction was ignored", len(lost.ids))
+        for name, count in counts.items():
+            if name not in FORBIDDEN[level]:
+                exemptions += Rule.ISOLATION_LEVEL.permits(name, count)
+        result = result_of(
+            self.name, summary, findings, statistics=statistics, anomalies=(*counts,), exemptions=exemptions
+        )
         return link_to_causes(run, result)
 
 

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from checkers.consistency.transactions import FORBIDDEN, ModelOptions
+from checkers.evidence.exemptions import Rule
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.keys import answers_of, increments, unanswered_transactions
 from checkers.evidence.surviving_writes import unless_unread
@@ -54,9 +55,11 @@ class Transfers(Checker):
         no_audit = inconclusive_finding("no audit was acknowledged", uncertainty=Uncertainty.UNTESTED)
         findings = [*_wrong_totals(unbalanced, len(audits))] if audits else [no_audit]
         allows_read_skew = not run.contract.reads.snapshot_reads and "G-single" not in FORBIDDEN[model]
+        permitted = 0
         if unbalanced and allows_read_skew and None not in map(_total, unbalanced):
             summary = f"{summary}, as {model} allows"
             findings = []
+            permitted = len(unbalanced)
         findings += unanswered_transactions(run)
         balances = _final_balances(run, transactions)
         wrong = {key: (final, expected) for key, (final, expected) in balances.items() if final != expected}
@@ -66,7 +69,9 @@ class Transfers(Checker):
             findings.append(inconclusive_finding(NO_FINAL_STATE, uncertainty=Uncertainty.NO_FINAL_STATE))
         statistics = {"audits": len(audits), "wrong_totals": len(unbalanced), "wrong_balances": len(wrong)}
         findings = [*_wrong_balances(run, wrong), *findings]
-        return unless_unread(run, result_of(self.name, summary, findings, statistics=statistics))
+        exemptions = Rule.ISOLATION_LEVEL.permits("an audit showed a total other than 0", permitted)
+        result = result_of(self.name, summary, findings, statistics=statistics, exemptions=exemptions)
+        return unless_unread(run, result)
 
 
 def _is_audit(run: RecordedRun, transaction: Operation) -> bool:

@@ -27,6 +27,7 @@ from msgspec.structs import replace
 
 from checkers.evidence.arrays import Mask
 from checkers.evidence.copy_holders import Copies, Holders, count_copies
+from checkers.evidence.exemptions import Rule
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.missing_copies import describe_stall, group_missing_copies, late_copies
@@ -65,8 +66,10 @@ class CopiesAtAck(Checker):
         too_few, unproved, untraced = map(
             ledger.operations, (copies.too_few, copies.unproved, copies.untraced)
         )
+        permitted = degraded if run.contract.copies.degrades else 0
+        exemptions = Rule.DEGRADED.permits("a write was acknowledged as degraded", permitted)
         if not run.reports:
-            return _check_black_box(self.name, facts, copies)
+            return replace(_check_black_box(self.name, facts, copies), exemptions=exemptions)
         statistics = {"checked": acknowledged - untraced, "short": too_few, "unproved": unproved}
         if disk_counts := [len(holders.disk) for holders in copies.patterns if not holders.unknown]:
             statistics["fewest_disks"] = min(disk_counts)
@@ -89,7 +92,7 @@ class CopiesAtAck(Checker):
         else:
             summary = f"{plural(acknowledged - degraded, 'write')} acknowledged {run.contract.guarantee}"
             summary += f"; {degraded} degraded, with fewer copies" if degraded else ""
-        return result_of(self.name, summary, findings, statistics=statistics)
+        return result_of(self.name, summary, findings, statistics=statistics, exemptions=exemptions)
 
 
 def _check_black_box(name: str, facts: RunFacts, copies: Copies) -> CheckResult:

@@ -1,6 +1,6 @@
 """Checks for corrupt data, in the results of reads and in the files of the nodes.
 
-`integrity_violations` finds what is never permitted by any mode: failed writes that took effect, values that
+`integrity_violations` finds what no replication mode permits: failed writes that took effect, values that
 no client wrote, and writes that were duplicated, partly applied or reordered.
 
 `Integrity` evaluates the output of the system's own tool, such as SQLite's `integrity_check`. Damaged files are a
@@ -20,6 +20,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from checkers.evidence.anomalous_reads import AnomalousReads, ReadSummary
+from checkers.evidence.exemptions import Rule, exemptions_of
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.onsets import find_arrivals
@@ -30,6 +31,7 @@ from harness.api.checker import (
     CheckResult,
     Diagnosis,
     Element,
+    Exemption,
     ExplanationLine,
     Finding,
     Operation,
@@ -80,6 +82,17 @@ def integrity_violations(facts: RunFacts) -> Iterator[Finding]:
             if more := len(damages[EXPLANATIONS:]):
                 yield violation(f"and {more} more of the same kind", diagnosis=diagnosis)
     yield from _impossible_counters(facts)
+
+
+def integrity_exemptions(facts: RunFacts) -> tuple[Exemption, ...]:
+    """Return the duplicates and the misplaced elements that `integrity_violations` does not report."""
+    disorders = facts.run.derived(AnomalousReads).order_violations
+    anomaly = "a read of a list skipped or misplaced a write"
+    exemptions = exemptions_of(Counter((anomaly, disorder.rule) for disorder in disorders if disorder.rule))
+    if _permits_duplicates(facts):
+        count = len(_repeated_elements(facts))
+        exemptions += Rule.REPEATED_DELIVERY.permits("an element was returned more than once", count)
+    return exemptions
 
 
 def _diagnosis(facts: RunFacts, clause: str, title: str, damages: Sequence[_Damage]) -> Diagnosis:
@@ -141,15 +154,23 @@ def _find_unwritten_values(facts: RunFacts) -> Iterator[_Damage]:
             yield _Damage(finding, key, None, f"{key}={value}, which no client wrote", read)
 
 
-def _find_duplicates(facts: RunFacts) -> Iterator[_Damage]:
-    repeated: Mapping[Element, ReadSummary | None] = facts.run.derived(AnomalousReads).repeated
-    collection = "list"
+def _permits_duplicates(facts: RunFacts) -> bool:
+    return isinstance(facts.run.workload, SetWorkload) and not facts.contract.reads.forbids_duplicates
+
+
+def _repeated_elements(facts: RunFacts) -> Mapping[Element, ReadSummary | None]:
+    """Map each repeated element to the first read that showed it twice, or to None if two reads showed it once."""
+    repeated = facts.run.derived(AnomalousReads).repeated
     if isinstance(facts.run.workload, SetWorkload):
-        if not facts.contract.reads.forbids_duplicates:
-            return
-        repeated = {**dict.fromkeys(facts.ledger.duplicates()), **repeated}
-        collection = "set"
-    for (key, value), read in repeated.items():
+        return {**dict.fromkeys(facts.ledger.duplicates()), **repeated}
+    return repeated
+
+
+def _find_duplicates(facts: RunFacts) -> Iterator[_Damage]:
+    if _permits_duplicates(facts):
+        return
+    collection = "set" if isinstance(facts.run.workload, SetWorkload) else "list"
+    for (key, value), read in _repeated_elements(facts).items():
         title = f"{key}={value} was written once, and is in its {collection} more than once"
         finding = violation(title, str(read or "several final reads removed it"))
         what = f"{key}={value} more than once, although a client had written it only once"
@@ -201,6 +222,8 @@ def _missed(
 
 def _find_order_violations(facts: RunFacts) -> Iterator[_Damage]:
     for disorder in facts.run.derived(AnomalousReads).order_violations:
+        if disorder.rule:
+            continue
         how = "without" if disorder.missing else "before"
         finding = violation(
             f"a read of {disorder.key} showed {disorder.second} {how} {disorder.first}",

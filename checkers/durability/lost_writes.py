@@ -24,9 +24,10 @@ from msgspec.structs import replace
 from checkers.durability.classification import LossStatus, LostElement
 from checkers.durability.classifier import LossClassifier
 from checkers.durability.explanation import VERDICTS, loss_diagnosis, loss_explanation
-from checkers.durability.integrity import integrity_violations
+from checkers.durability.integrity import integrity_exemptions, integrity_violations
 from checkers.durability.leaderless import find_missing_copies
 from checkers.durability.sampled_epochs import CLAUSE, SampledEpochs
+from checkers.evidence.exemptions import Rule
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import active_injections, unless_corrupted
 from checkers.evidence.ledger import Ledger
@@ -96,7 +97,13 @@ class Durability(Checker):
             summary += f"; {len(sampled.epochs)} epochs checked"
         summary += _summarize_other_violations((*epoch_findings, *others))
         applies = bool(findings or statistics["looked_for"])
-        return result_of(self.name, summary, findings, statistics=statistics, applies=applies)
+        forgotten = sum(facts.may_forget(*elections) for elections in facts.lineage.forgotten)
+        exemptions = integrity_exemptions(facts) + Rule.FORGOTTEN_EPOCH.permits(
+            "an epoch was reused", forgotten
+        )
+        return result_of(
+            self.name, summary, findings, statistics=statistics, exemptions=exemptions, applies=applies
+        )
 
 
 def _find_reused_epochs(facts: RunFacts) -> Iterator[Finding]:

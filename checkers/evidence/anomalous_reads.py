@@ -11,10 +11,13 @@ from collections.abc import Iterable, Sequence
 import numpy as np
 from msgspec import Struct
 
+from checkers.evidence.exemptions import Rule
 from checkers.evidence.facts import RunFacts
+from checkers.evidence.read_guarantees import ReadGuarantees
+from checkers.evidence.surviving_writes import SurvivingWrites
 from checkers.evidence.text import at
-from harness.api.checker import Element, Operation, Outcome, Permit, RecordedRun, Visibility
-from harness.history.history import FAIL, OK
+from harness.api.checker import Element, Operation, Outcome, RecordedRun
+from harness.history.history import FAIL
 
 
 class ReadSummary(Struct, frozen=True, kw_only=True):
@@ -53,6 +56,8 @@ class OrderViolation(Struct, frozen=True, kw_only=True):
     missing: bool
     """True if the read showed `second` without `first`, and False if it showed them in reverse order."""
     read_summary: ReadSummary
+    rule: Rule | None
+    """The rule that permits the read, if there is one."""
 
 
 class AnomalousReads:
@@ -133,53 +138,34 @@ def _record_first_read(
 
 
 class _Order:
-    """Finds reads of lists that certainly contradict the final list.
-
-    If a failover loses an append and the client retries it, the append can get a different position in the list.
-    A read that showed the old position is not a violation. So if the system lets clients read such appends, the
-    order is not checked after a possible failover.
-    """
+    """Finds reads of lists that contradict the final list."""
 
     def __init__(self, facts: RunFacts) -> None:
-        self._facts = facts
+        self._run = facts.run
         self._ledger = facts.ledger
-        self._order_is_checked = not facts.primary_may_change or _shows_only_what_survives(facts)
+        self._surviving = SurvivingWrites(facts.run)
 
     def contradiction(self, key: str, values: Sequence[int], read: Operation) -> OrderViolation | None:
-        """Return how a read contradicts the final list, or None if no contradiction is certain."""
+        """Return the first place at which a read contradicts the final list, or None if there is none."""
         final = self._ledger.final.get(key)
-        if not self._order_is_checked or final is None or key not in self._ledger.lists:
-            return None
-        shows_pending = self._facts.contract.reads.peek_shows_pending_writes
-        if read.f == "peek" and shows_pending and self._facts.primary_may_change:
+        if final is None or key not in self._ledger.lists:
             return None
         if tuple(values) == final[: len(values)]:
             return None
-        acknowledged_ns = self._acknowledged(key)
+        writes = self._surviving.of(key).by_value
         # Compare only the values that were acknowledged before the read began. The read must show a prefix of
         # them, in the order of the final list.
-        stable = [value for value in final if acknowledged_ns.get(value, read.call_ns) < read.call_ns]
-        known = set(stable)
+        known = {write.value for write in self._surviving.before(key, read.call_ns)}
+        stable = [value for value in final if value in known]
         shown = [value for value in dict.fromkeys(values) if value in known]
         if shown == stable[: len(shown)]:
             return None
         expected, actual = next(pair for pair in zip(stable, shown, strict=False) if pair[0] != pair[1])
-        missing = expected not in shown
-        summary = ReadSummary.of(read)
-        return OrderViolation(key=key, first=expected, second=actual, missing=missing, read_summary=summary)
-
-    def _acknowledged(self, key: str) -> dict[int, int]:
-        ledger = self._ledger
-        rows = self._facts.rows_of(key)
-        rows = rows[ledger.outcome[rows] == OK]
-        return dict(zip(ledger.value[rows].tolist(), ledger.return_ns[rows].tolist(), strict=True))
-
-
-def _shows_only_what_survives(facts: RunFacts) -> bool:
-    """Return whether reads show only writes with all guaranteed copies, which no failover here may drop."""
-    return (
-        facts.contract.reads.visibility is Visibility.ON_ACK
-        and Permit.FAILOVER_SUFFIX not in facts.contract.permits
-        and not facts.operator_promoted
-        and not facts.ledger.degraded.any()
-    )
+        return OrderViolation(
+            key=key,
+            first=expected,
+            second=actual,
+            missing=expected not in shown,
+            read_summary=ReadSummary.of(read),
+            rule=self._run.derived(ReadGuarantees).rule_for_disorder(read, writes[expected], writes[actual]),
+        )

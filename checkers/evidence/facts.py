@@ -192,23 +192,40 @@ class RunFacts:
             return any(event.cause is not Cause.BOOTSTRAP for event in self.lineage.elections.values())
         return bool(active_injections(self.run.injections, since_ns=0))
 
+    @cached_property
+    def promoted_ns(self) -> int:
+        """When an operator first promoted a node or tried to, or FOREVER."""
+        elections = (
+            election for election in self.lineage.elections.values() if election.cause is Cause.OPERATOR
+        )
+        elected_ns = (election.at_ns - self.tolerance_ns for election in elections)
+        return min((*(promotion.from_ns for promotion in self.promotions), *elected_ns), default=FOREVER)
+
     @property
     def operator_promoted(self) -> bool:
         """Whether an operator promoted a node, or tried to."""
-        elections = self.lineage.elections.values()
-        return bool(self.promotions) or any(election.cause is Cause.OPERATOR for election in elections)
+        return self.promoted_ns < FOREVER
 
-    def why_not_linearizable(self) -> str:
-        """Return why the primary's reads and writes need not be linearizable in this run, or "" if they must."""
+    @cached_property
+    def fencing_end(self) -> tuple[int, str]:
+        """The time from which two primaries may coexist despite their leases, and the reason, or (FOREVER, "")."""
+        ends = [(FOREVER, ""), (self.promoted_ns, "an operator promoted a node")]
+        for election in self.lineage.elections.values():
+            if election.gave_up_on:
+                ends.append(
+                    (election.at_ns - self.tolerance_ns, "an election proceeded without the last primary")
+                )
+        erased = (destruction for destruction in self.destructions if destruction.disk)
+        ends += ((fault.from_ns, "copies were destroyed") for fault in (*erased, *self.lying_disks))
+        return min(ends)
+
+    @cached_property
+    def linearizability_end(self) -> tuple[int, str]:
+        """The time from which operations need not be linearizable, and the reason, or (FOREVER, "")."""
         if self.contract.primary_reads is not Reads.LINEARIZABLE:
-            return "the contract does not guarantee linearizable reads"
-        if self.operator_promoted:
-            return "an operator promoted a node"
-        if any(election.gave_up_on for election in self.lineage.elections.values()):
-            return "an election proceeded without the last primary"
-        if any(destruction.disk for destruction in self.destructions) or self.lying_disks:
-            return "copies were destroyed"
-        return "there were degraded acknowledgements" if self.ledger.degraded.any() else ""
+            return 0, "the contract does not guarantee linearizable reads"
+        degraded_ns = int(self.ledger.call_ns[self.ledger.degraded].min(initial=FOREVER))
+        return min(self.fencing_end, (degraded_ns, "there were degraded acknowledgements"))
 
     @property
     def final_source(self) -> str:

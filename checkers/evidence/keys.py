@@ -13,7 +13,7 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from checkers.evidence.facts import RunFacts
-from checkers.evidence.text import NO_RECOVERY, names
+from checkers.evidence.text import names
 from harness.api.checker import CheckResult, Finding, Operation, Outcome, RecordedRun, inconclusive_finding
 from harness.history.history import FAIL, OK
 
@@ -54,15 +54,16 @@ class KeyAccess(Struct, frozen=True, kw_only=True):
         )
 
 
-def keys(run: RecordedRun) -> Iterator[Mapping[str, Sequence[KeyAccess]]]:
+def keys(run: RecordedRun, until_ns: int) -> Iterator[Mapping[str, Sequence[KeyAccess]]]:
     """Yield mappings from a key to its operations, in history order. Operations that failed are omitted.
 
+    The history is taken to end at `until_ns`, so an operation that returned later has an unknown outcome.
     The keys are yielded in batches to limit memory use in a long run. Each key appears in exactly one batch.
     """
-    remaining = Counter(key for key, _ in _accesses(run))
+    remaining = Counter(key for key, _ in _accesses(run, until_ns))
     accesses: dict[str, list[KeyAccess]] = {}
     complete_count = 0
-    for key, access in _accesses(run):
+    for key, access in _accesses(run, until_ns):
         accesses.setdefault(key, []).append(access)
         remaining[key] -= 1
         if not remaining[key]:
@@ -73,14 +74,16 @@ def keys(run: RecordedRun) -> Iterator[Mapping[str, Sequence[KeyAccess]]]:
     yield accesses
 
 
-def _accesses(run: RecordedRun) -> Iterator[tuple[str, KeyAccess]]:
+def _accesses(run: RecordedRun, until_ns: int) -> Iterator[tuple[str, KeyAccess]]:
     for operation in run.history:
-        if operation.outcome is not Outcome.FAIL:
+        if operation.outcome is not Outcome.FAIL and operation.call_ns < until_ns:
+            returned_later = (operation.return_ns or 0) >= until_ns
+            known = replace(operation, outcome=Outcome.INFO) if returned_later else operation
             by_key: dict[str, list[KeyAction]] = {}
-            for key, part in parts(operation):
+            for key, part in parts(known):
                 by_key.setdefault(key, []).append(part)
             for key, group in by_key.items():
-                yield key, KeyAccess(operation=operation, parts=tuple(group))
+                yield key, KeyAccess(operation=known, parts=tuple(group))
 
 
 def parts(operation: Operation) -> Iterator[tuple[str, KeyAction]]:
@@ -127,15 +130,19 @@ def increments(operation: Operation) -> list[tuple[str, int]]:
     return [(micro_op[1], micro_op[2]) for micro_op in micro_ops if micro_op[0] == "increment"]
 
 
-def why_not_ordered(run: RecordedRun) -> str:
-    """Return why linearizability is not required or cannot be checked in this run. Otherwise return ""."""
-    if run.left_down:
-        return NO_RECOVERY
-    if reason := RunFacts(run).why_not_linearizable():
-        return reason
+def ordered_until(run: RecordedRun) -> tuple[int, str]:
+    """Return the time from which linearizability is not required or cannot be checked, and the reason.
+
+    The time is 0 if that concerns the whole run. The reason is "" if the whole run must be linearizable.
+    """
+    until_ns, reason = RunFacts(run).linearizability_end
+    if until_ns <= 0:
+        return 0, reason
     if "txn" in run.history.names and run.contract.reads.isolation != STRICTEST:
-        return f"the transactions need only be {run.contract.reads.isolation}"
-    return unknown_operations(run)
+        return 0, f"the transactions need only be {run.contract.reads.isolation}"
+    if unknown := unknown_operations(run):
+        return 0, unknown
+    return until_ns, reason
 
 
 def unknown_operations(run: RecordedRun) -> str:

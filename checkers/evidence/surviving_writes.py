@@ -84,9 +84,9 @@ class SurvivingWrites:
         """Return the writes to the key of `read` that were acknowledged before `before_ns` but that it missed."""
         seen = {value for _, value in self._facts.run.workload.sees(read)}
         due = self.before(read.args[0], before_ns)
-        return [write for write in due if write.value not in seen and not self._dropped(write, read.epoch)]
+        return [write for write in due if write.value not in seen]
 
-    def _dropped(self, write: SurvivingWrite, epoch: int | None) -> bool:
+    def dropped(self, write: SurvivingWrite, epoch: int | None) -> bool:
         """Return whether the election of `epoch` legitimately dropped a write. None stands for any epoch."""
         permits = {Permit.FAILOVER_SUFFIX, Permit.GAVE_UP_ON_PRIMARY}.intersection(
             self._facts.contract.permits

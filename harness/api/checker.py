@@ -63,6 +63,7 @@ __all__ = [
     "Effect",
     "Elected",
     "Element",
+    "Exemption",
     "Expectation",
     "ExplanationLine",
     "Failover",
@@ -283,6 +284,18 @@ class Finding(Struct, frozen=True, kw_only=True):
     """Why the finding is inconclusive. It has no meaning for other verdicts."""
 
 
+class Exemption(Struct, frozen=True, kw_only=True):
+    """Anomalies of one kind that a checker counted, and the rule that permits them. The run's page shows it."""
+
+    anomaly: str
+    """A description of one occurrence, such as "a read missed its client's own write"."""
+    count: int
+    rule: str
+    """The name of the rule, in a few words joined by hyphens."""
+    reason: str
+    """A sentence that states the rule."""
+
+
 class CheckResult(Struct, frozen=True, kw_only=True):
     """The result of one checker for one run."""
 
@@ -294,6 +307,8 @@ class CheckResult(Struct, frozen=True, kw_only=True):
     """Named numbers for tables. Times are in seconds, and their names end in `_s`."""
     anomalies: tuple[str, ...] = ()
     """The anomalies that were found, by their names in the literature."""
+    exemptions: tuple[Exemption, ...] = ()
+    """The anomalies that were counted but are permitted. A permitted loss has `Diagnosis.rules` instead."""
     applies: bool = True
     """False if the checker found nothing to check. `summary` then gives the reason."""
 

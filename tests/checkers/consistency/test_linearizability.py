@@ -3,6 +3,7 @@
 import pytest
 
 from checkers.consistency.linearizability import MAX_FINDINGS, MAX_LISTED, Linearizable, RegisterModel
+from checkers.evidence.fault_effects import FOREVER
 from checkers.evidence.keys import keys
 from harness.api.checker import CheckResult, Limits
 from harness.api.contract import Mode
@@ -46,7 +47,7 @@ def test_a_key_stays_whole_when_other_keys_fill_batches_between_its_operations(m
     made.op("get", "list-0", at=17, value=shown)
     whole = check_linearizable(made)
     monkeypatch.setattr("checkers.evidence.keys.BATCH", 1)
-    assert [list(batch) for batch in keys(made.run())][:2] == [["list-3"], ["list-7"]]
+    assert [list(batch) for batch in keys(made.run(), FOREVER)][:2] == [["list-3"], ["list-7"]]
     batched = check_linearizable(made)
     assert (batched.verdict, batched.summary) == (verdict, whole.summary)
 

@@ -1,0 +1,201 @@
+"""Decides whether a read was permitted to miss a write that is in the final state.
+
+The problem
+-----------
+
+A contract that does not guarantee linearizable reads still guarantees something. A replica may be behind, but the
+list that it returns has no hole. A former primary may be stale, but the only primary shows what it has
+acknowledged. Both statements can be false for a correct system if its log has forked.
+
+For example, n1 acknowledges 1, and n2 takes over without it. n2 acknowledges 2, and a read from n2 shows [2].
+n3 has received both writes, and is promoted later, so the final list is [1, 2]. The read seems to have a hole.
+The same happens if a client retries the write 2 on both primaries.
+
+Invariants
+----------
+
+A node is the *sole primary* of a period if it was the primary of one epoch throughout, did not restart, and no
+other running node claimed that role.
+
+- Two writes within such a period entered one log, so every node must show them in the same order.
+- So must it if only the second write is within such a period, and the node remained the primary until the final
+  reads. The final list is then the list to which that write was appended.
+- A read from the sole primary must show the writes that the node acknowledged in the same period.
+"""
+
+from bisect import bisect_left, bisect_right
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from operator import attrgetter
+
+from checkers.evidence.exemptions import Rule
+from checkers.evidence.facts import RunFacts
+from checkers.evidence.fault_effects import FOREVER, active_injections, proven_interval
+from checkers.evidence.primaries import SAMPLE_NS
+from checkers.evidence.restarts import restarts_of
+from checkers.evidence.surviving_writes import SurvivingWrite, SurvivingWrites
+from harness.api.checker import (
+    Effect,
+    Elected,
+    Operation,
+    Permit,
+    RecordedRun,
+    Role,
+    Started,
+    StatusSample,
+    SteppedDown,
+    Visibility,
+)
+
+_TIME = attrgetter("at_ns")
+
+
+class ReadGuarantees:
+    """The guarantees of a run's reads. Get an instance with `run.derived(ReadGuarantees)`.
+
+    Each public method returns the rule that permits an anomaly, or None if the anomaly is a violation.
+    """
+
+    def __init__(self, run: RecordedRun) -> None:
+        self._run = run
+        self._facts = RunFacts(run)
+        self._surviving = SurvivingWrites(run)
+        self._primary_may_change = self._facts.primary_may_change
+        self._shows_only_what_survives = _shows_only_what_survives(self._facts)
+        self._untolerated_ns = min(
+            (fault.from_ns for fault in run.contract.storage.untolerated(run.injections)), default=FOREVER
+        )
+        self._roles: dict[str, list[StatusSample]] = defaultdict(list)
+        for sample in _known_roles(run):
+            self._roles[sample.node].append(sample)
+
+    def rule_for_stale_read(self, read: Operation, write: SurvivingWrite) -> Rule | None:
+        """Decide about a read that lacks a write which was acknowledged or read before the read began."""
+        contract = self._run.contract
+        answered_ns = read.return_ns or read.call_ns
+        if read.f != "get":
+            return Rule.REPLICA_LAG
+        if contract.reads.stale_reads:
+            return Rule.STALE_READS
+        if write.return_ns > read.call_ns:
+            return Rule.PENDING_WRITE
+        if contract.fenced and answered_ns < self._facts.forced_ns:
+            was_dropped = self._surviving.dropped(write, read.epoch) or self._perhaps_restored(read, write)
+            return Rule.RESTORED_WRITE if was_dropped else None
+        if self._had_unreliable_disk(answered_ns):
+            return Rule.UNRELIABLE_DISK
+        primary = self._sole_primary(write.call_ns, answered_ns)
+        if primary is None:
+            return Rule.CHANGED_PRIMARY
+        return None if primary == (read.node or self._run.only_server) else Rule.REPLICA_LAG
+
+    def rule_for_disorder(
+        self, read: Operation, first: SurvivingWrite, second: SurvivingWrite
+    ) -> Rule | None:
+        """Decide about a read that shows `second` without `first`, or before it, although `first` precedes it."""
+        if first.key != second.key or first.key not in self._facts.ledger.lists:
+            return Rule.NO_SHARED_ORDER
+        may_be_pending = read.f == "peek" and self._run.contract.reads.peek_shows_pending_writes
+        if not self._primary_may_change or (self._shows_only_what_survives and not may_be_pending):
+            return None
+        if self._had_unreliable_disk(read.return_ns or read.call_ns):
+            return Rule.UNRELIABLE_DISK
+        if self._may_be_rebuilding(read):
+            return Rule.REBUILDING
+        return None if self._entered_one_log(first, second) else Rule.CHANGED_PRIMARY
+
+    def _perhaps_restored(self, read: Operation, write: SurvivingWrite) -> bool:
+        """Return whether a failover may have dropped the write and a later promotion may have brought it back."""
+        if self._run.reports or Permit.FAILOVER_SUFFIX not in self._run.contract.permits:
+            return False
+        promotions = self._facts.promotions
+        later = {node for fault in promotions if fault.from_ns >= read.call_ns for node in fault.targets}
+        return bool(later) if write.node is None else write.node in later - {read.node}
+
+    def _had_unreliable_disk(self, by_ns: int) -> bool:
+        """Return whether any node's data may have been wrong by then. Replication can spread wrong data."""
+        faking = self._facts.nodes_with_faked_flushes(since_ns=0, until_ns=by_ns)
+        return bool(faking) or self._untolerated_ns <= by_ns
+
+    def _may_be_rebuilding(self, read: Operation) -> bool:
+        if read.f == "get" or read.node is None:
+            return False
+        if self._run.contract.copies.resync_invalidates_copy:
+            return True
+        answered_ns = read.return_ns or read.call_ns
+        for fault in active_injections(self._run.injections, since_ns=read.call_ns, until_ns=answered_ns):
+            if read.node in fault.rebuilt or (
+                fault.has_effect(Effect.DISK_LOST) and read.node in fault.targets
+            ):
+                return True
+        samples = self._roles_during(read.node, read.call_ns, answered_ns)
+        return any(sample.role is Role.UNKNOWN or sample.counts is False for sample in samples)
+
+    def _entered_one_log(self, first: SurvivingWrite, second: SurvivingWrite) -> bool:
+        if self._sole_primary(min(first.call_ns, second.call_ns), max(first.return_ns, second.return_ns)):
+            return True
+        primary = self._sole_primary(second.call_ns, second.return_ns)
+        if primary is None or primary != self._run.final_primary:
+            return False
+        final = self._facts.ledger.final[first.key]
+        is_in_order = final.index(first.value) < final.index(second.value)
+        return is_in_order and self._remained_primary(primary, second.call_ns, FOREVER)
+
+    def _sole_primary(self, since_ns: int, until_ns: int) -> str | None:
+        """Return the sole primary of a period, or None if the records show none."""
+        claimants = [node for node in self._roles if self._may_have_been_primary(node, since_ns, until_ns)]
+        if len(claimants) == 1 and self._remained_primary(claimants[0], since_ns, until_ns):
+            return claimants[0]
+        return None
+
+    def _may_have_been_primary(self, node: str, since_ns: int, until_ns: int) -> bool:
+        kills = (fault for fault in self._run.injections if fault.has_effect(Effect.KILLED))
+        downtimes = filter(None, (proven_interval(fault) for fault in kills if node in fault.targets))
+        if any(down_ns <= since_ns and until_ns <= up_ns for down_ns, up_ns in downtimes):
+            return False
+        return any(sample.role is Role.PRIMARY for sample in self._roles_during(node, since_ns, until_ns))
+
+    def _remained_primary(self, node: str, since_ns: int, until_ns: int) -> bool:
+        samples = self._roles_during(node, since_ns, until_ns)
+        if not samples or any(sample.role is not Role.PRIMARY for sample in samples):
+            return False
+        if samples[0].epoch != samples[-1].epoch:
+            return False
+        # Acked notices an exit only after it has happened.
+        noticed_ns = until_ns + SAMPLE_NS
+        for restart in restarts_of(self._run, node, partial=True):
+            if restart.from_ns <= noticed_ns and since_ns <= (restart.until_ns or FOREVER):
+                return False
+        # The samples of an endpoint do not show that another server has taken over behind it.
+        active = active_injections(self._run.injections, since_ns=since_ns, until_ns=until_ns)
+        return not any(fault.has_effect(Effect.FAILED_OVER) for fault in active)
+
+    def _roles_during(self, node: str, since_ns: int, until_ns: int) -> Sequence[StatusSample]:
+        """Return the samples that show each role which a node may have had in a period."""
+        samples = self._roles.get(node, [])
+        margin_ns = self._facts.tolerance_ns if self._run.reports else SAMPLE_NS
+        first = max(0, bisect_right(samples, since_ns - margin_ns, key=_TIME) - 1)
+        end = bisect_left(samples, until_ns + margin_ns + 1, key=_TIME)
+        # A node event has the time of the change, but a status sample shows a change only afterwards.
+        return samples[first:end] if self._run.reports else samples[first : end + 1]
+
+
+def _known_roles(run: RecordedRun) -> Iterator[StatusSample]:
+    """Yield the nodes' roles in time order, from their events if they report any, and otherwise from samples."""
+    if not run.reports:
+        yield from (sample for sample in run.statuses if sample.role is not None)
+    for event in run.events:
+        if isinstance(event, Elected):
+            yield StatusSample(at_ns=event.at_ns, node=event.node, role=Role.PRIMARY, epoch=event.epoch)
+        elif isinstance(event, SteppedDown | Started):
+            yield StatusSample(at_ns=event.at_ns, node=event.node, role=Role.REPLICA)
+
+
+def _shows_only_what_survives(facts: RunFacts) -> bool:
+    """Return whether reads show only writes with all guaranteed copies, which no failover here may drop."""
+    return (
+        facts.contract.reads.visibility is Visibility.ON_ACK
+        and Permit.FAILOVER_SUFFIX not in facts.contract.permits
+        and not facts.operator_promoted
+        and not facts.ledger.degraded.any()
+    )

@@ -190,6 +190,7 @@ def _diagnose_writes(facts: RunFacts, title: str, divergence: Divergence) -> Dia
         title=title,
         sentence=_sentence(facts.run, wrong),
         operations=[copy.write.id for copy in copies],
+        wrong_data=first.kind is not Kind.KEEPS,
         possible_causes=("durability/exactly-once",)
         if divergence.kind is Kind.REPEATS
         else ("durability/unique-epochs", "truncation"),

@@ -25,10 +25,12 @@ checked by the epoch (Raft's term) of each write. See `_late_acknowledgements`.
 import enum
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import chain
 from operator import attrgetter
 
 import numpy as np
 from msgspec import Struct
+from msgspec.structs import replace
 
 from checkers.evidence.exemptions import Rule, exemptions_of
 from checkers.evidence.facts import RunFacts
@@ -291,7 +293,10 @@ def _diagnosis(run: RecordedRun, violations: Sequence[tuple[Operation, _Violatio
     if first.later is not None:
         what = "showed a write but missed an earlier one"
         role = f"with the later write {first.later} but"
-        return miss_diagnosis(run, misses, clause="no-gaps", what=what, role=role)
+        diagnosis = miss_diagnosis(run, misses, clause="no-gaps", what=what, role=role)
+        # One gap in a node's log leaves holes in several keys, so a finding about any of them explains all.
+        involved_ids = [tuple(chain.from_iterable(diagnosis.involved_ids))]
+        return replace(diagnosis, wrong_data=True, involved_ids=involved_ids)
     what = "missed what the same client had written or read before"
     return miss_diagnosis(run, misses, clause="own-past", what=what, role="as the primary")
 

@@ -14,6 +14,7 @@ value. `AnomalousReads` lists the reads of the run that contradict those final r
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import chain
 
 import numpy as np
 from msgspec import Struct
@@ -22,6 +23,7 @@ from msgspec.structs import replace
 from checkers.evidence.anomalous_reads import AnomalousReads, ReadSummary
 from checkers.evidence.exemptions import Rule, exemptions_of
 from checkers.evidence.facts import RunFacts
+from checkers.evidence.fault_effects import active_injections
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.onsets import find_arrivals
 from checkers.evidence.text import at, names, with_explanation, with_suspects, write_lines
@@ -95,6 +97,14 @@ def integrity_exemptions(facts: RunFacts) -> tuple[Exemption, ...]:
     return exemptions
 
 
+def describe_wrong_list(facts: RunFacts) -> str:
+    """Return a sentence about the first duplicate or hole that a read showed, or "" if there was none."""
+    for damage in chain(_find_duplicates(facts), _find_order_violations(facts)):
+        if damage.read:
+            return f"At {at(damage.read.return_ns)} {damage.read.read} showed {damage.what}"
+    return ""
+
+
 def _diagnosis(facts: RunFacts, clause: str, title: str, damages: Sequence[_Damage]) -> Diagnosis:
     first = damages[0]
     ids = list(dict.fromkeys(damage.write.id for damage in damages if damage.write))
@@ -109,21 +119,26 @@ def _diagnosis(facts: RunFacts, clause: str, title: str, damages: Sequence[_Dama
         title=title.format(plural(len(ids or damages), "write")),
         sentence=f"At {at(read_ns)} {read} showed {first.what}.",
         operations=ids or [damage.read.id for damage in damages if damage.read],
+        wrong_data=clause in ("exactly-once", "list-order"),
         possible_causes=("convergence", "durability/exactly-once") if clause == "list-order" else (),
         involved_ids=list(zip(ids)),
     )
     written = write_lines(facts, first.write) if first.write else ()
     diagnosis = with_explanation(diagnosis, *written, decisive(read_ns, f"{read} shows {first.what}"))
-    if clause == "list-order" and first.write and first.read and first.read.node:
-        arrivals = find_arrivals(facts.run, [first.read.node], [first.write.call_ns], by_ns=read_ns)
-        return with_suspects(
-            diagnosis,
-            facts.run,
-            [first.read.node],
-            moments_ns=[first.write.call_ns, *arrivals.times_ns],
-            preferred=arrivals.delayed_by,
-        )
-    return with_suspects(diagnosis, facts.run, evident_ns=by_ns)
+    if not (diagnosis.wrong_data and first.write and first.read and first.read.node):
+        return with_suspects(diagnosis, facts.run, evident_ns=by_ns)
+    node = first.read.node
+    call_ns = first.write.call_ns
+    arrivals = find_arrivals(facts.run, [node], [call_ns], by_ns=read_ns)
+    nodes = [node]
+    preferred = arrivals.delayed_by
+    if clause == "exactly-once":
+        # Any node may have repeated the write, most likely because of a fault that delayed it.
+        nodes += facts.contract.nodes
+        active = active_injections(facts.run.injections, since_ns=call_ns, until_ns=first.write.end_ns)
+        preferred = [fault.id for fault in active if node in fault.targets]
+    moments_ns = [call_ns, *arrivals.times_ns]
+    return with_suspects(diagnosis, facts.run, nodes, moments_ns=moments_ns, preferred=preferred)
 
 
 def _find_applied_failed_writes(facts: RunFacts) -> Iterator[_Damage]:

@@ -42,8 +42,8 @@ def group_findings(
     """Group the findings of the `new` results, and return all results and all causes.
 
     To extend the output of an earlier call, pass it as `checks` and `causes`. Causes are sorted by the severity of
-    their verdict, then by the number of lost writes, and then in the order of the checks. Diagnoses are removed
-    from the returned results, because they may be large.
+    their verdict. Wrong data comes next, then the number of lost writes, and then the order of the checks.
+    Diagnoses are removed from the returned results, because they may be large.
     """
     symptoms = [
         symptom for index, check in enumerate(new, len(checks)) for symptom in _symptoms(index, check)
@@ -228,6 +228,7 @@ def _cause(symptoms: Sequence[_Symptom]) -> RootCause:
         operation=next(map(int, diagnosis.operations), None),
         operations=format_ids(operation_ids),
         lost=format_ids(lost_ids),
+        wrong_data=diagnosis.wrong_data,
         without_power=diagnosis.without_power,
         site=diagnosis.site,
         rules=dict(rules),
@@ -255,5 +256,5 @@ def _consequences(diagnoses: Iterable[Diagnosis]) -> tuple[str, ...]:
     return (*counted, *dict.fromkeys(titles))
 
 
-def _severity(cause: RootCause) -> tuple[int, int]:
-    return _MOST_SEVERE_FIRST.index(cause.verdict), -sum(map(len, ranges(cause.lost)))
+def _severity(cause: RootCause) -> tuple[int, bool, int]:
+    return _MOST_SEVERE_FIRST.index(cause.verdict), not cause.wrong_data, -sum(map(len, ranges(cause.lost)))

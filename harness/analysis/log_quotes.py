@@ -2,7 +2,8 @@
 
 The errors with which servers exited come first. A line is omitted if a server also logged it while the cluster was
 healthy, or if it follows a fault that began after the problem was evident. If a wait timed out, the last error of
-each node that the finding names is quoted.
+each node that the finding names is quoted. If a node showed wrong data, its own lines precede all others. They
+need not be warnings, because a server that installs a wrong backup does not notice it.
 
 Servers use many formats for times, and some print none. A line is therefore dated by its arrival, which the run
 records in `log_times.jsonl`. In a log that was fetched at the end of the run, such as that of a container, a line
@@ -14,7 +15,7 @@ The quotes are only hints. They are added after the verdict and the keys of the 
 import contextlib
 import re
 from bisect import bisect_right
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from operator import attrgetter
@@ -42,6 +43,9 @@ _MARGIN_NS = 1_000_000_000
 """Lines count as near a loss if they are at most this far outside of its period."""
 
 _LONGEST = 300
+
+_OWN_LINE = "--- "
+"""The start of the lines that Acked itself adds to a log."""
 
 _ABOUT_DATA = re.compile(
     r"truncat|corrupt|checksum(?! version)|\bcrc|\btorn\b|damaged|diverg"
@@ -115,8 +119,32 @@ class _Logs:
     def quotes_for(self, cause: RootCause) -> tuple[LogQuote, ...]:
         """Return the lines to quote for a cause."""
         if cause.site:
-            return self._quotes_near(cause.site, cause)
+            own = self._of_wrong_node(cause.site, cause) if cause.wrong_data else ()
+            return tuple(_distinct((*own, *self._quotes_near(cause.site, cause)))[:QUOTES])
         return self._last_errors(cause) if _waited_in_vain(cause) else ()
+
+    def _of_wrong_node(self, site: LossSite, cause: RootCause) -> list[LogQuote]:
+        """Return, in time order, the messages about data and the rarest other lines of the site's first node."""
+        from_ns, until_ns = self._period(site, cause.injections)
+        healthy_until_ns = self._healthy_until_ns(from_ns)
+        usual = set()
+        counts = Counter[str]()
+        candidates = []
+        for line in _dated_lines(self._recording):
+            if line.at_ns < healthy_until_ns:
+                usual.add(log_patterns.pattern_of(line.text))
+            elif line.node == site.nodes[0] and line.text and not line.text.startswith(_OWN_LINE):
+                counts[log_patterns.pattern_of(line.text)] += 1
+                if from_ns <= line.at_ns <= until_ns:
+                    candidates.append(line)
+
+        def priority(line: LogQuote) -> tuple[int, int, int]:
+            rank = _rank(line.text) if _is_notable(line.text) else _EXPECTED_RANK
+            return rank, counts[log_patterns.pattern_of(line.text)], abs(line.at_ns - site.cause_ns)
+
+        unusual = (line for line in candidates if log_patterns.pattern_of(line.text) not in usual)
+        chosen = sorted(_distinct(sorted(unusual, key=priority))[:QUOTES], key=candidates.index)
+        return [replace(line, text=printable(line.text, self._recording)) for line in chosen]
 
     def _quotes_near(self, site: LossSite, cause: RootCause) -> tuple[LogQuote, ...]:
         """Return the errors that ended a server or led to its rebuild, and then other lines in time order."""
@@ -169,13 +197,16 @@ class _Logs:
 
     def _unusual_lines(self, from_ns: int) -> list[LogQuote]:
         """Omit what any node logged before the first fault, or as mere information before `from_ns`."""
-        trouble_ns = min((from_ns, *(fault.from_ns for fault in self._faults)))
-        healthy_until_ns = max(trouble_ns, self._state.started_ns or 0)
+        healthy_until_ns = self._healthy_until_ns(from_ns)
         usual = set()
         for line in self._lines:
             if line.at_ns < healthy_until_ns or (line.at_ns < from_ns and ROUTINE_LINE.search(line.text)):
                 usual.add(log_patterns.pattern_of(line.text))
         return [line for line in self._lines if log_patterns.pattern_of(line.text) not in usual]
+
+    def _healthy_until_ns(self, from_ns: int) -> int:
+        trouble_ns = min((from_ns, *(fault.from_ns for fault in self._faults)))
+        return max(trouble_ns, self._state.started_ns or 0)
 
     def _refusals(self, lines: Sequence[LogQuote]) -> Iterator[LogQuote]:
         """Yield the most telling error of each server that kept running until Acked rebuilt its node."""

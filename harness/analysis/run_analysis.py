@@ -50,6 +50,7 @@ from harness.api.checker import (
     Answer,
     CheckResult,
     Diagnosis,
+    Effect,
     Finding,
     Limits,
     RecordedRun,
@@ -340,7 +341,10 @@ def _run_checks(run: RecordedRun, recording: Recording, *, killed: bool) -> RunR
     result = replace(
         result, faults=faults, preconditions=precondition_results, failovers=failovers.get("failovers", 0)
     )
-    return replace(result, failover_rule=failovers.get("failover_rule", ""))
+    switchovers = sum(
+        fault.injection_proven for fault in run.injections if fault.has_effect(Effect.SWITCHED_OVER)
+    )
+    return replace(result, failover_rule=failovers.get("failover_rule", ""), switchovers=switchovers)
 
 
 def _conclude(

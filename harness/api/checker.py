@@ -147,6 +147,9 @@ class Diagnosis(Struct, frozen=True, kw_only=True):
     """The ids of the affected operations. The `lines` describe the first of them."""
     lost: bool = False
     """Whether the `operations` are acknowledged writes that were lost."""
+    wrong_data: bool = False
+    """Whether a node showed wrong data, such as a duplicate or a hole. That is stronger evidence than a loss, so
+    reports put it first, and quote even the ordinary log lines of the first node of the `site`."""
     lost_ns: int | None = None
     """When the loss of the first write became certain. This may be long after the guarantee was violated."""
     site: LossSite | None = None

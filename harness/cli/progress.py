@@ -137,10 +137,10 @@ class BatchProgress:
         if why and run.verdict is not Verdict.FAILED:
             first = self._first_places.setdefault(why, place)
             return f": {why.splitlines()[0]}" if first == place else f": see {first}"
-        # A switchover is not a failover, and maintenance is not expected to cause one.
+        # Maintenance is not expected to cause a failover.
         can_fail_over = planned.scenario.nodes > 1 and run.has_primary
-        is_notable = run.failovers or not run.only_maintenance
-        failovers = f", {plural(run.failovers, 'failover')}" if can_fail_over and is_notable else ""
+        is_notable = run.failovers or run.switchovers or not run.only_maintenance
+        failovers = f", {summary_text.primary_changes(run)}" if can_fail_over and is_notable else ""
         statistics = f"{run.acknowledged:,} acknowledged, {summary_text.losses(run)}{failovers}"
         if run.fault:
             parts = (statistics, summary_text.stop(run), summary_text.left_out(run))

@@ -7,6 +7,7 @@ from msgspec import Struct
 
 from harness.api.copies import Copy
 from harness.history.history import Int64
+from harness.text import share_of
 
 CHECK = "disk-log"
 DISK_LOG_FILE = "disk_log.json"
@@ -43,6 +44,16 @@ class DiskLogTally(Struct, frozen=True, kw_only=True):
     suspect: int = 0
     untested: int = 0
     """The suspect writes that no replay confirmed or refuted."""
+    unrecovered: int = 0
+    """The measured writes that were never suspect, but that a replay lost although it was not permitted to."""
+
+    @property
+    def sentence(self) -> str:
+        """Says how many of the measured writes had enough copies. It has no full stop."""
+        share = share_of(self.measured - self.suspect, self.measured, "write")
+        if not self.unrecovered:
+            return f"{share} were always on enough disks"
+        return f"{share} were found in the servers' files, but a replay lost {self.unrecovered:,} of them"
 
 
 def replay_directory(number: int) -> Path:

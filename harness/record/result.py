@@ -104,6 +104,8 @@ class RootCause(Struct, frozen=True, kw_only=True):
     """The id of one of the writes in `lost`. It may differ from `operation`."""
     lost_ns: Int64 | None = None
     """When the loss of `lost_write` became certain."""
+    wrong_data: bool = False
+    """Whether a node showed wrong data, such as a duplicate or a hole. Such a cause precedes a loss."""
     site: LossSite | None = None
     logged: tuple[LogQuote, ...] = ()
     """Up to three warnings or errors from the logs at `site`. Neither the verdict nor the key depends on them."""
@@ -265,6 +267,8 @@ class RunOutcome(Struct, frozen=True, kw_only=True):
     failovers: int = 0
     """The number of failovers that tested durability. The old primary must have acknowledged writes until the
     fault and never become primary again. The final state must have been read from its successor."""
+    switchovers: int = 0
+    """The number of planned changes of the primary that took effect. They are not among the `failovers`."""
     latency: Latency = Latency()
     stretches: tuple[InjectionStatistics, ...] = ()
     measurement: Measurement | None = None
@@ -341,7 +345,9 @@ def qualify(headline: str, caveats: Collection[str]) -> str:
 def _forbidden(result: RunResult) -> str:
     lost = lost_of(result.lost or 0, result.acknowledged)
     what = "it" if result.forbidden == result.lost else f"{result.forbidden:,} of these losses"
-    return f"{lost}, and {'the scenario' if result.guarantee else result.mode} forbids {what}"
+    loss = f"{lost}, and {'the scenario' if result.guarantee else result.mode} forbids {what}"
+    wrong_data = (cause.title for cause in result.causes[:1] if cause.wrong_data)
+    return "; ".join((*wrong_data, loss))
 
 
 def _tolerated_crashes(result: RunResult) -> Iterator[str]:

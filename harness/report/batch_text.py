@@ -312,7 +312,7 @@ def _confidence(result: BatchResult) -> Iterator[str]:
 
 def _in_short(run: RunSummary) -> str:
     return run.outcome + (
-        "" if run.skipped or not run.has_primary else f", {plural(run.failovers, 'failover')}"
+        "" if run.skipped or not run.has_primary else f", {summary_text.primary_changes(run)}"
     )
 
 

@@ -90,6 +90,7 @@ def _engine() -> jinja2.Environment:
         outages=summary_text.outages,
         lost=summary_text.lost,
         loss=summary_text.loss,
+        primary_changes=summary_text.primary_changes,
         disk_notes=summary_text.disk_notes,
         repairs=summary_text.repairs,
         risky_settings=next_steps.of_settings,

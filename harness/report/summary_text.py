@@ -14,10 +14,11 @@ from harness.analysis import problems
 from harness.api import events
 from harness.api.checker import CheckResult
 from harness.api.machine import describe_unexpected_exits
+from harness.record.disk_log import DiskLogTally
 from harness.record.result import EXPECTATIONS, Latency, Outage, Rpo, RunResult
 from harness.record.summary import CheckLine, FirstAttempt, RunSummary, summarize
 from harness.report import confidence, next_steps
-from harness.text import brief, first_few, plural, share_of
+from harness.text import brief, first_few, plural
 from harness.verdict import NOT_APPLICABLE, Verdict
 
 NOT_CHECKED = "not checked"
@@ -67,7 +68,7 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
         yield ""
         writes = plural(result.acknowledged, "write")
         yield f"  {writes} acknowledged, {result.failed_operations:,} failed, {result.unknown:,} unknown"
-        failovers = f", {plural(result.failovers, 'failover')}" if result.failovers else ""
+        failovers = f", {primary_changes(result)}" if result.failovers or result.switchovers else ""
         yield f"  {losses(result)}{failovers}"
         yield f"  RPO {rpo(result.rpo)}; RTO {seconds(result.rto)}"
         yield f"  latency {latency(result.latency)}"
@@ -94,7 +95,7 @@ def finding(result: RunResult) -> Iterator[str]:
         permitted = cause.verdict is Verdict.PASSED
         # Omit the title of the first cause if the headline already says the same.
         all_losses = cause.lost and not any(other.lost for other in result.causes[1:])
-        in_headline = all_losses or cause.title == result.headline
+        in_headline = all_losses or cause.wrong_data or cause.title == result.headline
         if number or cause.verdict is not result.verdict or not in_headline:
             yield f"{'permitted' if permitted else cause.verdict}: {cause.title}"
         if cause.sentence not in ("", *(earlier.sentence for earlier in result.causes[:number])):
@@ -182,9 +183,12 @@ def _disk_logs(runs: Sequence[RunResult | RunSummary]) -> Iterator[str]:
     """Yield the totals of a batch's disk logs. A single result has them in its headline or its checks."""
     runs = [run for run in runs if isinstance(run, RunSummary)]
     if tallies := [run.on_disks for run in runs if run.on_disks and run.on_disks.measured]:
-        measured = sum(tally.measured for tally in tallies)
-        unsuspected = measured - sum(tally.suspect for tally in tallies)
-        yield f"In disk logs, {share_of(unsuspected, measured, 'write')} were always on enough disks."
+        total = DiskLogTally(
+            measured=sum(tally.measured for tally in tallies),
+            suspect=sum(tally.suspect for tally in tallies),
+            unrecovered=sum(tally.unrecovered for tally in tallies),
+        )
+        yield f"In disk logs, {total.sentence}."
     if untested := sum(tally.untested for tally in tallies):
         yield f"No replay confirmed or refuted {plural(untested, 'suspect write')}."
     if names := [run.name for run in runs if run.on_disks and not run.on_disks.measured]:
@@ -257,6 +261,15 @@ def only_unexpected(run: RunResult | RunSummary) -> bool:
     """Return whether the losses fail the run only because its scenario expects no loss, as with `--config`."""
     failed = {(cause.checker, cause.clause) for cause in run.causes if cause.verdict is Verdict.FAILED}
     return not run.forbidden and (EXPECTATIONS, "loss") in failed
+
+
+def primary_changes(run: RunResult | RunSummary) -> str:
+    """Count the failovers and the switchovers of a run, as in "0 failovers" or "1 switchover"."""
+    failovers = plural(run.failovers, "failover")
+    if not run.switchovers:
+        return failovers
+    switchovers = plural(run.switchovers, "switchover")
+    return f"{failovers}, {switchovers}" if run.failovers else switchovers
 
 
 def stop(run: RunSummary) -> str:

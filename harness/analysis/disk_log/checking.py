@@ -11,6 +11,7 @@ from harness.analysis.disk_log.planning import Planner, acknowledged_ns, holders
 from harness.api.checker import (
     CheckResult,
     Diagnosis,
+    Effect,
     ExplanationLine,
     Finding,
     LossSite,
@@ -42,12 +43,14 @@ def check(run: RecordedRun, log: DiskLog | None, replayed: Sequence[RecordedRun]
     planner = Planner(run, log)
     findings: list[Finding] = []
     tested = set[int]()
+    forbidden = set[int]()
     lost_count = 0
     recovered_count = 0
     for number, (replay, record) in enumerate(zip(log.replays, replayed, strict=True), 1):
         replay_check = _ReplayCheck(run, log, planner, number, record)
         findings += replay_check.findings()
         lost_count += len(replay_check.missing)
+        forbidden.update(write.id for write in replay_check.forbidden)
         if replay_check.recovered:
             recovered_count += 1
             tested.update(shortage.write for shortage in planner.shortages if shortage.is_tested_by(replay))
@@ -55,11 +58,17 @@ def check(run: RecordedRun, log: DiskLog | None, replayed: Sequence[RecordedRun]
         why = "no instant could be replayed" if log.complete else "the run ended before its last replay"
         findings.append(inconclusive_finding(why, uncertainty=Uncertainty.UNTESTED))
     suspects = {shortage.write for shortage in planner.shortages}
-    searched = len(planner.searched)
+    measured = {write.id for write in planner.searched if planner.is_measured}
+    tally = DiskLogTally(
+        measured=len(measured),
+        suspect=len(suspects),
+        untested=len(suspects - tested),
+        unrecovered=len((forbidden & measured) - suspects),
+    )
     if planner.is_measured:
-        parts = [f"{share_of(searched - len(suspects), searched, 'write')} were always on enough disks"]
+        parts = [tally.sentence]
     else:
-        recognized = share_of(planner.recognized, searched, "write")
+        recognized = share_of(planner.recognized, len(planner.searched), "write")
         parts = [f"the copies were not measured, because only {recognized} could be recognized on a disk"]
     if planner.until_ns < (run.state.stopped_ns or 0):
         why = "a disk log was full" if planner.until_ns == log.until_ns else "a fault exceeded the guarantee"
@@ -68,11 +77,8 @@ def check(run: RecordedRun, log: DiskLog | None, replayed: Sequence[RecordedRun]
     parts.append(
         f"{plural(recovered_count, 'replayed power cut')} lost {plural(lost_count, 'write')}{permitted}"
     )
-    if untested := suspects - tested:
-        parts.append(f"no replay confirmed or refuted {plural(len(untested), 'suspect write')}")
-    tally = DiskLogTally(
-        measured=searched if planner.is_measured else 0, suspect=len(suspects), untested=len(untested)
-    )
+    if tally.untested:
+        parts.append(f"no replay confirmed or refuted {plural(tally.untested, 'suspect write')}")
     return result_of(CHECK, "; ".join(parts), findings, statistics=asdict(tally))
 
 
@@ -99,6 +105,8 @@ class _ReplayCheck:
                 self.missing |= {write.id: write for write in writes if not write.degraded}
             elif finding.verdict is not Verdict.PASSED:
                 self._problems.append(finding)
+        is_permitted = partial(planner.permits_loss, self._replay, record)
+        self.forbidden = [write for write in self.missing.values() if not is_permitted(write)]
 
     def findings(self) -> Iterator[Finding]:
         """Yield the violations of the replay, or the reason why it confirms nothing."""
@@ -110,11 +118,9 @@ class _ReplayCheck:
             )
             yield inconclusive_finding(title, where, label="outside-data", uncertainty=Uncertainty.UNTESTED)
             return
-        is_permitted = partial(self._planner.permits_loss, self._replay, self._record)
-        forbidden = [write for write in self.missing.values() if not is_permitted(write)]
-        if earlier := [write for write in forbidden if write.call_ns <= self._replay.at_ns]:
+        if earlier := [write for write in self.forbidden if write.call_ns <= self._replay.at_ns]:
             yield self._loss(earlier)
-        elif forbidden:
+        elif self.forbidden:
             title = f"a write was acknowledged during {self._name}, and was then lost"
             yield inconclusive_finding(title, where, label="lost-during-replay")
         if not self.recovered:
@@ -123,7 +129,7 @@ class _ReplayCheck:
             uncertainty = Uncertainty.UNEXPLAINED if exits else Uncertainty.TIMEOUT
             title = f"the cluster did not recover in {self._name} (see {self._directory}): {reason}"
             yield inconclusive_finding(title, label="no-recovery", uncertainty=uncertainty)
-        elif not forbidden:
+        elif not self.forbidden:
             for problem in self._problems:
                 title = f"in {self._name}, {problem.title}"
                 yield replace(problem, title=title, lines=(where, *problem.lines), diagnosis=UNSET)
@@ -149,7 +155,9 @@ class _ReplayCheck:
         )
         how = "last" if self._run.contract.has_primary else "empty"
         late = f", from which {listed(replay.withheld)} returned {how}" if replay.withheld else ""
+        onset_sentence, onset_lines = self._onset(writes)
         lines = (
+            *onset_lines,
             ExplanationLine(write.return_ns, acknowledgement),
             *_copy_lines(copies),
             decisive(replay.at_ns, f"in the replay, all nodes lost power{late}", kind),
@@ -162,7 +170,7 @@ class _ReplayCheck:
             clause="lost-in-replay",
             title=f"{missing} after {self._name}",
             sentence=f"At {_at(acknowledged_ns(write))}, {acknowledgement}. {sentences} "
-            f"After a replayed power cut at {_at(replay.at_ns)}{late}, {missing}.",
+            f"After a replayed power cut at {_at(replay.at_ns)}{late}, {missing}. {onset_sentence}",
             lines=in_order(lines),
             injections=tuple(fault.id for fault in faults.likeliest),
             operations=[write.id for write in writes],
@@ -171,6 +179,36 @@ class _ReplayCheck:
             site=LossSite(nodes=nodes, from_ns=write.call_ns, until_ns=replay.at_ns, cause_ns=replay.at_ns),
         )
         return violation(diagnosis.title, diagnosis=diagnosis)
+
+    def _onset(self, missing: Sequence[Operation]) -> tuple[str, Sequence[ExplanationLine]]:
+        """Return a sentence and lines that name the last fault or restart before the first suspect write."""
+        if shortages := self._planner.shortages:
+            first_ns = min(shortage.from_ns for shortage in shortages)
+            first = "the first write became suspect"
+        else:
+            first_ns = min(map(acknowledged_ns, missing))
+            first = "the first of the missing writes was acknowledged"
+        lines = [ExplanationLine(first_ns, first)]
+        earlier = [event for event in _faults_and_restarts(self._run) if event[0] <= first_ns]
+        if not earlier:
+            return f"At {_at(first_ns)}, before any fault or restart, {first}.", lines
+        event_ns, event = max(earlier)
+        sentence = (
+            f"At {_at(first_ns)}, {first}. The last event before that was at {_at(event_ns)}, when {event}."
+        )
+        return sentence, [ExplanationLine(event_ns, event), *lines]
+
+
+def _faults_and_restarts(run: RecordedRun) -> Iterator[tuple[int, str]]:
+    """Yield the time and a description of each start of a fault, each restart after one, and each exit."""
+    for fault in run.injections:
+        if fault.idle or fault.has_effect(Effect.PINNED):
+            continue
+        where = f" on {listed(fault.targets)}" if fault.targets else ""
+        yield fault.from_ns, f"the fault '{fault.fault}' began{where}"
+        if fault.healing_ns is not None and fault.has_effect(Effect.KILLED):
+            yield fault.healing_ns, f"{listed(fault.targets)} restarted after the fault '{fault.fault}'"
+    yield from ((ending.at_ns, ending.description) for ending in run.state.unexpected_exits)
 
 
 def _run_checkers(record: RecordedRun) -> Iterator[Finding]:

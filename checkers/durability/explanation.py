@@ -402,8 +402,6 @@ def _describe_required_copy(facts: RunFacts, loss: Attribution) -> str:
         text += ", and no crash permits the loss"
     elif wrong_list := describe_wrong_list(facts):
         text += f". {wrong_list}. The cause may therefore lie in replication or recovery"
-    elif later := _surviving_successor(facts, loss.write, loss.destroyer):
-        text += f". The later write {later.element} survived the same fault, so the data has a hole"
     elif loss.destroyer.has_effect(Effect.MEMORY_LOST) and may_be_election:
         text += ". Either a node without the write became the primary, or no copy survived"
     elif loss.destroyer.has_effect(Effect.MEMORY_LOST):
@@ -412,14 +410,6 @@ def _describe_required_copy(facts: RunFacts, loss: Attribution) -> str:
     if destroyed:
         text += f". Losing the data of {listed(destroyed)} does not permit the loss"
     return f"{text}."
-
-
-def _surviving_successor(facts: RunFacts, write: LedgerRow, fault: Injection) -> LedgerRow | None:
-    """Return a later write that the same node acknowledged before a fault, if it survived."""
-    later = facts.next_surviving(write.key, write.end_ns)
-    if later and later.key == write.key and later.node == write.node and later.end_ns < fault.from_ns:
-        return later
-    return None
 
 
 def _moved(line: ExplanationLine, onset_ns: int) -> ExplanationLine:

@@ -11,6 +11,7 @@ from tests.support.checkers.recorded_runs import (
     Script,
     mixed_script,
     ms,
+    permitted,
     read_set,
     result_text,
     set_script,
@@ -262,6 +263,7 @@ def test_a_gap_that_the_contract_permits_is_noted():
     assert [finding.title for finding in result.findings] == [
         "the final reads through n3 lack 1 of 2 acknowledged elements"
     ]
+    assert permitted(result) == {"partial-reads": 1}
 
 
 def test_the_nodes_of_a_queue_are_not_compared():

@@ -8,7 +8,7 @@ from harness.api.progress import StatusSample
 from harness.api.system import Role
 from harness.history.history import Outcome
 from harness.verdict import Verdict
-from tests.support.checkers.recorded_runs import NODES, Script, ms, result_text
+from tests.support.checkers.recorded_runs import NODES, Script, ms, permitted, result_text
 
 
 def check(script, final_primary="n2"):
@@ -142,6 +142,7 @@ def test_dirty_reads_are_counted_but_allowed_if_writes_are_visible_on_apply():
     result = check(dirty_read_run(visibility=Visibility.ON_APPLY))
     assert result.verdict is Verdict.PASSED
     assert result.statistics["dirty_reads"] == 1
+    assert permitted(result) == {"pending-write": 1}
 
 
 def test_a_degraded_write_of_unknown_outcome_may_vanish_with_one_disk():

@@ -135,10 +135,10 @@ def test_an_operation_that_no_model_knows_stops_the_check_unless_it_failed():
 
 def test_a_stale_read_is_a_violation_only_where_reads_must_be_linearizable():
     assert check_linearizable(stale()).verdict is Verdict.FAILED
-    assert "not applicable" in check_linearizable(stale(), recovered=False, recovery_expected=False).summary
+    assert check_linearizable(stale(), recovered=False, recovery_expected=False).verdict is Verdict.FAILED
     destroyed, degraded, chosen = stale(), stale(), stale()
     destroyed.injection("disk-loss", "n2", at=2, until=4)
-    degraded.op("append", "list-0", 3, at=7, degraded=True)
+    degraded.op("append", "list-0", 3, at=4, degraded=True)
     chosen.injection("promote", "n2", at=2, until=4)
     for made, reason in (
         (stale(Mode.ASYNC), "the contract does not guarantee linearizable reads"),
@@ -147,6 +147,16 @@ def test_a_stale_read_is_a_violation_only_where_reads_must_be_linearizable():
         (chosen, "an operator promoted a node"),
     ):
         assert check_linearizable(made).summary == f"not applicable: {reason}"
+
+
+@pytest.mark.parametrize(("at", "verdict"), [(5.5, Verdict.PASSED), (7, Verdict.FAILED)])
+def test_the_history_is_checked_until_an_event_ends_the_guarantee(at, verdict):
+    made = stale()
+    made.op("get", "list-0", at=2.5, returned=2.6, value=[1])
+    made.injection("disk-loss", "n2", at=at, until=9)
+    result = check_linearizable(made)
+    assert result.verdict is verdict
+    assert result.summary.endswith("s, when copies were destroyed")
 
 
 @pytest.mark.parametrize("f", ["append", "add"])

@@ -89,10 +89,16 @@ def test_an_election_that_gives_up_on_the_primary_may_hide_its_writes(gives_up, 
     assert run_checker(script).verdict is verdict
 
 
-def test_without_leases_nothing_is_guaranteed():
+def test_without_leases_a_read_from_an_unknown_primary_may_be_stale():
     result = run_checker(explanation(1, at=13, failover=Failover.MANUAL))
     assert result.verdict is Verdict.PASSED
-    assert "not applicable" in result.summary
+    assert result.summary.endswith("except 1 read that a rule permits")
+
+
+def test_a_contract_with_stale_reads_guarantees_nothing():
+    script = explanation(1, at=13)
+    script.contract = script.contract.with_reads(stale_reads=True)
+    assert not run_checker(script).applies
 
 
 def test_reads_of_a_named_node_may_be_stale():

@@ -9,7 +9,7 @@ from harness.api.contract import Failover, Mode, Visibility
 from harness.api.events import Cause
 from harness.history.history import Operation, Outcome
 from harness.verdict import Verdict
-from tests.support.checkers.recorded_runs import Script, result_text
+from tests.support.checkers.recorded_runs import Script, permitted, result_text
 
 
 class Clients(Script):
@@ -188,47 +188,66 @@ def missed_own_write(mode=Mode.QUORUM, **settings):
     return script
 
 
-@pytest.mark.parametrize("mode", [mode for mode in Mode if mode is not Mode.ASYNC])
-def test_session_guarantees_are_enforced_in_all_modes_but_async(mode):
-    assert run_checker(missed_own_write(mode)).verdict is Verdict.FAILED
+@pytest.mark.parametrize("visibility", list(Visibility))
+@pytest.mark.parametrize("mode", list(Mode))
+def test_a_primary_with_a_lease_shows_a_clients_own_write_in_every_mode(mode, visibility):
+    assert run_checker(missed_own_write(mode, visibility=visibility)).verdict is Verdict.FAILED
 
 
-@pytest.mark.parametrize(
-    "settings", [{"mode": Mode.ASYNC}, {"visibility": Visibility.ON_APPLY}, {"failover": Failover.MANUAL}]
-)
-def test_session_guarantees_that_are_not_guaranteed_are_measured_but_not_checked(settings):
-    result = run_checker(missed_own_write(**settings))
+def rules(script):
+    """Return the rules that let a script pass, with their counts."""
+    result = run_checker(script)
     assert result.verdict is Verdict.PASSED
-    assert "not applicable" in result.summary
-    assert result.statistics["primary_read_your_writes"] == 1
+    return permitted(result)
+
+
+def test_a_stale_read_that_is_permitted_is_counted_under_its_rule():
+    assert rules(missed_own_write(failover=Failover.MANUAL)) == {"changed-primary": 1}
+    script = missed_own_write()
+    script.contract = script.contract.with_reads(stale_reads=True)
+    assert rules(script) == {"stale-reads": 1}
 
 
 @pytest.mark.parametrize("fault", ["disk-loss", "bit-rot", "promote"])
-def test_faults_that_permit_losses_permit_session_violations(fault):
+def test_a_fault_that_permits_losses_does_not_permit_missing_a_write_that_survived(fault):
     script = missed_own_write()
     script.injection(fault, "n2", at=0.5, until=2)
-    assert run_checker(script).verdict is Verdict.PASSED
+    assert run_checker(script).verdict is Verdict.FAILED
 
 
-@pytest.mark.parametrize("mode", [Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY])
-def test_a_power_cut_permits_no_loss_as_long_as_no_election_gives_up_on_a_primary(mode):
-    for gave_up_on, verdict in ((None, Verdict.FAILED), ("n1", Verdict.PASSED)):
-        script = missed_own_write(mode)
-        script.injection("power-cut", "n2", at=0.5, until=2)
-        script.elected("n2", 9, at=3, gave_up_on=gave_up_on)
-        assert run_checker(script).verdict is verdict
+def unordered_lists(event, at):
+    """A replica shows a write without an earlier one to another list, at 5 ms."""
+    script = prefix([])
+    match event:
+        case "degraded":
+            script.wrote(1, 3, at=at, key="list-2", degraded=True)
+            script.final("n1", {"list-2": [3]})
+        case "gave-up":
+            script.elected("n2", 9, at=at, gave_up_on="n1")
+        case "operator":
+            script.elected("n2", 2, at=at, cause=Cause.OPERATOR)
+        case _:
+            script.injection(event, "n2", at=at, until=at + 2)
+    return script
 
 
-def test_degraded_acknowledgements_permit_session_violations():
-    script = missed_own_write(degrades=True)
-    script.wrote(1, 2, at=5, key="list-1", degraded=True)
-    assert run_checker(script).verdict is Verdict.PASSED
+@pytest.mark.parametrize("event", ["disk-loss", "bit-rot", "promote", "degraded", "gave-up", "operator"])
+def test_an_event_that_ends_linearizability_permits_only_later_anomalies(event):
+    assert rules(unordered_lists(event, at=2)) == {"no-shared-order": 1}
+    assert run_checker(unordered_lists(event, at=50)).verdict is Verdict.FAILED
 
 
-def test_a_promotion_by_an_operator_permits_session_violations():
-    script = missed_own_write()
-    script.elected("n2", 2, at=2, cause=Cause.OPERATOR)
-    assert run_checker(script).verdict is Verdict.PASSED
+def test_a_power_cut_does_not_end_linearizability():
+    assert run_checker(unordered_lists("power-cut", at=2)).verdict is Verdict.FAILED
+
+
+def test_a_pending_write_may_disappear_for_a_while_unless_reads_are_linearizable():
+    script = clients(Mode.ASYNC)
+    script.wrote(0, 1, at=100, returned=400)
+    script.peeked(1, "n2", {"list-0": [1]}, at=200)
+    script.got(1, at=300)
+    script.final("n1", {"list-0": [1]})
+    assert rules(script) == {"pending-write": 1}
 
 
 def test_the_lag_of_each_replica_is_measured():
@@ -247,9 +266,9 @@ def test_the_lag_of_each_replica_is_measured():
     assert "replicas up to 0.030 s behind" in run_checker(script).summary
 
 
-def epochs(*, called, answered=None, final=(2,), **fields):
+def epochs(*, called, answered=None, final=(2,), script=None, **fields):
     """A write of epoch 1, and one of epoch 2 that is acknowledged at 11 ms."""
-    script = clients()
+    script = script or clients()
     script.wrote(2, 2, at=10, epoch=2, offset=5)
     script.wrote(1, 1, at=called, returned=answered, epoch=1, offset=5, **fields)
     script.final("n2", {"list-0": list(final)})
@@ -261,6 +280,16 @@ def test_an_acknowledgement_by_an_old_epoch_after_a_newer_one_is_a_violation():
     assert result.verdict is Verdict.FAILED
     assert result.statistics["late_acknowledgements"] == 1
     assert "epoch 1 acknowledged list-0=1 after epoch 2 had taken over" in result_text(result)
+
+
+def test_an_old_epoch_may_acknowledge_late_only_without_fencing():
+    assert epochs(called=12, script=clients(Mode.ASYNC)).verdict is Verdict.FAILED
+    promoted = clients()
+    promoted.injection("promote", "n2", at=5, until=8)
+    for script in (promoted, clients(failover=Failover.MANUAL)):
+        result = epochs(called=12, script=script)
+        assert result.verdict is Verdict.PASSED
+        assert permitted(result) == {"no-fencing": 1}
 
 
 def test_an_old_epoch_may_acknowledge_a_write_that_the_newer_one_passes():

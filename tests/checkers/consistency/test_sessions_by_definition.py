@@ -161,7 +161,7 @@ def test_counts_of_late_acknowledgements_match_their_definition(part):
         late = {old.id for old, new in pairs if new.return_ns < old.call_ns and not old.degraded}
         window_ns = max((old.return_ns - new.return_ns for old, new in pairs), default=0)
         any_degraded = any(each.degraded for each in script.operations)
-        assert statistics["late_acknowledgements"] == (0 if any_degraded else len(late)), seed
+        assert statistics["late_acknowledgements"] == len(late), seed
         assert statistics["epoch_window_s"] == pytest.approx(max(0, window_ns) / 1e9), seed
         seen[bool(late), any_degraded, window_ns > 0] += 1
     assert sum(count for (some, *_), count in seen.items() if some) > 10, seen

@@ -76,7 +76,14 @@ def test_a_primary_promoted_by_an_operator_has_no_lease():
     assert "not applicable" in run_checker(explanation(1, at=500, failover=Failover.MANUAL)).summary
     forced = explanation(1, at=500)
     forced.elected("n2", 3, at=300, cause=Cause.OPERATOR)
-    assert "not applicable" in run_checker(forced).summary
+    result = run_checker(forced)
+    assert (result.verdict, result.exemptions[0].rule) == (Verdict.PASSED, "no-fencing")
+
+
+def test_a_promotion_does_not_permit_an_earlier_stale_read():
+    script = explanation(1, at=500)
+    script.elected("n2", 3, at=600, cause=Cause.OPERATOR)
+    assert run_checker(script).verdict is Verdict.FAILED
 
 
 @pytest.mark.parametrize(

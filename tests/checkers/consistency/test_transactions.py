@@ -13,7 +13,7 @@ from harness.api import Mode, SettingError, contract_for
 from harness.history.history import Outcome
 from harness.scenario.workloads.standard import bank, list_append
 from harness.verdict import Verdict
-from tests.support.checkers.recorded_runs import NODES, Script, result_text
+from tests.support.checkers.recorded_runs import NODES, Script, permitted, result_text
 
 
 def script(workload=list_append, mode=Mode.ASYNC, isolation="serializable", reports=False) -> Script:
@@ -50,6 +50,7 @@ def test_reads_of_a_lost_branch_are_no_anomaly():
     made.final("n1", {"x": [1, 3], "y": []})
     result = RunTransactions().check(made.run())
     assert (result.outcome, result.anomalies, result.statistics["left_out"]) == (Verdict.PASSED, (), 2)
+    assert permitted(result) == {"discarded-branch": 2}
 
 
 def test_an_anomaly_on_the_keys_of_a_loss_is_found():
@@ -131,6 +132,7 @@ def test_an_anomaly_that_the_model_allows_is_no_violation_beside_one_that_it_for
         (Verdict.FAILED, "G1a: 1 case"),
         (Verdict.PASSED, "G2-item: 1 case, which snapshot-isolation allows"),
     ]
+    assert permitted(RunTransactions().check(made.run())) == {"isolation-level": 1}
 
 
 def test_a_list_that_one_transaction_reads_twice_has_no_duplicates():
@@ -157,8 +159,16 @@ def test_real_time_counts_only_if_the_run_must_be_linearizable():
         assert (result.outcome, result.statistics["consistency"]) == (Verdict.PASSED, "serializable")
 
 
-def test_a_system_that_is_left_down_or_has_unknown_operations_is_not_checked():
-    assert not RunTransactions().check(stale_read().run(recovered=False, recovery_expected=False)).applies
+def test_a_system_that_is_left_down_is_checked_unless_a_failover_may_have_discarded_transactions():
+    made = stale_read()
+    assert (
+        RunTransactions().check(made.run(recovered=False, recovery_expected=False)).verdict is Verdict.FAILED
+    )
+    made.injection("promote", "n2", at=2, until=4)
+    assert not RunTransactions().check(made.run(recovered=False, recovery_expected=False)).applies
+
+
+def test_a_system_that_has_unknown_operations_is_not_checked():
     made = stale_read()
     made.op("truncate", "x", at=3)
     assert not RunTransactions().check(made.run()).applies
@@ -231,6 +241,11 @@ def test_an_audit_with_a_wrong_total_is_a_violation_if_reads_see_one_snapshot():
     run = banked(audit=(None, 5), isolation="read-committed").run()
     run = replace(run, contract=run.contract.with_reads(snapshot_reads=True))
     assert Transfers().check(run).verdict is Verdict.FAILED
+
+
+def test_a_wrong_total_that_the_level_allows_is_counted_under_a_rule():
+    result = Transfers().check(banked(audit=(None, 5), isolation="read-committed").run())
+    assert permitted(result) == {"isolation-level": 1}
 
 
 @pytest.mark.parametrize("audit", [(-5, "5"), ([], 5)])

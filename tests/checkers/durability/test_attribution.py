@@ -7,11 +7,13 @@ from checkers.durability.attribution import Alone, attribute, copies_without_pow
 from checkers.durability.classifier import LossClassifier
 from checkers.durability.lost_writes import Durability
 from checkers.evidence.facts import RunFacts
+from harness.analysis.grouping import group_findings
 from harness.api import Evidence, Mode
-from harness.api.checker import Effect, Role, StatusSample
+from harness.api.checker import Effect, Role, StatusSample, Verdict
 from harness.api.configuration import Copy
 from harness.api.machine import UnexpectedExit
 from harness.api.system import Repair
+from harness.record.result import RunResult
 from tests.support.checkers.recorded_runs import NODES, Script, ms, samples
 
 
@@ -236,3 +238,31 @@ def test_pinned_clients_are_no_possible_cause_even_if_their_node_is_not_fenced()
     pin = replace(pin, effects=(Effect.PINNED, Effect.UNFENCED))
     sentence = diagnosis_of(replace(run, injections=(pin, *others))).sentence
     assert "The possible causes are 'partition'" in sentence
+
+
+def power_cut_with(final):
+    """The write 1 is lost in a power cut of all nodes at 300 ms, and the write 2 survives."""
+    script = Script(Mode.QUORUM, reports=False)
+    script.append(0, at=10)
+    script.append(1, at=200)
+    script.append(2, at=900)
+    script.injection("power-cut", *NODES, at=300, until=400)
+    script.final("n1", {"list-0": final})
+    return script.run()
+
+
+def test_a_missing_flush_is_suggested_only_without_stronger_evidence():
+    assert "not on disk" in diagnosis_of(power_cut_with([0, 2])).sentence
+    sentence = diagnosis_of(power_cut_with([0, 0, 2])).sentence
+    assert "a read from n1 showed list-0=0 more than once" in sentence
+    assert "not on disk" not in sentence
+
+
+def test_a_duplicate_precedes_a_loss_in_the_causes_and_in_the_headline():
+    checks, causes = group_findings([Durability().check(power_cut_with([0, 0, 2]))])
+    assert [cause.clause for cause in causes] == ["exactly-once", "forbidden-loss"]
+    result = RunResult(
+        name="run", verdict=Verdict.FAILED, mode="quorum", seed=1, acknowledged=3, lost=1, forbidden=1
+    )
+    headline = replace(result, checks=checks, causes=causes).headline
+    assert headline.startswith("1 write took effect more than once; 1 of 3 acknowledged writes")

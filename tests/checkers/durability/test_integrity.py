@@ -1,5 +1,7 @@
 """What no contract permits: for each anomaly a run that has it, and a similar run that does not."""
 
+import pytest
+
 from checkers.durability.integrity import EXPLANATIONS
 from checkers.durability.lost_writes import Durability
 from harness.api.contract import Mode, Visibility
@@ -226,14 +228,17 @@ def test_a_read_may_skip_an_element_that_was_not_yet_acknowledged():
     assert ordered_run([1, 3], at=150.5).verdict is Verdict.PASSED
 
 
-def test_a_new_primary_leaves_the_order_open_where_one_copy_is_enough():
-    assert ordered_run([1, 3], elected=Cause.ELECTION).verdict is Verdict.FAILED
-    open_order = ordered_run([1, 3], mode=Mode.ASYNC, elected=Cause.ELECTION)
-    assert "showed" not in result_text(open_order)
-    open_order = ordered_run([1, 3], elected=Cause.ELECTION, visibility=Visibility.ON_APPLY)
-    assert "showed" not in result_text(open_order)
-    open_order = ordered_run([1, 3], elected=Cause.OPERATOR)
-    assert "showed" not in result_text(open_order)
+@pytest.mark.parametrize(
+    "settings",
+    [
+        {"elected": Cause.ELECTION},
+        {"elected": Cause.ELECTION, "mode": Mode.ASYNC},
+        {"elected": Cause.ELECTION, "visibility": Visibility.ON_APPLY},
+        {"elected": Cause.OPERATOR},
+    ],
+)
+def test_a_later_primary_does_not_permit_a_hole_among_the_writes_of_its_predecessor(settings):
+    assert "a read of list-0 showed 3 without 2" in result_text(ordered_run([1, 3], **settings))
 
 
 def test_the_order_of_set_elements_is_not_checked():

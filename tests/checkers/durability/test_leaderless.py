@@ -9,7 +9,7 @@ from harness.api.progress import StatusSample
 from harness.api.system import Role
 from harness.history.history import Outcome
 from tests.support.checkers.durability import classify_loss
-from tests.support.checkers.recorded_runs import NODES, STOPPED, apart, ms, read_set, set_script
+from tests.support.checkers.recorded_runs import NODES, STOPPED, apart, ms, permitted, read_set, set_script
 
 
 @pytest.mark.parametrize(
@@ -83,6 +83,7 @@ def test_duplicates_are_counted_and_fail_only_if_they_are_forbidden(drain, reads
     result = Durability().check(read_set(script, *reads))
     assert result.statistics["duplicates"] == duplicates
     assert result.verdict == ("failed" if forbidden and duplicates else "passed")
+    assert permitted(result).get("repeated-delivery", 0) == (0 if forbidden else duplicates)
 
 
 @pytest.mark.parametrize(("fault", "verdict"), [("disk-loss n2", "passed"), ("power-cut n2", "failed")])

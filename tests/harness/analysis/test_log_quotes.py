@@ -187,3 +187,15 @@ def test_the_routine_lines_of_a_recovery_are_omitted(tmp_path):
         "INFO rolling back to the common point",
         "ERROR the rollback of a transaction failed",
     ]
+
+
+def test_the_node_with_wrong_data_is_quoted_first_even_if_it_noticed_nothing(tmp_path):
+    print_lines(tmp_path, "n1", (1, b"ready"), (15, b"PANIC: no space left"))
+    routine = [(at_s, b"checkpoint at %d" % at_s) for at_s in (14, 15, 16)]
+    print_lines(tmp_path, "n2", (1, b"listening"), (11, b"listening"), (12, b"installing a backup"), *routine)
+    assert quoted(tmp_path) == ["PANIC: no space left"]
+    assert quoted(tmp_path, wrong_data=True) == [
+        "installing a backup",
+        "checkpoint at 15",
+        "PANIC: no space left",
+    ]

@@ -1,5 +1,6 @@
 """Builds recorded runs for the checkers' tests: a few lines a run, times in milliseconds."""
 
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
@@ -252,6 +253,14 @@ def result_text(result: CheckResult) -> str:
     for finding in result.findings:
         lines += [f"{finding.verdict}: {finding.title}", *finding.lines]
     return "\n".join(lines)
+
+
+def permitted(result: CheckResult) -> dict[str, int]:
+    """Return how many anomalies each rule has permitted."""
+    counts = Counter[str]()
+    for exemption in result.exemptions:
+        counts[exemption.rule] += exemption.count
+    return dict(counts)
 
 
 def mixed_script(mode: Mode = Mode.ASYNC, **settings: Any) -> Script:

@@ -187,3 +187,27 @@ def test_a_copy_on_another_node_does_not_replace_a_required_one() -> None:
 def test_damaged_files_in_a_replay_are_a_violation() -> None:
     inspections = {"n2": Inspection(by="check", damage=("the index is corrupt",))}
     assert check(original(), SAFE, [1], inspections=inspections).verdict is Verdict.FAILED
+
+
+def test_a_write_that_a_replay_lost_is_not_said_to_have_been_on_enough_disks() -> None:
+    assert check(original(), SAFE, [1]).summary.startswith("1 of 1 write were always on enough disks")
+    assert (
+        "were found in the servers' files, but a replay lost 1 of them" in check(original(), SAFE, []).summary
+    )
+
+
+@pytest.mark.parametrize(
+    ("faults", "onset"),
+    [
+        ((), "At 0.101 s, before any fault or restart, the first write became suspect."),
+        (("kill",), "was at 0.019 s, when n3 restarted after the fault 'kill'."),
+        (("pause",), "was at 0.010 s, when the fault 'pause' began on n3."),
+    ],
+)
+def test_a_loss_names_the_last_event_before_the_first_suspect_write(
+    faults: tuple[str, ...], onset: str
+) -> None:
+    run = original(Mode.QUORUM, *faults)
+    later = Script().injection("kill", "n2", at=500, until=600)
+    run = replace(run, injections=(*run.injections, replace(later, id=9)))
+    assert check(run, LATE, []).findings[0].diagnosis.sentence.endswith(onset)

@@ -215,8 +215,9 @@ class RunFacts:
                 ends.append(
                     (election.at_ns - self.tolerance_ns, "an election proceeded without the last primary")
                 )
-        erased = (destruction for destruction in self.destructions if destruction.disk)
-        ends += ((fault.from_ns, "copies were destroyed") for fault in (*erased, *self.lying_disks))
+        destroyed_ns = [destruction.from_ns for destruction in self.destructions if destruction.disk]
+        destroyed_ns += (lying_disk.from_ns for lying_disk in self.lying_disks)
+        ends += ((from_ns, "copies were destroyed") for from_ns in destroyed_ns)
         return min(ends)
 
     @cached_property

@@ -236,7 +236,8 @@ def possible_causes(facts: RunFacts, classification: Classification) -> tuple[st
     if classification.cause in (ViolationKind.VOTER_HELD, ViolationKind.WINNER_HELD):
         return logs  # A voter or the winner had the write, so it was not lost because it had too few copies.
     # Without node events, the checker `copies` finds only some of the writes that had too few copies.
-    copies = ("copies",) if facts.run.reports else ()
+    are_known = facts.run.reports or classification.cause is ViolationKind.TOO_FEW_COPIES
+    copies = ("copies",) if are_known else ()
     if classification.election:
         return (*copies, *logs)
     return (*copies, *logs, "convergence")

@@ -104,7 +104,7 @@ class BlackBoxLoss:
         self.call_ns = trace.write.call_ns
         self.existed_ns = trace.existed_ns
         self.degraded = trace.degraded
-        self._write = trace.write
+        self.write = trace.write
         following = facts.next_surviving(trace.write.key, trace.existed_ns)
         self.successor = (following.node or facts.run.only_server) if following else facts.run.final_primary
         self.successor_ns = following.end_ns if following else FOREVER
@@ -171,9 +171,14 @@ class BlackBoxLoss:
             self.origin, self.call_ns, self.horizon_ns, without=never_received
         )
 
+    def last_shown_ns(self, node: str) -> int | None:
+        """Return when the last read from `node` that showed the write was invoked, or None if there is none."""
+        last_shown = self.run.derived(AnomalousReads).last_shown
+        return last_shown.get((self.write.key, self.write.value), {}).get(node)
+
     def seen_on(self, node: str, at_ns: int) -> bool:
         """Return whether a read proves that `node`, which became the primary by `at_ns`, had the write then."""
-        shown_ns = self._last_shown_ns(node)
+        shown_ns = self.last_shown_ns(node)
         return shown_ns is not None and node not in crashed_nodes(self.run, shown_ns, at_ns)
 
     def at_final_cut(self) -> "BlackBoxLoss | None":
@@ -189,10 +194,10 @@ class BlackBoxLoss:
         )
         if not (self.run.state.final_cut_ns and node) or damaged:
             return None
-        shown_ns = self._last_shown_ns(node) or 0
+        shown_ns = self.last_shown_ns(node) or 0
         if shown_ns <= self.run.derived(_last_write_before_cut_ns):
             return None
-        write = replace(self._write, node=node, call_ns=shown_ns)
+        write = replace(self.write, node=node, call_ns=shown_ns)
         trace = WriteTrace(write=write, existed_ns=shown_ns, degraded=self.degraded)
         return BlackBoxLoss(self.facts, trace)
 
@@ -201,8 +206,8 @@ class BlackBoxLoss:
 
         Reads before `promoted_ns` are ignored, because a replica may have a write that it has not applied yet.
         """
-        since_ns = max(promoted_ns, self.existed_ns, (self._last_shown_ns(node) or 0) + 1)
-        reads = self.run.derived(AnomalousReads).reads.get((node, self._write.key), ())
+        since_ns = max(promoted_ns, self.existed_ns, (self.last_shown_ns(node) or 0) + 1)
+        reads = self.run.derived(AnomalousReads).reads.get((node, self.write.key), ())
         # Even without a read, the successor lacked the write at its next write, and the final primary in the end.
         known_ns = None
         if node == self.successor:
@@ -224,7 +229,7 @@ class BlackBoxLoss:
         if successor is None:
             return True
         # If the reply named no node, a successor that showed the write may itself have acknowledged it.
-        if successor != self.origin and (self.origin or self._last_shown_ns(successor) is None):
+        if successor != self.origin and (self.origin or self.last_shown_ns(successor) is None):
             return True
         if self.horizon_ns == FOREVER and self.run.final_primary not in (None, successor):
             return True
@@ -248,11 +253,6 @@ class BlackBoxLoss:
     @cached_property
     def _primaries(self) -> set[str]:
         return {primary for primary, _ in self.holder_sets}
-
-    def _last_shown_ns(self, node: str) -> int | None:
-        """Return when the last read from `node` that showed the write was invoked, or None if there is none."""
-        last_shown = self.run.derived(AnomalousReads).last_shown
-        return last_shown.get((self._write.key, self._write.value), {}).get(node)
 
     def _never_received(self, node: str) -> bool:
         """Return whether a node evidently lacked the write, although it had not crashed since the write."""

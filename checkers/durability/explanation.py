@@ -370,6 +370,8 @@ def _describe_loss_without_election(
         sentence += f"; {aftermath} after {_describe_cause(cause, loss)}."
     if classification.status is LossStatus.UNPROVED:
         sentence += f" The evidence is inconclusive: {reason(facts, write, classification)}."
+    if classification.cause is ViolationKind.WINNER_HELD:
+        sentence += f" The failover does not permit the loss: {reason(facts, write, classification)}."
     return sentence + _describe_required_copy(facts, loss) if loss.required else sentence
 
 

@@ -118,11 +118,26 @@ def unexplained_decreases(run: RecordedRun) -> list[OffsetPair]:
     pairs = (
         OffsetPair(None, before, after)
         for node in run.contract.nodes
-        for before, after in pairwise(_with_offset(run, node))
+        for before, after in pairwise(samples_with_offset(run, node))
         if before.at_ns <= after.asked_ns  # the answers to overlapping requests may arrive in either order
     )
     decreases = (pair for pair in pairs if pair.lost_entries and not _overlaps_restart(run, pair))
     return [pair for pair in decreases if _is_comparable(run, pair)]
+
+
+def samples_with_offset(run: RecordedRun, node: str) -> Sequence[FlushedSample]:
+    """Return the samples in which a node reported an offset, in time order."""
+    return [sample for sample in run.flushed_samples if sample.node == node and sample.flushed is not None]
+
+
+def has_no_divergent_entries(run: RecordedRun, last: FlushedSample) -> bool:
+    """Return whether a node's log was certainly a prefix of its primary's log at the sample `last`."""
+    samples = samples_with_offset(run, last.node)
+    in_epoch = [sample for sample in samples if sample.epoch == last.epoch and sample.at_ns <= last.at_ns]
+    if any(sample.role is Role.PRIMARY for sample in in_epoch):
+        return True
+    offsets = [sample.flushed or 0 for sample in in_epoch]
+    return sum(earlier < later for earlier, later in pairwise(offsets)) >= _INCREASES
 
 
 def _around_restarts(run: RecordedRun) -> Iterator[OffsetPair]:
@@ -132,7 +147,7 @@ def _around_restarts(run: RecordedRun) -> Iterator[OffsetPair]:
         if downtime is None:
             continue
         down_ns, restart_ns = downtime
-        samples = _with_offset(run, restart.node)
+        samples = samples_with_offset(run, restart.node)
         earlier = [sample for sample in samples if sample.asked_ns < down_ns and sample.at_ns < restart_ns]
         after = next((sample for sample in samples if sample.asked_ns >= down_ns), None)
         if earlier and after:
@@ -150,13 +165,9 @@ def _is_comparable(run: RecordedRun, pair: OffsetPair) -> bool:
     return (
         run.contract.storage.flushed_survives_restart
         and _in_one_epoch(run, pair)
-        and _has_no_divergent_entries(run, pair.before)
+        and has_no_divergent_entries(run, pair.before)
         and not _may_lose_entries(run, pair)
     )
-
-
-def _with_offset(run: RecordedRun, node: str) -> Sequence[FlushedSample]:
-    return [sample for sample in run.flushed_samples if sample.node == node and sample.flushed is not None]
 
 
 def _in_one_epoch(run: RecordedRun, pair: OffsetPair) -> bool:
@@ -170,15 +181,6 @@ def _in_one_epoch(run: RecordedRun, pair: OffsetPair) -> bool:
         for sample in run.flushed_samples
         if sample.asked_ns <= pair.after.at_ns + delay_ns
     )
-
-
-def _has_no_divergent_entries(run: RecordedRun, last: FlushedSample) -> bool:
-    samples = _with_offset(run, last.node)
-    in_epoch = [sample for sample in samples if sample.epoch == last.epoch and sample.at_ns <= last.at_ns]
-    if any(sample.role is Role.PRIMARY for sample in in_epoch):
-        return True
-    offsets = [sample.flushed or 0 for sample in in_epoch]
-    return sum(earlier < later for earlier, later in pairwise(offsets)) >= _INCREASES
 
 
 def _may_lose_entries(run: RecordedRun, pair: OffsetPair) -> bool:

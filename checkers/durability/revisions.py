@@ -22,6 +22,8 @@ from checkers.durability.classification import (
     first_match,
 )
 from checkers.durability.reported_evidence import ABOUT_COPIES
+from checkers.durability.successor_copies import Succession
+from checkers.evidence.copy_holders import count_copies
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import FOREVER, active_injections
 from checkers.evidence.ledger import LedgerRow
@@ -181,6 +183,44 @@ def switchover_must_not_lose(review: Review) -> Match | None:
     return Match(nodes=set(switchover.targets)) if undisturbed else None
 
 
+def copies_were_missing(review: Review) -> Match | None:
+    """No black-box rule forbids the loss, but the checker `copies` proves that the write had too few copies.
+
+    Example: In `async`, n1 acknowledges a write while its flushes are stalled, and then loses its disk.
+    """
+    if _unrefuted_loss(review) and count_copies(review.facts).too_few[review.trace.write.row]:
+        return Match()
+    return None
+
+
+def successor_had_flushed_write(review: Review) -> Match | None:
+    """No black-box rule forbids the loss, but the node that took over had reported the write's offset as flushed.
+
+    Example: n1 acknowledges offset 200, and loses its disk. n2 reports 200 as flushed, takes over, and lacks the
+    write. The rule applies only if the contract has `flushed_survives_restart`.
+    """
+    succession = _succession(review)
+    return succession.flushed_copy() if succession and not succession.may_hide_term else None
+
+
+def successor_had_shown_write(review: Review) -> Match | None:
+    """No black-box rule forbids the loss, but the node that took over had shown the write, and did not crash.
+
+    Example: A read from n2 shows the write, and n1 loses its disk. n2 takes over, and lacks the write.
+    """
+    succession = _succession(review)
+    return succession.shown_copy() if succession and not succession.may_hide_term else None
+
+
+def successor_may_have_truncated(review: Review) -> Match | None:
+    """As the previous two rules, but failover is automatic, and the samples may have missed a term.
+
+    Example: n2 has flushed a write of epoch 1. It takes over in epoch 3, and no sample shows a primary of epoch 2.
+    """
+    succession = _succession(review)
+    return (succession.flushed_copy() or succession.shown_copy()) if succession else None
+
+
 def damage_not_tolerated(review: Review) -> Match | None:
     """The contract does not tolerate damage, and a damaged node that had the write later led or may have voted.
 
@@ -218,6 +258,17 @@ def scenario_guarantee(review: Review) -> Match | None:
     guarantee = review.facts.run.guarantee
     applies = guarantee is Guarantee.READS_LAST or (guarantee and review.trace.acknowledged)
     return review.classification.match if applies else None
+
+
+def _unrefuted_loss(review: Review) -> BlackBoxLoss | None:
+    """Return the black-box evidence about an acknowledged write, unless its loss is already forbidden."""
+    is_forbidden = review.classification.status is LossStatus.FORBIDDEN
+    return review.black_box if review.trace.acknowledged and not is_forbidden else None
+
+
+def _succession(review: Review) -> Succession | None:
+    loss = _unrefuted_loss(review)
+    return Succession.of(loss) if loss else None
 
 
 def _storage_fault(review: Review, effects: tuple[Effect, ...]) -> Match | None:

@@ -35,6 +35,8 @@ class FlushedSample(Struct, frozen=True, kw_only=True):
     epoch: int
     flushed: int | None
     """None if the node reported no offset, or may still have been loading its data."""
+    applied: int | None = None
+    """See `NodeStatus.applied`."""
 
 
 class ProgressHooks:

@@ -48,7 +48,8 @@ class Reply(Struct, frozen=True, kw_only=True):
     """The node that performed the operation. Do not name a node that only forwarded the request."""
     epoch: int | None = None
     offset: int | None = None
-    """`epoch` and `offset` identify the log entry of a write, if the system reports them."""
+    """`epoch` and `offset` identify the log entry of a write, if the system reports them. A node has the write on
+    disk once its `NodeStatus.flushed` has reached `offset`."""
     degraded: bool = False
     """The system reported that it acknowledged the write with fewer copies than usual."""
 

@@ -60,6 +60,7 @@ class FlushedOffsets:
             role=status.role,
             epoch=status.epoch,
             flushed=status.flushed if _has_loaded(node, status) else None,
+            applied=status.applied,
         )
         with contextlib.suppress(DirectoryError):  # a full disk is reported when the history is written
             self._file.append(msgspec.json.encode(sample))

@@ -13,9 +13,11 @@ from checkers.durability.black_box import PROMOTIONS
 from checkers.durability.classification import LossStatus, status_of
 from checkers.durability.lost_writes import Durability
 from checkers.evidence import failovers
-from harness.api import Effect, Evidence, Mode
+from harness.api import Effect, Evidence, Mode, Role
 from harness.api.contract import Guarantee
 from harness.api.events import Cause
+from harness.api.injection import Stall
+from harness.api.progress import FlushedSample
 from tests.support.checkers.durability import classify_loss
 from tests.support.checkers.recorded_runs import (
     NODES,
@@ -491,6 +493,47 @@ def switchover_may_lose():
 @example
 def switchover_must_not_lose():
     return take_over(black_box(Mode.ASYNC, "switchover n2"), "n2")
+
+
+@example
+def copies_were_missing():
+    script = black_box(Mode.ASYNC, "disk-loss n1")
+    script.injection("flush-stall", "n1", at=100, until=250)
+    stalled = Evidence(what="stalled", shown=True, node="n1", stall=Stall(for_ns=ms(150)))
+    return take_over(change_last_fault(script, injected=(stalled,)), "n2")
+
+
+def replaced_by_n2(script, epoch, **fields):
+    """Return the run, in which n1 loses its disk, and n2 takes over in this epoch without the value 1."""
+    script.injection("disk-loss", "n1", at=300)
+    return end(script, "n2", statuses=samples((0, "n1", 1), (300, None, 0), (2_000, "n2", epoch)), **fields)
+
+
+def flushed_on_n2(epoch):
+    script = black_box(Mode.ASYNC)
+    script.contract = script.contract.with_storage(flushed_survives_restart=True)
+    flushed_samples = [
+        FlushedSample(asked_ns=ms(250), at_ns=ms(251), node=node, role=role, epoch=1, flushed=200)
+        for node, role in (("n1", Role.PRIMARY), ("n2", Role.REPLICA))
+    ]
+    return replaced_by_n2(script, epoch, flushed_samples=flushed_samples)
+
+
+@example
+def successor_had_flushed_write():
+    return flushed_on_n2(epoch=2)
+
+
+@example
+def successor_had_shown_write():
+    script = black_box(Mode.ASYNC)
+    script.final("n2", {"list-0": [0, 1]}, at=250)
+    return replaced_by_n2(script, epoch=2)
+
+
+@example
+def successor_may_have_truncated():
+    return flushed_on_n2(epoch=3)
 
 
 @example

@@ -21,14 +21,14 @@ from harness.tasks import cancel_and_wait
 
 def test_a_restarting_node_is_polled_until_it_has_loaded_its_log() -> None:
     answers = [
-        NodeStatus(role=Role.REPLICA, flushed=9),
+        NodeStatus(role=Role.REPLICA, flushed=9, applied=8),
         NodeError("n1 is down"),
         NodeStatus(role=Role.UNKNOWN, flushed=0),
         NodeStatus(role=Role.REPLICA, flushed=1, joining=("n1",)),
         NodeStatus(role=Role.REPLICA, flushed=7),
     ]
 
-    async def main() -> list[int | None]:
+    async def main() -> list[FlushedSample]:
         lines = asyncio.Queue[bytes]()
         system = Mock(status=AsyncMock(side_effect=answers), _last_statuses={})
         offsets = FlushedOffsets(system, Mock(now_ns=lambda: 0), Mock(append=lines.put_nowait))
@@ -39,9 +39,11 @@ def test_a_restarting_node_is_polled_until_it_has_loaded_its_log() -> None:
             offsets.before_restart("n1")
             recorded += [await lines.get() for _ in range(3)]
         assert await cancel_and_wait(task) is None
-        return [msgspec.json.decode(line, type=FlushedSample).flushed for line in recorded]
+        return [msgspec.json.decode(line, type=FlushedSample) for line in recorded]
 
-    assert asyncio.run(main()) == [9, None, None, 7]
+    samples = asyncio.run(main())
+    assert [sample.flushed for sample in samples] == [9, None, None, 7]
+    assert samples[0].applied == 8
 
 
 @pytest.mark.needs("power cuts")

@@ -3,8 +3,8 @@
     python -m tests.support.campaigns.black_box RUNS [FIRST_SEED]
 
 Each run is checked twice. The ground truth uses node events, in which the copies on disk come from the simulated
-disks. The black-box analysis gets only what the adapter of a real database provides: a history without log
-positions, samples of the roles, the evidence of faults, and the final reads.
+disks. The black-box analysis gets only what the adapter of PostgreSQL provides: a history without log positions,
+samples of the roles, the evidence of faults, and the final reads.
 """
 
 import sys
@@ -123,11 +123,14 @@ def simulate(generated: Scenario) -> RecordedRun:
 
 
 def blinded(run: RecordedRun, *, named: bool) -> RecordedRun:
-    """Return a run without node events and log positions. Unless `named`, write replies also omit their node."""
+    """Return a run without node events, log positions and `flushed` offsets.
+
+    Unless `named`, write replies also omit their node.
+    """
     history = without_positions(run.history)
     if not named:
         history = History.of(replace(op, node=None) if run.workload.writes(op) else op for op in history)
-    return replace(run, history=history, events=(), reports=False)
+    return replace(run, history=history, events=(), reports=False, flushed_samples=())
 
 
 class Comparison(Struct, frozen=True, kw_only=True):

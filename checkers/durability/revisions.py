@@ -1,6 +1,7 @@
 """The rules that revise the classification of a lost write. `classifier.REVISIONS` gives their order and outcomes.
 
-The other rules treat a planned switchover like a failover, and assume that faults did only what they declare.
+The other rules treat a planned switchover like a failover, and assume that faults did only what they declare. The
+black-box rules also stop at the first permitted cause, although another record may refute it.
 
 Each rule receives a `Review` with the classification so far, and returns a `Match` to replace it, or None to keep
 it. Every rule is tried in turn, so a rule sees the revisions by the rules before it. A *black-box* rule is one

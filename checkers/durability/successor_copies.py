@@ -21,12 +21,13 @@ A correct node may give up its copy, so nothing is concluded unless all of this 
 - The successor directly replaced the origin. Until it acknowledged a write that survived, no other term was
   sampled, and no operator tried to make another node the primary. Such a primary may have truncated the write.
 - Until then, the successor was neither erased nor repaired.
-- Nothing has damaged the disk of any primary of the run, or faked its flushes. No node
-  returned from an erasure that the contract does not tolerate, and nodes do not resynchronize in place.
+- Nothing has damaged the disk of any primary of the run, or faked its flushes.
+- No node returned from an erasure that the contract does not tolerate, and nodes do not resynchronize in place.
 
 Offsets can be compared only within one log, so a sample must also meet these conditions:
 
-- The successor was a replica in the epoch of the write, and had no divergent entries. The epoch had one primary.
+- The successor was a replica in the epoch of the write, and had no divergent entries. The epoch had one primary,
+  and no operator had forced a promotion.
 - The sample was answered before the successor can have begun to write entries of its own.
 - The offset of the write is that of its reply. If replies have none, the origin's first sample after the
   acknowledgement gives an upper bound. There is no such bound for the last writes before a crash.

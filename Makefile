@@ -90,6 +90,7 @@ test-long: install-test-system install-examples ## Run the long tests, and more 
 	@.ci/host examples
 	$(RUN) harness system install mongodb 8.3.7
 	$(RUN) harness system install mysql 8.4.2
+	$(RUN) harness system install valkey 9.1.0
 	ACKED_LONG=1 $(RUN) $(PYTEST) $(PYTEST_ARGS)
 
 # conda-forge's build lacks some of the system calls that other builds of Python have.

@@ -3,9 +3,7 @@
 `integrity_violations` finds what no replication mode permits: failed writes that took effect, values that
 no client wrote, and writes that were duplicated, partly applied or reordered.
 
-`Integrity` evaluates the output of the system's own tool, such as SQLite's `integrity_check`. Damaged files are a
-violation even if every read was correct. If a fault may have damaged the disk of any node, the result is
-inconclusive instead, because replication can spread the damage.
+`Integrity` reports corrupt files, even if every read was correct. The module `corruption` has its rules.
 
 `facts.ledger` is a table with a row for each value written to a key, and the rows of one operation are adjacent. A
 row is `covered` if its key was read from the primary at the end of the run, and `present` if that read showed the
@@ -20,6 +18,7 @@ import numpy as np
 from msgspec import Struct
 from msgspec.structs import replace
 
+from checkers.durability import corruption
 from checkers.evidence.anomalous_reads import AnomalousReads, ReadSummary
 from checkers.evidence.exemptions import Rule, exemptions_of
 from checkers.evidence.facts import RunFacts
@@ -27,7 +26,6 @@ from checkers.evidence.fault_effects import active_injections
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.onsets import find_arrivals
 from checkers.evidence.text import at, names, with_explanation, with_suspects, write_lines
-from harness.api import checker, runbook
 from harness.api.checker import (
     Checker,
     CheckResult,
@@ -39,14 +37,12 @@ from harness.api.checker import (
     Operation,
     Outcome,
     RecordedRun,
+    Verdict,
     decisive,
-    inconclusive_finding,
-    inconclusive_result,
     not_applicable,
     result_of,
     violation,
 )
-from harness.api.injection import UNRELIABLE_DISK
 from harness.api.workload import SetWorkload
 from harness.history.history import FAIL, INFO
 from harness.text import plural
@@ -329,39 +325,20 @@ def _survives(facts: RunFacts, increment: Operation) -> bool:
 
 
 class Integrity(Checker):
-    """Checks that the system's own tool finds no damage in the files of any node."""
+    """Checks that no server reports corruption, and that the system's own tool finds none on any node."""
 
     name = "integrity"
 
     def fits(self, run: RecordedRun) -> bool:
-        return bool(run.state.inspections)
+        return bool(run.state.inspections or run.state.unchecked_files or corruption.all_evidence(run))
 
     def check(self, run: RecordedRun) -> CheckResult:
+        if findings := corruption.evaluate(run):
+            nodes = names({evidence.node for evidence in corruption.all_evidence(run)})
+            are_permitted = all(finding.verdict is Verdict.PASSED for finding in findings)
+            kind = "permitted corruption" if are_permitted else "corruption"
+            return result_of(self.name, f"{kind} on {nodes}", findings)
         if not run.state.inspections:
             return not_applicable(self.name, "the system has not checked its files")
         tools = names(dict.fromkeys(inspection.by for inspection in run.state.inspections.values()))
-        damaged = {
-            node: inspection for node, inspection in run.state.inspections.items() if inspection.damage
-        }
-        unchecked = set(run.contract.nodes) - set(run.state.inspections)
-        if not damaged and run.state.settled is False and unchecked:
-            return inconclusive_result(
-                self.name, f"{tools} could not check the files of {names(unchecked)}", label="unchecked-files"
-            )
-        if not damaged:
-            return result_of(self.name, f"{tools} found no damage on {names(run.state.inspections)}")
-        damaged_disks = set(runbook.affected_nodes(run.injections, UNRELIABLE_DISK)) & set(run.contract.nodes)
-        permitted_cause = (
-            f"a fault damaged the disk of {names(damaged_disks)}"
-            if damaged_disks
-            else checker.describe_undeclared(run)
-        )
-        findings = []
-        for node, inspection in damaged.items():
-            title = f"{inspection.by} found damage on {node}"
-            findings.append(
-                inconclusive_finding(title, permitted_cause, *inspection.damage, label="damaged-files")
-                if permitted_cause
-                else violation(title, *inspection.damage)
-            )
-        return result_of(self.name, f"{tools} found damage on {names(damaged)}", findings)
+        return result_of(self.name, f"{tools} found no damage on {names(run.state.inspections)}")

@@ -42,8 +42,8 @@ def group_findings(
     """Group the findings of the `new` results, and return all results and all causes.
 
     To extend the output of an earlier call, pass it as `checks` and `causes`. Causes are sorted by the severity of
-    their verdict. Wrong data comes next, then the number of lost writes, and then the order of the checks.
-    Diagnoses are removed from the returned results, because they may be large.
+    their verdict. Corrupt files come next, then wrong data, then the number of lost writes, and then the order of
+    the checks. Diagnoses are removed from the returned results, because they may be large.
     """
     symptoms = [
         symptom for index, check in enumerate(new, len(checks)) for symptom in _symptoms(index, check)
@@ -256,5 +256,7 @@ def _consequences(diagnoses: Iterable[Diagnosis]) -> tuple[str, ...]:
     return (*counted, *dict.fromkeys(titles))
 
 
-def _severity(cause: RootCause) -> tuple[int, bool, int]:
-    return _MOST_SEVERE_FIRST.index(cause.verdict), not cause.wrong_data, -sum(map(len, ranges(cause.lost)))
+def _severity(cause: RootCause) -> tuple[int, bool, bool, int]:
+    is_corruption = cause.checker == "integrity"
+    lost_count = sum(map(len, ranges(cause.lost)))
+    return _MOST_SEVERE_FIRST.index(cause.verdict), not is_corruption, not cause.wrong_data, -lost_count

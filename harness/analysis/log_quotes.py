@@ -94,7 +94,7 @@ def add_quotes(causes: Sequence[RootCause], recording: Recording) -> tuple[RootC
 
 def matching(pattern: str, recording: Recording) -> list[LogQuote]:
     """Return the lines that match a regular expression and have a time. Their secrets are not masked."""
-    return [line for line in _dated_lines(recording) if re.search(pattern, line.text)]
+    return [line for line in dated_lines(recording) if re.search(pattern, line.text)]
 
 
 def printable(text: str, recording: Recording) -> str:
@@ -111,7 +111,7 @@ class _Logs:
         self._faults = [fault for fault in recording.injections if not fault.idle]
         self._lines = [
             replace(line, text=printable(line.text, recording))
-            for line in _dated_lines(recording)
+            for line in dated_lines(recording)
             if _is_notable(line.text)
         ]
         self._exits = list(self._exit_errors())
@@ -130,7 +130,7 @@ class _Logs:
         usual = set()
         counts = Counter[str]()
         candidates = []
-        for line in _dated_lines(self._recording):
+        for line in dated_lines(self._recording):
             if line.at_ns < healthy_until_ns:
                 usual.add(log_patterns.pattern_of(line.text))
             elif line.node == site.nodes[0] and line.text and not line.text.startswith(_OWN_LINE):
@@ -272,8 +272,8 @@ def _read_times(recording: Recording) -> Mapping[str, Sequence[LogTime]]:
     return times
 
 
-def _dated_lines(recording: Recording) -> Iterator[LogQuote]:
-    """Yield the lines of the nodes' logs that have a time. Their secrets are not masked."""
+def dated_lines(recording: Recording, undated_ns: int | None = None) -> Iterator[LogQuote]:
+    """Yield the lines of the nodes' logs, unmasked. A line without a time gets `undated_ns`, or is omitted."""
     times = _read_times(recording)
     origin = recording.history.origin
     assert origin is not None, "a history file has its origin in its header"
@@ -282,7 +282,7 @@ def _dated_lines(recording: Recording) -> Iterator[LogQuote]:
         log = f"{LOGS}/{name}"
         arrivals = times.get(log, ())
         offset_bytes = 0
-        at_ns = None
+        at_ns = undated_ns
         with contextlib.suppress(OSError), files.open_to_read(recording.directory / log) as file:
             for number, line in enumerate(file, start=1):
                 text = line.decode(errors="backslashreplace").strip()

@@ -78,7 +78,9 @@ def _needs_explanation(cause: RootCause) -> bool:
 
 def _is_affected(recording: Recording, signature: Signature) -> bool:
     """Return whether the run tested the system of a signature, without a setting that is a likelier cause."""
-    if recording.system.name != signature.system or not recording.state:
+    # An adapter that derives from another, as Valkey's does from that of Redis, inherits its known issues.
+    names = (recording.system.name, *(vars(base).get("name") for base in type(recording.system).__mro__))
+    if signature.system not in names or not recording.state:
         return False
     values = {setting.name: setting.value for setting in recording.state.settings}
     return all(
@@ -144,6 +146,8 @@ def _is_symptom(signature: Signature, cause: RootCause) -> bool:
         if cause.clause in _ABSENCES:
             return signature.outage
         return bool(signature.crash and re.search(signature.crash, cause.title))
+    if cause.checker == "integrity":
+        return signature.corrupts
     if cause.checker == "liveness" or cause.uncertainty in (Uncertainty.TIMEOUT, Uncertainty.NO_FINAL_STATE):
         return signature.outage
     return signature.loses != "nothing" and (cause.checker in _SIGNS_OF_LOSS or bool(cause.lost))

@@ -29,6 +29,7 @@ from msgspec.structs import replace
 from harness import host, plugins
 from harness.analysis import (
     checking,
+    corruption,
     fault_patterns,
     grouping,
     log_patterns,
@@ -195,6 +196,7 @@ def build_recorded_run(recording: Recording, state: RunState, limits: Limits) ->
         reports=reports.complete,
         statuses=() if reports.complete else recording.statuses,
         flushed_samples=recording.flushed_samples,
+        logged_corruption=corruption.find_logged(recording),
         only_server=only_server,
         recovery_s=scenario.recovery_s,
         external_kills_possible=not assembly.is_simulator(scenario.backend),

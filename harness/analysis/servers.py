@@ -5,10 +5,10 @@ No adapter or scenario can deselect this check. It has a result only if a run re
 
 Each unexpected exit is classified by the first of these rules that applies:
 
-1. The adapter declares the exit as intended. It is no finding.
-2. A fault had affected the disk or the clock of the same node. A crash is then tolerated and counted, and an
-   orderly exit is no finding. A power cut is not such a fault.
-3. A measured shortage on the host explains the exit. The run is inconclusive.
+1. A fault had affected the disk or the clock of the same node. A crash is then tolerated and counted, and an
+   orderly or intended exit is no finding. A power cut is not such a fault.
+2. A measured shortage on the host explains the exit. The run is inconclusive.
+3. The adapter declares the exit as intended. It is no finding.
 4. A fatal signal, a panic or a failed assertion ended the process. This is a violation.
 5. The exit is part of normal operation: a fault killed a process that this one needs, the server's own manager
    or entry point stopped and restarted it, or it failed to start until the adapter repaired it.
@@ -95,12 +95,12 @@ def check_servers(run: RecordedRun, *, acknowledged: int) -> CheckResult:
 
 def _classify_exit(run: RecordedRun, server_exit: UnexpectedExit) -> str | None:
     """Return the clause of the finding for an exit, or None if the exit is no finding."""
-    if server_exit.intended:
-        return None
     if _permitting_fault(run, server_exit):
-        return TOLERATED_CRASH if server_exit.crashed_by else None
+        return TOLERATED_CRASH if server_exit.crashed_by and not server_exit.intended else None
     if server_exit.shortage:
         return HOST_SHORTAGE
+    if server_exit.intended:
+        return None
     # Acked causes a SIGPIPE if it kills the reader of a pipe.
     if server_exit.crashed_by and not (
         server_exit.crashed_by == "SIGPIPE" and _is_during_kill(run, server_exit)

@@ -38,6 +38,7 @@ from harness.api.events import (
     Waiting,
 )
 from harness.api.injection import Effect, Injection
+from harness.api.interfaces import Corruption
 from harness.api.machine import CLIENTS, Link
 from harness.api.options import Options
 from harness.api.progress import FlushedSample, StatusSample
@@ -211,6 +212,8 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
     """Samples of the nodes' roles, in time order. Empty in a simulation, and if the system reports node events."""
     flushed_samples: Sequence[FlushedSample] = ()
     """In time order. Empty in a simulation, and unless the contract has `flushed_survives_restart`."""
+    logged_corruption: Sequence[Corruption] = ()
+    """The log lines that match `System.corruption_messages`, in time order. Repetitions may be omitted."""
     only_server: str | None = None
     """The only node, if Acked started it and no other server exists. It acknowledged all writes."""
     recovery_s: float = 20.0

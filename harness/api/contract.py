@@ -198,6 +198,9 @@ class StorageRules(Struct, frozen=True, kw_only=True):
     """Whether the guarantee covers a damaged record. The node may refuse to work until it is rebuilt."""
     tolerates_erasure: bool = True
     """Whether the guarantee covers an erased node that the adapter restarts under its old identity."""
+    intact_after_disk_errors: bool = True
+    """Whether a node's files must stay free of corruption after a failed flush or a full disk. Clear this if the
+    node may have to be rebuilt. That permits no lost write."""
     flushed_survives_restart: bool = False
     """Whether `NodeStatus.flushed` survives a crash within an epoch. Report the role `unknown` while loading."""
 

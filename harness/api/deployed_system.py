@@ -55,6 +55,10 @@ class DeployedSystem(System, UnknownReplication):
         """Wait until `replicas` have the writes made since `wait_for_servers`. Return those that lack them."""
 
     @abstractmethod
+    async def require_all_nodes(self) -> None:
+        """Raise NodeError if a replica started so late that Acked did not treat it as a node."""
+
+    @abstractmethod
     async def save_logs(self) -> None:
         """Save the logs of all containers in the run's directory, so that the analysis can search them."""
 

@@ -21,6 +21,9 @@ from harness.api.injection import Effect
 from harness.api.machine import Machine
 from harness.plugins import Interface
 
+BY_THE_END = (1 << 62) - 1
+"""The `Corruption.at_ns` of a check at the end of the run, and of a log line without a time."""
+
 
 class ServerOrigin(Struct, frozen=True, kw_only=True):
     """Identifies the server binary that was tested."""
@@ -38,6 +41,21 @@ class Inspection(Struct, frozen=True, kw_only=True):
 
     by: str
     damage: tuple[str, ...] = ()
+
+
+class Corruption(Struct, frozen=True, kw_only=True):
+    """Evidence that the files of a node were corrupt at `at_ns`, which is the time since the run began."""
+
+    node: str
+    at_ns: int
+    lines: tuple[str, ...]
+    """The server's message, or the problems that the check found."""
+    by: str = ""
+    """The tool that checked the files. It is empty if the server itself logged the corruption."""
+    place: str = ""
+    """The file and the line number of the server's message."""
+    in_unfinished_copy: bool = False
+    """Whether the node had begun to copy the files of another node, and had not finished."""
 
 
 class ManualFailover(Interface):
@@ -125,7 +143,11 @@ class Diagnostics(Interface):
         return ()
 
     async def inspect(self, node: str) -> Inspection | None:
-        """Check a node's files with the system's own tool at the end of the run, or raise NodeError."""
+        """Check a node's files with the system's own tool, which must not repair them.
+
+        Acked calls this at the end of a run, and before it rebuilds a node, so the server may be down. If the
+        check cannot run, raise NodeError, which becomes a note. A torn end that the server removes is no damage.
+        """
         return None
 
 

@@ -94,8 +94,10 @@ class _Member:
     has crashed.
     """
 
-    def __init__(self, server: ReplicatedServer, on_clone: Callable[[Machine], Awaitable[None]]) -> None:
-        self._on_clone = on_clone
+    def __init__(
+        self, server: ReplicatedServer, clone: Callable[[ReplicatedServer, Machine], Awaitable[None]]
+    ) -> None:
+        self._clone = clone
         require_methods(server, ReplicatedServer)
         self.server = server
         self.machine = server.machine
@@ -203,8 +205,7 @@ class _Member:
                 raise NodeError("the primary has lost its data and is waiting for a failover")
             await self.kill()
             await primary.reach(0)
-            await self.server.clone(primary.machine)
-            await self._on_clone(self.machine)
+            await self._clone(self.server, primary.machine)
             self.log_start = await primary.reach(0)
             self.needs_clone = False
             await self._outlast_pause()  # if started during a pause fault, the server would run unpaused
@@ -257,6 +258,9 @@ class ReplicaGroup:
     MARKER: Final = "node-marker"
     """The name of the idle process next to each server. `System.stop` must also end this process."""
 
+    before_clone: Callable[[str], Awaitable[None]] | None = None
+    """Acked sets this, to examine a node whose server is stopped before the group replaces its data."""
+
     def __init__(
         self,
         servers: Iterable[ReplicatedServer],
@@ -265,7 +269,7 @@ class ReplicaGroup:
         silence_s: float = 2.0,
         on_repair: OnRepair | None = None,
     ) -> None:
-        self._members = {server.machine.name: _Member(server, self._finish_clone) for server in servers}
+        self._members = {server.machine.name: _Member(server, self._clone) for server in servers}
         self._on_repair = on_repair
         self._contract = contract
         self._silence_s = silence_s
@@ -321,7 +325,7 @@ class ReplicaGroup:
             self.epoch = roles.epoch
             for name, old in self._members.items():
                 await old.close()
-                member = _Member(old.server, self._finish_clone)
+                member = _Member(old.server, self._clone)
                 member.caught_up = name in roles.caught_up
                 member.log_start = roles.log_starts[name]
                 self._members[name] = member
@@ -424,7 +428,11 @@ class ReplicaGroup:
         finally:
             await together(member.close() for member in self._members.values())
 
-    async def _finish_clone(self, machine: Machine) -> None:
+    async def _clone(self, server: ReplicatedServer, primary: Machine) -> None:
+        machine = server.machine
+        if self.before_clone and self._formed and await server.has_data():
+            await self.before_clone(machine.name)
+        await server.clone(primary)
         if not self._formed:  # the first clone replaces nothing, and a flush would defeat `unflushed_setup`
             return
         if self._on_repair:

@@ -6,7 +6,7 @@ from msgspec import Struct
 
 from harness.api.capabilities import CrashPoint
 from harness.api.configuration import ServerSetting
-from harness.api.interfaces import Inspection, ServerOrigin
+from harness.api.interfaces import Corruption, Inspection, ServerOrigin
 from harness.api.machine import UnexpectedExit
 from harness.api.server_failures import Absence
 from harness.api.system import Repair
@@ -104,6 +104,10 @@ class RunState(Struct, kw_only=True):
     """The nodes that were still catching up when the wait for recovery ended, each with its offset if known."""
     inspections: Mapping[str, Inspection] = {}
     """The result of checking each node's files with the database's own tool at the end of the run."""
+    erased_corruption: tuple[Corruption, ...] = ()
+    """What the same tool found on nodes that Acked was about to rebuild."""
+    unchecked_files: Mapping[str, str] = {}
+    """Why the tool could not check files. A key says whose files, as in "n1" or "n1 before its rebuild"."""
     unsettled: str | None = None
     """Why the reads at the end of the run may not show the final state."""
     left_out: Mapping[int, str] = {}

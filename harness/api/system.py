@@ -316,6 +316,19 @@ class System(Plugin):
     the server must still return after the faults. Of the fatal signals, only SIGABRT can be intended.
     """
 
+    corruption_messages: Sequence[str] = ()
+    """Regular expressions for the log lines in which the server reports that its files are corrupt.
+
+    Such a line is a violation, unless a fault permits it. Do not match messages about what the server repairs
+    without a loss, such as the torn end of its log.
+    """
+
+    copy_messages: Sequence[tuple[str, str]] = ()
+    """Pairs of regular expressions for the log lines that begin and complete a copy of another node's files.
+
+    Between the two lines, `corruption_messages` are no violation. Set this if a server may start on half a copy.
+    """
+
     traits: Traits = Traits()
     """Further facts about the system, and hints for `acked verify` and `acked fuzz`."""
 

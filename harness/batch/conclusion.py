@@ -22,7 +22,7 @@ from harness.analysis import log_patterns, problems
 from harness.api.conditions import ConditionKind
 from harness.api.configuration import Measurement
 from harness.api.fault_scenario import FaultScenario, Group
-from harness.api.machine import describe_unexpected_exits
+from harness.api.machine import UnexpectedExit, describe_unexpected_exits
 from harness.batch import batch_directory, verdict
 from harness.batch.batch_directory import FAILED_SCENARIOS
 from harness.batch.known_findings import KnownFinding, suggest_entry
@@ -457,11 +457,13 @@ def _mixed_versions(batch: Batch) -> Iterator[str]:
 
 
 def _warnings(runs: Iterable[JournalEntry]) -> Iterator[str]:
-    """Yield each warning with its number of runs. Of runs without files, use only caveats and log warnings."""
+    """Yield each warning with its number of runs. Of runs without files, omit most of the run's own warnings."""
     test_cases = defaultdict(list)
     examples = dict[str, str]()
     for run in runs:
-        exits = describe_unexpected_exits(run.summary.state.unexpected_exits)
+        for text in run.summary.unchecked_files:
+            test_cases[text].append(run.test_case)
+        exits = describe_unexpected_exits(_exits_to_warn_of(run))
         for text in (*run.summary.warnings, *exits):
             if text.startswith(log_patterns.WARNING):  # one line stands for all lines with its pattern
                 pattern = log_patterns.pattern_of(text.rpartition(" (")[0])
@@ -471,6 +473,14 @@ def _warnings(runs: Iterable[JournalEntry]) -> Iterator[str]:
     for text, names in sorted(test_cases.items(), key=lambda item: -len(item[1])):
         where = names[0] if len(set(names)) == 1 else plural(len(set(names)), "test case")
         yield f"{plural(len(names), 'run')} in {where}: {text}"
+
+
+def _exits_to_warn_of(run: JournalEntry) -> Iterator[UnexpectedExit]:
+    """Omit intended exits, and the crashes that another section lists."""
+    are_crashes_listed = bool(_tolerated_crashes(run))
+    for server_exit in run.summary.state.unexpected_exits:
+        if not (server_exit.intended or (server_exit.crashed_by and are_crashes_listed)):
+            yield server_exit
 
 
 def _repairs(runs: Iterable[JournalEntry]) -> Iterator[str]:

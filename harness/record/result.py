@@ -296,6 +296,12 @@ class RunOutcome(Struct, frozen=True, kw_only=True):
     state: RunState = field(default_factory=RunState)
     """What the run itself observed. The analysis and a batch add their errors and warnings only above."""
 
+    @property
+    def unchecked_files(self) -> list[str]:
+        """A line for each check of a node's files that could not run."""
+        reasons = sorted(self.state.unchecked_files.items())
+        return [f"the files of {whose} could not be checked: {why}" for whose, why in reasons]
+
 
 class RunResult(RunOutcome, frozen=True, kw_only=True):
     """The outcome of a run, with all its findings and injections."""

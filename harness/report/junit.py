@@ -100,7 +100,7 @@ def _details(result: RunSummary, message: str) -> Iterator[str]:
     yield ""
     yield from (f"{check.checker}: {check.outcome}: {check.reason}" for check in result.checks)
     yield from summary_text.preconditions(result)
-    yield from (f"note: {line}" for line in summary_text.repairs(result))
+    yield from (f"note: {line}" for line in summary_text.notes(result))
     yield from (f"warning: {warning}" for warning in result.warnings)
     yield from (result.error or "").splitlines()
     if result.directory:

@@ -79,7 +79,7 @@ def of_run(run: RunSummary) -> bytes:
     bound = confidence.from_runs([run])
     estimate = "### Confidence", text(f"{bound.sentence or bound.tally}."), bullets(bound.weaknesses)
     outages = bullets((*summary_text.outages(run.outages), *summary_text.preconditions(run)))
-    remarks = bullets(filter(None, (*summary_text.repairs(run), *run.warnings, summary_text.saturation(run))))
+    remarks = bullets(filter(None, (*summary_text.notes(run), *run.warnings, summary_text.saturation(run))))
     return document((*_causes(run, about), remarks, statistics, outages, *estimate, *_checks(run)))
 
 

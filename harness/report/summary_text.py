@@ -51,7 +51,7 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
     operations = result.acknowledged + result.failed_operations + result.unknown
     checked = bool(result.checks) and bool(operations or not result.error)
     yield from finding(result)
-    yield from (f"  note: {line}" for line in repairs(result))
+    yield from (f"  note: {line}" for line in notes(result))
     if not short:
         yield from (f"  note: {line}" for line in storage_limits([result]))
     yield from (f"  note: {line}" for line in disk_notes([result], short=short))
@@ -132,8 +132,9 @@ def first_attempt(first: FirstAttempt) -> str:
     return f"The first attempt's verdict was {first.verdict}: {brief(first.why).rstrip('.')}.{host}"
 
 
-def repairs(run: RunResult | RunSummary) -> Iterator[str]:
-    """Yield a line for each repair by the adapter. Repetitions of a repair on one node share a line."""
+def notes(run: RunResult | RunSummary) -> Iterator[str]:
+    """Yield a line for each check of files that could not run, and for each distinct repair of a node."""
+    yield from run.unchecked_files
     times_ns = defaultdict(list)
     for repair in run.state.repairs:
         times_ns[repair.node, repair.what].append(repair.at_ns)

@@ -12,7 +12,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from msgspec.structs import replace
 
 from harness.api.builtin_interfaces import UnknownReplication
-from harness.api.interfaces import ColdStandby, Diagnostics
+from harness.api.deployed_system import DeployedSystem
+from harness.api.interfaces import ColdStandby
 from harness.api.server_failures import Absence, AbsenceKind
 from harness.api.system import primary_of
 from harness.api.workload import SetWorkload, Workload
@@ -21,6 +22,7 @@ from harness.history.history import History, Invocation, Outcome, Reply
 from harness.history.reader import read_recorded
 from harness.record.run_directory import HISTORY_FILE
 from harness.run.context import RunContext
+from harness.run.inspections import inspect_at_end
 from harness.run.readiness import looping_nodes
 from harness.run.session import ABSENT_CONFIRMATIONS, CallResult, Session, harness_session
 from harness.run.set_reads import SetReader
@@ -37,9 +39,6 @@ PATIENCE_S = 10.0
 PAUSE_S = 0.2
 READ_S = 5.0
 """The minimum timeout of a final read."""
-
-DAMAGE_LINES = 10
-"""The number of output lines to keep when the database's integrity check finds damage in a node's files."""
 
 
 async def read(run: RunContext, recover_again: Callable[[], Awaitable[None]]) -> None:
@@ -70,8 +69,22 @@ async def _read_set(run: RunContext, workload: SetWorkload) -> None:
     run.history_file.drain()
     with run.phase("read"):
         run.mark_inconclusive(*await run.with_grace(SetReader(run, workload).read()))
-        failures = await run.with_grace(together(_inspect(run, node) for node in run.state.read_through))
-    run.mark_inconclusive(*filter(None, failures))
+        await run.with_grace(together(inspect_at_end(run, node) for node in _tested_nodes(run)))
+        await run.with_grace(_require_all_nodes(run))
+
+
+async def _require_all_nodes(run: RunContext) -> None:
+    if isinstance(run.system, DeployedSystem) and (run.state.final_primary or run.state.read_through):
+        try:
+            await run.system.require_all_nodes()
+        except NodeError as error:
+            run.mark_inconclusive(str(error))
+
+
+def _tested_nodes(run: RunContext) -> tuple[str, ...]:
+    if isinstance(run.system, UnknownReplication):  # its replicas need not recover
+        return tuple(filter(None, [run.state.final_primary]))
+    return run.nodes
 
 
 def _is_disproved(run: RunContext, absence: Absence) -> bool:
@@ -88,10 +101,10 @@ async def _read_all(run: RunContext) -> tuple[list[str], str | None]:
         keys, client_works = _scan_history(read_recorded(run.directory / HISTORY_FILE), run.workload)
         # Even if recovery failed, the client is known to work, because it wrote data earlier in the run.
         client_works = client_works or (state.recovered is False and state.final_primary is not None)
-        only_primary = isinstance(run.system, UnknownReplication)  # its replicas need not recover
-        nodes = tuple(filter(None, [state.final_primary])) if only_primary else run.nodes
+        nodes = _tested_nodes(run)
         reads = together(_examine(run, keys, node, client_works=client_works) for node in nodes)
         failures = await run.with_grace(reads)
+        await run.with_grace(_require_all_nodes(run))
         primary = primary_of(await run.with_grace(ask(run.system, run.nodes)))
     run.readable = {node for node, failure in zip(nodes, failures, strict=True) if keys and not failure}
     return list(filter(None, failures)), primary
@@ -126,6 +139,8 @@ async def _examine(run: RunContext, keys: tuple[str, ...], node: str, *, client_
     system = run.system
     state = run.state
     if node in looping_nodes(run):
+        if not isinstance(system, ColdStandby):
+            await inspect_at_end(run, node)
         return f"{node} could not be read, because its server keeps exiting"
     try:
         if isinstance(system, ColdStandby) and state.final_primary not in (None, node):
@@ -133,25 +148,10 @@ async def _examine(run: RunContext, keys: tuple[str, ...], node: str, *, client_
         failure = await _read_node(run, keys, node, client_works=client_works)
     except NodeError as error:
         failure = f"{node} could not be read: {error}"
-    if state.final_primary is None:
-        return failure
-    inspection_failure = await _inspect(run, node)
-    return failure or inspection_failure
-
-
-async def _inspect(run: RunContext, node: str) -> str | None:
-    """Have the system check a node's files, if it can. Return an error message, or None."""
-    state = run.state
-    if not isinstance(run.system, Diagnostics):
-        return None
-    try:
-        inspection = await run.system.inspect(node)
-    except NodeError as error:
-        return f"the files of {node} could not be checked: {error}"
-    if inspection is not None:
-        masked = replace(inspection, damage=tuple(map(run.mask.text, inspection.damage[:DAMAGE_LINES])))
-        state.inspections = dict(sorted({**state.inspections, node: masked}.items()))
-    return None
+    # The files of a cold standby need not be consistent until it has been opened.
+    if state.final_primary or not isinstance(system, ColdStandby):
+        await inspect_at_end(run, node)
+    return failure
 
 
 async def _read_node(run: RunContext, keys: tuple[str, ...], node: str, *, client_works: bool) -> str | None:

@@ -8,17 +8,15 @@ import asyncio
 import contextlib
 from collections.abc import Callable
 from functools import partial
-from pathlib import Path
 
 from harness import files, host, plugins
-from harness.api import Machine, System, runbook, wait_for_roles
+from harness.api import System, runbook, wait_for_roles
 from harness.api.backend import Backend
 from harness.api.capabilities import PowerControl, ShowsShortWrites, TearsWrites
 from harness.api.conditions import ConditionKind
 from harness.api.deployed_system import DeployedSystem
 from harness.api.generator import Generator, by_turns, rate, time_limit
 from harness.api.interfaces import ColdStandby, Diagnostics, NodeEvents, ServerConfiguration
-from harness.api.machine import LOG_CUT
 from harness.api.run_state import PartialWrites
 from harness.api.runbook import POWER_CUT
 from harness.api.steps import injection_ids
@@ -27,7 +25,7 @@ from harness.api.workload import MOST_ATTEMPTS, SetWorkload, reserve
 from harness.errors import NodeError
 from harness.randomness import Draws, derive
 from harness.record.run_directory import CONTRACT_FILE, LOGS
-from harness.run import capabilities, clients, crash_points, final_reads
+from harness.run import capabilities, clients, crash_points, final_reads, inspections
 from harness.run.clients import ClientRunner
 from harness.run.context import RunContext
 from harness.run.interrupts import Interrupted, unless
@@ -118,6 +116,7 @@ async def _start(run: RunContext) -> None:
     system = run.system
     async with harness_session(run) as session:
         await set_up(system, run.cluster, on_repair=run.record_repair)
+        inspections.watch_clones(run)
         try:
             run.state.first_primary = await unless(run.process_exited.wait(), _first_write(run, session))
         except (NodeError, Interrupted) as error:
@@ -344,24 +343,12 @@ def count_partial_writes(run: RunContext) -> PartialWrites | None:
 
 
 async def fetch_logs(run: RunContext) -> None:
-    """Copy the system's log files from the machines. If a copy fails, the file `<name>.missing` says why."""
+    """Copy the system's log files from the machines."""
     with run.phase("logs"):
-        await run.with_grace(together(_fetch_logs(run, machine) for machine in run.cluster.machines.values()))
+        machines = run.cluster.machines.values()
+        await run.with_grace(together(inspections.fetch_log_files(run, machine) for machine in machines))
         if isinstance(run.system, DeployedSystem) and run.state.started_ns is not None:
             await run.with_grace(run.system.save_logs())
-
-
-async def _fetch_logs(run: RunContext, machine: Machine) -> None:
-    paths = run.system.log_files(machine) if isinstance(run.system, Diagnostics) else ()
-    for path in paths:
-        copy = run.directory / LOGS / machine.name / Path(path).name
-        try:
-            if await machine.exists(path):
-                await machine.get(path, files.claim(copy))
-        except NodeError as error:
-            run.fail_observer("logs", f"{path} of {machine.name} was not fetched", error)
-            missing = copy.with_name(f"{copy.name}.missing")
-            files.write(missing, f"{LOG_CUT}: {error}\n".encode())
 
 
 async def disconnect(system: System) -> None:

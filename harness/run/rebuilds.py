@@ -12,6 +12,7 @@ Invariants
   If they cannot have a primary without a damaged node, that node is rebuilt after a wait.
   In a system without a primary, all other nodes must work, and the guarantees must cover an erased node.
 - A node is rebuilt at most once for each fault, and only after another start has failed too.
+- A rebuild must not destroy evidence, so the node's log files are saved and its files are checked first.
 - The rebuild is recorded as the end of the fault's heal. Checkers therefore consider the node's copies destroyed
   from the injection until the rebuild. It is also recorded as a repair, which reports show.
 
@@ -41,6 +42,7 @@ from harness.api.injection import BLANK_DISK, DAMAGE, UNRELIABLE_DISK, Evidence,
 from harness.api.interfaces import LogComparison, ManualFailover
 from harness.api.system import primary_of
 from harness.run.context import RunContext
+from harness.run.inspections import examine_before_rebuild
 from harness.run.recovery import promote_most_advanced
 from harness.run.status import ask
 from harness.tasks import together
@@ -247,6 +249,9 @@ class _Caretaker:
         run = self._run
         machine = run.cluster.machines[self._node]
         if not isinstance(machine, WipeableDisk) or self._must_wait():
+            return
+        await examine_before_rebuild(run, self._node, refused=True)
+        if self._must_wait():
             return
         await run.world.hold(self._node)
         try:

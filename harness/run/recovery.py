@@ -119,7 +119,7 @@ async def cut_power(run: RunContext) -> None:
     """Cut and restore the power of all nodes, so that the next reads show what is on the disks."""
     state = run.state
     state.last_primary = state.final_primary
-    state.inspections = {}
+    state.inspections = {node: check for node, check in state.inspections.items() if check.damage}
     run.rejoined_late = True
     _forget_recovery(run)
     assert run.nemesis, "the clients have run"

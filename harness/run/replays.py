@@ -39,7 +39,7 @@ from harness.history.history import Invocation, Reply
 from harness.randomness import Draws, derive
 from harness.record import run_state
 from harness.record.disk_log import DISK_LOG_FILE, DiskLog, Replay
-from harness.run import final_reads, phases, recovery
+from harness.run import final_reads, inspections, phases, recovery
 from harness.run.context import RunContext
 from harness.run.interrupts import unless
 from harness.run.nemesis import ActiveFault
@@ -165,6 +165,7 @@ class _Replayer:
         self.context.state.settings = run.state.settings
         self.context.state.first_primary = planner.primary_at(replay.at_ns)
         receive_repairs(run.system, self.context.record_repair)
+        inspections.watch_clones(self.context)
 
     async def execute(self) -> None:
         """Execute the phases of the replay."""

@@ -7,7 +7,7 @@ generic adapter, which is named `program`.
 
 import functools
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar, cast
@@ -178,7 +178,10 @@ def _system(scenario: Scenario, settings: Mapping[str, Any]) -> System:
     is_sequence = isinstance(built.timeouts, tuple | list)
     if not is_sequence or not all(isinstance(timeout, Timeout) for timeout in built.timeouts):
         raise UsageError(f"the `timeouts` of {built.name} must be a tuple of Timeout, not {built.timeouts!r}")
-    _check_intended_exits(built)
+    _check_patterns(built, "intended_exits", built.intended_exits, "exit")
+    _check_patterns(built, "corruption_messages", built.corruption_messages, "line")
+    for pair in built.copy_messages:
+        _check_patterns(built, "copy_messages", pair, "line")
     _check_traits(built)
     with plugins.translate_errors(f"the contract of {type(built).__name__}"):
         contract = built.contract()
@@ -204,20 +207,16 @@ def _check_traits(system: System) -> None:
             raise UsageError(f"{system.name} must set the trait `{field}` on its class, not in `__init__`")
 
 
-def _check_intended_exits(system: System) -> None:
-    if isinstance(system.intended_exits, str):
-        raise UsageError(f"the `intended_exits` of {system.name} must be a list of regular expressions")
-    for pattern in system.intended_exits:
+def _check_patterns(system: System, field: str, patterns: Sequence[str], subject: str) -> None:
+    if isinstance(patterns, str):
+        raise UsageError(f"the `{field}` of {system.name} must be a list of regular expressions")
+    for pattern in patterns:
         try:
             matches_everything = re.search(pattern, "")
         except (re.error, TypeError) as error:
-            raise SettingError(
-                "intended_exits", f"{pattern!r} is not a regular expression: {error}"
-            ) from error
+            raise SettingError(field, f"{pattern!r} is not a regular expression: {error}") from error
         if matches_everything:
-            raise SettingError(
-                "intended_exits", f"{pattern!r} matches every exit; quote the server's message"
-            )
+            raise SettingError(field, f"{pattern!r} matches every {subject}; quote the server's message")
 
 
 def disk_mb(scenario: Scenario, system: System) -> int:

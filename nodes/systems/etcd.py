@@ -97,6 +97,12 @@ class EtcdSystem(SystemWithBuild, api.ManualFailover, api.Switchover):
     disk_mb = 512  # etcd keeps five log files of 64 MB, and allocates a sixth in advance
     switchover_by = "etcd's move-leader"
     modes = (api.Mode.QUORUM,)
+    corruption_messages = (
+        r"wal(pb)?: crc mismatch",
+        "found data inconsistency with peers",
+        "freepages: failed to get all reachable pages",
+        "(cannot|failed to) open database.*(invalid database|checksum error)",
+    )
 
     def __init__(self, config: api.SystemConfig) -> None:
         super().__init__(config)
@@ -163,6 +169,26 @@ class EtcdSystem(SystemWithBuild, api.ManualFailover, api.Switchover):
     async def version(self, node: str) -> str:
         return str((await self._ask(node, "maintenance/status"))["version"])
 
+    async def inspect(self, node: str) -> api.Inspection:
+        """Compare the hash of a member's keys with those of its peers, as etcd's own corruption check does."""
+        revision = int((await self._ask(node, "maintenance/status"))["header"]["revision"])
+        own = await self._hash(node, revision)
+        hashes = {}
+        for peer in self.machines.keys() - {node}:
+            with contextlib.suppress(api.NodeError):  # the peer is down, or lacks the revision
+                answer = await self._hash(peer, revision)
+                if answer.get("compact_revision") == own.get("compact_revision"):
+                    hashes[peer] = answer["hash"]
+        if own["hash"] in hashes.values():
+            return api.Inspection(by="HashKV")
+        if not hashes:
+            raise api.NodeError(f"no other member has a hash of revision {revision}")
+        others = ", ".join(f"{peer} has {hashes[peer]}" for peer in sorted(hashes))
+        difference = f"revision {revision} has the hash {own['hash']}, but {others}"
+        if len(set(hashes.values())) == len(hashes):
+            raise api.NodeError(f"{difference}, so it is unknown which member is right")
+        return api.Inspection(by="HashKV", damage=(difference,))
+
     async def promote(self, node: str, *, force: bool = False) -> None:
         """Ask the leader to transfer leadership to `node`. `force` has no effect."""
         member = (await self._ask(node, "maintenance/status"))["header"]["member_id"]
@@ -196,6 +222,16 @@ class EtcdSystem(SystemWithBuild, api.ManualFailover, api.Switchover):
                 await self._ask(leader, "cluster/member/remove", ID=member["ID"])
         await self._ask(leader, "cluster/member/add", peerURLs=urls)
         return True
+
+    async def _hash(self, node: str, revision: int) -> dict[str, Any]:
+        # Only the peers' port offers this hash in all versions.
+        url = f"{_url(self.machines[node], self.ports['peer'])}/members/hashkv"
+        async with (
+            asking(node, aiohttp.ClientError),
+            aiohttp.request("GET", url, json={"revision": revision}, raise_for_status=True) as response,
+        ):
+            answer: dict[str, Any] = await response.json(content_type=None)
+        return answer
 
     async def _ask(self, node: str, method: str, **request: Any) -> dict[str, Any]:
         client = self.client(node)

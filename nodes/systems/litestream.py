@@ -10,6 +10,7 @@ from urllib.parse import quote
 
 from harness import api
 from harness.api.servers import describe_given, output_of, server_parameters, until, write_file
+from nodes.systems import server_messages
 from nodes.systems.releases import Build, ReleaseOptions, SystemWithBuild
 
 _SCHEMA = "PRAGMA journal_mode = WAL; CREATE TABLE elements (list BLOB, element INTEGER);"
@@ -54,6 +55,7 @@ class LitestreamSystem(SystemWithBuild):
     key_bytes = 1500
     modes = (api.Mode.ASYNC,)
     timeouts = ()
+    corruption_messages = server_messages.SQLITE_CORRUPTION
 
     def __init__(self, config: api.SystemConfig) -> None:
         super().__init__(config)
@@ -112,6 +114,16 @@ class LitestreamSystem(SystemWithBuild):
 
     async def version(self, node: str) -> str:
         return (await output_of(self._machine, self._program, "version")).decode().strip()
+
+    async def inspect(self, node: str) -> api.Inspection:
+        check = ("-init", "/dev/null", "-readonly", _database(self._machine), "PRAGMA integrity_check;")
+        result = await self._machine.run(["sqlite3", *check])
+        output = (result.stdout + result.stderr).decode(errors="replace").strip()
+        if result.returncode and not any(message in output for message in self.corruption_messages):
+            raise api.NodeError(f"{node}: sqlite3 failed: {output}")
+        return api.Inspection(
+            by="integrity_check", damage=() if output == "ok" else tuple(output.splitlines())
+        )
 
     def client(self, node: str) -> SqliteProgramClient:
         return SqliteProgramClient(self._machine, self._is_running)

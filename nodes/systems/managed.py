@@ -88,7 +88,7 @@ class _Options(api.Options, frozen=True):
     url_env: Annotated[str, Meta(description="the environment variable that holds the URL")] = ""
 
 
-class ManagedSystem(api.System, api.ManagedService):
+class ManagedSystem(api.System, api.ManagedService, api.Diagnostics):
     """A database service that is operated outside Acked.
 
     Set either `url` or `url_env`, which names an environment variable. A URL with a password requires `url_env`.
@@ -168,6 +168,9 @@ class ManagedSystem(api.System, api.ManagedService):
 
     async def version(self, node: str) -> str:
         return str(await self._ask(self._dialect.version))
+
+    async def inspect(self, node: str) -> None:
+        raise api.NodeError("Acked installs and runs no checking tool in a managed service")
 
     def client(self, node: str) -> SqlClient:
         return self._dialect.connect(self._url, self._table)

@@ -93,6 +93,12 @@ class MongoDBClient:
         with self._translating_errors():
             return await self._driver.admin.command(command, check=check)
 
+    async def validate(self) -> dict[str, Any]:
+        """Check the collection and its index. The server repairs neither, but may update its cached counts."""
+        # In the background, the server would check only its last checkpoint, which may predate the collection.
+        with self._translating_errors():
+            return await self._driver.acked.command("validate", self._lists.name)
+
     async def _read(self, keys: Sequence[str], level: str) -> list[list[int]]:
         collection = self._lists.with_options(read_concern=ReadConcern(level))
         with self._translating_errors():
@@ -132,6 +138,10 @@ class MongoDBSystem(SystemWithBuild, api.Switchover):
     disk_mb = 1024  # MongoDB builds no index if less than 500 MB are free
     switchover_by = "MongoDB's replSetStepDown"
     intended_exits = (r'"Fatal assertion".*"msgid":40088\b',)  # all attempts at an initial sync have failed
+    corruption_messages = (
+        "potential hardware corruption, read checksum error",
+        "WiredTiger metadata corruption detected",
+    )
     modes = (api.Mode.ASYNC, api.Mode.QUORUM)
 
     def __init__(self, config: api.SystemConfig) -> None:
@@ -210,6 +220,16 @@ class MongoDBSystem(SystemWithBuild, api.Switchover):
 
     async def version(self, node: str) -> str:
         return str((await self._ask(node, buildInfo=1))["version"])
+
+    async def inspect(self, node: str) -> api.Inspection:
+        client = self.client(node)
+        try:
+            answer = await client.validate()
+        except api.OperationFailed as error:
+            raise api.NodeError(str(error)) from error
+        finally:
+            await client.close()
+        return api.Inspection(by="validate", damage=tuple(answer["errors"]))
 
     async def switch_over(self, node: str) -> None:
         """Keep the other secondaries from standing for election, and make the primary step down."""

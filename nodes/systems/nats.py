@@ -210,6 +210,7 @@ class NatsSystem(SystemWithBuild, api.ManualFailover, api.Switchover):
     }
     switchover_by = "the stream's leader step-down"
     modes = (api.Mode.ASYNC, api.Mode.QUORUM)
+    corruption_messages = ("Stream metafile .*: checksums do not match",)
 
     def __init__(self, config: api.SystemConfig) -> None:
         super().__init__(config)

@@ -64,6 +64,10 @@ class _Options(api.Options, frozen=True, kw_only=True):
         Sequence[str],
         Meta(description="regular expressions for the errors with which the server exits by design"),
     ] = ()
+    corruption_messages: Annotated[
+        Sequence[str],
+        Meta(description="regular expressions for the log lines in which the server reports corrupt files"),
+    ] = ()
     settings: Annotated[Mapping[str, _Value], Meta(description="your own settings, with their defaults")] = {}
     snapshot_settings: Annotated[
         Mapping[str, _Value],
@@ -153,6 +157,7 @@ class ProgramSystem(api.System):
         self.disk_mb = options.disk_mb
         self.key_bytes = options.key_bytes
         self.intended_exits = options.intended_exits
+        self.corruption_messages = options.corruption_messages
         self.traits = _traits(options)
         self._settings = {f"settings.{name}": _spell(value) for name, value in options.settings.items()}
         super().__init__(config)

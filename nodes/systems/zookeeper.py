@@ -102,6 +102,7 @@ class ZooKeeperSystem(SystemWithBuild):
     name = "zookeeper"
     traits = api.Traits(snapshot_settings={"parameters": {"snapCount": 400}}, client_class=ZooKeeperClient)
     modes = (api.Mode.QUORUM,)
+    corruption_messages = ("IOException: CRC check failed",)
 
     def __init__(self, config: api.SystemConfig) -> None:
         super().__init__(config)

@@ -68,9 +68,10 @@ def test_one_node_has_nothing_to_converge_with():
     assert Convergence().check(script.run()).outcome == "not applicable"
 
 
-def test_integrity_is_inconclusive_if_a_node_that_stayed_down_was_not_inspected():
-    run = Script().run(settled=False, inspections={"n1": Inspection(by="fsck")})
-    assert Integrity().check(run).verdict is Verdict.INCONCLUSIVE
+def test_integrity_confirms_only_the_nodes_that_were_inspected():
+    run = Script().run(inspections={"n1": Inspection(by="fsck")}, unchecked_files={"n2": "it is down"})
+    assert Integrity().check(run).summary == "fsck found no damage on n1"
+    assert not Integrity().check(Script().run(unchecked_files={"n2": "it is down"})).applies
 
 
 def test_retention_is_inconclusive_if_a_node_exits_before_it_reports_its_log():

@@ -86,6 +86,7 @@ CAPABILITIES = {
     ),
     "MongoDB": _release("MongoDB", "8.3.7"),
     "MySQL": _release("MySQL", "8.4.2"),
+    "Valkey": _release("Valkey", "9.1.0"),
     "Compose": Capability(
         f"test -e {shlex.quote(str(IMAGE))}",
         "the Compose examples have no image: run `.ci/host compose`",

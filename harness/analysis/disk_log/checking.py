@@ -95,6 +95,7 @@ class _ReplayCheck:
         self._replay = log.replays[number - 1]
         self._name = f"the replay of a power cut at {_at(self._replay.at_ns)}"
         self._directory = replay_directory(number)
+        self._where = f"Its history, logs and disks are in {self._directory}."
         self.recovered = record.state.recovered and not record.state.absences
         self._problems = []
         self.missing: dict[int, Operation] = {}
@@ -111,18 +112,23 @@ class _ReplayCheck:
     def findings(self) -> Iterator[Finding]:
         """Yield the violations of the replay, or the reason why it confirms nothing."""
         state = self._record.state
-        where = f"Its history, logs and disks are in {self._directory}."
         if self._shows_later_writes():
             title = (
                 f"{self._name} returned later writes, so the system keeps data outside of its nodes' disks"
             )
-            yield inconclusive_finding(title, where, label="outside-data", uncertainty=Uncertainty.UNTESTED)
+            yield inconclusive_finding(
+                title, self._where, label="outside-data", uncertainty=Uncertainty.UNTESTED
+            )
             return
+        integrity = assembly.checker(CheckerSpec(name="integrity")).check(replace(self._record, statuses=()))
+        for finding in integrity.findings:
+            if finding.verdict is not Verdict.PASSED:
+                yield self._in_replay(finding)
         if earlier := [write for write in self.forbidden if write.call_ns <= self._replay.at_ns]:
             yield self._loss(earlier)
         elif self.forbidden:
             title = f"a write was acknowledged during {self._name}, and was then lost"
-            yield inconclusive_finding(title, where, label="lost-during-replay")
+            yield inconclusive_finding(title, self._where, label="lost-during-replay")
         if not self.recovered:
             exits = [ending.description for ending in state.unexpected_exits if not ending.intended]
             reason = next(filter(None, (*exits, state.unsettled)), "a server did not return")
@@ -130,9 +136,11 @@ class _ReplayCheck:
             title = f"the cluster did not recover in {self._name} (see {self._directory}): {reason}"
             yield inconclusive_finding(title, label="no-recovery", uncertainty=uncertainty)
         elif not self.forbidden:
-            for problem in self._problems:
-                title = f"in {self._name}, {problem.title}"
-                yield replace(problem, title=title, lines=(where, *problem.lines), diagnosis=UNSET)
+            yield from map(self._in_replay, self._problems)
+
+    def _in_replay(self, finding: Finding) -> Finding:
+        title = f"in {self._name}, {finding.title}"
+        return replace(finding, title=title, lines=(self._where, *finding.lines), diagnosis=UNSET)
 
     def _shows_later_writes(self) -> bool:
         workload = self._run.workload
@@ -213,8 +221,7 @@ def _faults_and_restarts(run: RecordedRun) -> Iterator[tuple[int, str]]:
 
 def _run_checkers(record: RecordedRun) -> Iterator[Finding]:
     """Yield the findings of the checks that concern recovery. The others would need the original run's epochs."""
-    for name in ("durability", "integrity"):
-        yield from assembly.checker(CheckerSpec(name=name)).check(replace(record, statuses=())).findings
+    yield from assembly.checker(CheckerSpec(name="durability")).check(replace(record, statuses=())).findings
     if record.state.unexpected_exits:
         acknowledged = sum(
             bool(record.workload.writes(op)) for op in record.history if op.outcome is Outcome.OK

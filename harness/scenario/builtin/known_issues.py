@@ -63,6 +63,8 @@ class Signature(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Whether the issue can keep a node from recovering or from replicating."""
     crash: str = ""
     """A regular expression for the messages of the crashes that the issue can cause."""
+    corrupts: bool = False
+    """Whether the issue can leave corrupt files."""
     loses: Literal["nothing", "later writes", "earlier writes"] = "nothing"
     """Which writes the issue can lose: those acknowledged after the first event, or before the last one."""
     cause: str

@@ -52,6 +52,7 @@ from harness.tasks import cancel_and_wait
 from nodes.backends.compose.backend import ComposeCluster
 from nodes.backends.compose.container import data_paths
 from nodes.backends.compose.server_process import ServerProcess
+from nodes.systems import server_messages
 from nodes.systems.compose.discovery import Deployment, closing
 from nodes.systems.compose.operator import Operator
 from nodes.systems.compose.protocols import ERRORS, Connection, ServerState
@@ -197,6 +198,12 @@ class ComposeSystem(DeployedSystem, api.ClientRouting, api.Diagnostics, api.Main
     modes = (api.Mode.ASYNC,)
     disk_mb = 2048
     key_bytes = 1000
+    copy_messages = (*server_messages.PATRONI_COPIES, *server_messages.GALERA_COPIES)
+    corruption_messages = (
+        *server_messages.POSTGRESQL_CORRUPTION,
+        *server_messages.INNODB_CORRUPTION,
+        *server_messages.REDIS_CORRUPTION,
+    )
     operations = _OPERATIONS
 
     def __new__(cls, config: api.SystemConfig) -> "ComposeSystem":
@@ -240,10 +247,12 @@ class ComposeSystem(DeployedSystem, api.ClientRouting, api.Diagnostics, api.Main
         contract = api.contract_for(
             api.Mode.ASYNC, self._options.nodes or self.config.nodes, failover=self._options.failover
         )
+        contract = contract.with_storage(intact_after_disk_errors=False)
         return replace(contract.with_reads(stale_reads=True), guarantee="never lost")
 
     def choose_checkers(self, guarantee: Guarantee | None) -> Sequence[str]:
-        return ("durability", "dirty-read") if guarantee is Guarantee.READS_LAST else ("durability",)
+        of_reads = ("dirty-read",) if guarantee is Guarantee.READS_LAST else ()
+        return ("durability", *of_reads, "integrity")
 
     def why_unsupported(self, scenario: str) -> str:
         reasons = _UNSUPPORTED | (_NOT_WITH_OPERATOR if self._manual else {})
@@ -432,7 +441,9 @@ class ComposeSystem(DeployedSystem, api.ClientRouting, api.Diagnostics, api.Main
         ]
 
     async def inspect(self, node: str) -> None:
-        """Raise NodeError if a replica started so late that Acked did not treat it as a node."""
+        raise api.NodeError("Acked installs and runs no checking tool in your own deployment")
+
+    async def require_all_nodes(self) -> None:
         for name in self._options.others or ():
             if await self.deployment.is_node(name):
                 raise api.NodeError(

@@ -25,6 +25,7 @@ from harness.api.configuration import Deployment, FaultPattern, Fix, Procedure, 
 from harness.api.servers import WAIT_S, endpoint
 from harness.api.system import OnRepair
 from harness.tasks import cancel_and_wait
+from nodes.systems import server_messages
 from nodes.systems.configuration import is_on
 from nodes.systems.mysql.client import GaleraClient
 from nodes.systems.mysql.configuration import GALERA, PROVIDER_OPTIONS, REFUSAL
@@ -350,6 +351,8 @@ class GaleraSystem(SqlSystem[GaleraServer], api.ManualFailover, api.LogCompariso
 
     name = "galera"
     intended_exits = (_LOST_DONOR,)
+    corruption_messages = server_messages.INNODB_CORRUPTION
+    copy_messages = server_messages.GALERA_COPIES
     modes = (api.Mode.SEMI_SYNC_MEMORY, api.Mode.ASYNC)
     read_config = GALERA.dialect.read
     refusal = REFUSAL

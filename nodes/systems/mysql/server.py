@@ -14,7 +14,7 @@ from typing import Any, Generic, TypeVar
 
 import aiomysql
 
-from harness.api import Machine, NodeError, NodeStatus, Process, Role
+from harness.api import Inspection, Machine, NodeError, NodeStatus, Process, Role
 from harness.api.configuration import Configuration
 from harness.api.servers import WAIT_S
 from nodes.systems.mysql.client import CREATE_TABLE, TABLE, MySQLClient
@@ -83,6 +83,16 @@ class BaseServer(abc.ABC, Generic[SettingsT]):
 
     async def version(self) -> str:
         return str(await self.admin.value("SELECT SUBSTRING_INDEX(@@version, '-', 1)"))
+
+    async def inspect(self) -> Inspection:
+        rows = await self.admin.execute(f"CHECK TABLE acked.{TABLE}", timeout_s=WAIT_S)
+        if (rows[-1]["Msg_type"], rows[-1]["Msg_text"]) == ("status", "OK"):
+            return Inspection(by="CHECK TABLE")
+        messages = tuple(row["Msg_text"] for row in rows)
+        # The statement also reports a lock timeout or a missing table in this way.
+        if not any("corrupt" in message.lower() for message in messages):
+            raise NodeError(f"{self.machine.name}: CHECK TABLE failed: {'; '.join(messages)}")
+        return Inspection(by="CHECK TABLE", damage=messages)
 
     def client(self) -> MySQLClient:
         return self._client(self._login | {"user": "acked", "db": "acked"}, node=self.machine.name)

@@ -34,6 +34,7 @@ from harness.api.steps import (
     Inject,
     Step,
 )
+from nodes.systems import server_messages
 from nodes.systems.mysql.configuration import MARIADB, MYSQL, REFUSAL, Flavor
 from nodes.systems.mysql.risks import find_risks, procedure
 from nodes.systems.mysql.server import BaseServer, BinlogServer, SettingsT
@@ -80,6 +81,7 @@ class BinlogSystem(OperatedSystem[ServerT]):
     operations = _OPERATIONS
     traits = replace(OperatedSystem.traits, fault_scenarios=_FAULT_SCENARIOS)
     refusal = REFUSAL
+    corruption_messages = server_messages.INNODB_CORRUPTION
     modes = (api.Mode.ASYNC, api.Mode.SEMI_SYNC, api.Mode.SEMI_SYNC_MEMORY)
     _flavor: Flavor
     _server: type[ServerT]

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 import psycopg
 from psycopg import sql
 
-from harness.api import Machine, MissingError, NodeStatus, OperationFailed, Role
+from harness.api import Inspection, Machine, MissingError, NodeError, NodeStatus, OperationFailed, Role
 from harness.api.servers import WAIT_S
 from nodes.systems.postgresql.client import CREATE_TABLE, TABLE, PostgresClient
 from nodes.systems.postgresql.settings import PostgresSettings
@@ -17,6 +17,11 @@ from nodes.systems.sql.connections import AdminPool
 INITDB_OPTIONS = ("data-checksums", "wal-segsize=1", "locale=C", "encoding=UTF8")
 HBA = ("host all all all scram-sha-256", "host replication all all scram-sha-256")
 VERSION = "SELECT split_part(current_setting('server_version'), ' ', 1)"
+
+INTENDED_PANIC = (
+    r"PANIC: +could not (f(data)?sync|flush|write to|write) .*: (Input/output error|No space left on device)"
+)
+"""PostgreSQL stops by design if it cannot flush a file, or cannot write its WAL or its control file."""
 
 _SEGMENT = 2**20
 _SEGMENT_HEADER = 40
@@ -42,6 +47,21 @@ SELECT pg_is_in_recovery() AS standby,
 _CANCEL = (
     "SELECT count(*) FILTER (WHERE pg_cancel_backend(pid)) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
 )
+
+_CREATE_AMCHECK = "DO $$ BEGIN CREATE EXTENSION amcheck; EXCEPTION WHEN OTHERS THEN NULL; END $$"
+"""A build may lack the extension. `PostgresNode.inspect` then says so."""
+_CHECK_INDEXES = """
+SELECT bt_index_check(indexrelid, heapallindexed => indrelid = to_regclass(%s))::text
+FROM pg_index JOIN pg_class ON pg_class.oid = indexrelid JOIN pg_am ON pg_am.oid = relam
+WHERE amname = 'btree' AND relpersistence = 'p' AND indisvalid
+"""
+_CHECK_TABLES = """
+SELECT relname || ', block ' || blkno || ': ' || msg AS problem
+FROM (SELECT oid, relname FROM pg_class WHERE relkind IN ('r', 't') AND relpersistence = 'p' OFFSET 0) AS tables,
+    verify_heapam(tables.oid)
+"""
+_HAS_HEAP_CHECK = "SELECT to_regproc('verify_heapam') IS NOT NULL"
+"""The function is new in version 14."""
 
 
 class PostgresNode:
@@ -96,7 +116,24 @@ class PostgresNode:
             "ALTER ROLE acked SET deadlock_timeout = '20ms'",  # clients would time out before the default of 1 s
             CREATE_TABLE.format(table=TABLE),
             f"GRANT ALL ON {TABLE} TO acked",
+            _CREATE_AMCHECK,
         )
+
+    async def inspect(self) -> Inspection:
+        """Check all tables and B-tree indexes of the running server, including its catalogs. Raises NodeError."""
+        damage: list[str] = []
+        try:
+            if await self.admin.value(_HAS_HEAP_CHECK, timeout_s=WAIT_S):
+                damage += (
+                    row["problem"] for row in await self.admin.execute(_CHECK_TABLES, timeout_s=WAIT_S)
+                )
+            await self.admin.execute(_CHECK_INDEXES, TABLE, timeout_s=WAIT_S)
+        except NodeError as error:
+            if isinstance(error.__cause__, psycopg.errors.DataCorrupted | psycopg.errors.IndexCorrupted):
+                damage.append(str(error.__cause__).partition("\n")[0])
+            elif not damage:
+                raise
+        return Inspection(by="amcheck", damage=tuple(damage))
 
     def client(self) -> PostgresClient:
         return PostgresClient(

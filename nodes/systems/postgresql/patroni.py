@@ -22,10 +22,11 @@ from harness import api
 from harness.api.configuration import Deployment, Fix, Procedure, Risk
 from harness.api.servers import WAIT_S, endpoint, output_of, timeout_s
 from harness.tasks import cancel_and_wait
+from nodes.systems import server_messages
 from nodes.systems.postgresql import patroni_configuration
 from nodes.systems.postgresql.configuration import NAMES, REFUSAL
 from nodes.systems.postgresql.fixes import patroni_procedure
-from nodes.systems.postgresql.node import HBA, INITDB_OPTIONS, PostgresNode
+from nodes.systems.postgresql.node import HBA, INITDB_OPTIONS, INTENDED_PANIC, PostgresNode
 from nodes.systems.postgresql.settings import PostgresOptions, PostgresSettings
 from nodes.systems.releases import Build
 from nodes.systems.sql.system import SqlSystem, require_users
@@ -66,6 +67,9 @@ class PatroniSystem(SqlSystem[PostgresNode], api.ManualFailover, api.LogComparis
     operations = _OPERATIONS
     read_config = staticmethod(patroni_configuration.read)
     refusal = REFUSAL
+    intended_exits = (INTENDED_PANIC,)
+    corruption_messages = server_messages.POSTGRESQL_CORRUPTION
+    copy_messages = server_messages.PATRONI_COPIES
     failover_by = "Patroni"
     switchover_by = "patronictl switchover"
     traits = replace(

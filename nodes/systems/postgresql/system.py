@@ -17,6 +17,7 @@ from harness.api import Machine, sharing
 from harness.api.configuration import Deployment, Fix, Procedure, Risk
 from harness.api.servers import FAILOVER_AFTER_S, WAIT_S, FailoverAfter
 from harness.api.system import OnRepair
+from nodes.systems import server_messages
 from nodes.systems.configuration import roles
 from nodes.systems.postgresql.client import PostgresClient
 from nodes.systems.postgresql.configuration import (
@@ -32,6 +33,7 @@ from nodes.systems.postgresql.configuration import (
 )
 from nodes.systems.postgresql.fixes import postgresql_procedure
 from nodes.systems.postgresql.node import (
+    INTENDED_PANIC,
     PostgresNode,
     alter_system,
     initdb,
@@ -208,6 +210,8 @@ class PostgresSystem(BackedUpSystem[PostgresServer]):
     operations = _OPERATIONS
     read_config = DIALECT.read
     refusal = REFUSAL
+    intended_exits = (INTENDED_PANIC,)
+    corruption_messages = server_messages.POSTGRESQL_CORRUPTION
     modes = tuple(mode for mode in api.Mode if mode is not api.Mode.HYBRID)
 
     def __init__(self, config: api.SystemConfig) -> None:

@@ -3,11 +3,12 @@
 import contextlib
 import ipaddress
 import json
+import re
 from collections.abc import Mapping
 from itertools import starmap
 from typing import Any
 
-from harness.api import Machine, MissingError, NamedProcesses, NodeError, Process, ReplicaGroup
+from harness.api import Inspection, Machine, MissingError, NamedProcesses, NodeError, Process, ReplicaGroup
 from harness.api.servers import WAIT_S, output_of, until, write_file
 from nodes.systems.configuration import Parameters
 from nodes.systems.redis.client import ask
@@ -22,6 +23,12 @@ local count = 0
 for _, key in ipairs(redis.call('KEYS', '*')) do count = count + redis.call('LLEN', key) end
 return count
 """
+_DAMAGE = re.compile(
+    r"format error|Expected prefix|Expected \\r\\n, got: (?!00|0d00)|not in the suitable range"
+    r"|RDB ERROR DETECTED|is not sane"
+)
+_TORN_END = re.compile(r"Expected to read \d+ bytes|Reached EOF before reading EXEC")
+"""The server removes an incomplete last command when it starts."""
 
 
 class RedisServer:
@@ -87,6 +94,48 @@ class RedisServer:
 
     async def follow(self, primary: Machine) -> None:
         await self.ask("REPLICAOF", primary.address, self.port)
+
+    async def inspect(self) -> Inspection | None:
+        """Check the files that the server would load, if there are any. The server need not run."""
+        inspection = None
+        for path in await self._data_files():
+            inspection = await self._check_file(path)
+            if inspection.damage:
+                break
+        return inspection
+
+    async def _data_files(self) -> list[str]:
+        if self._parameters.values["appendonly"].lower() != "yes":
+            return await self._find("*.rdb")
+        manifests = await self._find("*.manifest")
+        if not manifests:  # version 6 has a single file
+            return await self._find("*.aof")
+        # Given the manifest, the tool of Valkey 9 would reject its intact base file.
+        manifest = (await output_of(self.machine, "cat", manifests[0])).decode(errors="replace")
+        names = re.findall(r"^file (\S+) seq \d+ type [bi]", manifest, re.MULTILINE)
+        if not names:
+            raise NodeError(f"{self.machine.name}: the manifest names no file")
+        return [f"{manifests[0].rpartition('/')[0]}/{name}" for name in names]
+
+    async def _find(self, pattern: str) -> list[str]:
+        paths = await output_of(
+            self.machine, "find", self.directory, "-name", pattern, "!", "-name", "temp-*"
+        )
+        return paths.decode().splitlines()
+
+    async def _check_file(self, path: str) -> Inspection:
+        program = f"{self.program.removesuffix('server')}check-{path.rpartition('.')[2]}"
+        tool = program.rpartition("/")[2]
+        result = await self.machine.run([program, path])
+        output = (result.stdout + result.stderr).decode(errors="replace")
+        lines = [" ".join(line.split()) for line in output.splitlines() if line.strip()]
+        if result.returncode != 0:
+            for index, message in enumerate(lines):
+                if _DAMAGE.search(message):
+                    return Inspection(by=tool, damage=tuple(lines[index:]))
+            if not _TORN_END.search(output):
+                raise NodeError(f"{self.machine.name}: {tool} failed: {' '.join(lines[-3:])}")
+        return Inspection(by=tool)
 
     async def info(self, section: str) -> dict[str, str]:
         lines = (await self.ask("INFO", section)).splitlines()

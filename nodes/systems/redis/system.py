@@ -24,6 +24,7 @@ from harness.api.servers import (
     timeout_s,
     until,
 )
+from nodes.systems import server_messages
 from nodes.systems.configuration import Parameters, roles
 from nodes.systems.redis import configuration
 from nodes.systems.redis.client import RedisClient, ReplicaWait
@@ -55,6 +56,7 @@ class RedisSystem(
     traits = api.Traits(client_class=RedisClient, probe_settings={"wait_ms": 10_000})
     read_config = configuration.DIALECT.read
     refusal = configuration.REFUSAL
+    corruption_messages = server_messages.REDIS_CORRUPTION
     switchover_by = "the server's FAILOVER"
     modes = (Mode.ASYNC, Mode.SEMI_SYNC_MEMORY)
 
@@ -108,8 +110,11 @@ class RedisSystem(
         contract = contract.with_reads(stale_reads=self._failover == "sentinel")
         # The manual's page "Persistence" repairs a corrupt AOF by discarding its rest. "Replication" warns that a
         # master that restarts empty before Sentinel notices wipes its replicas. Acked's operator prevents that.
+        # After a failed flush, Redis restarts from the page cache, so a power cut can leave a gap in the AOF.
         contract = contract.with_storage(
-            tolerates_damage=False, tolerates_erasure=self._failover != "sentinel"
+            tolerates_damage=False,
+            intact_after_disk_errors=False,
+            tolerates_erasure=self._failover != "sentinel",
         )
         return contract.with_failover(reconnect_s=self._reconnect_s)
 
@@ -170,6 +175,9 @@ class RedisSystem(
         """Ask a server for its version. Valkey also reports the version of Redis that it imitates."""
         info = await self._servers[node].info("server")
         return info.get("valkey_version") or info["redis_version"]
+
+    async def inspect(self, node: str) -> api.Inspection | None:
+        return await self._servers[node].inspect()
 
     async def settings(self, node: str) -> Sequence[api.ServerSetting]:
         """Return a server's settings. Raises UsageError if the user's files have an unknown directive."""

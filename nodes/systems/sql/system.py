@@ -59,6 +59,9 @@ class SqlNode(Protocol):
     async def version(self) -> str:
         """Return the version of the running server."""
 
+    async def inspect(self) -> api.Inspection:
+        """Have the running server check its tables. Raises NodeError."""
+
 
 class SqlServer(SqlNode, api.ReplicatedServer, api.Demotable, Protocol):
     """A server whose role is managed by Acked's `ReplicaGroup`, which performs failovers."""
@@ -114,6 +117,9 @@ class SqlSystem(SystemWithBuild, api.ServerConfiguration, Generic[NodeT]):
 
     async def version(self, node: str) -> str:
         return await self._servers[node].version()
+
+    async def inspect(self, node: str) -> api.Inspection:
+        return await self._servers[node].inspect()
 
     def client(self, node: str) -> WorkloadClient:
         return WorkloadClient(node, self._servers[node].client(), self, self._isolation)

@@ -59,7 +59,7 @@ class StoredLists:
 
 def damage() -> list[str]:
     """Return what `integrity_check` finds."""
-    with contextlib.closing(sqlite3.connect(f"file:{FILE}?mode=rw", uri=True)) as database:
+    with contextlib.closing(sqlite3.connect(f"file:{FILE}?mode=ro", uri=True)) as database:
         try:
             return [line for (line,) in database.execute("PRAGMA integrity_check") if line != "ok"]
         except sqlite3.DatabaseError as error:

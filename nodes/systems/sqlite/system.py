@@ -13,7 +13,7 @@ from harness import api
 from harness.api.servers import cannot_connect, describe_given, output_of
 from nodes.reference.client import NodeConnection
 from nodes.source_code import OWN_CODE
-from nodes.systems import own_code
+from nodes.systems import own_code, server_messages
 
 PORT = 7600
 CONNECT_S = 0.4
@@ -124,6 +124,7 @@ class SqliteSystem(api.System, api.Diagnostics):
     traits = api.Traits(client_class=SqliteClient)
     modes = (api.Mode.ASYNC,)
     timeouts = ()
+    corruption_messages = server_messages.SQLITE_CORRUPTION
 
     def __init__(self, config: api.SystemConfig) -> None:
         super().__init__(config)

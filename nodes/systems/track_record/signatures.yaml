@@ -12,6 +12,7 @@
   outage: true
   crash: conflict with committed entry|tocommit.* is out of range
   loses: later writes
+  corrupts: true
   cause: After a failed flush, etcd restarted and read its log from the page cache, so a power cut left a gap on the disk
     and removed all later entries.
   fix: After a disk error, power-cycle the machine before etcd starts again, instead of restarting only the process.
@@ -28,6 +29,7 @@ mysql-log-trusted-after-a-failed-flush:
     - faults: [power-cut]
   outage: true
   loses: later writes
+  corrupts: true
   cause: After a failed flush, MySQL restarted and read its logs from the page cache, so a power cut left a gap on the disk
     and removed later transactions.
   fix: After a disk error, power-cycle the machine before MySQL starts again, instead of restarting only the process.
@@ -41,6 +43,7 @@ zookeeper-continues-after-a-failed-flush:
     - log: "Severe unrecoverable error, from thread : SyncThread"
     - faults: [power-cut]
   loses: earlier writes
+  corrupts: true
   cause: ZooKeeper kept running after a failed flush of its log, and writes from before the next power cut were then lost.
   fix: No tested fix is known. See https://github.com/apache/zookeeper/pull/2268 for a related problem.
 
@@ -52,6 +55,7 @@ sqlite-log-trusted-after-a-failed-flush:
     - log: disk I/O error
     - faults: [power-cut]
   loses: later writes
+  corrupts: true
   cause: After a failed flush, the process exited without closing the database, and the next one read the WAL from the page
     cache, so a power cut left a gap on the disk and removed all later commits.
   fix: Use a rollback journal with synchronous = EXTRA instead of WAL mode.
@@ -136,6 +140,7 @@ galera-state-transfer-unflushed:
     - log: Can't open and lock privilege tables
   outage: true
   crash: SIGABRT
+  corrupts: true
   cause: Galera does not flush the files of an rsync state transfer, so the joiner cannot start after a power cut.
   fix: Run `sync` on the joiner after the transfer, as Acked does after the setup of its other scenarios.
 

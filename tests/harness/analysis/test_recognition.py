@@ -19,6 +19,7 @@ from harness.masking import Mask
 from harness.record.result import RootCause
 from harness.scenario.builtin import known_issues
 from harness.verdict import Verdict
+from nodes.systems.redis.system import ValkeySystem
 
 SECOND_NS = 10**9
 
@@ -54,7 +55,7 @@ def recognize(directory, events, cause=LOSS, system="etcd", settings=None):
     history = History.of(writes, origin=Origin(utc="2026-01-31T10:00:00.000Z", monotonic_ns=0))
     values = settings or {"unsafe-no-fsync": "false"}
     state = RunState(settings=tuple(ServerSetting(name, value, "") for name, value in values.items()))
-    adapter = SimpleNamespace(name=system)
+    adapter = SimpleNamespace(name=system) if isinstance(system, str) else object.__new__(system)
     recording = SimpleNamespace(
         directory=directory, history=history, state=state, mask=Mask(), system=adapter
     )
@@ -69,7 +70,9 @@ def stale_read(at_s):
     return replace(LOSS, checker="recency", lost="", lines=(line,))
 
 
-@pytest.mark.parametrize("cause", [LOSS, OUTAGE, stale_read(15)])
+@pytest.mark.parametrize(
+    "cause", [LOSS, OUTAGE, stale_read(15), replace(stale_read(15), checker="integrity")]
+)
 def test_each_symptom_resembles_the_issue(tmp_path, cause):
     assert recognize(tmp_path, ETCD, cause) == "21d-etcd-log-trusted-after-a-failed-flush"
 
@@ -85,6 +88,7 @@ def test_each_symptom_resembles_the_issue(tmp_path, cause):
         {"events": (FLUSH, ERROR, CUT, RESTART, CUT)},
         {"cause": replace(LOSS, lost="9-12")},
         {"cause": stale_read(12)},
+        {"cause": replace(stale_read(12), checker="integrity")},
         {"cause": replace(LOSS, checker="copies", lost="")},
         {"cause": replace(LOSS, checker="servers", clause="crash", lost="")},
         {"cause": replace(OUTAGE, uncertainty=Uncertainty.UNTESTED)},
@@ -128,3 +132,10 @@ def test_each_signature_is_complete_and_documented():
         assert [plugins.load(Fault, fault) for event in signature.events for fault in event.faults], name
         assert [re.compile(event.log) for event in signature.events if event.log], name
         assert f"`{name}`" in page
+
+
+def test_a_derived_system_inherits_known_issues(tmp_path):
+    error = "n1 # Can't persist AOF for fsync error when the AOF fsync policy is 'always'"
+    events = (FLUSH, error, CUT, "n1 # Bad file format reading the append only file")
+    issue = recognize(tmp_path, events, OUTAGE, ValkeySystem, {"appendfsync": "always"})
+    assert issue == "redis-log-trusted-after-a-failed-flush"

@@ -85,3 +85,30 @@ def test_the_group_says_why_it_has_not_started_a_server(monkeypatch: pytest.Monk
         return reasons
 
     assert asyncio.run(scenario()) == ["", "n2 is waiting for a copy of the data of n1"]
+
+
+def test_a_replaced_primary_is_examined_before_it_is_cloned(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("harness.api.replica_group.require_methods", lambda *_: None)
+    servers = {name: AsyncMock(api.ReplicatedServer) for name in ("n1", "n2")}
+    events: asyncio.Queue[str] = asyncio.Queue()
+    for name, server in servers.items():
+        server.machine = AsyncMock(stopped=AsyncMock(return_value=False))
+        server.machine.name = name
+        server.machine.start.return_value = AsyncMock(returncode=None, wait=asyncio.Event().wait)
+        server.position.return_value = 0
+        server.start.return_value.returncode = None
+        server.clone.side_effect = lambda primary: events.put_nowait("clone")
+
+    async def scenario() -> list[str]:
+        contract = api.contract_for(api.Mode.ASYNC, tuple(servers), failover=api.Failover.MANUAL)
+        group = api.ReplicaGroup(servers.values(), contract)
+        group.before_clone = events.put
+        for name in servers:
+            await group.start(name)
+        await group.form()
+        await group.promote("n2")
+        order = [await asyncio.wait_for(events.get(), 60) for _ in range(2)]
+        await group.disconnect()
+        return order
+
+    assert asyncio.run(scenario()) == ["n1", "clone"]

@@ -376,6 +376,7 @@ def test_a_tolerated_crash_passes_but_is_counted_and_kept(tmp_path: Path, comman
     assert next(iter(attempts.made)).is_dir()
     assert "1 run with a tolerated crash" in batch_output.summary_line(result)
     assert "1 run with a tolerated crash" in batch_report.render(result, None, ())
+    assert not result.warnings
 
 
 @hypothesis.settings(deadline=None)

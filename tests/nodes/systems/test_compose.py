@@ -366,7 +366,7 @@ def test_after_one_failover_all_other_scenarios_may_start():
     [(Guarantee.NO_LOSS, ("durability",)), (Guarantee.READS_LAST, ("durability", "dirty-read"))],
 )
 def test_a_deployment_is_checked_only_for_its_guarantee(guarantee, checkers):
-    assert assembly.system(deployment()).choose_checkers(guarantee) == checkers
+    assert assembly.system(deployment()).choose_checkers(guarantee) == (*checkers, "integrity")
 
 
 @pytest.mark.parametrize(

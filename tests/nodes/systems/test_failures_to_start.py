@@ -20,6 +20,7 @@ from nodes.systems.mirror.system import MirrorSystem
 from nodes.systems.mysql.client import MySQLClient
 from nodes.systems.mysql.galera import GaleraSystem
 from nodes.systems.nats import NatsClient
+from nodes.systems.postgresql.system import PostgresSystem
 from nodes.systems.zookeeper import ZooKeeperClient
 
 
@@ -190,3 +191,15 @@ def test_a_client_that_cannot_connect_says_why(connect):
         message = asyncio.run(asyncio.wait_for(main(closed.getsockname()[1]), 60))
     assert message.startswith("cannot connect to n1: ")
     assert "refused" in message
+
+
+@pytest.mark.parametrize(
+    ("line", "intended"),
+    [
+        ('PANIC:  could not fdatasync file "000000010000000000000009": Input/output error', True),
+        ('PANIC:  could not write to file "pg_wal/xlogtemp.22": No space left on device', True),
+        ("PANIC:  could not locate a valid checkpoint record", False),
+    ],
+)
+def test_postgresql_intends_only_the_panic_after_a_disk_error(line, intended):
+    assert any(re.search(pattern, line) for pattern in PostgresSystem.intended_exits) is intended

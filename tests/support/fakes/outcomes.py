@@ -47,7 +47,11 @@ _SHORTAGE = _diagnosed(Verdict.INCONCLUSIVE, "servers", "host-shortage")
 _TOLERATED = _diagnosed(Verdict.PASSED, "servers", "tolerated-crash")
 _VIOLATION = result_of("durability", "wrong", [violation("wrong")])
 _LOST = {"lost": 500, "permitted": 0, "forbidden": 0}
-_EXIT = {"state": RunState(unexpected_exits=(UnexpectedExit(node="n1", process="db", at_ns=1, status=-11),))}
+_EXIT = {
+    "state": RunState(
+        unexpected_exits=(UnexpectedExit(node="n1", process="db", at_ns=1, status=-11, crashed_by="SIGSEGV"),)
+    )
+}
 _SETUP = {"error": "the machines did not start", "setup_failed": True}
 _LOSS_KEY = "inconclusive/durability/unproved-loss"
 

@@ -187,6 +187,7 @@ def test_a_copy_on_another_node_does_not_replace_a_required_one() -> None:
 def test_damaged_files_in_a_replay_are_a_violation() -> None:
     inspections = {"n2": Inspection(by="check", damage=("the index is corrupt",))}
     assert check(original(), SAFE, [1], inspections=inspections).verdict is Verdict.FAILED
+    assert check(original(), SAFE, [], None, inspections=inspections).verdict is Verdict.FAILED
 
 
 def test_a_write_that_a_replay_lost_is_not_said_to_have_been_on_enough_disks() -> None:

@@ -1,0 +1,107 @@
+"""Has the database's own tool check the files of a node, at the end of a run and before the node is rebuilt.
+
+The results are recorded in `run.state`, and the checker `integrity` evaluates them. A check that cannot run does
+not change the verdict. Reports show the reason as a note.
+"""
+
+import asyncio
+from functools import partial
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from harness import files
+from harness.api import Effect, Machine, NodeError, ReplicaGroup
+from harness.api.interfaces import ColdStandby, Corruption, Diagnostics, Inspection
+from harness.api.machine import LOG_CUT
+from harness.record.run_directory import LOGS
+from harness.run.context import RunContext
+
+CHECK_S = 30.0
+"""How long the check of one node may take."""
+
+DAMAGE_LINES = 10
+"""The number of output lines to keep when a check finds damage."""
+
+_BREAKS_READS = (Effect.MEMORY_LOST, Effect.DISK_LOST, Effect.DISK_FAILED)
+
+
+async def inspect_at_end(run: RunContext, node: str) -> None:
+    """Check the files of a node after its final reads."""
+    state = run.state
+    earlier = state.inspections.get(node)
+    if earlier and earlier.damage:  # the final reads are being repeated
+        return
+    try:
+        inspection = await _inspect(run, node)
+    except NodeError as error:
+        _note_unchecked(run, node, error)
+        return
+    state.unchecked_files = {whose: why for whose, why in state.unchecked_files.items() if whose != node}
+    if inspection:
+        state.inspections = dict(sorted({**state.inspections, node: inspection}.items()))
+
+
+def watch_clones(run: RunContext) -> None:
+    """If the adapter has a `ReplicaGroup`, examine each node before the group replaces its data."""
+    if group := ReplicaGroup.of(run.system):
+        group.before_clone = partial(examine_before_rebuild, run, refused=False)
+
+
+async def examine_before_rebuild(run: RunContext, node: str, *, refused: bool) -> None:
+    """Save the log files of a node, and check its files. `refused` means that its server refused to work."""
+    state = run.state
+    at_ns = run.clock.now_ns()
+    await fetch_log_files(run, run.cluster.machines[node], suffix=f".until-{at_ns / 1e9:.3f}s")
+    if isinstance(run.system, ColdStandby):  # the copy is not consistent until it has been opened
+        return
+    try:
+        inspection = await _inspect(run, node)
+    except NodeError as error:
+        # Most failovers rebuild a healthy node, and most checks need a running server.
+        if refused or any(server_exit.node == node for server_exit in state.unexpected_exits):
+            _note_unchecked(run, f"{node} before its rebuild", error)
+        return
+    if inspection and inspection.damage:
+        corruption = Corruption(node=node, at_ns=at_ns, by=inspection.by, lines=inspection.damage)
+        state.erased_corruption += (corruption,)
+
+
+async def fetch_log_files(run: RunContext, machine: Machine, suffix: str = "") -> None:
+    """Copy `Diagnostics.log_files` from a machine. If a copy fails, the file `<name>.missing` says why."""
+    paths = run.system.log_files(machine) if isinstance(run.system, Diagnostics) else ()
+    for path in paths:
+        copy = run.directory / LOGS / machine.name / f"{Path(path).name}{suffix}"
+        try:
+            if await machine.exists(path):
+                await machine.get(path, files.claim(copy))
+        except NodeError as error:
+            run.fail_observer("logs", f"{path} of {machine.name} was not fetched", error)
+            missing = copy.with_name(f"{copy.name}.missing")
+            files.write(missing, f"{LOG_CUT}: {error}\n".encode())
+
+
+async def _inspect(run: RunContext, node: str) -> Inspection | None:
+    """Return the masked result of the check, or None if the system has no check. Raises NodeError."""
+    if not isinstance(run.system, Diagnostics):
+        return None
+    began_ns = run.clock.now_ns()
+    limit_s = CHECK_S + run.patience_s
+    try:
+        async with asyncio.timeout(limit_s):
+            inspection = await run.system.inspect(node)
+    except TimeoutError as error:
+        raise NodeError(f"the check did not finish within {limit_s:g} s") from error
+    if inspection is None:
+        return None
+    for fault in run.injections.injections:
+        was_active = fault.until_ns is None or fault.until_ns > began_ns
+        if inspection.damage and was_active and node in fault.targets and fault.has_effect(*_BREAKS_READS):
+            raise NodeError(
+                f"{fault.fault} was active during the check, which reported: {inspection.damage[0]}"
+            )
+    return replace(inspection, damage=tuple(map(run.mask.text, inspection.damage[:DAMAGE_LINES])))
+
+
+def _note_unchecked(run: RunContext, whose: str, error: NodeError) -> None:
+    run.state.unchecked_files = {**run.state.unchecked_files, whose: run.mask.text(str(error))}

@@ -30,8 +30,8 @@ export HYPOTHESIS_STORAGE_DIRECTORY := $(CACHES)/hypothesis
 export PYTEST_ADDOPTS += -o cache_dir=$(CACHES)/pytest
 endif
 
-.PHONY: help verify matrix vm nightly-vm fuzz install test lint coverage test-system test-long test-newest test-plan \
-	test-vagrantfile test-vm test-planted-bugs test-known-bad databases soak docs dist constraints clean
+.PHONY: help verify matrix vm nightly-vm fuzz install test lint coverage compare test-system test-long test-newest \
+	test-plan test-vagrantfile test-vm test-planted-bugs test-known-bad databases soak docs dist constraints clean
 
 ##@ Use Acked
 
@@ -76,6 +76,10 @@ lint: install-lint ## Run ruff, import-linter and mypy
 coverage: install-coverage ## Show which lines the quick tests execute
 	@.ci/as-user build mkdir -p build
 	$(RUN) $(PYTEST) --target test --cov --cov-report=term --cov-report=html $(PYTEST_ARGS)
+
+# ARGS="main --part P" selects the old commit and one part.
+compare: install ## Compare the behavior of the working tree with that of a commit
+	$(RUN) tests.support.compare $(or $(ARGS),HEAD)
 
 test-system: install-test-system ## Run the slow tests, with servers and a browser
 	@.ci/host test-system

@@ -17,7 +17,7 @@ import asyncio
 import enum
 import itertools
 from collections.abc import Collection, Mapping, Sequence
-from typing import TYPE_CHECKING, Annotated, Any, TypeAlias
+from typing import TYPE_CHECKING, Annotated, Any, TypeAlias, assert_never
 
 import networkx as nx
 from msgspec import Meta
@@ -127,6 +127,8 @@ def cut_links(
             graph.remove_edges_from(itertools.product(targets, others))
         case Shape.ONE_WAY:
             graph.remove_edges_from(itertools.product(others, targets))
+        case _:
+            assert_never(shape)
     return frozenset(nx.non_edges(graph))
 
 

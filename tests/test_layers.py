@@ -101,7 +101,8 @@ def test_the_mirror_imports_only_fuse_and_the_framing_of_the_store() -> None:
 def test_code_sent_to_machines_imports_only_the_standard_library() -> None:
     """It runs with Python alone; of ours, all that it imports is sent along."""
     directories = {"nodes.agent"}
-    sent = {"harness.randomness", "harness.errors", "harness.interpreter", "harness.tasks"} | directories
+    sent = {f"harness.{name}" for name in ("disk_fault", "errors", "interpreter", "randomness", "tasks")}
+    sent |= directories
     found = [
         f"{module} imports {name}"
         for module in modules()

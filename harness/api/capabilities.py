@@ -16,6 +16,7 @@ from msgspec import Struct
 
 from harness.api.injection import Stall
 from harness.api.machine import ClusterConfig, Link, Process
+from harness.disk_fault import DiskFault
 
 
 @runtime_checkable
@@ -329,21 +330,6 @@ class LoggedDisk(Protocol):
 
     def report_to(self, config: ClusterConfig) -> None:
         """Use the directory and the callbacks of `config` for the processes that start from now on."""
-
-
-class DiskFault(enum.StrEnum):
-    """The faults that a disk can have. Some use the argument `amount` of `FaultyDisk.break_disk`."""
-
-    LYING_FLUSH = "lying flush"
-    """Flushes succeed but make nothing durable. The data becomes durable when the fault ends."""
-    FLUSH_ERROR = "flush error"
-    """The next flush fails with EIO, and its data is never written."""
-    FULL = "full"
-    """There is room for no more than `amount` bytes."""
-    SLOW = "slow"
-    """Each flush takes `amount` nanoseconds longer. The data is not durable until the flush has finished."""
-    VOLATILE = "write cache"
-    """A power cut also discards unflushed direct writes (O_DIRECT). This fault lasts until the next power cut."""
 
 
 class DiskProbe(Struct, frozen=True, kw_only=True):

@@ -6,7 +6,7 @@ the replication mode and the settings. A witness is a node that votes in electio
 
 import enum
 from collections.abc import Collection, Iterable
-from typing import Annotated, Literal
+from typing import Annotated, Literal, assert_never
 
 from msgspec import Meta, Struct
 from msgspec.structs import replace
@@ -320,18 +320,30 @@ class Contract(Struct, frozen=True, kw_only=True):
     @property
     def election(self) -> str:
         """A description of what the cluster needs to elect a primary."""
-        if self.failover.kind is Failover.MANUAL:
-            return "an operator: there are no automatic elections"
-        if self.failover.kind is Failover.WITNESS:
-            needs = ["two votes among the pair and its witness"]
-        else:
-            needs = [f"a majority ({self._majority} of {len(self.nodes)} nodes)"]
-        if self.mode is Mode.SEMI_SYNC:
-            needs.append(f"{self._logs_to_compare} logs, so that every write is in at least one of them")
-        if self.mode is Mode.SEMI_SYNC_MEMORY:
-            needs.append(f"the last primary, or {self._logs_to_compare} logs that no power cut has shortened")
-        if self.mode in (Mode.SYNC, Mode.HYBRID):
-            needs.append(f"a log of {' or '.join(self.copies.required_nodes)}")
+        match self.failover.kind:
+            case Failover.NONE:
+                return "nothing: there is no primary"
+            case Failover.MANUAL:
+                return "an operator: there are no automatic elections"
+            case Failover.WITNESS:
+                needs = ["two votes among the pair and its witness"]
+            case Failover.AUTOMATIC:
+                needs = [f"a majority ({self._majority} of {len(self.nodes)} nodes)"]
+            case _:
+                assert_never(self.failover.kind)
+        match self.mode:
+            case Mode.ASYNC | Mode.QUORUM:
+                pass
+            case Mode.SEMI_SYNC:
+                needs.append(f"{self._logs_to_compare} logs, so that every write is in at least one of them")
+            case Mode.SEMI_SYNC_MEMORY:
+                needs.append(
+                    f"the last primary, or {self._logs_to_compare} logs that no power cut has shortened"
+                )
+            case Mode.SYNC | Mode.HYBRID:
+                needs.append(f"a log of {' or '.join(self.copies.required_nodes)}")
+            case _:
+                assert_never(self.mode)
         if self.copies.degrades:
             needs.append("after degraded acknowledgements, a node that was in sync")
         return "; ".join(needs)
@@ -347,11 +359,17 @@ class Contract(Struct, frozen=True, kw_only=True):
         if len(members) < self._majority:
             return False
         logs = set(members).intersection(self.nodes)
-        if self.mode in (Mode.SYNC, Mode.HYBRID):
-            return not logs.isdisjoint(self.copies.required_nodes)
-        if self.mode is Mode.SEMI_SYNC_MEMORY:
-            return last in members or len(logs.difference(after_power_cut)) >= self._logs_to_compare
-        return self.mode is not Mode.SEMI_SYNC or len(logs) >= self._logs_to_compare
+        match self.mode:
+            case Mode.ASYNC | Mode.QUORUM:
+                return True
+            case Mode.SEMI_SYNC:
+                return len(logs) >= self._logs_to_compare
+            case Mode.SEMI_SYNC_MEMORY:
+                return last in members or len(logs.difference(after_power_cut)) >= self._logs_to_compare
+            case Mode.SYNC | Mode.HYBRID:
+                return not logs.isdisjoint(self.copies.required_nodes)
+            case _:
+                assert_never(self.mode)
 
     def cover_all_writes(self, logs: Collection[str]) -> bool:
         """Return whether the replicas in `logs` together have every write that had to be replicated."""
@@ -443,6 +461,8 @@ def contract_for(
             copies = 2
             permits = (Permit.HOLDERS_DISKS_LOST,)
             guarantee = f"on both disks of the pair ({', '.join(required_nodes)})"
+        case _:
+            assert_never(mode)
     if lossy_switchover:
         permits = (*permits, Permit.SWITCHOVER_SUFFIX)
     copy_rules = CopyRules(

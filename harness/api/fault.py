@@ -19,7 +19,6 @@ from harness.api.capabilities import (
     Cloggable,
     CountsDiskUse,
     CrashPoints,
-    DiskFault,
     DiskProbe,
     FaultyDisk,
     Killable,
@@ -50,6 +49,7 @@ from harness.api.options import Options
 from harness.api.planning import FuzzSpec
 from harness.api.replica_group import ReplicaGroup
 from harness.api.system import Role, System, database_pids, status_of
+from harness.disk_fault import DiskFault
 from harness.errors import HarnessError, NodeError, OperationFailed, SettingError, UsageError
 from harness.plugins import Plugin
 from harness.randomness import Draws, derive

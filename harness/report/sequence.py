@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import reduce
 from itertools import groupby
 from operator import and_, attrgetter
-from typing import Any, Final, TypeGuard, TypeVar
+from typing import Any, Final, TypeGuard, TypeVar, assert_never
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -114,6 +114,8 @@ def _response(operation: Operation, workload: Workload) -> str:
             return f"{operation.f} refused"
         case Outcome.INFO:
             return f"{operation.f} unknown"
+        case _:
+            assert_never(operation.outcome)
 
 
 def _value(operation: Operation, *, is_write: bool) -> str:

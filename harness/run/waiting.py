@@ -118,6 +118,8 @@ class RunConditions:
                 await run.traffic.wait_until_overdue(shortest_timeout_s(run.system) / 3)
             case ConditionKind.TRIGGERED:
                 await _triggered(condition.of[0], named)
+            case _:
+                raise AssertionError(f"no event is implemented for the condition {condition.kind}")
 
 
 def _injected(name: str, named: Named) -> Injection | None:

@@ -69,6 +69,7 @@ _SYSTEM_DEFAULTS: Readers = {
 }
 
 LEAST_NODES: Mapping[Mode, tuple[int, str]] = {
+    Mode.ASYNC: (1, "a primary"),
     Mode.SEMI_SYNC: (2, "a primary and a replica that confirms"),
     Mode.SEMI_SYNC_MEMORY: (2, "a primary and a replica that confirms"),
     Mode.SYNC: (2, "a primary and at least one other member of the sync set"),
@@ -291,7 +292,7 @@ def _read_fields(root: YamlNode, validator: Validator) -> Scenario:
         read = partial(_read_config, values.get("system", DEFAULT_SYSTEM), validator)
         values["config"] = validator.read(root["config"], read)
     scenario = Scenario(**{"name": "unnamed", "mode": Mode.ASYNC, **values})
-    least, why = LEAST_NODES.get(scenario.mode, (1, ""))
+    least, why = LEAST_NODES[scenario.mode]
     alone = scenario.mode is Mode.QUORUM and scenario.nodes == 1  # a single node is a valid quorum
     # The minimum does not apply if the user supplies the servers, as with the backends `external` and `compose`.
     too_few = scenario.nodes < least and not alone and not assembly.is_endpoints(scenario.backend)

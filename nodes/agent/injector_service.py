@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 from typing import Any, TypeVar, TypeVarTuple
 
+from harness.disk_fault import DiskFault
 from harness.errors import NodeError
 from harness.randomness import Draws
 from nodes.agent.injectors import clock, mapped_disk, mapper, netem
@@ -70,7 +71,7 @@ class Injectors:
 
     async def break_disk(self, key: str, fault: str, amount: int) -> None:
         """Start a disk fault. `key` identifies this injection in a later call of `heal_disk`."""
-        await self._run(lambda: self._disk.break_disk(self._machine.root(), key, fault, amount))
+        await self._run(lambda: self._disk.break_disk(self._machine.root(), key, DiskFault(fault), amount))
 
     async def heal_disk(self, key: str) -> bool:
         """End the injection `key`. Return False if an overlapping injection keeps the same fault active."""

@@ -14,7 +14,7 @@ A run has four phases:
 
 from collections import Counter
 from collections.abc import Callable, Iterator
-from typing import NamedTuple
+from typing import NamedTuple, assert_never
 
 from nodes.protocol_sim.clients import Clients
 from nodes.protocol_sim.cluster import Cluster, Process, S
@@ -312,6 +312,8 @@ class Execution:
                     self.clients.read(name)
             case Action.QUIET:
                 self._quiet_until = until
+            case _:
+                assert_never(action)
 
 
 def _state(process: Process, transition: str) -> State:

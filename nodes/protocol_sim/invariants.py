@@ -18,7 +18,7 @@ its own.
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, assert_never
 
 from nodes.backends.sim.disk import SimulatedDisk
 from nodes.backends.sim.reference_store import LogWatch
@@ -363,6 +363,8 @@ class Invariants:
                 return 2 * len(holders) > len(settings.data)
             case Mode.SYNC | Mode.HYBRID:
                 return holders.issuperset(settings.sync_set)
+            case _:
+                assert_never(settings.mode)
 
     def _check_copies(self, name: str, act: str, place: Place, primary: str | None = None) -> None:
         holders = self._holders(place, primary)

@@ -16,6 +16,7 @@ A primary is *degraded* while it acknowledges writes with fewer copies than its 
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from typing import assert_never
 
 from nodes.reference.settings import Mode, NodeSettings
 
@@ -74,6 +75,8 @@ def protected_index(settings: NodeSettings, me: str, own: int, confirmed: Mappin
             return min(own, others[more - 1]) if more else own
         case Mode.SYNC | Mode.HYBRID:
             return min([own, *(confirmed.get(name, 0) for name in settings.sync_set if name != me)])
+        case _:
+            assert_never(settings.mode)
 
 
 def degraded_index(in_sync: tuple[str, ...], me: str, own: int, confirmed: Mapping[str, int]) -> int:
@@ -111,25 +114,36 @@ def obstacle(settings: NodeSettings, granted: Mapping[str, Ballot], *, gave_up: 
     data = set(settings.data) & set(record.members)
     logs = {name for name in voters & data if granted[name].vouches}
     last = settings.primary_of(record.epoch)
-    if settings.mode is Mode.SEMI_SYNC_MEMORY and (last in voters or (gave_up and data - {last} <= voters)):
-        return None
-    if settings.mode in (Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY) and len(logs) < len(data) - settings.k:
-        wanted = (
-            "more voters" if settings.mode is Mode.SEMI_SYNC else f"{last}, the last primary, or more voters"
-        )
-        incomplete = (voters & data) - logs
-        lost = f"; {_list(incomplete)} may have lost entries in a power cut" if incomplete else ""
-        return (
-            f"waits for {wanted}: has intact logs on {_list(logs)}, "
-            f"needs {len(data) - settings.k} of {len(data)}, "
-            f"because an acknowledged write may be on only {settings.k + 1} nodes{lost}"
-        )
-    pair = set(settings.sync_set) & set(record.members)
-    if settings.mode in (Mode.SYNC, Mode.HYBRID) and pair and not logs & pair:
-        return f"waits for a vote from a synchronous node: needs one of {_list(pair)}"
+    match settings.mode:
+        case Mode.ASYNC | Mode.QUORUM:
+            pass
+        case Mode.SEMI_SYNC_MEMORY if last in voters or (gave_up and data - {last} <= voters):
+            return None
+        case Mode.SEMI_SYNC | Mode.SEMI_SYNC_MEMORY:
+            if len(logs) < len(data) - settings.k:
+                return _too_few_logs(settings, last, data=data, voters=voters, logs=logs)
+        case Mode.SYNC | Mode.HYBRID:
+            pair = set(settings.sync_set) & set(record.members)
+            if pair and not logs & pair:
+                return f"waits for a vote from a synchronous node: needs one of {_list(pair)}"
+        case _:
+            assert_never(settings.mode)
     if record.in_sync is not None and not logs.intersection(record.in_sync):
         return f"waits for a vote from a node that stayed in sync in degraded mode: {_list(record.in_sync)}"
     return None
+
+
+def _too_few_logs(
+    settings: NodeSettings, last: str, *, data: set[str], voters: set[str], logs: set[str]
+) -> str:
+    wanted = "more voters" if settings.mode is Mode.SEMI_SYNC else f"{last}, the last primary, or more voters"
+    incomplete = (voters & data) - logs
+    lost = f"; {_list(incomplete)} may have lost entries in a power cut" if incomplete else ""
+    return (
+        f"waits for {wanted}: has intact logs on {_list(logs)}, "
+        f"needs {len(data) - settings.k} of {len(data)}, "
+        f"because an acknowledged write may be on only {settings.k + 1} nodes{lost}"
+    )
 
 
 def _list(names: set[str] | tuple[str, ...]) -> str:

@@ -7,7 +7,8 @@ from unittest.mock import AsyncMock, Mock, create_autospec
 import pytest
 
 from faults import disk
-from harness.api.capabilities import DiskFault, DiskProbe, FaultyDisk
+from harness.api.capabilities import DiskProbe, FaultyDisk
+from harness.disk_fault import DiskFault
 
 
 @pytest.mark.parametrize(

@@ -34,7 +34,12 @@ from harness.verdict import Verdict, exit_code, merge
 from harness.verify import conformance
 from harness.verify.conformance import ConformanceResult
 
-_VERDICTS = {"wrong": Verdict.FAILED, "not tried": Verdict.INCONCLUSIVE}
+_VERDICTS = {
+    "ok": Verdict.PASSED,
+    "missing": Verdict.PASSED,
+    "wrong": Verdict.FAILED,
+    "not tried": Verdict.INCONCLUSIVE,
+}
 
 _MODES = ("quorum", "semi_sync", "semi_sync_memory", "sync", "hybrid", "async")
 """The replication modes to try, in order of preference."""
@@ -141,7 +146,7 @@ def check(
             last = _verify(scenario, shared, assignments)
         _show(last, display)
         checked = [*(ConformanceResult(**outcome) for outcome in methods["steps"]), last]
-    verdict = merge(_VERDICTS.get(outcome.state, Verdict.PASSED) for outcome in checked)
+    verdict = merge(_VERDICTS[outcome.state] for outcome in checked)
     result = {
         "verdict": verdict,
         "steps": [outcome._asdict() for outcome in checked],
@@ -189,7 +194,7 @@ def _call_acked(command: Sequence[str], assignments: Sequence[str], *, progress:
 
 
 def _show(outcome: ConformanceResult, display: Display) -> None:
-    state = Colored(f"{outcome.state:<10}", _VERDICTS.get(outcome.state, Verdict.PASSED))
+    state = Colored(f"{outcome.state:<10}", _VERDICTS[outcome.state])
     display.say(state, f"{outcome.step:<10} {outcome.detail}")
 
 

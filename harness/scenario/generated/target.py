@@ -54,7 +54,7 @@ def fuzz_target(
         hints = FuzzTarget(settings={BUG: bug})
     wanted = tuple(Mode(one_of(name, tuple(Mode), "--mode")) for name in modes) or hints.modes
     for mode in wanted or tuple(Mode):
-        least, why = LEAST_NODES.get(mode, (1, ""))
+        least, why = LEAST_NODES[mode]
         if nodes is not None and nodes < least:
             raise UsageError(f"--nodes {nodes}: too few for {mode}, which needs at least {least}, {why}")
     backend = backend or (scenario.SIMULATOR if assembly.can_simulate(system) else scenario.DEFAULT_BACKEND)

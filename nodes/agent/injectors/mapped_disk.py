@@ -3,7 +3,7 @@
 A fault is injected by replacing the device-mapper table. A power cut ends all faults. Flushed data survives a
 power cut, unless it was written during the fault `lying flush`.
 
-The faults are the values of `harness.api.capabilities.DiskFault`, and are implemented as follows:
+The faults are the values of `DiskFault`, and are implemented as follows:
 
 - `slow` delays the writes outside ext4's journal by `amount` nanoseconds. Overlapping delays add up.
 - `full` allocates a filler file, so that `amount` bytes stay free. The smallest amount applies.
@@ -25,8 +25,9 @@ import time
 from collections import Counter
 from contextlib import AbstractContextManager, closing, suppress
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, assert_never
 
+from harness.disk_fault import DiskFault
 from harness.errors import NodeError
 from harness.randomness import Draws
 from nodes.agent.injectors import flush_errors, mapper, own_files, write_cache
@@ -53,14 +54,14 @@ FAILED_WRITES = "failed writes"
 
 _MERGE_S = 60.0
 
-SHARED = frozenset({"slow", "full"})
+SHARED = frozenset({DiskFault.SLOW, DiskFault.FULL})
 """The faults that may overlap with another injection of the same fault. No other faults may overlap."""
 
 
 class ActiveFault(NamedTuple):
     """An active fault. `before` is the initial value of the kernel counter that measures the fault's effect."""
 
-    fault: str
+    fault: DiskFault
     amount: int
     before: int = 0
     watch: FlushErrorWatch | None = None
@@ -96,7 +97,7 @@ class MappedDisk:
         return f"mkdir -p {shlex.quote(str(self.directory))}\n{mount}"
 
     def stall(self) -> str | None:
-        if self._faults() - {"full"}:
+        if self._faults() - {DiskFault.FULL}:
             return None  # another fault is using the device-mapper table
         writes = not mapper.needs_flushes(str(mapper.PATH))
         if not self._stalling:
@@ -148,29 +149,31 @@ class MappedDisk:
         self._reset()
         mapper.remove()
 
-    def break_disk(self, root: Path, key: str, fault: str, amount: int) -> None:
+    def break_disk(self, root: Path, key: str, fault: DiskFault, amount: int) -> None:
         """Inject a fault under the name `key`. `root` is the machine's root directory. Raises NodeError."""
         conflicting = self._faults() - ({fault} & SHARED)
         if conflicting:
             raise NodeError(
-                f"a disk with the fault {min(conflicting)!r} cannot have {fault!r} at the same time"
+                f"a disk with the fault '{min(conflicting)}' cannot have '{fault}' at the same time"
             )
         directory = f"{root}{self.directory}"
         active = ActiveFault(fault, amount)
         match fault:
-            case "full":
-                if "full" not in self._faults():
+            case DiskFault.FULL:
+                if DiskFault.FULL not in self._faults():
                     flush_errors.begin(errno.ENOSPC)
-            case "slow":
+            case DiskFault.SLOW:
                 active = active._replace(before=mapper.flushes(self._device))
-            case "write cache":
+            case DiskFault.VOLATILE:
                 self._cache.begin(self._sectors)
-            case "lying flush":
+            case DiskFault.LYING_FLUSH:
                 mapper.exchange(mapper.lying(self._device, self._sectors, self._memory.make()))
                 active = active._replace(before=_snapshot_sectors())
-            case "flush error":
+            case DiskFault.FLUSH_ERROR:
                 healthy = mapper.linear(self._device, self._sectors)
                 active = active._replace(watch=FlushErrorWatch(healthy, directory))
+            case _:
+                assert_never(fault)
         self._active[key] = active
         self._apply(directory)
         if active.watch is not None:
@@ -183,9 +186,9 @@ class MappedDisk:
             return True
         self._save_counts(active)
         was_last = active.fault not in self._faults()
-        if was_last and active.fault == "lying flush":
+        if was_last and active.fault == DiskFault.LYING_FLUSH:
             self._merge_snapshot()
-        if was_last and active.fault == "full":
+        if was_last and active.fault == DiskFault.FULL:
             flush_errors.end(errno.ENOSPC)
         self._apply(f"{root}{self.directory}")
         return was_last
@@ -202,15 +205,15 @@ class MappedDisk:
     def probe(self, root: Path) -> dict[str, Any]:
         """Test the disk with a write and a flush. The test is skipped while the fault `flush error` is active."""
         faults = self._faults()
-        durable = "lying flush" not in faults
-        if "flush error" in faults:
+        durable = DiskFault.LYING_FLUSH not in faults
+        if DiskFault.FLUSH_ERROR in faults:
             return {"error": "", "full": False, "took_ns": 0, "durable": durable}
         return {**own_files.probe(Path(f"{root}{self.directory}")), "durable": durable}
 
-    def _faults(self) -> set[str]:
+    def _faults(self) -> set[DiskFault]:
         return {injection.fault for injection in self._active.values()}
 
-    def _amounts(self, fault: str) -> list[int]:
+    def _amounts(self, fault: DiskFault) -> list[int]:
         return [injection.amount for injection in self._active.values() if injection.fault == fault]
 
     def _connect(self) -> None:
@@ -226,15 +229,15 @@ class MappedDisk:
     def _apply(self, directory: str) -> None:
         """Load the table and resize the filler file as the active faults require."""
         faults = self._faults()
-        slow_ns = sum(self._amounts("slow"))
-        if "flush error" in faults:
+        slow_ns = sum(self._amounts(DiskFault.SLOW))
+        if DiskFault.FLUSH_ERROR in faults:
             mapper.exchange(mapper.failing(self._device, self._sectors, self._journal))
         elif slow_ns:
             delay_ms = max(1, slow_ns // 1_000_000)
             mapper.exchange(mapper.slow(self._device, self._sectors, self._journal, delay_ms))
-        elif not faults & {"lying flush", "write cache"}:
+        elif not faults & {DiskFault.LYING_FLUSH, DiskFault.VOLATILE}:
             mapper.exchange(mapper.linear(self._device, self._sectors))
-        own_files.fill(Path(directory), min(self._amounts("full"), default=None))
+        own_files.fill(Path(directory), min(self._amounts(DiskFault.FULL), default=None))
 
     def _merge_snapshot(self) -> None:
         """Write the data that the fault `lying flush` kept in memory to the device."""
@@ -253,7 +256,7 @@ class MappedDisk:
         """End all faults. The file system must not be mounted."""
         for active in self._active.values():
             self._save_counts(active)
-        if "full" in self._faults():
+        if DiskFault.FULL in self._faults():
             flush_errors.end(errno.ENOSPC)
         self._active.clear()
         self._cache.forget(self._sectors)
@@ -270,13 +273,19 @@ class MappedDisk:
     def _count(self, active: ActiveFault) -> int:
         """Return how often an active fault has had an effect."""
         match active.fault:
-            case "lying flush":
+            case DiskFault.LYING_FLUSH:
                 return max(0, _snapshot_sectors() - active.before)
-            case "slow":
+            case DiskFault.SLOW:
                 return mapper.flushes(self._device) - active.before
-            case "full":
+            case DiskFault.FULL:
                 return flush_errors.count(errno.ENOSPC, without=(os.getpid(), *_threads()))
-        return active.watch.failed_flushes if active.watch is not None else 0
+            case DiskFault.FLUSH_ERROR:
+                assert active.watch is not None, "`break_disk` watches each flush error"
+                return active.watch.failed_flushes
+            case DiskFault.VOLATILE:
+                return 0
+            case _:
+                assert_never(active.fault)
 
 
 def flush(directory: Path) -> None:

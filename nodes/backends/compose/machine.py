@@ -18,8 +18,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from harness.api import MissingError, NodeError, together
-from harness.api.capabilities import DiskFault
 from harness.api.machine import ClusterConfig
+from harness.disk_fault import DiskFault
 from harness.tasks import run_to_completion
 from nodes.agent.linux import kernel, procfs
 from nodes.agent.linux.disk import Ext4Disk

@@ -23,7 +23,8 @@ from pathlib import Path
 from typing import Any
 
 from harness import interpreter
-from harness.api.capabilities import DiskFault, DiskProbe, PowerControl
+from harness.api.capabilities import DiskProbe, PowerControl
+from harness.disk_fault import DiskFault
 from harness.errors import HarnessError, NodeError
 from harness.randomness import Draws
 from nodes.agent.injectors import mapper, own_files
@@ -60,7 +61,7 @@ class FuseDisk(Ext4Disk):
 
     def stall(self) -> str:
         """Stall all flushes, and return a description of the side effects for the user."""
-        self._ask("begin", STALLED, STALLED, 0)
+        self._ask("stall")
         return (
             "While a flush is stalled on a local disk, direct writes wait too, and buffered writes may wait"
         )

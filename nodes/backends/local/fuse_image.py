@@ -25,18 +25,13 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from enum import Enum, auto
 from pathlib import Path
-from typing import NamedTuple, NoReturn
+from typing import NamedTuple, NoReturn, assert_never
 
+from harness.disk_fault import DiskFault
 from nodes.agent.linux import kernel, procfs
 from nodes.agent.linux.extents import BLOCK
 from nodes.backends.local.block_log import BlockLog, allocated_offsets
 
-_ERROR = "flush error"
-_FULL = "full"
-_LYING = "lying flush"
-_SLOW = "slow"
-_VOLATILE = "write cache"
-"""The values of `harness.api.capabilities.DiskFault`, repeated here because importing that module is slow."""
 STALLED = "stalled"
 
 _FULL_BLOCKS_ONLY_S = 1.0
@@ -233,19 +228,33 @@ class FaultyImage:
         """Record the inode, offset and length of each file extent. Call this before injecting a flush error."""
         self._extents = extents
 
-    def begin(self, key: str, fault: str, amount: int) -> None:
-        """Start a fault, unless the power is being cut. For a slow disk, `amount` is the delay in nanoseconds."""
+    def begin(self, key: str, name: str, amount: int) -> None:
+        """Start the `DiskFault` with this name, unless the power is being cut."""
+        fault = DiskFault(name)
         if self._powered_off:
             return
         self._count()
-        if fault in (_SLOW, _LYING):
-            self._effect_counts[fault] += self._calls.flushing
-        if fault == _ERROR:
-            self._flush_error.arm(time.monotonic())
-        if fault == STALLED:
-            self._released = False
-            self._free_flushes = 0
+        match fault:
+            case DiskFault.SLOW | DiskFault.LYING_FLUSH:
+                self._effect_counts[fault] += self._calls.flushing
+            case DiskFault.FLUSH_ERROR:
+                self._flush_error.arm(time.monotonic())
+            case DiskFault.FULL:
+                pass  # The caller fills the file system.
+            case DiskFault.VOLATILE:
+                pass  # `lose_power` applies this fault.
+            case _:
+                assert_never(fault)
         self._active[key] = fault, amount
+
+    def stall(self) -> None:
+        """Stall all flushes until `end` is called with the key `STALLED`, unless the power is being cut."""
+        if self._powered_off:
+            return
+        self._count()
+        self._released = False
+        self._free_flushes = 0
+        self._active[STALLED] = STALLED, 0
 
     def release_earlier(self, more: int) -> int:
         """During a stall, let the flushes of what has been written finish, and `more` flushes after those.
@@ -262,10 +271,10 @@ class FaultyImage:
         """End the fault with this key, and return the fault's name."""
         self._count()
         fault, _ = self._active.pop(key, (None, 0))
-        if not self.amounts(_ERROR):
+        if not self.amounts(DiskFault.FLUSH_ERROR):
             self._flush_error.disarm()
             self._count_unconfirmed_error()
-        if fault == _LYING and not self.amounts(_LYING):
+        if fault == DiskFault.LYING_FLUSH and not self.amounts(DiskFault.LYING_FLUSH):
             self._make_durable()
         self.lock.notify_all()
         return fault
@@ -291,8 +300,10 @@ class FaultyImage:
         """End all faults, and return whether flushes were slow, stalled or lying. Later writes are not durable."""
         self._count()
         self._count_unconfirmed_error()
-        stalled = bool(self.amounts(_SLOW) or self.amounts(STALLED) or self.amounts(_LYING))
-        if not stalled and not self._powered_off and not self.amounts(_VOLATILE):
+        stalled = bool(
+            self.amounts(DiskFault.SLOW) or self.amounts(STALLED) or self.amounts(DiskFault.LYING_FLUSH)
+        )
+        if not stalled and not self._powered_off and not self.amounts(DiskFault.VOLATILE):
             self._make_durable()
         self._active.clear()
         self._powered_off = True
@@ -335,7 +346,7 @@ class FaultyImage:
         # ext4 flushes again after writing a journal commit block. Do not apply the delay to that second flush.
         if len(self._old_blocks) > 1 or any(at not in self._journal for at in self._old_blocks):
             begun_s = time.monotonic()
-            while (left_s := begun_s + sum(self.amounts(_SLOW)) / 1e9 - time.monotonic()) > 0:
+            while (left_s := begun_s + sum(self.amounts(DiskFault.SLOW)) / 1e9 - time.monotonic()) > 0:
                 self.lock.wait(left_s)
         self.lock.wait_for(lambda: not self.amounts(STALLED) or self._released or self._free_flushes)
         if self._free_flushes and not self._released:
@@ -344,7 +355,7 @@ class FaultyImage:
             for offset in lost:
                 os.pwrite(self._image, self._old_blocks.pop(offset), offset)
             self._refuse(lost)
-        if not self._powered_off and not self.amounts(_LYING):
+        if not self._powered_off and not self.amounts(DiskFault.LYING_FLUSH):
             self._make_durable()
 
     def _make_durable(self) -> None:
@@ -357,14 +368,14 @@ class FaultyImage:
         before = self._calls
         now = self._counter.read() if self._counter else Calls()
         self._calls = now
-        for fault in {fault for fault, _ in self._active.values()} - {_ERROR}:
-            if fault == _FULL:
+        for fault in {fault for fault, _ in self._active.values()} - {DiskFault.FLUSH_ERROR}:
+            if fault == DiskFault.FULL:
                 self._effect_counts[fault] += now.no_space - before.no_space
             else:
                 self._effect_counts[fault] += now.begun - before.begun
         received_eio = now.io_errors > before.io_errors or now.failed_flushes > before.failed_flushes
         if received_eio and self._flush_error.note_eio():
-            self._effect_counts[_ERROR] += 1
+            self._effect_counts[DiskFault.FLUSH_ERROR] += 1
             self._unconfirmed_error = False
 
     def _count_unconfirmed_error(self) -> None:
@@ -374,7 +385,7 @@ class FaultyImage:
         may also be killed before its flush returns.
         """
         if self._unconfirmed_error:
-            self._effect_counts[_ERROR] += 1
+            self._effect_counts[DiskFault.FLUSH_ERROR] += 1
             self._unconfirmed_error = False
 
     def _refuse(self, blocks: Iterable[int]) -> NoReturn:

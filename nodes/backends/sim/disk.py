@@ -16,7 +16,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from harness.api.capabilities import DiskFault
+from harness.disk_fault import DiskFault
 from nodes.backends.sim.disk_files import Choices, Directory, DirectoryTree, File, Ranges, failure
 
 DurabilityWatcher = Callable[[str, Ranges], None]

@@ -6,10 +6,12 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
+from typing import assert_never
 
 from msgspec.structs import replace
 
-from harness.api.capabilities import DiskFault, DiskProbe
+from harness.api.capabilities import DiskProbe
+from harness.disk_fault import DiskFault
 from nodes.agent import recent_records
 from nodes.backends.sim.disk import SimulatedDisk
 from nodes.backends.sim.disk_files import File
@@ -30,14 +32,20 @@ class SimulatedDiskFaults:
         self._probes = 0
 
     async def break_disk(self, key: str, fault: DiskFault, *, amount: int = 0) -> None:
-        if fault is DiskFault.FULL:
-            self._remove_probe()  # a power cut may have restored the file, whose space the next probe would reuse
-            amount += self.disk.used_bytes
+        match fault:
+            case DiskFault.FULL:
+                self._remove_probe()  # a power cut may have restored it, and the next probe would reuse its space
+                amount += self.disk.used_bytes
+            case DiskFault.FLUSH_ERROR:
+                self.disk.faults.sync_error = True
+            case DiskFault.SLOW | DiskFault.LYING_FLUSH:
+                pass  # `_set_lasting` applies these faults.
+            case DiskFault.VOLATILE:
+                pass  # A simulated disk has no direct writes.
+            case _:
+                assert_never(fault)
         self._active[key] = fault, amount
-        if fault is DiskFault.FLUSH_ERROR:
-            self.disk.faults.sync_error = True
-        else:
-            self._set_lasting()
+        self._set_lasting()
 
     async def heal_disk(self, key: str) -> bool:
         """End one injection. Return False if another injection of the same fault is still active."""

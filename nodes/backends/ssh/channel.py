@@ -42,7 +42,7 @@ MAX_LOGINS = 16
 
 _SENT = (
     *("harness/__init__.py", "harness/randomness.py", "harness/errors.py", "harness/tasks.py"),
-    "harness/interpreter.py",
+    *("harness/interpreter.py", "harness/disk_fault.py"),
     *("nodes/__init__.py", "nodes/agent/linux", "nodes/agent", "nodes/agent/injectors"),
 )
 _SUDO_PROMPT = b"acked%sudo-password:"

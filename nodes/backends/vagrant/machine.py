@@ -12,8 +12,9 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from harness.api.capabilities import Activity, ClockReading, DiskFault, DiskProbe, FaultyDisk, StallsFlushes
+from harness.api.capabilities import Activity, ClockReading, DiskProbe, FaultyDisk, StallsFlushes
 from harness.api.machine import ClusterConfig
+from harness.disk_fault import DiskFault
 from harness.errors import NodeError, UsageError
 from nodes.agent.host import MachineFacts, MachineSpec
 from nodes.agent.injectors.mapped_disk import FAILED_WRITES

@@ -212,7 +212,7 @@ class PostgresSystem(BackedUpSystem[PostgresServer]):
     refusal = REFUSAL
     intended_exits = (INTENDED_PANIC,)
     corruption_messages = server_messages.POSTGRESQL_CORRUPTION
-    modes = tuple(mode for mode in api.Mode if mode is not api.Mode.HYBRID)
+    modes = (api.Mode.ASYNC, api.Mode.SEMI_SYNC, api.Mode.SEMI_SYNC_MEMORY, api.Mode.SYNC, api.Mode.QUORUM)
 
     def __init__(self, config: api.SystemConfig) -> None:
         super().__init__(config)

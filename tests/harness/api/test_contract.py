@@ -1,6 +1,7 @@
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from harness.api.contract import Failover, Mode, Permit, Reads, Visibility, contract_for
 
@@ -106,3 +107,9 @@ def test_only_a_storage_fault_that_is_not_tolerated_permits_losses():
     contract = contract_for(Mode.QUORUM, NODES).with_storage(flushed_survives_restart=True)
     assert Permit.STORAGE_FAULT not in contract.permits
     assert Permit.STORAGE_FAULT in contract.with_storage(tolerates_erasure=False).permits
+
+
+def test_a_mode_without_an_election_rule_elects_nobody():
+    contract = replace(contract_for(Mode.SEMI_SYNC, NODES), mode="remote_apply")
+    with pytest.raises(AssertionError, match="remote_apply"):
+        contract.elects(NODES[:3])

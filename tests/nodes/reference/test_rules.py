@@ -154,3 +154,9 @@ def test_five_nodes_with_one_confirmation_need_four_logs() -> None:
 def test_inconsistent_settings_are_refused(changes: dict[str, object], message: str) -> None:
     with pytest.raises(ValueError, match=message):
         settings_of(3, **changes)  # type: ignore[arg-type]
+
+
+def test_a_mode_without_an_election_rule_wins_no_election() -> None:
+    settings = settings_of(5, "remote_apply")
+    with pytest.raises(AssertionError, match="remote_apply"):
+        obstacle(settings, ballots(settings.names[:3], record_of(settings)))

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from unittest import mock
 
-from harness.api.capabilities import DiskFault
+from harness.disk_fault import DiskFault
 from nodes.backends.local.machine import LocalMachine
 from nodes.backends.vagrant.machine import VagrantMachine
 

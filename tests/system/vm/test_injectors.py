@@ -9,8 +9,9 @@ from typing import Any
 
 import pytest
 
-from harness.api.capabilities import DiskFault, PacketFaults
+from harness.api.capabilities import PacketFaults
 from harness.api.machine import CLIENTS, ClusterConfig
+from harness.disk_fault import DiskFault
 from harness.errors import NodeError
 from nodes.backends.vagrant.lifecycle import VirtualMachines
 from nodes.backends.vagrant.machine import VagrantCluster, VagrantMachine

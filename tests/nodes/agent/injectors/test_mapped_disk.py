@@ -24,6 +24,12 @@ def test_a_probe_of_a_full_disk_overwrites_the_filler_file(tmp_path: Path) -> No
     assert filler.read_bytes() == bytes(4096) + b"x" * (10_000 - 4096)
 
 
+def test_an_unknown_fault_is_refused(tmp_path: Path) -> None:
+    disk = MappedDisk(tmp_path, "/dev/null", 256)
+    with pytest.raises(AssertionError, match="read only"):
+        disk.break_disk(Path("/"), "key", "read only", 0)
+
+
 @pytest.mark.parametrize(("status", "ours"), [("0 8 delay 0 0 1", True), ("0 8 crypt", False)])
 def test_a_cleanup_spares_a_device_that_only_has_our_name(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, status: str, ours: bool

@@ -14,7 +14,8 @@ from faults.disk import DiskFull, DiskLoss, FlushError, FlushStall, LyingFlush, 
 from faults.power import PowerCut
 from faults.process import Kill
 from harness.api import Machine, NodeError, NodeStatus, Role
-from harness.api.capabilities import DiskFault, FaultyDisk, Killable
+from harness.api.capabilities import FaultyDisk, Killable
+from harness.disk_fault import DiskFault
 from harness.run.fault_coordinator import FaultCoordinator
 from nodes.backends.local.backend import LocalCluster
 from tests.support.backends import aio_appender

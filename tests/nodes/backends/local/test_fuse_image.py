@@ -110,7 +110,7 @@ def test_a_released_flush_includes_its_commit_block_but_no_later_write(tmp_path:
         return outcomes == [True]
 
     with disk.lock:
-        disk.begin("key", fuse_image.STALLED, 0)
+        disk.stall()
         for block, offset in ((descriptor, 2 * BLOCK), (commit, BLOCK), (commit + descriptor, 2 * BLOCK)):
             written_ns = disk.release_earlier(0)
             disk.write(commit, 3 * BLOCK)
@@ -121,8 +121,15 @@ def test_a_released_flush_includes_its_commit_block_but_no_later_write(tmp_path:
         disk.write(descriptor, 2 * BLOCK)
         assert [flush_finishes() for _ in range(3)] == [True, True, False]
         disk.release_earlier(2)
-        disk.begin("other", fuse_image.STALLED, 0)
+        disk.stall()
         assert not flush_finishes()
+
+
+def test_an_unknown_fault_is_refused() -> None:
+    disk = fuse_image.FaultyImage()
+    with pytest.raises(ValueError, match="read only"):
+        disk.begin("key", "read only", 0)
+    assert not disk.has_faults()
 
 
 def disk_with_failed_write(tmp_path: Path) -> tuple[fuse_image.FaultyImage, mock.Mock]:

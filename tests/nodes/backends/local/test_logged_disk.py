@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.api.capabilities import DiskFault
+from harness.disk_fault import DiskFault
 from nodes.agent.linux.extents import BLOCK
 from nodes.backends.local import block_log
 from nodes.backends.local.backend import LocalCluster

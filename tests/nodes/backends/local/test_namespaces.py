@@ -61,7 +61,7 @@ FAULTY = f"""
 import asyncio, sys
 from pathlib import Path
 from harness.api.machine import ClusterConfig
-from harness.api.capabilities import DiskFault
+from harness.disk_fault import DiskFault
 from nodes.backends.local.backend import LocalCluster, LocalBackend
 LocalBackend.enter()
 FAULTS = {{"flush error": 0, "full": 0, "slow": 600 * 10**9, "lying flush": 0}}

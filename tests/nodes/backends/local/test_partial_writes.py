@@ -5,7 +5,7 @@ from unittest import mock
 
 import pytest
 
-from harness.api.capabilities import DiskFault
+from harness.disk_fault import DiskFault
 from harness.randomness import Draws
 from nodes.agent.injectors.mapped_disk import MappedDisk
 from nodes.backends.local.backend import LocalCluster

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.api.capabilities import DiskFault
+from harness.disk_fault import DiskFault
 from nodes.backends.sim.disk import SimulatedDisk
 from nodes.backends.sim.disk_files import File
 from nodes.reference.files import CorruptDiskError

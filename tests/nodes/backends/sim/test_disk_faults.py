@@ -1,11 +1,14 @@
 """Each fault of the simulated disk does what it says, once or for as long as it is on, and is counted."""
 
+import asyncio
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
-from harness.api.capabilities import DiskFault
+from harness.disk_fault import DiskFault
 from nodes.backends.sim.disk import DiskView, SimulatedDisk
+from nodes.backends.sim.disk_faults import SimulatedDiskFaults
 from tests.support.sim.disk_choices import Same, Seeded
 from tests.support.sim.disk_spec import read_file
 
@@ -171,3 +174,9 @@ def test_disk_faults_belong_to_the_machine_and_stay_with_a_new_disk() -> None:
     view.open(F, create=True)
     view.sync_directory(ROOT)
     assert disk.faults.effect_counts == {DiskFault.LYING_FLUSH: 1}
+
+
+def test_an_unknown_fault_is_refused() -> None:
+    faults = SimulatedDiskFaults(ready()[0], mock.Mock())
+    with pytest.raises(AssertionError, match="read only"):
+        asyncio.run(faults.break_disk("key", "read only"))

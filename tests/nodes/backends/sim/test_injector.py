@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.api.capabilities import DiskFault
+from harness.disk_fault import DiskFault
 from harness.errors import NodeError
 from tests.support.sim.little_cluster import Little, World
 

@@ -7,8 +7,9 @@ from unittest.mock import Mock, call, create_autospec
 import pytest
 
 from faults.disk import FlushError
-from harness.api.capabilities import DiskFault, WriteCache
+from harness.api.capabilities import WriteCache
 from harness.api.machine import ClusterConfig
+from harness.disk_fault import DiskFault
 from harness.errors import NodeError
 from nodes.agent.host import HostService, MachineSpec
 from nodes.agent.injector_service import Injectors

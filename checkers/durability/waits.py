@@ -142,8 +142,8 @@ def _measure_copy(unmeasured: MeasuredCopy, sets: Sequence[_StalledSet], contrac
         return result
     relays = _relays(sets) if copy is Copy.REPLICA_MEMORY else ()
     if relays and result.measured < result.nodes:
-        behaviour = f"waits for {result.measured} of {result.nodes}, probably relayed by {listed(relays)}"
-        result = replace(result, behaviour=behaviour)
+        relayed = f"{result.measured} of {result.nodes}, probably relayed by {listed(relays)}"
+        result = replace(result, behaviour=f"waits for {relayed}", waited_for=relayed)
     # A write that waited for a replica's disk also waited for that replica to receive it.
     if copy is Copy.REPLICA_MEMORY and contract.copies.replica_storage is Medium.DISK:
         of_copy += [stall for stall in sets if stall.copy is Copy.REPLICA_DISK]
@@ -335,9 +335,11 @@ def _measure_primary(unmeasured: MeasuredCopy, sets: Sequence[_StalledSet]) -> M
             unmeasured, 0, "does NOT wait", smallest if smallest.too_few_copies else largest
         )
     if smallest.waits and len(smallest.nodes) == 1:
-        return _with_measurement(unmeasured, 1, "waits", smallest)
+        return replace(_with_measurement(unmeasured, 1, "waits", smallest), waited_for="that disk")
     if smallest.unblocked and largest.waits:
-        return _with_measurement(unmeasured, 1, "waits for that disk or one more replica's", largest)
+        disks = "that disk or one more replica's"
+        result = _with_measurement(unmeasured, 1, f"waits for {disks}", largest)
+        return replace(result, waited_for=disks, or_replica=True)
     return unmeasured
 
 
@@ -366,9 +368,12 @@ def _measure_replicas(unmeasured: MeasuredCopy, sets: Sequence[_StalledSet]) -> 
     beyond = next((stall for stall in waiting if stall.nodes.isdisjoint(named)), None)
     count = replicas - len(beyond.nodes) + 1 if beyond else len(named)
     described = _describe_replicas(count, replicas, named)
+    waited_for = listed(named) if len(named) == count else f"{count} of {replicas}"
     if len(named) != count and not _shows_any(count, replicas, sets):
-        described = f"{count} of {replicas} in the tested sets"
-    return _with_measurement(unmeasured, count, f"waits for {described}", beyond or waiting[0])
+        waited_for += " in the tested sets"
+        described = waited_for
+    result = _with_measurement(unmeasured, count, f"waits for {described}", beyond or waiting[0])
+    return replace(result, waited_for=waited_for)
 
 
 def _shows_any(count: int, replicas: int, sets: Sequence[_StalledSet]) -> bool:

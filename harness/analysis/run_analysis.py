@@ -30,6 +30,8 @@ from harness import host, plugins
 from harness.analysis import (
     checking,
     corruption,
+    crash_point_coverage,
+    fault_outcomes,
     fault_patterns,
     grouping,
     log_patterns,
@@ -41,6 +43,7 @@ from harness.analysis import (
     recognition,
     servers,
     statistics,
+    step_outcomes,
 )
 from harness.analysis.checking import detect_damaged_history, out_of_memory, run_catching_errors
 from harness.analysis.disk_log import checking as replay_checking
@@ -142,7 +145,7 @@ def unchecked_result(scenario: Scenario, state: RunState, verdict: Verdict) -> R
         guarantee=scenario.guarantee,
         backend=scenario.backend,
         nodes=scenario.nodes,
-        faults=preconditions.tally(scenario.injections if state.skipped else (), ()),
+        faults=fault_outcomes.tally(scenario.injections if state.skipped else (), ()),
         applies=not scenario.does_not_apply,
         setup_failed=setup_failed,
         version=state.version,
@@ -284,11 +287,13 @@ def _run_checks(run: RecordedRun, recording: Recording, *, killed: bool) -> RunR
     state = recording.state
     checks_before_limit = _check_before_truncation(run, recording)
     steps = scenario.steps  # the short form has no preconditions and no optional faults
-    precondition_results = tuple(dict.fromkeys(preconditions.of_steps(steps, recording.step_outcomes)))
+    precondition_results = tuple(
+        dict.fromkeys(step_outcomes.preconditions_of(steps, recording.step_outcomes))
+    )
     if scenario.crash_points_s and state:
-        precondition_results += (preconditions.of_crash_points(state.crash_points),)
+        precondition_results += (crash_point_coverage.of_crash_points(state.crash_points),)
     measured = statistics.measure(run.history, run.workload, run.injections, state)
-    optional = preconditions.optional_injections(steps, recording.step_outcomes)
+    optional = step_outcomes.optional_injections(steps, recording.step_outcomes)
     left_out = state.left_out if state else {}
     final_steps = (FINAL_CUT,) if run.state.final_cut_ns else ()
     precondition_check = preconditions.check_preconditions(
@@ -337,7 +342,7 @@ def _run_checks(run: RecordedRun, recording: Recording, *, killed: bool) -> RunR
     why = next((precondition.text for precondition in precondition_results if not precondition.applies), "")
     if why and result.verdict is Verdict.PASSED:
         result = replace(result, verdict=Verdict.INCONCLUSIVE, skipped=why, applies=False)
-    faults = preconditions.tally(scenario.injections + final_steps, run.injections, optional)
+    faults = fault_outcomes.tally(scenario.injections + final_steps, run.injections, optional)
     # Only the statistics of this expectation are used. It does not affect the verdict.
     failovers = check_expectations({"failover": "shown"}, run, ()).statistics
     result = replace(

@@ -44,6 +44,10 @@ class MeasuredCopy(Struct, frozen=True, kw_only=True):
     measured: int | None = None
     """The number of such copies that acknowledgements waited for. `behaviour` states it in words."""
     behaviour: str = "not measured"
+    waited_for: str = ""
+    """The copies that were waited for, in a few words such as "1 of 2". Release 0.7 did not record this."""
+    or_replica: bool = False
+    """Whether the disk of one more replica can stand in for the primary's disk."""
     evidence: str = ""
     """The stall counts that support the measurement, or the reason why nothing was measured."""
     samples: int = 0

@@ -70,11 +70,18 @@ DAMAGE = (Effect.DISK_DAMAGED, Effect.BIT_FLIPPED)
 UNRELIABLE_DISK = (*DAMAGE, Effect.FLUSHES_LIED)
 """After these effects, a node may refuse to use its disk."""
 
-RUN_ENDED = "the run ended before its targets were found"
-"""The `error` of an injection that had only just begun, or still waited for its trigger, when the steps ended."""
-
 BLANK_DISK = "on a blank disk"
 """The `Evidence.remark` of a heal that replaced the disk of `Evidence.node`."""
+
+
+class Omission(enum.StrEnum):
+    """Why a fault was never injected."""
+
+    RUN_ENDED = "run-ended"
+    """The injection had only just begun, or still waited for its trigger, when the steps ended."""
+    NO_SAFE_SUCCESSOR = "no-safe-successor"
+    """No replica was safe to promote, so the operator waited for the old primary."""
+    OTHER = "other"
 
 
 class Stall(Struct, frozen=True, kw_only=True):
@@ -154,6 +161,8 @@ class Injection(Struct, frozen=True, kw_only=True):
     injected: tuple[Evidence, ...] = ()
     healed: tuple[Evidence, ...] = ()
     error: str | None = None
+    omission: Omission | None = None
+    """Why the fault was never injected, if it was not. `error` states the reason in words."""
     compared: tuple[str, ...] = ()
     """The nodes whose logs Acked compared. Set only for a promotion that Acked forced at the end of the run."""
     repeats: int | None = None

@@ -42,9 +42,6 @@ from harness.history.recorder import to_builtin
 from harness.plugins import Plugin, spell_class
 from harness.tasks import together
 
-OPERATOR_WAITS = "the operator waits for"
-"""The prefix of the error message that is used when no replica is safe to promote."""
-
 STATUS_S = 3.0
 
 

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from harness import plugins
 from harness.api.contract import Guarantee
-from harness.api.injection import Injection
+from harness.api.injection import Injection, Omission
 from harness.api.progress import FlushedSample, ProgressHooks, StatusSample
 from harness.api.run_state import RunState
 from harness.api.system import System
@@ -263,8 +263,19 @@ class InjectionLog:
 
 def read_injections(path: Path) -> tuple[Injection, ...]:
     """Return the injections by time. An incomplete last line is ignored, and other damage raises DamagedError."""
-    newest = {injection.id: injection for _, injection in json_lines.read(path, Injection)}
+    newest = {injection.id: _with_omission(injection) for _, injection in json_lines.read(path, Injection)}
     return _in_time_order(newest)
+
+
+def _with_omission(injection: Injection) -> Injection:
+    """Complete a record of release 0.7, which states only in words why a fault was never injected."""
+    if injection.omission or not injection.never_injected:
+        return injection
+    if injection.error == "the run ended before its targets were found":
+        return replace(injection, omission=Omission.RUN_ENDED)
+    if "the operator waits for" in str(injection.error):
+        return replace(injection, omission=Omission.NO_SAFE_SUCCESSOR)
+    return replace(injection, omission=Omission.OTHER)
 
 
 def _in_time_order(by_id: dict[int, Injection]) -> tuple[Injection, ...]:

@@ -175,18 +175,17 @@ def _other_violation(run: RunSummary) -> Entry | None:
 
 
 def _wait(copy: MeasuredCopy) -> Entry:
-    """Return the entry for one type of copy. `copy.measured` is the number of copies that were waited for.
-
-    The last cases depend on the wording of `copy.behaviour`, which is the probe's description of that number.
-    """
+    """Return the entry for one type of copy. `copy.measured` is the number of copies that were waited for."""
     if copy.measured is None:
         return Entry("?", Verdict.INCONCLUSIVE if copy.state == "missed" else None, ("? not measured",))
     if copy.state == "broken":
         return Entry("too few!" if copy.measured else "no!", Verdict.FAILED, ("! less than guaranteed",))
     if not copy.measured:
         return Entry("no", Verdict.PASSED)
-    if copy.copy is Copy.PRIMARY_DISK and "replica" in copy.behaviour:
+    if not copy.waited_for:  # a result of release 0.7
+        return Entry(copy.behaviour, Verdict.PASSED)
+    if copy.or_replica:
         return Entry("yes+", Verdict.PASSED, ("+ or for one more replica's disk",))
     if copy.measured == copy.nodes:
         return Entry("yes" if copy.nodes == 1 else "all", Verdict.PASSED)
-    return Entry(copy.behaviour.removeprefix("waits for ").removeprefix("any "), Verdict.PASSED)
+    return Entry(copy.waited_for, Verdict.PASSED)

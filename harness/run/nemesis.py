@@ -28,7 +28,7 @@ from msgspec.structs import replace
 from harness import plugins
 from harness.api.capabilities import StopsAtTriggers, Trigger
 from harness.api.fault import Fault, World, effects_of
-from harness.api.injection import DAMAGE, RUN_ENDED, Effect, Evidence, Injection, idle
+from harness.api.injection import DAMAGE, Effect, Evidence, Injection, Omission, idle
 from harness.api.steps import ANONYMOUS, Inject
 from harness.errors import AckedError, NodeError
 from harness.history.history import Clock
@@ -36,7 +36,7 @@ from harness.masking import Mask
 from harness.randomness import Draws, derive
 from harness.record.recording import InjectionLog
 from harness.run.interrupts import Interrupted, unless
-from harness.run.targets import ResolvedTargets, Targets
+from harness.run.targets import NoSafeSuccessor, ResolvedTargets, Targets
 from harness.tasks import cancel_and_wait, refuse_stray_cancellation
 from harness.text import plural
 
@@ -224,8 +224,14 @@ class Nemesis:
                     active.heal_requested.wait(), self._find_targets(target, active, draws)
                 )
         except Interrupted:
-            why = RUN_ENDED if self._ending.is_set() else "it was healed before its targets were found"
-            self.log.record(_never_injected(planned, why))
+            if self._ending.is_set():
+                why = "the run ended before its targets were found"
+                self.log.record(_never_injected(planned, why, Omission.RUN_ENDED))
+            else:
+                self.log.record(_never_injected(planned, "it was healed before its targets were found"))
+            return None
+        except NoSafeSuccessor as error:
+            self.log.record(_never_injected(planned, f"no target: {error}", Omission.NO_SAFE_SUCCESSOR))
             return None
         except NodeError as error:
             self.log.record(_never_injected(planned, f"no target: {error}"))
@@ -366,8 +372,8 @@ def _lasts_until_healed(step: Inject, effects: tuple[Effect, ...]) -> bool:
     return Effect.SWITCHED_OVER not in effects
 
 
-def _never_injected(injection: Injection, why: str) -> Injection:
-    return replace(injection, error=why, injected=(idle(why),))
+def _never_injected(injection: Injection, why: str, omission: Omission = Omission.OTHER) -> Injection:
+    return replace(injection, error=why, omission=omission, injected=(idle(why),))
 
 
 def _without_spared(injection: Injection) -> Injection:

@@ -25,7 +25,7 @@ from msgspec.structs import replace
 from harness.api.contract import Failover
 from harness.api.replica_group import ReplicaGroup
 from harness.api.steps import LEAST_ADVANCED, MOST_ADVANCED, SUCCESSOR
-from harness.api.system import OPERATOR_WAITS, STATUS_S, NodeStatus, Role, System, primary_of
+from harness.api.system import STATUS_S, NodeStatus, Role, System, primary_of
 from harness.errors import NodeError
 from harness.randomness import Draws
 from harness.run.status import ask, describe, extremes
@@ -53,6 +53,10 @@ async def _nobody() -> Collection[str]:
 
 async def _anyone(node: str) -> bool:
     return True
+
+
+class NoSafeSuccessor(NodeError):
+    """No replica is certain to have every acknowledged write."""
 
 
 class ResolvedTargets(Struct, frozen=True, kw_only=True):
@@ -286,7 +290,7 @@ class Targets:
     async def _successor(self, draws: Draws) -> ResolvedTargets:
         """Return the replica with the longest intact log.
 
-        Raises NodeError unless enough logs are intact to guarantee that they contain every acknowledged write.
+        Raises NoSafeSuccessor unless enough logs are intact to contain every acknowledged write.
         """
         contract = self.system.contract()
         absent = {self.primary, *await self.down()}
@@ -299,7 +303,7 @@ class Targets:
         }
         if not contract.cover_all_writes(intact):
             why = f"too few replicas have an intact log ({', '.join(intact) or 'none'})"
-            raise NodeError(f"{OPERATOR_WAITS} {self.primary}, because {why}")
+            raise NoSafeSuccessor(f"the operator waits for {self.primary}, because {why}")
         if group := ReplicaGroup.of(self.system):
             await group.detach(intact)
         best = await extremes(MOST_ADVANCED, self.system, intact)

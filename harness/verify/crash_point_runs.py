@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from harness.analysis.preconditions import count_moments, of_crash_points
+from harness.analysis.crash_point_coverage import count_moments, of_crash_points
 from harness.api.capabilities import CrashPoint
 from harness.batch.records import JournalEntry
 from harness.record.batch_result import Section, TestCaseResult

@@ -169,6 +169,7 @@ def test_a_leader_may_wait_for_one_more_replica_in_place_of_its_own_disk():
         script.append(at, at=at + 10, returned=at + 310)
     own = measure(script.run()).copies[0]
     assert (own.state, own.behaviour) == ("kept", "waits for that disk or one more replica's")
+    assert own.or_replica
 
 
 @pytest.mark.parametrize(("timeout_s", "short"), [(5, True), (0.55, False)])

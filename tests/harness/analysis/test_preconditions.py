@@ -1,7 +1,8 @@
 from msgspec.structs import replace
 
-from harness.analysis.preconditions import check_preconditions, tally
-from harness.api.injection import Effect, Evidence, Injection, idle
+from harness.analysis.fault_outcomes import tally
+from harness.analysis.preconditions import check_preconditions
+from harness.api.injection import Effect, Evidence, Injection, Omission, idle
 from harness.api.run_state import RunState
 from harness.api.steps import Inject
 from harness.record.result import FaultTally
@@ -190,3 +191,15 @@ def test_an_optional_disk_failure_is_listed_only_if_no_server_ever_met_it() -> N
     full = replace(IDLE, id=1, fault="disk-full", effects=(Effect.DISK_FAILED,))
     assert tally([], [INJECTION, full], optional=(1,)).idle == ("disk-full",)
     assert tally([], [replace(INJECTION, fault="disk-full"), full], optional=(1,)).idle == ()
+
+
+def test_only_a_further_round_may_be_omitted_because_the_run_ended() -> None:
+    ended = replace(NEVER, id=1, omission=Omission.RUN_ENDED)
+    assert problems(FINISHED, INJECTION, replace(ended, repeats=0), planned=1) == []
+    assert problems(FINISHED, INJECTION, ended) == ["kill was never injected: no target"]
+    assert problems(FINISHED, INJECTION, replace(ended, repeats=0, omission=Omission.OTHER), planned=1) != []
+
+
+def test_a_promotion_without_a_safe_successor_is_not_counted_as_skipped() -> None:
+    declined = replace(NEVER, fault="promote", omission=Omission.NO_SAFE_SUCCESSOR)
+    assert tally([Inject("promote")], [declined]) == FaultTally(waited=True)

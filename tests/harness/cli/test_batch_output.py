@@ -41,6 +41,7 @@ WAITS = MeasuredCopy(
     state="kept",
     measured=1,
     behaviour="waits for any 1 of 2",
+    waited_for="1 of 2",
 )
 
 

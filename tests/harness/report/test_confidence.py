@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from harness.analysis import preconditions
+from harness.analysis import fault_outcomes
 from harness.api.checker import not_applicable, result_of
 from harness.api.injection import Evidence, Injection, idle
 from harness.api.steps import Inject
@@ -86,7 +86,7 @@ def test_faults_and_checks_that_showed_nothing_are_named():
     planned = [Inject(name, otherwise="kill") for name in ("power-cut", "pause", "slow")]
     checks = not_applicable("copies", "no reports"), result_of("durability", "")
     assert confidence.from_runs(
-        [run(faults=preconditions.tally(planned, injections), checks=checks, clients_s=4)]
+        [run(faults=fault_outcomes.tally(planned, injections), checks=checks, clients_s=4)]
     ).weaknesses == (
         "The clients worked for only 4.0 s. A bug that needs more time or data would not be found.",
         "1 fault was skipped: power-cut.",

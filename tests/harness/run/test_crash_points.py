@@ -14,7 +14,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from msgspec.structs import replace
 
-from harness.analysis.preconditions import of_crash_points
+from harness.analysis.crash_point_coverage import of_crash_points
 from harness.analysis.run_analysis import unchecked_result
 from harness.api import Mode, NodeStatus, Role, contract_for
 from harness.api.capabilities import CrashPoint, Moment, Point

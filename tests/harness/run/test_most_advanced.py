@@ -11,7 +11,7 @@ from harness.api.system import NodeStatus, Role
 from harness.errors import NodeError
 from harness.randomness import Draws
 from harness.run import targets as targets_module
-from harness.run.targets import Targets
+from harness.run.targets import NoSafeSuccessor, Targets
 from tests.support.fakes.store import StubSystem
 
 NODES = ("n1", "n2", "n3", "n4")
@@ -146,7 +146,7 @@ def test_a_half_made_copy_leaves_a_successor_only_if_the_others_suffice(
     counts: bool | None, wiped: bool
 ) -> None:
     with pytest.raises(
-        NodeError, match=r"waits for n1, because too few replicas have an intact log \(n2, n4\)"
+        NoSafeSuccessor, match=r"waits for n1, because too few replicas have an intact log \(n2, n4\)"
     ):
         successor(Mode.SEMI_SYNC, counts=counts, wiped=wiped)
     for mode in (Mode.ASYNC, Mode.QUORUM, Mode.SYNC):

@@ -1,4 +1,5 @@
 import asyncio
+import json
 from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
@@ -7,7 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from harness.api.fault import World
-from harness.api.injection import Effect, Evidence, Injection, idle
+from harness.api.injection import Effect, Evidence, Injection, Omission, idle
 from harness.api.machine import ClusterConfig
 from harness.api.progress import ProgressHooks
 from harness.api.system import NodeStatus
@@ -22,7 +23,7 @@ from harness.run import targets
 from harness.run.fault_coordinator import FaultCoordinator
 from harness.run.nemesis import Nemesis
 from harness.run.sequencer import Sequencer
-from harness.run.targets import ResolvedTargets, Suits, Targets
+from harness.run.targets import NoSafeSuccessor, ResolvedTargets, Suits, Targets
 from harness.scenario import timed_faults
 from harness.scenario.timed_faults import TimedFault
 from tests.support.fakes.store import FakeCluster, FakeSystem, KillFault
@@ -290,7 +291,44 @@ def test_a_search_for_targets_that_hangs_does_not_hold_up_the_end(tmp_path: Path
 
     (injection,) = run_schedule([(step(0, "primary"), fault)], tmp_path, steer)
     assert injection.error == "the run ended before its targets were found"
+    assert injection.omission is Omission.RUN_ENDED
     assert (fault.injected, fault.heals) == ([], 0)
+
+
+@pytest.mark.parametrize(
+    ("error", "omission"), [(NoSafeSuccessor, Omission.NO_SAFE_SUCCESSOR), (NodeError, Omission.OTHER)]
+)
+def test_the_type_of_an_error_determines_why_a_fault_was_omitted(tmp_path: Path, error, omission) -> None:
+    async def steer(fake: FakeSchedule) -> None:
+        async def refuse(*_: object) -> ResolvedTargets:
+            raise error("the operator waits for n1")
+
+        fake.targets.resolve = refuse  # type: ignore[method-assign]
+        await fake.until(lambda: bool(fake.log.injections), "the omission is recorded")
+
+    (injection,) = run_schedule([(step(0, "primary"), KillFault())], tmp_path, steer)
+    assert injection.omission is omission
+
+
+@pytest.mark.parametrize(
+    ("error", "omission"),
+    [
+        ("the run ended before its targets were found", Omission.RUN_ENDED),
+        (
+            "no target: the operator waits for n1, because too few replicas have an intact log",
+            Omission.NO_SAFE_SUCCESSOR,
+        ),
+        ("no target: no node is the primary", Omission.OTHER),
+    ],
+)
+def test_an_omission_is_read_from_a_record_that_has_only_its_sentence(
+    tmp_path: Path, error, omission
+) -> None:
+    evidence = {"what": error, "shown": False, "idle": True}
+    line = {"id": 0, "fault": "promote", "targets": [], "from_ns": 1, "error": error, "injected": [evidence]}
+    path = tmp_path / "injections.jsonl"
+    path.write_text(json.dumps(line) + "\n")
+    assert [injection.omission for injection in recording.read_injections(path)] == [omission]
 
 
 @pytest.mark.parametrize("moment", ["inject", "last"])

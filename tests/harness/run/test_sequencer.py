@@ -6,7 +6,7 @@ import contextlib
 import pytest
 from msgspec.structs import replace
 
-from harness.analysis.preconditions import of_steps
+from harness.analysis.step_outcomes import preconditions_of
 from harness.api.contract import Mode
 from harness.api.fault_scenario import heal, writes_acknowledged
 from harness.api.steps import (
@@ -50,7 +50,7 @@ PLACES = {
 
 
 def unmet(run: FakeSteps) -> list[str]:
-    return [result.text for result in of_steps(run.steps, run.outcomes) if not result.met]
+    return [result.text for result in preconditions_of(run.steps, run.outcomes) if not result.met]
 
 
 def test_each_step_begins_when_the_previous_one_has_ended() -> None:

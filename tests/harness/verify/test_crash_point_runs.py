@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from harness.analysis.preconditions import of_crash_points
+from harness.analysis.crash_point_coverage import of_crash_points
 from harness.api import Mode
 from harness.api.capabilities import CrashPoint, Point
 from harness.api.run_state import RunState

@@ -1,0 +1,42 @@
+"""Determines whether a run has tested enough crash points, and describes how many it has tested."""
+
+from collections.abc import Iterable, Sequence
+
+from harness.api.capabilities import SETUP, STARTING, CrashPoint, Point
+from harness.record.result import PreconditionResult
+
+
+def count_moments(points: Iterable[CrashPoint]) -> tuple[int, int]:
+    """Return how many moments of the points were tested, and how many they have."""
+    tested = [moment.at in point.tested for point in points for moment in point.moments]
+    return sum(tested), len(tested)
+
+
+def of_crash_points(points: Sequence[CrashPoint]) -> PreconditionResult:
+    """Return whether a search has cut the power at a crash point of a server that had finished starting.
+
+    A crash point is a file operation of a server (see `harness.run.crash_points`). Its role is `SETUP` or
+    `STARTING` if the server had not yet reported a status since its first or a later start.
+    """
+    after_setup = [point for point in points if point.role != SETUP]
+    met = any(point.tested and point.role != STARTING for point in after_setup)
+    tested, recurring = count_moments(point for point in after_setup if point.recurs)
+    share = f"{tested} of the {recurring} recurring moments"
+    if tested < recurring:
+        share = f"only {share}"
+    text = f"the power was cut at {share} just before or after a file operation"
+    tested, others = count_moments(point for point in after_setup if not point.recurs)
+    if others:
+        text += f", and at {tested} of {others} that did not recur"
+    if not points:
+        text = "the servers made no traceable file operation on their disks"
+    elif not met:
+        text += ", and never after a server had started"
+    elif not any(
+        point.at in (Point.CREATE, Point.RENAME, Point.DELETE) and point.role != STARTING
+        for point in after_setup
+    ):
+        text += (
+            "; no running server created, renamed or deleted a file, so snapshots were probably not tested"
+        )
+    return PreconditionResult(that="crash-points", met=met, text=text, applies=bool(points))

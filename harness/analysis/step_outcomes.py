@@ -1,0 +1,73 @@
+"""Reads from the log of a scenario's steps whether its preconditions were met, and which faults are optional.
+
+A *precondition* is a wait or a check without which the run cannot pass. A step inside a `repeat` has an outcome
+for each round. It must be met in every round, unless it is a check with `any_round`.
+"""
+
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
+
+from harness.api.steps import Check, Inject, Sleep, Step, Steps, injection_ids, is_precondition, walk
+from harness.record.result import PreconditionResult
+from harness.record.run_directory import STEPS_FILE
+from harness.record.step_log import WHOLE, StepOutcome, StepState
+
+
+def preconditions_of(steps: Steps, outcomes: Sequence[StepOutcome]) -> Iterator[PreconditionResult]:
+    """Yield the results of the waits and checks without which the run cannot pass, in time order.
+
+    Unless a wait has stopped the scenario, a last result says if the steps were not executed to their end.
+    """
+    required = {number: step for number, step in walk(steps) if is_precondition(step)}
+    evaluated = [outcome for outcome in outcomes if outcome.number in required]
+    met = {required[outcome.number] for outcome in evaluated if outcome.state is StepState.DONE}
+    for outcome in evaluated:
+        step = required[outcome.number]
+        result = outcome.result
+        is_met_elsewhere = _needs_one_round(step) and step in met
+        if result and outcome.state is StepState.STOPPED:
+            yield replace(result, text=f"{result.text}, so the scenario stopped at step {outcome.number}")
+        elif result and (result.met or not is_met_elsewhere):
+            yield result
+    if steps and not _has_stopped(evaluated) and (why := _why_incomplete(steps, outcomes)):
+        yield PreconditionResult(that="steps", met=False, text=why)
+
+
+def _why_incomplete(steps: Steps, outcomes: Sequence[StepOutcome]) -> str | None:
+    """Return why the log does not show that all necessary steps were executed, or None if it does."""
+    if not outcomes or outcomes[-1].number != WHOLE:
+        return f"{STEPS_FILE} does not show how the steps ended"
+    unfinished = {outcome.number for outcome in outcomes if outcome.state is StepState.UNFINISHED}
+    # A workload may run out of operations during a final sleep, as it may before the time limit.
+    in_final_sleep = isinstance(steps[-1], Sleep) and str(len(steps)) in unfinished
+    if WHOLE in unfinished and not in_final_sleep:
+        return "the clients stopped before the steps had ended"
+    required = {number: step for number, step in walk(steps) if is_precondition(step)}
+    ended = {outcome.number for outcome in outcomes if outcome.state is not StepState.UNFINISHED}
+    evaluated = {required.get(outcome.number) for outcome in outcomes if outcome.result}
+    for number, step in required.items():
+        if number not in ended:
+            return f"the run ended before step {number} had ended"
+        if _needs_one_round(step) and step not in evaluated:
+            return f"step {number} was skipped in every round"
+    return None
+
+
+def _needs_one_round(step: Step) -> bool:
+    return isinstance(step, Check) and step.any_round
+
+
+def optional_injections(steps: Steps, outcomes: Sequence[StepOutcome]) -> set[int]:
+    """Return the ids of the injections that may have no effect: optional ones, and those that a wait prevented."""
+    begun = {outcome.number for outcome in outcomes if outcome.injections}
+    skipped = {outcome.number for outcome in outcomes if outcome.state is StepState.SKIPPED}
+    ids = injection_ids(steps)
+    preventable = set(ids) if _has_stopped(outcomes) else skipped
+    prevented = preventable - begun
+    injections = ((number, step) for number, step in walk(steps) if isinstance(step, Inject))
+    return {ids[number] for number, step in injections if step.optional or number in prevented}
+
+
+def _has_stopped(outcomes: Sequence[StepOutcome]) -> bool:
+    return any(outcome.state is StepState.STOPPED for outcome in outcomes)

@@ -16,7 +16,7 @@ from pathlib import Path
 import click
 
 from tests.support.compare import differences
-from tests.support.compare.commits import check_out
+from tests.support.compare.commits import CannotCompare, check_out
 from tests.support.compare.parts import PARTS, Inputs
 
 
@@ -34,6 +34,9 @@ from tests.support.compare.parts import PARTS, Inputs
     "--complete", is_flag=True, help="Use every system, test case and recorded run, and more seeds."
 )
 @click.option(
+    "--only", default="", metavar="REGEX", help="Run only the commands with such a name, as in `redis|fuzz`."
+)
+@click.option(
     "--recorded",
     type=click.Path(exists=True, file_okay=False, resolve_path=True, path_type=Path),
     multiple=True,
@@ -48,16 +51,19 @@ def main(
     new: str | None,
     parts: tuple[str, ...],
     complete: bool,
+    only: str,
     recorded: tuple[Path, ...],
     lines: int,
 ) -> None:
     old_commit = check_out(old)
     new_commit = check_out(new)
-    inputs = Inputs(recorder=old_commit, complete=complete, recorded=recorded)
+    inputs = Inputs(recorder=old_commit, complete=complete, recorded=recorded, only=only)
     differs = False
     for part in parts or PARTS:
         old_texts = dict(PARTS[part](old_commit, inputs))
         new_texts = dict(PARTS[part](new_commit, inputs))
+        if not old_texts:
+            raise CannotCompare(f"--only {only} selects nothing in part {part}")
         changes = differences.find(old_texts, new_texts)
         for change in changes:
             print(differences.describe(change, most_lines=lines))

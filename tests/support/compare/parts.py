@@ -1,5 +1,6 @@
 """The four parts of the comparison. Each runs commands of one commit, and yields their results as named texts."""
 
+import hashlib
 import json
 import re
 import shutil
@@ -7,10 +8,11 @@ import tarfile
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from tests.support.compare.commits import CACHE, INPUTS, OUTPUT_FILE, ROOT, CannotCompare, Commit
 
+T = TypeVar("T")
 Texts = Iterator[tuple[str, str]]
 
 _ARCHIVE = ROOT / "tests/checkers/durability/recorded_losses.tar.xz"
@@ -39,6 +41,12 @@ class Inputs(NamedTuple):
     complete: bool
     recorded: Sequence[Path]
     """Directories with further recorded runs."""
+    only: str
+    """A regular expression that the name of a command or of a run must contain."""
+
+    def select(self, named: Mapping[str, T]) -> dict[str, T]:
+        """Return the items whose names are selected."""
+        return {name: item for name, item in named.items() if re.search(self.only, name)}
 
 
 def plans(commit: Commit, inputs: Inputs) -> Texts:
@@ -55,7 +63,7 @@ def plans(commit: Commit, inputs: Inputs) -> Texts:
     commands["sqlite-one-node"] = ["verify", "--system", "sqlite", "--nodes", "1"]
     for plan in (*sorted(commit.source.glob(".ci/*.yaml")), INPUTS / "nightly-databases.yaml"):
         commands[plan.stem] = ["nightly", str(plan)]
-    for name, command in commands.items():
+    for name, command in inputs.select(commands).items():
         directory = _without_runs(commit, command)
         yield from _reports(name, directory, ["batch.json"])
         if (directory / "scenarios.json").exists():
@@ -67,17 +75,33 @@ def plans(commit: Commit, inputs: Inputs) -> Texts:
 
 
 def simulations(commit: Commit, inputs: Inputs) -> Texts:
-    """Yield the journal entry of each simulated run, which has its digest and its result."""
+    """Yield the result of each simulated run, and the digests. For runs that keep files, show which differ."""
     for name, command in _simulated_batches(inputs).items():
-        for line in (_simulate(commit, command) / "journal.jsonl").read_text().splitlines():
+        batch = _simulate(commit, command)
+        digests = []
+        for line in (batch / "journal.jsonl").read_text().splitlines():
             entry = json.loads(line)
+            run_name = f"{entry['summary']['name']}, seed {entry['summary']['seed']}"
+            digests.append(f"{run_name}: {entry.pop('digest', '')}")
             del entry["started"], entry["seconds"]
-            yield f"{name}: {entry['summary']['name']}, seed {entry['summary']['seed']}", _format(entry)
+            yield f"{name}: {run_name}", _format(entry)
+        yield f"{name}: digests", "\n".join(sorted(digests))
+        for run in _runs_below(batch):
+            injections = map(json.loads, (run / "injections.jsonl").read_text().splitlines())
+            yield f"{name}: {run.name}/injections.jsonl", _format(list(injections))
+        for pattern in ("history.jsonl", "steps.jsonl", "evidence/*", "logs/*/*"):
+            paths = sorted(filter(Path.is_file, batch.rglob(pattern)))
+            hashes = [
+                f"{path.relative_to(batch)}: {hashlib.sha256(path.read_bytes()).hexdigest()}"
+                for path in paths
+            ]
+            yield f"{name}: {pattern}", "\n".join(hashes)
 
 
 def analyses(commit: Commit, inputs: Inputs) -> Texts:
     """Yield what `acked check` concludes from each recorded run."""
     runs = {f"archive/{run.name}": run for run in _archived_runs()}
+    runs = inputs.select(runs)
     for name, command in _simulated_batches(inputs).items():
         runs |= {f"{name}/{run.name}": run for run in _runs_below(_simulate(inputs.recorder, command))}
     if not inputs.complete:
@@ -131,7 +155,7 @@ def _simulated_batches(inputs: Inputs) -> dict[str, list[str]]:
     if inputs.complete:
         batches["matrix"] = verify
         batches["long-fuzz"] = [*fuzz, "--seeds", "200"]
-    return batches
+    return inputs.select(batches)
 
 
 def _with_destination(command: Sequence[str]) -> list[str]:

@@ -286,6 +286,11 @@ class Contract(Struct, frozen=True, kw_only=True):
         return self.failover.kind is not Failover.NONE
 
     @property
+    def holds_elections(self) -> bool:
+        """Whether a majority of the data nodes elects the primary, without an operator or a witness."""
+        return self.failover.kind is Failover.AUTOMATIC
+
+    @property
     def fenced(self) -> bool:
         """Whether a primary stops answering before another one takes over, as with leases."""
         return not self.reads.stale_reads and self.failover.kind is not Failover.MANUAL
@@ -296,7 +301,7 @@ class Contract(Struct, frozen=True, kw_only=True):
 
         A primary that was elected automatically may also need a majority of the nodes to keep its lease.
         """
-        elected = self.failover.kind is Failover.AUTOMATIC and self.copies.count > 1
+        elected = self.holds_elections and self.copies.count > 1
         return len(self.nodes) - max(self.copies.count, self._majority if elected else 0)
 
     @property
@@ -472,12 +477,12 @@ def contract_for(
         any_majority=any_majority,
         degrades=degrades,
     )
-    has_elections = mode is Mode.QUORUM and failover is Failover.AUTOMATIC
+    has_terms = mode is Mode.QUORUM and failover is Failover.AUTOMATIC
     return Contract(
         mode=mode,
         nodes=nodes,
         copies=copy_rules,
-        failover=FailoverRules(kind=failover, election_terms=has_elections),
+        failover=FailoverRules(kind=failover, election_terms=has_terms),
         reads=ReadRules(visibility=visibility),
         permits=(*permits, Permit.OPERATOR_PROMOTED_NON_HOLDER),
         guarantee=guarantee,

@@ -24,7 +24,7 @@ and a fault declares those that `acked verify --fault` runs in `Fault.in_matrix`
 import enum
 import random
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -43,6 +43,7 @@ from harness.api.steps import (
     Unmet,
     Wait,
 )
+from harness.errors import UsageError
 from harness.randomness import Draws
 
 THIS_FAULT = "this fault"
@@ -69,6 +70,12 @@ SOME_WRITES = 5
 NEXT_WRITE = Condition(ConditionKind.NEXT_WRITE)
 """A scenario requires this before its first fault, so that the fault meets writes that are in progress."""
 
+_RENAMED = {
+    "real": "`timing.real_database`",
+    "failover_timeout_s": "`timing.is_deployment`, or `timing.deployment_failover_s` for the duration",
+}
+"""The former members of `ScenarioTiming`, with what an adapter must use instead."""
+
 
 class Group(enum.StrEnum):
     """The headings under which reports list the fault scenarios, in order."""
@@ -92,15 +99,28 @@ class ScenarioTiming(Struct, frozen=True, kw_only=True):
     longest_timeout_s: float
     start_s: float
     """How long a node may take to start."""
-    real: bool
-    """Whether the system is a real database, which may have timeouts that its adapter does not declare."""
+    real_database: bool
+    """Whether the system may have timeouts that its adapter does not declare. This is false for the reference
+    store and other systems that can be simulated, even on real machines."""
     shortest_timeout_s: float = 0.0
     slow_backend: bool = False
     """Whether injecting a fault takes long, as on virtual machines."""
     operated: bool = False
     """Whether Acked performs maintenance as an operator would, because the system has no cluster manager."""
-    failover_timeout_s: float = 0.0
-    """If set, the system's timeouts are unknown, as in a user's deployment, but it fails over within this time."""
+    deployment_failover_s: float = 0.0
+    """The time within which a user's deployment fails over, or 0 for any other system."""
+
+    if not TYPE_CHECKING:  # mypy would otherwise accept every attribute
+
+        def __getattr__(self, name):
+            if name in _RENAMED:
+                raise UsageError(f"a fault scenario uses `timing.{name}`. Replace it with {_RENAMED[name]}.")
+            return object.__getattribute__(self, name)
+
+    @property
+    def is_deployment(self) -> bool:
+        """Whether the system is a user's deployment, whose timeouts and guarantees are unknown."""
+        return self.deployment_failover_s > 0
 
     @property
     def calm_s(self) -> float:
@@ -110,17 +130,17 @@ class ScenarioTiming(Struct, frozen=True, kw_only=True):
     @property
     def beyond_s(self) -> float:
         """A duration after which all of the system's timeouts have expired."""
-        return self.failover_timeout_s or 1.2 * self.longest_timeout_s + self.calm_s
+        return self.deployment_failover_s or 1.2 * self.longest_timeout_s + self.calm_s
 
     @property
     def alone_s(self) -> float:
         """The minimum time for which a primary must run without replicas. A wait may extend it."""
-        return self.calm_s if self.failover_timeout_s else self.beyond_s
+        return self.calm_s if self.is_deployment else self.beyond_s
 
     @property
     def bound_s(self) -> float:
         """The longest time that a step waits for an event. It is long enough for two election rounds."""
-        return self.failover_timeout_s or 2 * self.longest_timeout_s + self.calm_s
+        return self.deployment_failover_s or 2 * self.longest_timeout_s + self.calm_s
 
     @property
     def patient_s(self) -> float:
@@ -140,7 +160,7 @@ class ScenarioTiming(Struct, frozen=True, kw_only=True):
     @property
     def generous_s(self) -> float:
         """The longest time that a step waits for a condition without which the run is inconclusive."""
-        return self.bound_s if self.failover_timeout_s else self.bound_s + self.start_s / 4
+        return self.bound_s if self.is_deployment else self.bound_s + self.start_s / 4
 
     def require(self, condition: Condition, within_s: float | None = None) -> Wait:
         """Return a wait that stops the scenario if it is not met.
@@ -235,7 +255,7 @@ def without_successor(contract: Contract) -> str:
     needs_old_primary = contract.copies.required_nodes or contract.copies.count > len(others)
     if needs_old_primary and not contract.copies.degrades:
         return "a new primary cannot acknowledge writes while the old primary is down"
-    if contract.failover.kind is Failover.AUTOMATIC and not contract.elects(others):
+    if contract.holds_elections and not contract.elects(others):
         return "too few nodes remain to elect a new primary"
     return ""
 
@@ -304,7 +324,7 @@ def destroy_primary(
     erase = Inject("disk-loss", "$destroyed", name="erased")
     # The sleep keeps a late reply of the old primary from ending the wait.
     await_successor = (sleep(BRIEF_S), timing.prefer(NEXT_WRITE), heal("erased"))
-    if timing.failover_timeout_s:
+    if timing.is_deployment:
         replaced = Condition(ConditionKind.REPLACED, ("destroyed",), since="destroyed")
         if replicas_down and not timing.manual:
             replaced = Condition(ConditionKind.REPLACED_IF_SAFE, ("destroyed",), since=replicas_down)

@@ -75,7 +75,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from harness.api import Failover, Mode, Role
+from harness.api import Mode, Role
 from harness.api.capabilities import SETUP, STARTING, CrashPoint, Moment, Point
 from harness.api.runbook import POWER_CUT
 from harness.api.steps import Inject
@@ -264,15 +264,14 @@ class Search:
         self._now_s = asyncio.get_running_loop().time
         self._end_s = self._now_s() + run.scenario.crash_points_s
         contract = run.system.contract()
-        elects = contract.failover.kind is Failover.AUTOMATIC
-        voters = len(run.traced) if elects else 0
+        voters = len(run.traced) if contract.holds_elections else 0
         self._planner = Planner(run.missed_moments, voters=voters, share=run.scenario.crash_point_share)
         start_s = max(_WAIT_S, run.state.first_start_s or 0)
         self._election_s = start_s + 2 * timeouts.longest_s(run.scenario)
         """The time within which restarted nodes acknowledge a write, unless they need a node that is off."""
         self._round_size = len(run.traced)
         """The number of nodes that run in each round."""
-        if elects and contract.mode is Mode.QUORUM:
+        if contract.holds_elections and contract.mode is Mode.QUORUM:
             self._round_size -= contract.spare
         self._exits = 0
         """The number of unexpected exits before the current round."""

@@ -366,7 +366,7 @@ async def _fail_over(subject: SystemUnderTest) -> str:
     system = subject.system
     others = [node for node in subject.nodes if node != subject.killed]
     contract = system.contract()
-    if not others or (contract.failover.kind is Failover.AUTOMATIC and not contract.elects(others)):
+    if not others or (contract.holds_elections and not contract.elects(others)):
         raise _Missing("the other nodes are too few for a failover")
     if contract.failover.kind is Failover.MANUAL:
         if not isinstance(system, ManualFailover):

@@ -64,7 +64,7 @@ def _voter_crashes(timing: ScenarioTiming) -> Iterator[Step]:
     It restarts a little before the voters, so that its election timeout expires before theirs.
     """
     # A real server may give up an election in which several round trips exceed its shortest timeout.
-    shortest_s = (timing.real and timing.shortest_timeout_s) or _timeout_s(timing)
+    shortest_s = (timing.real_database and timing.shortest_timeout_s) or _timeout_s(timing)
     delay_ms = round(1000 * min(_timeout_s(timing) / 12, shortest_s / 6, _LONGEST_DELAY_S))
     attempt = (
         timing.require(NEXT_WRITE),
@@ -155,7 +155,7 @@ def _timeout_s(timing: ScenarioTiming) -> float:
 def _attempts(timing: ScenarioTiming, most: int) -> int:
     """Return the number of attempts. The reference store gets half as many, which keeps its matrix short."""
     fitting = _ATTEMPTS_TIMEOUT_S / _timeout_s(timing)
-    if not timing.real:
+    if not timing.real_database:
         fitting /= 2
     return max(2, min(most, int(fitting)))
 

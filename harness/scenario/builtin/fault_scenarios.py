@@ -12,10 +12,9 @@ nodes of the injection with that name. The fault `PIN` keeps some clients connec
 `docs/reference/scenarios.md` defines the other targets and the conditions.
 
 In a `ScenarioTiming`, `calm_s` is how long the clients work before the first fault, `beyond_s` outlasts all of the
-system's timeouts, and `alone_s` is how long a primary must run without replicas. `real` is false for a system that
-can be simulated. `failover_timeout_s` is set if the timeouts are unknown, as in a user's *deployment*. In the
-contract, `copies.count` is the number of nodes that must have a write, including the primary, and `spare` is the
-number of replicas that can fail without blocking writes.
+system's timeouts, and `alone_s` is how long a primary must run without replicas. In the contract, `copies.count`
+is the number of nodes that must have a write, including the primary, and `spare` is the number of replicas that
+can fail without blocking writes.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -132,7 +131,7 @@ def _without_replay(contract: Contract) -> str:
 
 
 def _crash_point_search_s(timing: ScenarioTiming) -> float:
-    return min(75.0, 40 + 5 * timing.longest_timeout_s) if timing.real else 25.0
+    return min(75.0, 40 + 5 * timing.longest_timeout_s) if timing.real_database else 25.0
 
 
 def usual(offered: Iterable[str]) -> tuple[str, ...]:
@@ -148,13 +147,13 @@ def _wrote_alone(timing: ScenarioTiming, seconds: float, primary: str = "old") -
     """
     if timing.contract.copies.count > 1:
         return writes_attempted(seconds, of=primary, since="alone")
-    if timing.real:
+    if timing.real_database:
         return writes_attempted(max(seconds, 3 * timing.calm_s), of=primary, since="alone")
     return Condition(ConditionKind.ACKNOWLEDGED, (primary,), since="alone")
 
 
 def _blocked_s(timing: ScenarioTiming) -> float:
-    return max(timing.beyond_s, BLOCKED_S if timing.real else 0)
+    return max(timing.beyond_s, BLOCKED_S if timing.real_database else 0)
 
 
 def _successor_wrote(
@@ -173,7 +172,7 @@ def _pin_clients_to_primary(timing: ScenarioTiming) -> Iterator[Step]:
 def _write_to_old_primary(timing: ScenarioTiming, after: str) -> Iterator[Step]:
     """Let the pinned clients attempt writes on the old primary, which has returned, and then release them."""
     yield sleep(BRIEF_S)
-    if timing.real and timing.longest_timeout_s:
+    if timing.real_database and timing.longest_timeout_s:
         yield timing.require(writes_attempted(timing.beyond_s, of="old", after=after))
     yield timing.require(Condition(ConditionKind.RETURNED, ("old",), after=after, count=2))
     yield heal("old")
@@ -261,7 +260,7 @@ def _replica_lags(timing: ScenarioTiming) -> Iterator[Step]:
     yield timing.require(NEXT_WRITE)
     yield Inject("partition", target, name="lag", options=_ISOLATED)
     yield sleep(LAG_S)
-    if timing.failover_timeout_s:
+    if timing.is_deployment:
         # A deployment may wait for this replica, or need some seconds to choose another synchronous replica.
         yield timing.require(writes_attempted(timing.beyond_s, since="lag", count=1000))
     else:
@@ -278,7 +277,7 @@ def _flush_pending(timing: ScenarioTiming) -> Iterator[Step]:
     waits = timing.contract.copies.count > 1
     has_spares = waits and timing.contract.spare
     # The reference store gets a shorter flush delay, because its client times out within 1 s.
-    delay_s = PENDING_MS / 1000 if timing.real else BRIEF_S
+    delay_s = PENDING_MS / 1000 if timing.real_database else BRIEF_S
     write_s = 5 * PENDING_MS / 1000  # SQLite can need five flushes for each acknowledgment
     yield timing.require(NEXT_WRITE)
     if has_spares:
@@ -329,7 +328,7 @@ def _logs_diverge(timing: ScenarioTiming) -> Iterator[Step]:
 
 def _brief_failovers(timing: ScenarioTiming) -> Iterator[Step]:
     """Remove the primary only until it has been replaced, so that its clients still wait when it returns."""
-    elects = timing.contract.mode is Mode.QUORUM and not (timing.manual or timing.operated)
+    elects = timing.contract.holds_elections and timing.contract.mode is Mode.QUORUM and not timing.operated
     return _brief_elections(timing) if elects else _brief_isolation(timing)
 
 

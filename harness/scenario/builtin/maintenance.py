@@ -78,7 +78,7 @@ def _rolling_restart(timing: ScenarioTiming) -> Iterator[Step]:
     for number in range(1, len(timing.contract.nodes)):
         yield from restart(Inject("stop", "next", name=f"turn-{number}"))
         yield from rejoin(timing, f"turn-{number}", within_s=timing.start_s)
-    if timing.failover_timeout_s:  # Acked cannot delay the packets of a deployment
+    if timing.is_deployment:  # Acked cannot delay the packets of a deployment
         yield Inject("slow", "next", name="lag")
     else:
         yield Inject(DELAY, "next", name="lag", options=_SHUTDOWN_DELAY, otherwise="slow")
@@ -138,7 +138,7 @@ def _stale_node_returns(timing: ScenarioTiming) -> Iterator[Step]:
 def _replica_rebuilt(timing: ScenarioTiming) -> Iterator[Step]:
     """Kill the primary during a replica's rebuild. Restart it after a failover, or once all timeouts expire."""
     # How long a replica may be unresponsive before it is assumed to be copying data.
-    silent_s = 3 * timing.calm_s if timing.real else timing.start_s
+    silent_s = 3 * timing.calm_s if timing.real_database else timing.start_s
     if timing.manual or (timing.operated and timing.contract.failover.kind is Failover.AUTOMATIC):
         silent_s = max(silent_s, _BLANK_START_S)
     rebuilding = Condition(ConditionKind.REBUILDING, ("wiped",), after="wiped", seconds=silent_s)

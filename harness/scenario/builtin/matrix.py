@@ -299,7 +299,7 @@ def lacks(base_scenario: Scenario, scenario_id: FaultScenarioId) -> str | None:
     system = assembly.system(base_scenario)
     contract = system.contract()
     operated = _is_operated(system)
-    elects = Mode.QUORUM in system.modes and contract.failover.kind is Failover.AUTOMATIC and not operated
+    elects = Mode.QUORUM in system.modes and contract.holds_elections and not operated
     if fault_scenario.group is Group.ELECTIONS and not elects:
         return NO_ELECTIONS
     # A deployment's nodes may not have been discovered yet, so `scenario` marks its test case instead.
@@ -401,7 +401,7 @@ def scenario(
     # Only a scenario that cuts the power at crash points after its steps has a `search_s`.
     if search_s := round(fault_scenario.search_s(timing), 1):
         crash_points_s = base_scenario.crash_points_s or search_s
-        if timing.real and base_scenario.rate == RATE:
+        if timing.real_database and base_scenario.rate == RATE:
             base_scenario = replace(base_scenario, rate=2 * RATE)  # more writes cause more snapshots
     reconnect_s = timing.contract.failover.reconnect_s or 0
     return replace(
@@ -472,8 +472,8 @@ def _timing(base_scenario: Scenario, seed: int, outlast_s: float) -> ScenarioTim
         slow_backend=bool(patience_s),
         operated=_is_operated(system),
         start_s=base_scenario.ready_s + patience_s,
-        real=not assembly.can_simulate(base_scenario.system),
-        failover_timeout_s=system.failover_deadline_s if isinstance(system, UnknownReplication) else 0.0,
+        real_database=not assembly.can_simulate(base_scenario.system),
+        deployment_failover_s=system.failover_deadline_s if isinstance(system, UnknownReplication) else 0.0,
     )
 
 

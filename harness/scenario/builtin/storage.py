@@ -176,7 +176,7 @@ def why_not_covered(entry: Entry, contract: Contract) -> str:
         erases_too_much = entry.fault.destroys_copy or not contract.storage.tolerates_erasure
         if entry.situation is Situation.REPLICA and erases_too_much:
             return "the guarantees do not cover the erasure of the other copies"
-    elif entry.needs_second_copy and not (is_manual or _has_elections(contract)):
+    elif entry.needs_second_copy and not (is_manual or _elects_node_with_all_writes(contract)):
         return "the nodes do not choose their primary by a fixed majority"
     if entry.situation is Situation.EVERY_NODE and entry.fault is not StorageFault.TORN_WRITES:
         leaves_no_copy = entry.fault.destroys_copy or copies.resync_invalidates_copy
@@ -211,7 +211,7 @@ def _steps(entry: Entry, timing: ScenarioTiming) -> Iterator[Step]:
         yield from _recover(timing, "affected")
     elif not timing.contract.has_primary:
         yield from _depend_on_peer(entry, timing)
-    elif _has_elections(timing.contract):
+    elif _elects_node_with_all_writes(timing.contract):
         yield from _return_before_intact_nodes(entry, timing)
     elif entry.situation is Situation.PRIMARY:
         yield from _restart_as_primary(entry, timing)
@@ -289,7 +289,7 @@ def _restart_as_primary(entry: Entry, timing: ScenarioTiming) -> Iterator[Step]:
     yield from _crash_and_restart(entry, timing, "primary")
     if entry.fault is StorageFault.ERASED_DISK:
         # The store's primary resumes by an election. An erased one needs two, because it has lost its epoch.
-        elections = 1 if timing.real else 2
+        elections = 1 if timing.real_database else 2
         yield _await_election(timing, "affected", elections * timing.beyond_s)
         yield from destroy_primary(timing, primary="$affected")
         yield from _recover(timing, "destroyed")
@@ -379,7 +379,7 @@ def _fail_disk_and_crash(entry: Entry, timing: ScenarioTiming, target: str) -> I
 
 def _await_further_writes(timing: ScenarioTiming) -> Iterator[Step]:
     yield sleep(MOMENT_S)
-    if timing.real and not timing.failover_timeout_s:
+    if timing.real_database and not timing.is_deployment:
         # A correct server may keep running after the error, and refuse all writes until it is restarted.
         yield _await_election(timing, "failed", timing.generous_s)
     else:
@@ -411,21 +411,21 @@ def _recover(timing: ScenarioTiming, *names: str) -> Iterator[Step]:
 def _can_lag(entry: Entry, timing: ScenarioTiming) -> bool:
     """Return whether there are spare replicas, and whether the entry can proceed while they are down."""
     contract = timing.contract
-    if entry.continues and entry.situation is Situation.PRIMARY and not timing.real:
+    if entry.continues and entry.situation is Situation.PRIMARY and not timing.real_database:
         # The store's primary exits at the error. No election ends while all copies of a write could be missing.
         return 0 < contract.spare < contract.copies.count
     return contract.spare > 0
 
 
-def _has_elections(contract: Contract) -> bool:
+def _elects_node_with_all_writes(contract: Contract) -> bool:
     """Return whether a fixed majority of the nodes replaces the primary with a node that has its writes."""
     replicates = contract.copies.count > 1 and not contract.copies.quorum_shrinks
-    return replicates and contract.failover.kind is Failover.AUTOMATIC
+    return replicates and contract.holds_elections
 
 
 def _recovery_s(timing: ScenarioTiming) -> float:
     """Return how long to wait for nodes that restart, elect a primary, reconnect and perhaps copy their data."""
-    start_s = timing.start_s if timing.real or timing.slow_backend else timing.start_s / 4
+    start_s = timing.start_s if timing.real_database or timing.slow_backend else timing.start_s / 4
     # A power cut closes no connection, so a replica notices it only when its own timeout expires.
     reconnect_s = timing.contract.failover.reconnect_s or 0
     return round(start_s + timing.bound_s + reconnect_s, 3)
@@ -435,7 +435,7 @@ def _all_lose_power(timing: ScenarioTiming) -> Iterator[Step]:
     """Cut the power repeatedly. One cut tests only the last writes, because a flush also covers earlier ones."""
     yield timing.require(writes_attempted(2 * timing.calm_s, count=_WARM_UP_WRITES))
     yield timing.require(NEXT_WRITE)
-    if timing.failover_timeout_s:
+    if timing.is_deployment:
         # A deployment gets one cut, because a second can leave it unable to start, which would hide the loss.
         yield from restart(_CUT_WITH_CACHE)
         return
@@ -448,7 +448,7 @@ def _all_lose_power(timing: ScenarioTiming) -> Iterator[Step]:
 
 def _covered_steps(entries: Sequence[Entry], timing: ScenarioTiming) -> Iterator[Step]:
     """Yield the steps of the entries that the guarantees cover."""
-    if timing.failover_timeout_s:  # the guarantees of a deployment are unknown
+    if timing.is_deployment:  # the guarantees of a deployment are unknown
         yield timing.require(NEXT_WRITE)
         yield from _crash_and_restart(entries[0], timing, "primary")
         return

@@ -340,7 +340,7 @@ def _timing(scenario: Scenario, fuzz_target: FuzzTarget) -> Timing:
     needed = [need for kind in in_fuzzing() for need in needs(kind).values()]
     interfaces = [need for need in needed if issubclass(need, plugins.Interface)]
     lacking = tuple(interface.__name__ for interface in interfaces if not isinstance(system, interface))
-    elects = contract.mode is Mode.QUORUM and contract.failover.kind is Failover.AUTOMATIC
+    elects = contract.holds_elections and contract.mode is Mode.QUORUM
     majorities = elects and contract.spare > 0 and not contract.copies.quorum_shrinks
     final_cut = POWER_CUT in possible(fuzz_target.lacking) and not isinstance(system, ColdStandby)
     final_cut &= not scenario.workload_options.get("drain")

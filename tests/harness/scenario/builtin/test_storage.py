@@ -199,7 +199,7 @@ def test_the_wait_for_a_recovery_grows_with_the_time_that_replicas_need_to_recon
     def longest_wait_s(reconnect_s: float) -> float:
         contract = QUORUM.with_failover(reconnect_s=reconnect_s)
         timing = ScenarioTiming(
-            contract=contract, seed=1, time_limit_s=4, longest_timeout_s=0, start_s=60, real=True
+            contract=contract, seed=1, time_limit_s=4, longest_timeout_s=0, start_s=60, real_database=True
         )
         return max(
             step.within_s for step in storage.plan([FAILING_PRIMARY], timing) if isinstance(step, Wait)

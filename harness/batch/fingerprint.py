@@ -57,6 +57,11 @@ def hash_each_file(*scenarios: Scenario) -> dict[str, str]:
     return hashes | _hash_installed_code()
 
 
+def hash_deployment(deployment: Compose) -> dict[str, str]:
+    """Return a hash for each Compose file and each path that it refers to, by absolute path."""
+    return {escape_invisible(str(path)): _hash(path)[:16] for path in _deployment_paths(deployment)}
+
+
 @functools.cache
 def _hash_installed_code() -> dict[str, str]:
     points = (point for group in plugins.GROUPS for point in plugins.points(group))

@@ -2,7 +2,8 @@
 
 When space is short, runs that passed or tested nothing are deleted first. The next to go are runs that show the
 same problem as a newer run, then runs with only tolerated crashes or known (accepted) findings, and finally all
-others. Within each group, the oldest run is deleted first.
+others. Within each group, the oldest run is deleted first. In a history of nightly runs, the newest run that shows
+each open finding is kept whatever the limits are.
 
 Acked never deletes a directory that is in use, that is a copy made by the user, or that contains files that Acked
 did not create. A *manifest* lists the files that Acked created.
@@ -10,7 +11,7 @@ did not create. A *manifest* lists the files that Acked created.
 
 import functools
 import math
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from datetime import datetime, timedelta
 from pathlib import Path
 from typing import TypeVar
@@ -21,7 +22,14 @@ from msgspec.structs import replace
 from harness import files
 from harness.analysis import problems
 from harness.batch.known_findings import KnownFinding
-from harness.batch.records import Batch, JournalEntry, findings_in, has_unknown_problem
+from harness.batch.records import (
+    Batch,
+    BatchRecord,
+    JournalEntry,
+    findings_in,
+    has_unknown_problem,
+    known_finding_for,
+)
 from harness.errors import DamagedError
 from harness.files import Manifest, lock_if_unused, remove_abandoned
 from harness.history import json_lines
@@ -48,6 +56,8 @@ class KeptRun(Struct, frozen=True, kw_only=True):
     size_bytes: int
     failure: str = ""
     """The test case's name and the keys of the findings. Runs with the same value show the same problem."""
+    unaccepted: tuple[tuple[str, str], ...]
+    """The test case and the key of each finding that the user had not accepted at the time of the run."""
     only_known: bool = False
     """Whether the run shows nothing but known findings and tolerated crashes."""
     eventful: bool
@@ -72,14 +82,26 @@ def describe(directory: Path, started: datetime) -> KeptRun:
     size_bytes = sum(status.st_blocks * 512 for _, status in run_directory.contents(directory))
     eventful = verdict is not Verdict.PASSED
     return KeptRun(
-        directory=directory.name, started=started, verdict=verdict, size_bytes=size_bytes, eventful=eventful
+        directory=directory.name,
+        started=started,
+        verdict=verdict,
+        size_bytes=size_bytes,
+        unaccepted=(),
+        eventful=eventful,
     )
 
 
 def choose_runs_to_delete(
-    runs: Iterable[KeptRun], *, expired: Callable[[KeptRun], bool], most_bytes: float
+    runs: Iterable[KeptRun],
+    *,
+    expired: Callable[[KeptRun], bool],
+    most_bytes: float,
+    spared: Collection[KeptRun] = (),
 ) -> Iterator[KeptRun]:
-    """Yield the runs to delete: all that have `expired`, and then others until the rest fit in `most_bytes`."""
+    """Yield the runs to delete: all that have `expired`, and then others until the rest fit in `most_bytes`.
+
+    The runs in `spared` count toward the size, but are never deleted.
+    """
     runs = sorted(runs, key=lambda run: run.started)
     examples = {run.failure: run for run in runs if run.eventful}
 
@@ -98,8 +120,9 @@ def choose_runs_to_delete(
     for run in sorted(runs, key=worth):
         if excess <= 0 and not expired(run):
             return
-        excess -= run.size_bytes
-        yield run
+        if run not in spared:
+            excess -= run.size_bytes
+            yield run
 
 
 def remove(directory: Path) -> None:
@@ -162,12 +185,14 @@ class Pruner:
         """Measures the ages of the runs. Advance it to the start of a batch before adding the batch's runs."""
         self.kept: dict[str, KeptRun] = {}
         """Maps each run's directory, relative to `root`, to the run."""
+        self.open_findings: set[tuple[str, str]] | None = None
+        """If set, the newest run that shows each of these is kept. It gains the findings of each added run."""
         self.deleted_batches: list[str] = []
         """The names of the nightly runs that the caller has deleted entirely, for `describe_deletions`."""
         self._deleted: list[KeptRun] = []
         self.pruned_batches: set[Path] = set()
         """The directories of the batches from which runs were deleted."""
-        self._batches: set[Path] = set()
+        self._batches: dict[Path, BatchRecord] = {}
 
     def track(self, run: KeptRun) -> None:
         """Track a run whose `directory` is relative to `root`."""
@@ -179,7 +204,7 @@ class Pruner:
         manifest = Manifest(directory)
         if not manifest.original:
             return
-        self._batches.add(directory)
+        self._batches[directory] = batch.record
         for run in batch.runs:
             self._add_run(directory, run)
         remove_abandoned(directory)
@@ -207,7 +232,12 @@ class Pruner:
             limit_s = policy.passed_s if run.is_clean_pass else policy.failed_s
             return (steady_now - run.started).total_seconds() >= limit_s
 
-        to_delete = choose_runs_to_delete(self.kept.values(), expired=too_old, most_bytes=policy.size_bytes)
+        to_delete = choose_runs_to_delete(
+            self.kept.values(),
+            expired=too_old,
+            most_bytes=policy.size_bytes,
+            spared=self._evidence_of_open_findings(),
+        )
         for run in list(to_delete):
             path = self._root / self.kept.pop(run.directory).directory
             manifest = manifest_of(path.parents[1])
@@ -235,7 +265,25 @@ class Pruner:
         lines = tuple(self.describe_deletions())
         return replace(result, sections=(*result.sections, Section("Deleted", lines))) if lines else result
 
+    def _evidence_of_open_findings(self) -> set[KeptRun]:
+        """Return both attempts of the newest run that shows each open finding."""
+        newest = {
+            finding: run.directory.removesuffix(AGAIN)
+            for run in self.kept.values()
+            for finding in run.unaccepted
+            if finding in (self.open_findings or ())
+        }
+        names = {name + suffix for name in newest.values() for suffix in ("", AGAIN)}
+        return {self.kept[name] for name in names & self.kept.keys()}
+
     def _add_run(self, directory: Path, run: JournalEntry) -> None:
+        known_then = self._batches[directory].known
+        keys = (cause.key for cause in findings_in(run))
+        unaccepted = tuple(
+            (run.test_case, key) for key in keys if not known_finding_for(run, key, known_then)
+        )
+        if self.open_findings is not None:
+            self.open_findings.update(unaccepted)
         causes = (*findings_in(run), *problems.tolerated_crashes(run.summary))
         failure = " ".join((run.test_case, *sorted(cause.key for cause in causes)))
         eventful = problems.is_eventful(run.summary)
@@ -243,9 +291,16 @@ class Pruner:
         name = Path(run.summary.directory or "").name.removesuffix(AGAIN)
         for path in attempt_directories(directory, name):
             if run.summary.directory and path.is_dir() and not path.is_symlink():
-                self._add(path, run.started, failure=failure, only_known=only_known, eventful=eventful)
+                self._add(
+                    path,
+                    run.started,
+                    failure=failure,
+                    unaccepted=unaccepted,
+                    only_known=only_known,
+                    eventful=eventful,
+                )
 
-    def _add(self, path: Path, started: datetime, **facts: str | bool) -> None:
+    def _add(self, path: Path, started: datetime, **facts: object) -> None:
         """Track a directory. `facts` sets the fields of its `KeptRun` that only the journal knows."""
         self.track(replace(describe(path, started), directory=self._name(path), **facts))
 

@@ -57,6 +57,7 @@ def recall_and_prune(
         entries[directory] = cached.get(keys[directory]) or _read(directory, plan, earlier)
         earlier = earlier.then(entries[directory].history)
     pruner = Pruner(root, plan.keep, plan.known)
+    pruner.open_findings = set(earlier.open)
     histories = {directory: entry.history for directory, entry in entries.items()}
     for directory in expiry.expired(histories, earlier, plan, now):
         if directories.remove(directory):

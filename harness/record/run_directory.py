@@ -50,6 +50,8 @@ STATUS_FILE = "status.jsonl"
 FLUSHED_FILE = "flushed.jsonl"
 ERROR_FILE = "error.txt"
 CONTRACT_FILE = "contract.json"
+DEPLOYMENT_FILE = "deployment.json"
+"""The hashes of a Compose deployment's files. Acked saves no copy, because they may contain secrets."""
 
 RESULTS_FILE = "results.json"
 

@@ -17,23 +17,27 @@ from pathlib import Path
 from typing import NamedTuple
 
 import click
+from msgspec import Struct
 from msgspec.structs import replace
 
 from harness import files
+from harness.api.compose import Compose
 from harness.api.configuration import Configuration
 from harness.api.system import System
 from harness.api.workload import Workload
 from harness.batch import attempts, protocol
+from harness.batch.fingerprint import hash_deployment
 from harness.batch.suite import ListedRuns, PlannedRun
 from harness.cli import batch_options, batches, common, options, progress
 from harness.cli.batch_options import BatchOptions
 from harness.cli.batches import SuiteDefaults
-from harness.cli.display import Display, say
+from harness.cli.display import Display, say, short_path
 from harness.errors import DamagedError, KilledError, PluginError, UsageError
+from harness.history import json_lines
 from harness.record import run_directory
 from harness.record.batch_result import SCHEDULE_SUFFIX
 from harness.record.recording import Recording
-from harness.record.run_directory import SCENARIO_FILE
+from harness.record.run_directory import DEPLOYMENT_FILE, SCENARIO_FILE
 from harness.report import run_page
 from harness.run import lifecycle
 from harness.run.progress import record_progress
@@ -42,7 +46,7 @@ from harness.scenario.builtin import known_issues, matrix
 from harness.scenario.builtin.fault_scenarios import BUILT_IN
 from harness.scenario.overrides import Override
 from harness.scenario.scenario import Scenario, plugin_files
-from harness.text import suggest
+from harness.text import first_few, suggest
 from harness.verdict import FailOn
 
 
@@ -63,6 +67,12 @@ class _Source(NamedTuple):
     content: scenario_file.Content
     path: Path
     origin: _Origin
+
+
+class _DeploymentRecord(Struct, frozen=True):
+    """The content of `DEPLOYMENT_FILE`."""
+
+    hashes: dict[str, str]
 
 
 @click.command(help=__doc__)
@@ -187,8 +197,26 @@ def _build(
         difference = scenario_file.describe_changes(saved, built[0].system, base) if saved else ""
         if difference:
             say(f"{difference}. This run does not use the copy in {source.path}.", err=True)
+    if built[0].compose and source.origin is _Origin.RECORDED_RUN:
+        _warn_of_changed_deployment(built[0].compose, source.path)
     answers = batches.ask_server(built[0], batch)
     return build([*changes, *answers]) if answers else built
+
+
+def _warn_of_changed_deployment(deployment: Compose, recorded: Path) -> None:
+    """Say if a deployment's files are not those of a recorded run, which is given by its directory or scenario."""
+    directory = recorded if recorded.is_dir() else recorded.parent
+    try:
+        old = json_lines.read_record(files.resolve(directory) / DEPLOYMENT_FILE, _DeploymentRecord).hashes
+    except DamagedError:  # release 0.7 saved no hashes
+        difference = "The Compose files may have changed"
+    else:
+        new = hash_deployment(deployment)
+        changed = [str(short_path(name)) for name in sorted(old | new) if old.get(name) != new.get(name)]
+        if not changed:
+            return
+        difference = f"{first_few(changed, 3)} changed"
+    say(f"acked: {difference} after {directory} was recorded. This run uses the current files.", err=True)
 
 
 def _plan_runs(test_case: str, scenario: Scenario, repeat: int, times: int) -> Iterator[PlannedRun]:
@@ -226,6 +254,8 @@ def _run_here(
     if changed or not isinstance(text, str) or any(name not in text for name in plugin_files(scenario)):
         text = scenario_file.dump(scenario)  # This includes the overrides and uses absolute paths.
     files.write(directory / "scenario.yaml", text.encode())
+    if scenario.compose:
+        files.write_json(directory / DEPLOYMENT_FILE, _DeploymentRecord(hash_deployment(scenario.compose)))
     run = Recording(directory, scenario, system, workload)
     sys.stdout.flush()
     try:

@@ -159,6 +159,8 @@ def test_the_saved_reports_show_an_error_that_comes_after_them(monkeypatch):
 
 
 def test_a_violation_outlives_a_crash_and_a_full_disk_is_pruned(monkeypatch):
+    plan("reference")
+    passed = Path("nightly", nightly(code=0)["nightly_run"])
     plan({"settings": {"bug": "ack-before-replica-flush"}}, shrink=0)
     directory = Path("nightly", nightly(code=1)["nightly_run"])
     (history,), record = directory.glob("test_cases/*/history.jsonl"), batch_directory.read(directory).record
@@ -174,9 +176,10 @@ def test_a_violation_outlives_a_crash_and_a_full_disk_is_pruned(monkeypatch):
     monkeypatch.setattr(batch_directory, "save_record", full)
     plan("reference", keep={"size": "0M"})
     acked("nightly", "plan.yaml", code=3)
-    assert not history.exists()
-    assert {path.resolve() for path in Path("nightly").glob("[!.]*/")} == {directory.resolve()}
-    assert links() == {f"{directory.name}/report.html"}
+    assert list(Path("nightly").glob("[0-9]*/test_cases/*/")) == [history.parent]
+    assert {path.resolve().name for path in Path("nightly").glob("[!.]*/")} == {passed.name, directory.name}
+    failed_page = history.with_name("report.html").relative_to("nightly")
+    assert links() == {f"{passed.name}/report.html", f"{directory.name}/report.html", str(failed_page)}
 
 
 @pytest.mark.needs("machines", "redis-server")

@@ -12,7 +12,7 @@ from harness.errors import UsageError
 from harness.nightly import directories, history_cache
 from harness.nightly.plan import DAY_S, NightlyKeepPolicy, NightlyPlan, PlannedTestCase
 from harness.scenario.scenario import Scenario
-from tests.support.nightly_records import day, make_test_case, nightly_run, run
+from tests.support.nightly_records import day, make_test_case, nightly_run, run, save
 
 PLAN = NightlyPlan(name="plan", budget_s=60, test_cases=())
 BRIEF = replace(PLAN, keep=NightlyKeepPolicy(failed_s=DAY_S))
@@ -26,8 +26,10 @@ RUNS = (
 
 @pytest.fixture
 def directory(tmp_path):
-    """A nightly run with four runs of a little over 100 kB."""
-    record, directory = nightly_run("1", *RUNS).record, tmp_path / "1"
+    """A nightly run with four runs of a little over 100 kB. Its findings were accepted, so none is spared."""
+    known = tuple(KnownFinding(finding=key, issue="1", reason="by design") for key in ("rare", "often"))
+    record = nightly_run("1", *RUNS, known=known).record
+    directory = tmp_path / "1"
     directory.mkdir()
     files.begin(directory)
     for each in RUNS:
@@ -62,6 +64,22 @@ def test_pruning_keeps_an_example_of_each_failure_longest(directory, size_bytes,
     prune(directory.parent, replace(PLAN, keep=keep), day(today))
     assert {path.stem[-1] for path in directory.glob("test_cases/*")} == set(seeds)
     assert batch_directory.read(directory).runs == RUNS
+
+
+@pytest.mark.parametrize("keep", [NightlyKeepPolicy(size_bytes=0), NightlyKeepPolicy(failed_s=0)])
+def test_no_limit_deletes_the_newest_run_of_an_open_finding(directory, tmp_path, keep):
+    def remaining():
+        known = (KnownFinding(finding="rare", issue="2", reason="a bundle says so"),)
+        prune(tmp_path, replace(PLAN, keep=keep, known=known), day(4))
+        return {path.parent.name for path in directory.rglob("history.jsonl")}
+
+    batch_directory.save_record(directory, nightly_run("1", *RUNS).record)
+    assert remaining() == {"a-s1", "a-s3"}
+    save(tmp_path, 2, run("a", seed=9), position=1)
+    assert remaining() == {"a-s1", "a-s3"}
+    save(tmp_path, 3, run("a", seed=2), position=2)
+    save(tmp_path, 4, position=3)
+    assert remaining() == {"a-s1"}
 
 
 def test_a_nightly_run_is_removed_entirely(directory):

@@ -130,11 +130,12 @@ def open_named_output(named: Path) -> BinaryIO:
     It may be a link, a pipe or a device, such as /dev/stdout. Its directory must exist.
     """
     place = resolve(named.parent) / named.name
-    if resolve(place) != place and place.exists():
+    target = resolve(place)
+    if target != place and place.exists():
         return place.open("wb")
-    if place.exists() or not place.parent.is_dir():
-        return os.fdopen(os.open(place, os.O_WRONLY | os.O_TRUNC | os.O_NOFOLLOW), "wb")
-    return create(place)
+    if os.path.lexists(target) or not target.parent.is_dir():
+        return os.fdopen(os.open(target, os.O_WRONLY | os.O_TRUNC | os.O_NOFOLLOW), "wb")
+    return create(target)
 
 
 def open_to_append(path: Path, *, mode: int = 0o666) -> BinaryIO:

@@ -70,6 +70,8 @@ class NightlyHistory(Struct, frozen=True, kw_only=True):
     """The seeds that were rerun with a conclusive result. Seeds that ran for the first time are excluded."""
     tested_at: dict[str, float] = {}
     """The Unix time of the first run in the latest nightly run that included the test case."""
+    tested_in: dict[str, int] = {}
+    """The index of that nightly run in `nightly_runs`. Unlike the time, it does not depend on a clock."""
     states: dict[str, TestCaseState] = {}
     builds: dict[str, str] = {}
     """The name, version and commit of the system in the latest run that was conclusive or found a violation."""
@@ -100,6 +102,7 @@ class NightlyHistory(Struct, frozen=True, kw_only=True):
             nightly_run,
             nightly_runs=self.nightly_runs + nightly_run.nightly_runs,
             tested_at=self.tested_at | nightly_run.tested_at,
+            tested_in=self.tested_in | dict.fromkeys(nightly_run.tested_at, len(self.nightly_runs)),
             states=self.states | nightly_run.states,
             builds=self.builds | nightly_run.builds,
             lost=self.lost | lost,

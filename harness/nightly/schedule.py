@@ -74,14 +74,14 @@ class _Usage:
 def _in_order(test_cases: Sequence[PlannedTestCase], earlier: NightlyHistory) -> list[PlannedTestCase]:
     """Order the test cases for phase 1. The rotating test cases alternate between replication modes."""
 
-    def tested_at(test_case: PlannedTestCase) -> float:
-        return earlier.tested_at.get(test_case.name, 0.0)
+    def last_turn(test_case: PlannedTestCase) -> tuple[int, float]:
+        return earlier.tested_in.get(test_case.name, -1), earlier.tested_at.get(test_case.name, 0.0)
 
-    steady = sorted((case for case in test_cases if case.test_case.rotation is None), key=tested_at)
+    steady = sorted((case for case in test_cases if case.test_case.rotation is None), key=last_turn)
     rotating = [case for case in test_cases if case.test_case.rotation is not None]
     urgent = []
     queues = defaultdict(list)
-    for case in sorted(rotating, key=lambda test_case: (tested_at(test_case), seed_of(0, test_case.name))):
+    for case in sorted(rotating, key=lambda test_case: (last_turn(test_case), seed_of(0, test_case.name))):
         if earlier.may_wait(case.name):
             queues[case.test_case.rotation, case.test_case.mode].append(case)
         else:

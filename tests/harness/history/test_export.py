@@ -85,6 +85,13 @@ def test_the_json_export_has_the_fields_that_elle_cli_reads(tmp_path):
     assert lines[3] == {"type": "ok", "process": 0, "f": "read", "value": ["k", 1], "time": 3, "index": 3}
 
 
+def test_a_named_link_to_a_new_file_is_followed_and_not_replaced(tmp_path):
+    (tmp_path / "link").symlink_to("new.edn")
+    export(History.of(OURS), tmp_path / "link", "edn", open_named_output)
+    assert (tmp_path / "link").is_symlink()
+    assert ":invoke" in (tmp_path / "new.edn").read_text()
+
+
 def test_an_export_that_cannot_be_written_raises_an_error(tmp_path, monkeypatch):
     table = History.of(OURS)
     with pytest.raises(UsageError, match="cannot be written"):

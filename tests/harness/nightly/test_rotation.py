@@ -104,3 +104,12 @@ def test_a_nightly_run_in_which_no_test_case_of_an_entry_ran_is_inconclusive(run
     )
     result = conclude(replace(tonight, record=replace(tonight.record, test_cases=test_cases)), past())
     assert (result.verdict, states(result)["b"]) == ("inconclusive", "not run")
+
+
+@pytest.mark.parametrize("rotation", [1, None])
+@pytest.mark.parametrize("error_days", [400, -400])
+def test_a_wrong_clock_does_not_change_whose_turn_it_is(rotation, error_days):
+    test_cases = [planned(name, rotation=rotation) for name in "abc"]
+    days = {"a": 0, "b": 1 + error_days, "c": 2}
+    earlier = [nightly_run(name, run(name, on=day)) for name, day in days.items()]
+    assert turns(test_cases, 3, *earlier) == ["a", "b", "c"]

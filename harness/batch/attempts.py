@@ -224,12 +224,14 @@ def entry_of(planned: PlannedRun, summary: RunSummary, directory: Path, seconds:
     """Return the journal entry for a run that has just ended."""
     entry = JournalEntry(
         test_case=planned.test_case,
+        planned_as=planned.planned_as,
         started=datetime.now(UTC) - timedelta(seconds=seconds),
         seconds=round(seconds, 3),
         generated=planned.purpose is Purpose.FUZZING,
         protocol=planned.protocol is not None,
         commit=planned.commit,
         expects_violation=planned.expects_violation,
+        notes=planned.notes,
         known_bad_for=planned.known_bad_for,
         optional=planned.optional,
         summary=replace(

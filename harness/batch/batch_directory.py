@@ -116,7 +116,9 @@ def read_as_recorded(directory: Path) -> Batch:
     if (record := next(_records(directory, PROGRESS_FILE, BatchRecord, damaged), None)) is None:
         raise DamagedError(damaged[0] if damaged else f"{directory}: not the directory of a batch")
     path = directory / JOURNAL
-    runs = list(_runs(directory, damaged))
+    planned = {case.name: case for case in record.test_cases}
+    # The journals of release 0.7 lack `planned_as`.
+    runs = [replace(run, planned_as=planned.get(run.test_case)) for run in _runs(directory, damaged)]
     if (count := _count(runs, record)) < record.runs:
         damaged.append(f"{path}: contains only {count} of {plural(record.runs, 'run')}")
     elif record.missing:

@@ -31,6 +31,7 @@ from harness.batch.records import (
     Batch,
     JournalEntry,
     ShrunkScenario,
+    by_test_case,
     causes_except_known,
     findings_in,
     has_unknown_problem,
@@ -51,6 +52,7 @@ from harness.record.batch_result import (
     LossesByMode,
     Omission,
     ProbeAnswer,
+    Section,
     TestCaseResult,
     TestCaseState,
     Totals,
@@ -115,6 +117,7 @@ def conclude_batch(
         warnings=(*_expired_entries(record.known), *_warnings(batch.runs)),
         repairs=tuple(_repairs(batch.runs)),
         confidence=confidence.by_mode(applicable),
+        sections=tuple(_adjustments(batch, test_cases)),
         directory=str(batch.directory),
     )
 
@@ -441,19 +444,50 @@ def _mixed_versions(batch: Batch) -> Iterator[str]:
 
     Scenario files are left out, because each of them may select its own server.
     """
-    systems = {case.name: case.system for case in batch.record.test_cases}
-    in_matrix = {case.name for case in batch.record.test_cases if case.in_matrix}
     versions: defaultdict[str, defaultdict[str, set[str]]] = defaultdict(lambda: defaultdict(set))
     for run in batch.runs:
         summary = run.summary
-        is_built_in = run.generated or summary.fault or run.test_case in in_matrix
+        is_built_in = run.generated or summary.fault or (run.planned_as and run.planned_as.in_matrix)
         if summary.version and is_built_in and not run.expects_violation:
-            subject = f"{systems.get(run.test_case, 'the server')} on {summary.backend} machines"
-            versions[subject][summary.made_on].add(summary.version)
+            versions[_name_cluster(run)][summary.made_on].add(summary.version)
     for subject, by_shard in versions.items():
         if not set.intersection(*by_shard.values()):
             names = sorted(set.union(*by_shard.values()))
             yield f"the shards tested different versions of {subject}: {', '.join(names)}"
+
+
+def _name_cluster(run: JournalEntry) -> str:
+    """Return a phrase such as "redis on local machines". Only a nightly plan has names for its systems."""
+    system = run.planned_as.system if run.planned_as else "the server"
+    return f"{system} on {run.summary.backend} machines"
+
+
+def _adjustments(batch: Batch, test_cases: Sequence[TestCaseResult]) -> Iterator[Section]:
+    """Yield the sections that say what Acked has adjusted for the runs that were made."""
+    runs = by_test_case(run for run in batch.runs if run.summary.was_made)
+    noted = [
+        (_name_cluster(run), run.notes)
+        for test_case in test_cases
+        for run in runs[test_case.name]
+        if run.notes
+    ]
+    if noted:
+        yield Section("Timeouts", _each_once([(cluster, notes.timeouts) for cluster, notes in noted]))
+        setup = _each_once([(cluster, notes.setup) for cluster, notes in noted])
+        yield Section("How the scenarios were run", setup, detail=True)
+
+
+def _each_once(noted: Sequence[tuple[str, Sequence[str]]]) -> tuple[str, ...]:
+    """Given the cluster and the notes of each run, return each note. Name its clusters, unless it is about all."""
+    clusters = defaultdict(set)
+    for cluster, notes in noted:
+        for note in notes:
+            clusters[note].add(cluster)
+    all_clusters = {cluster for cluster, _ in noted}
+    return tuple(
+        note if names == all_clusters else f"For {', '.join(sorted(names))}: {note}"
+        for note, names in clusters.items()
+    )
 
 
 def _warnings(runs: Iterable[JournalEntry]) -> Iterator[str]:

@@ -17,21 +17,21 @@ from harness.verdict import Verdict
 
 def link_losses_to_probes(batch: Batch) -> Batch:
     """Return the batch with `RootCause.explained_by` set, and a sentence added, for each explained loss."""
-    probes = {_cluster(batch, run): run for run in batch.runs if run.summary.measurement and violations(run)}
+    probes = {_cluster(run): run for run in batch.runs if run.summary.measurement and violations(run)}
     if not probes:
         return batch
     runs = list(batch.runs)
     for index, run in enumerate(runs):
-        if probe := probes.get(_cluster(batch, run)):
+        if probe := probes.get(_cluster(run)):
             causes = tuple(_link(cause, probe) for cause in run.summary.causes)
             runs[index] = replace(run, summary=replace(run.summary, causes=causes))
     return replace(batch, runs=tuple(runs))
 
 
-def _cluster(batch: Batch, run: JournalEntry) -> Hashable:
+def _cluster(run: JournalEntry) -> Hashable:
     """Return a value that is equal for runs that tested the same thing. A run with a fix has other settings."""
     summary = run.summary
-    in_plan = next((case.system for case in batch.record.test_cases if case.name == run.test_case), None)
+    in_plan = run.planned_as and run.planned_as.system
     settings = tuple((setting.name, setting.value) for setting in summary.state.settings)
     return in_plan, summary.system, summary.version, summary.mode, summary.backend, settings
 

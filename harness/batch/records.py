@@ -23,6 +23,7 @@ from harness.history.json_lines import FORMAT
 from harness.record.batch_result import TestCaseState
 from harness.record.result import RootCause
 from harness.record.summary import RunSummary
+from harness.scenario.builtin.adjustments import Notes
 from harness.verdict import Verdict, merge
 
 NIGHTLY = "nightly"
@@ -54,6 +55,8 @@ class JournalEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A finished run, as one line of the batch's journal."""
 
     test_case: FileName
+    planned_as: NightlyTestCase | None = None
+    """For a run of a nightly plan, its test case in that plan."""
     started: Moment
     """The time at which the first attempt started."""
     seconds: float
@@ -68,6 +71,8 @@ class JournalEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """True if the run was a search by the system's protocol simulator."""
     expects_violation: bool = False
     """True if the system has a planted bug. The run's violations are then not reported as findings."""
+    notes: Notes | None = None
+    """For a test case of the matrix, what Acked has adjusted."""
     known_bad_for: str = ""
     """If the run is expected to lose writes, the name of the fault scenario in which its mode is unsafe."""
     optional: bool = False
@@ -274,8 +279,7 @@ def is_covered(run: JournalEntry, entry: KnownFinding) -> bool:
 def _full_name(run: JournalEntry) -> str:
     """Return the name that a nightly plan gives to the test case, so that one entry serves all commands."""
     summary = run.summary
-    is_from_plan = run.test_case.count(".") >= 3 and run.test_case.endswith(f".{summary.backend}")
-    if is_from_plan or run.protocol or not summary.system:
+    if run.planned_as or run.protocol or not summary.system:
         return run.test_case
     if run.generated:
         scenario = "generated"

@@ -20,10 +20,19 @@ from msgspec.structs import replace
 from harness.api.protocol import ProtocolSearch
 from harness.batch import conclusion, known_bad
 from harness.batch.known_findings import KnownFinding
-from harness.batch.records import NIGHTLY, Batch, BatchRecord, JournalEntry, by_test_case, count_distinct
+from harness.batch.records import (
+    NIGHTLY,
+    Batch,
+    BatchRecord,
+    JournalEntry,
+    NightlyTestCase,
+    by_test_case,
+    count_distinct,
+)
 from harness.errors import UsageError
 from harness.record.batch_result import BatchResult, Omission, TestCaseResult, TestCaseState
 from harness.record.summary import AGAIN
+from harness.scenario.builtin.adjustments import Notes
 from harness.scenario.scenario import Scenario
 from harness.text import plural
 from harness.verdict import Verdict
@@ -75,11 +84,13 @@ class PlannedRun(Struct, frozen=True, kw_only=True):
     """Whether the reason in `skipped` is that the adapter can never run the scenario."""
     announcement: str = ""
     """A line to print when the run starts."""
+    planned_as: NightlyTestCase | None = None
     commit: str = ""
     expects_violation: bool = False
+    notes: Notes | None = None
     known_bad_for: str = ""
     optional: bool = False
-    """`JournalEntry` describes `commit`, `expects_violation`, `known_bad_for` and `optional`."""
+    """`JournalEntry` describes the fields from `planned_as` on."""
 
     @property
     def is_ruled_out(self) -> bool:

@@ -32,7 +32,7 @@ from harness.record.batch_result import BatchResult
 from harness.record.summary import CommandFailure, RunSummary
 from harness.run import capabilities
 from harness.scenario import assembly, scenario_file
-from harness.scenario.builtin import known_issues, matrix
+from harness.scenario.builtin import examples, known_issues
 from harness.scenario.builtin.fault_scenarios import BUILT_IN
 from harness.scenario.generated import target
 from harness.scenario.scenario import ROLES, CheckerSpec, Scenario
@@ -202,7 +202,7 @@ def _describe_mode(mode: Mode) -> _Draft:
 
 def _list_scenarios(name: str | None) -> list[CatalogEntry]:
     drafts = {title: partial(_describe_fault_scenario, title) for title in BUILT_IN}
-    for file, text in matrix.example_texts():
+    for file, text in examples.texts():
         stem = file.removesuffix(".yaml")
         drafts[stem] = partial(_describe_example, stem, text)
     for path, known in sorted(known_issues.catalogue(), key=lambda pair: pair[0].stem):

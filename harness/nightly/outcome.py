@@ -175,7 +175,7 @@ def conclude(nightly_run: Batch, before: NightlyHistory) -> NightlyResult:
     if result.has_primary:
         tally += f" over {plural(result.failovers, 'failover')}"
     about = f"Nightly run {nightly_run.name}: {result.about}; {tally}"
-    return _with_matrix(replace(result, about=about, sections=tuple(_sections(result))), record)
+    return _with_matrix(replace(result, about=about, sections=(*_sections(result), *result.sections)), record)
 
 
 def _with_matrix(result: NightlyResult, record: BatchRecord) -> NightlyResult:

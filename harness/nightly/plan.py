@@ -9,7 +9,8 @@ Each *entry* of the plan's list `matrix` is expanded as follows:
    (`_MatrixTestCase`), or fuzzing (`_FuzzingTestCase`).
 2. `_combinations` pairs each source with each system, mode and backend. These choices become *overrides*, which
    replace fields of a scenario as `--set` does. A later override takes precedence over an earlier one.
-3. `_test_cases` names each combination, drops it if `exclude` matches the name, and builds its scenario.
+3. `_test_cases` names each combination, drops it if `exclude` matches the name, and builds its scenario. A
+   built-in fault scenario is planned by `planning.plan_test_case`, as in `acked verify`.
 
 The `Validator` collects the errors of all entries, and raises them together in `finish`.
 """
@@ -37,9 +38,11 @@ from harness.errors import MissingError, UsageError
 from harness.record import run_directory
 from harness.scenario import assembly, fields, overrides, scenario, scenario_file, yaml_document
 from harness.scenario.assembly import in_fuzzing
-from harness.scenario.builtin import fault_scenarios, known_issues, latency, matrix, timeouts
+from harness.scenario.builtin import examples, fault_scenarios, known_issues, latency, matrix, planning
+from harness.scenario.builtin.adjustments import Notes
 from harness.scenario.builtin.latency import LATENCY
 from harness.scenario.builtin.matrix import FaultScenarioId
+from harness.scenario.builtin.planning import Obstacle, Runnable
 from harness.scenario.fields import Reader, Readers, Validator
 from harness.scenario.generated import scenarios, target
 from harness.scenario.generated.scenarios import FuzzTarget
@@ -72,6 +75,7 @@ class PlannedTestCase(Struct, frozen=True, kw_only=True):
     """If set, each seed generates its own scenario, and `scenario` is only a sample."""
     expects_violation: bool = False
     """Whether the test case has a planted bug. Such a test case passes as soon as one run finds a violation."""
+    notes: Notes | None = None
     known_bad_for: str = ""
     """For a known-bad configuration, the name of the fault scenario that must make it lose writes."""
     optional: bool = False
@@ -236,18 +240,14 @@ class _MatrixTestCase(NamedTuple):
     scenario_id: FaultScenarioId
     base: Path
 
-    def load(self, changes: Sequence[Override], *, optional: bool = False) -> Scenario:
-        """Raise UsageError if the system cannot run the test case, unless it is `optional`."""
+    def plan(
+        self, test_case: NightlyTestCase, changes: Sequence[Override], *, is_named: bool
+    ) -> PlannedTestCase:
+        """Raise UsageError if the plan names a fault scenario that the system can run in no mode."""
+        title = self.scenario_id.title
         if any(change.path[0] in ("steps", "faults") for change in changes):
-            raise UsageError(
-                f"{self.scenario_id.title} has its own steps; to change them, use a scenario file"
-            )
+            raise UsageError(f"{title} has its own steps; to change them, use a scenario file")
         base_scenario = self._base_scenario(matrix.Plan(), changes)
-        inapplicable = matrix.lacks(base_scenario, self.scenario_id)
-        if why := inapplicable or matrix.why_unsupported(base_scenario, self.scenario_id):
-            if optional:
-                return replace(base_scenario, does_not_apply=inapplicable or "")
-            raise UsageError(f"{self.scenario_id.title} cannot run: {why}")
         usual = matrix.Plan(system=base_scenario.system, backends=(base_scenario.backend,))
         plan = usual
         with contextlib.suppress(MissingError):  # `--list` must work even on a host that cannot run the plan
@@ -255,11 +255,20 @@ class _MatrixTestCase(NamedTuple):
         # The backend's defaults may include a longer run, longer client timeouts or a lower rate.
         if plan != usual:
             base_scenario = self._base_scenario(plan, changes)
-        if plan.least_timeout_s and not self.scenario_id.fault_scenario(base_scenario.system).verbatim:
-            base_scenario = timeouts.change(
-                base_scenario, timeouts.to_lengthen(base_scenario, plan.least_timeout_s)
+        planned = planning.plan_test_case(
+            base_scenario, self.scenario_id, plan.seed, least_timeout_s=plan.least_timeout_s
+        )
+        optional = not (is_named or self.scenario_id.label)
+        case = PlannedTestCase(test_case=test_case, scenario=base_scenario, optional=optional)
+        if isinstance(planned, Runnable):
+            return replace(
+                case, scenario=planned.scenario, notes=planned.notes, known_bad_for=planned.known_bad_for
             )
-        return matrix.scenario(base_scenario, self.scenario_id, plan.seed)
+        if is_named and planned.obstacle is not Obstacle.RULED_OUT:
+            raise UsageError(f"{title} cannot run: {planned.reason}")
+        if planned.applies:
+            return replace(case, unsupported=planned.reason)
+        return replace(case, scenario=replace(base_scenario, does_not_apply=planned.reason))
 
     def _base_scenario(self, plan: matrix.Plan, changes: Sequence[Override]) -> Scenario:
         title = self.scenario_id.title
@@ -273,14 +282,14 @@ class _FuzzingTestCase(NamedTuple):
     faults: tuple[str, ...] = ()
     bug: str | None = None
 
-    def fuzz_target(self, changes: Sequence[Override]) -> FuzzTarget:
+    def plan(self, test_case: NightlyTestCase, changes: Sequence[Override]) -> PlannedTestCase:
         named = {change.path[0] for change in changes}
         blank = {"name": "generated"}
         if "config" not in named:
             blank["mode"] = _supported_modes(changes, self.base)[0].value
         base_scenario = scenario_file.parse(blank, self.bug or "generated", changes, base=self.base)
         own = ("system", "backend", "mode", "nodes", "name")
-        return target.fuzz_target(
+        fuzz_target = target.fuzz_target(
             system=base_scenario.system,
             backend=base_scenario.backend,
             changes=[change for change in changes if change.path[0] not in own],
@@ -289,9 +298,12 @@ class _FuzzingTestCase(NamedTuple):
             nodes=base_scenario.nodes if "nodes" in named else None,
             bug=self.bug,
         )
-
-    def load(self, changes: Sequence[Override]) -> Scenario:
-        return scenarios.scenario(1, self.fuzz_target(changes))
+        return PlannedTestCase(
+            test_case=test_case,
+            scenario=scenarios.scenario(1, fuzz_target),
+            fuzz_target=fuzz_target,
+            expects_violation=self.bug is not None,
+        )
 
 
 _Source = Path | _MatrixTestCase | _FuzzingTestCase
@@ -366,19 +378,17 @@ def _test_cases(
     if seeds == {"fixed_seeds": (), "new_seeds": 0}:
         validator.reject(entry["seeds"], "selects no seeds; give a fixed seed, or allow new seeds")
     named = [node.value for node in entry["scenarios"].elements]
-    for source, system, entry_changes in _combinations(entry, last, validator):
-        changes = entry_changes
+    for source, system, changes in _combinations(entry, last, validator):
         test_case = _identity(source, changes, system.name)
         test_case = replace(test_case, rotation=number if values.get("rotate") else None)
         if any(fnmatch.fnmatchcase(test_case.name, pattern) for pattern in values.get("exclude", ())):
             continue
         try:
-            scenario = _build(source, changes, named)
-            # The scenario has the user's own configuration or deployment. Build it again with what `ask` finds.
-            if scenario.supplied:
-                changes = (*changes, *ask(scenario))
-                scenario = _build(source, changes, named)
-            assembly.require_compatible(scenario.system, scenario.backend)
+            planned = _plan(source, test_case, changes, named)
+            # The scenario has the user's own configuration or deployment. Plan it again with what `ask` finds.
+            if planned.scenario.supplied:
+                planned = _plan(source, test_case, (*changes, *ask(planned.scenario)), named)
+            assembly.require_compatible(planned.scenario.system, planned.scenario.backend)
         except ScenarioError as error:
             _record_problems(error.problems, test_case, validator)
             continue
@@ -390,28 +400,7 @@ def _test_cases(
                 [Problem(node.where, node.path, str(error).removeprefix("--bug "))], test_case, validator
             )
             continue
-        planned = PlannedTestCase(
-            test_case=test_case,
-            scenario=scenario,
-            commit=system.commit,
-            share=values.get("share", 1.0),
-            **seeds,
-        )
-        if isinstance(source, _FuzzingTestCase):
-            planned = replace(
-                planned, fuzz_target=source.fuzz_target(changes), expects_violation=source.bug is not None
-            )
-        elif isinstance(source, _MatrixTestCase):
-            scenario_id = source.scenario_id
-            planned = replace(
-                planned,
-                known_bad_for=matrix.known_bad_scenario(scenario, scenario_id),
-                optional=not scenario_id.label and scenario_id.name not in named,
-                unsupported=None
-                if scenario.does_not_apply
-                else matrix.why_unsupported(scenario, scenario_id),
-            )
-        yield planned
+        yield replace(planned, commit=system.commit, share=values.get("share", 1.0), **seeds)
 
 
 def _combinations(
@@ -467,11 +456,15 @@ def _modes(entry: YamlNode, source: _Source, changes: Sequence[Override], base: 
     return [YamlNode(mode.value, entry.where) for mode in _supported_modes(changes, base)]
 
 
-def _build(source: _Source, changes: Sequence[Override], named: Collection[object]) -> Scenario:
-    """Return a source's scenario. A fault scenario is optional unless it is among the `named` scenarios."""
+def _plan(
+    source: _Source, test_case: NightlyTestCase, changes: Sequence[Override], named: Collection[object]
+) -> PlannedTestCase:
+    """Build the scenario of a test case. `named` has the elements of the entry's list `scenarios`."""
     if isinstance(source, _MatrixTestCase):
-        return source.load(changes, optional=source.scenario_id.name not in named)
-    return scenario_file.load(source, changes) if isinstance(source, Path) else source.load(changes)
+        return source.plan(test_case, changes, is_named=source.scenario_id.name in named)
+    if isinstance(source, _FuzzingTestCase):
+        return source.plan(test_case, changes)
+    return PlannedTestCase(test_case=test_case, scenario=scenario_file.load(source, changes))
 
 
 def _supported_modes(changes: Sequence[Override], base: Path) -> Sequence[Mode]:
@@ -490,8 +483,8 @@ def _supported_modes(changes: Sequence[Override], base: Path) -> Sequence[Mode]:
 def _available_scenarios(changes: Sequence[Override]) -> _AvailableScenarios:
     system = scenario_file.system_of(changes)
     try:
-        examples = matrix.example_files(system) if plugins.load(System, system).traits.examples else ()
-        return _AvailableScenarios(fault_scenarios.of_system(system), examples)
+        files = examples.files(system) if plugins.load(System, system).traits.examples else ()
+        return _AvailableScenarios(fault_scenarios.of_system(system), files)
     except UsageError:  # an unknown system is reported later, when its test cases are built
         return _AvailableScenarios(fault_scenarios.FAULT_SCENARIOS)
 
@@ -595,7 +588,7 @@ def _files(node: YamlNode, pattern: str, other_names: Sequence[str], validator: 
         paths = [validator.base / name for name in names]
         advice = f"no file; paths are relative to {validator.base.resolve()}"
     else:
-        files = (*matrix.example_files(), *(path for path, _ in known_issues.catalogue() if path.exists()))
+        files = (*examples.files(), *(path for path, _ in known_issues.catalogue() if path.exists()))
         paths = [
             path for path in files if pattern == path.parent.name or fnmatch.fnmatchcase(path.stem, pattern)
         ]

@@ -58,6 +58,7 @@ _INAPPLICABLE = Entry("-", legend=(f"- {NOT_APPLICABLE}",))
 _UNSELECTED = Entry(".", legend=(". not selected, or in another shard",))
 _PERMITTED = "* permitted by the mode"
 _INCONCLUSIVE = "? inconclusive"
+_DIFFERENT_FAULTS = "Some scenarios adapt their faults to the mode."
 
 _COUNTED_AS = {
     TestCaseState.ERROR: "ended in an error",
@@ -90,7 +91,9 @@ def losses(test_cases: Sequence[TestCaseResult]) -> Table:
     entries = {
         (case.row, case.column): _loss(case) for case in test_cases if case.row not in ("", PROBE, LATENCY)
     }
-    return _table("Writes lost", entries, missing=_UNSELECTED)
+    table = _table("Writes lost", entries, missing=_UNSELECTED)
+    modes = {case.example.mode for case in test_cases if case.row in table.rows and case.example}
+    return table._replace(notes=(_DIFFERENT_FAULTS,)) if len(modes) > 1 else table
 
 
 def costs(trade_offs: Sequence[TradeOff]) -> Table:

@@ -55,3 +55,8 @@ def notes(trade_offs: Sequence[TradeOff]) -> Iterator[str]:
         )
     if any(trade_off.lost_with_primary or trade_off.lost_with_power for trade_off in trade_offs):
         yield "The number of lost writes depends on the write rate and on the timing of the faults."
+    if len(trade_offs) > 1 and any(trade_off.lost_with_power for trade_off in trade_offs):
+        yield (
+            "Only as many replicas lose power as a mode waits for, or all of them if it waits for none. "
+            "The last column therefore compares the modes under different faults."
+        )

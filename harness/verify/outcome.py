@@ -113,7 +113,7 @@ class VerifyOutline(Struct, frozen=True, kw_only=True):
             probes=tuple(conclusion.probes([summary for _, summary in done])),
             trade_offs=tuple(trade_offs.compare(test_cases)),
             answer=losses_by_mode(self.runs, result.test_cases, self.descriptions),
-            sections=(no_failover, *coverage.sections(), *self.notes),
+            sections=(no_failover, *coverage.sections(), *result.sections, *self.notes),
         )
 
     def finish(self, result: BatchResult, batch: Batch, complete_command: str = "") -> VerifyResult:

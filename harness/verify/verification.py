@@ -33,10 +33,11 @@ from harness.record.batch_result import BatchResult, Section
 from harness.record.summary import RunSummary
 from harness.report import overview
 from harness.scenario import assembly, scenario_file
-from harness.scenario.builtin import fault_scenarios, matrix, quick, timeouts
+from harness.scenario.builtin import examples, fault_scenarios, matrix, planning, quick, timeouts
 from harness.scenario.builtin.fault_scenarios import CRASH_POINTS
 from harness.scenario.builtin.latency import LATENCY
 from harness.scenario.builtin.matrix import FaultScenarioId, Plan
+from harness.scenario.builtin.planning import Obstacle, Runnable
 from harness.scenario.builtin.probe import PROBE
 from harness.scenario.overrides import Override
 from harness.scenario.scenario import Scenario
@@ -83,9 +84,6 @@ class Verification(ListedRuns[VerifyRun]):
         """The reason for each mode and each fault scenario that the cluster cannot run."""
         self._settings: dict[Mode, Mapping[str, Any]] = {}
         """The system's settings in each mode of the matrix that is valid with the user's changes."""
-        # These two dictionaries serve as ordered sets of sentences for the report.
-        self._notes: dict[str, None] = {}
-        self._timeout_notes: dict[str, None] = {}
         self._left_out: list[str] = []
         """What a quick run leaves out of the complete matrix."""
         base_runs = self._base_runs() if plan.has_fault_scenarios else {}
@@ -243,8 +241,6 @@ class Verification(ListedRuns[VerifyRun]):
             omitted = (f"Acked left out {len(self._not_applicable)} scenarios that need more than one node.",)
         return (
             Section("Excluded with --exclude", tuple(dict.fromkeys(self._plan.excluded))),
-            Section("Timeouts", tuple(self._timeout_notes)),
-            Section("How the scenarios were run", tuple(self._notes), detail=True),
             Section("Not applicable to this cluster", omitted),
         )
 
@@ -291,8 +287,9 @@ class Verification(ListedRuns[VerifyRun]):
                 # the original duration, so that the run cannot pass merely because the fault is shorter.
                 scenario_id = FaultScenarioId(str(test_case.fault), test_case.variant)
                 before_s = timeouts.longest_s(test_case.scenario)
-                scenario = matrix.scenario(fixed, scenario_id, self._plan.seed, outlast_s=before_s)
-                yield explanation.plan_trial(test_case, scenario)
+                planned = planning.plan_test_case(fixed, scenario_id, self._plan.seed, outlast_s=before_s)
+                if isinstance(planned, Runnable):
+                    yield explanation.plan_trial(test_case, planned.scenario)
 
     def _divide_crash_points(self, tests: list[VerifyRun]) -> list[VerifyRun]:
         """Return the runs of the test cases. If the user has named `crash-points`, it has a run for each share."""
@@ -326,7 +323,7 @@ class Verification(ListedRuns[VerifyRun]):
             scenario_id.name
             for scenario_id in matrix.scenario_ids(replace(plan, quick=False))
             if scenario_id not in tested
-            and any(matrix.applies(base_scenario, scenario_id) for base_scenario in base_scenarios)
+            and any(_applies(base_scenario, scenario_id) for base_scenario in base_scenarios)
         ]
         other_modes = [mode for mode in base_runs if mode not in chosen]
         self._left_out = quick.describe_omissions(plan.system, scenarios=omitted, modes=other_modes)
@@ -379,37 +376,26 @@ class Verification(ListedRuns[VerifyRun]):
             )
             if base_run.skipped:
                 yield test_case
-            elif why := matrix.lacks(base_run.scenario, scenario_id):
-                # A lack of elections is not a gap in the test.
-                if why != matrix.NO_ELECTIONS or scenario_id.name in plan.named:
-                    self._not_applicable[scenario_id.name] = why
-            elif why := matrix.why_unsupported(base_run.scenario, scenario_id):
-                yield replace(test_case, skipped=why, unsupported=True)
-            else:
-                # The faults of a verbatim scenario have fixed durations, and might not outlast longer timeouts.
-                verbatim = scenario_id.fault_scenario(plan.system).verbatim
-                base_scenario = (
-                    base_run.scenario if verbatim else self._with_longer_timeouts(base_run.scenario)
-                )
-                scenario = matrix.scenario(base_scenario, scenario_id, plan.seed)
+                continue
+            planned = planning.plan_test_case(
+                base_run.scenario, scenario_id, plan.seed, least_timeout_s=plan.least_timeout_s
+            )
+            if isinstance(planned, Runnable):
                 yield replace(
                     test_case,
-                    scenario=scenario,
-                    known_bad_for=matrix.known_bad_scenario(scenario, scenario_id),
+                    scenario=planned.scenario,
+                    notes=planned.notes,
+                    known_bad_for=planned.known_bad_for,
                 )
-                self._notes |= dict.fromkeys(matrix.notes(base_scenario, scenario_id))
-                if not verbatim and scenario_id.name != PROBE:
-                    self._timeout_notes |= dict.fromkeys(timeouts.describe(base_scenario))
-
-    def _with_longer_timeouts(self, base_scenario: Scenario) -> Scenario:
-        if not self._plan.least_timeout_s:
-            return base_scenario
-        longer = timeouts.to_lengthen(base_scenario, self._plan.least_timeout_s)
-        self._timeout_notes |= dict.fromkeys(
-            f"{timeout.name} is {timeout.seconds:g} s. Acked used {to_s:g} s, because these machines are slow."
-            for timeout, to_s in longer
-        )
-        return timeouts.change(base_scenario, longer)
+            elif planned.obstacle is Obstacle.ADAPTER:
+                yield replace(test_case, skipped=planned.reason, unsupported=True)
+            elif planned.obstacle is Obstacle.RULED_OUT:
+                seed = matrix.seed_of(plan.seed, scenario_id.title)
+                label = replace(base_run.scenario, seed=seed, does_not_apply=planned.reason)
+                yield replace(test_case, scenario=label)
+            # No mode has this test case. A lack of elections is not a gap, so it is usually not mentioned.
+            elif planned.obstacle is Obstacle.TOO_FEW_NODES or scenario_id.name in plan.named:
+                self._not_applicable[scenario_id.name] = planned.reason
 
     def _apply_changes(self, run: VerifyRun) -> VerifyRun:
         """Apply the user's changes. If they make the scenario invalid, mark the run as skipped."""
@@ -427,6 +413,11 @@ def _position(run: VerifyRun, plan: Plan) -> tuple[str, str]:
     if len(plan.backends) > 1:
         column += f" on {run.scenario.backend}"
     return row, column
+
+
+def _applies(base_scenario: Scenario, scenario_id: FaultScenarioId) -> bool:
+    omitted = planning.why_omitted(base_scenario, scenario_id)
+    return omitted is None or omitted.applies
 
 
 def _describe_faults(run: VerifyRun) -> str:
@@ -468,11 +459,9 @@ def _examples(plan: Plan) -> Iterator[VerifyRun]:
     own = plugins.load(System, plan.system).traits.examples
     if not plan.examples and not (plan.full and plan.by_default and own):
         return
-    examples = [
-        scenario_file.parse(text, f"examples/{name}") for name, text in matrix.example_texts(plan.system)
-    ]
-    matrix.refuse_unknown("scenario", plan.examples, tuple(example.name for example in examples))
-    for example in examples:
+    offered = examples.load(plan.system)
+    matrix.refuse_unknown("scenario", plan.examples, tuple(example.name for example in offered))
+    for example in offered:
         in_selected_mode = not plan.modes or example.mode in plan.modes
         selected = example.name in plan.examples if plan.examples else in_selected_mode
         if selected:
@@ -509,12 +498,7 @@ def _modes_without_failover(runs: Sequence[VerifyRun]) -> Iterator[tuple[str, st
         if not any(run.fault in losing and run.scenario.mode is mode for run in runs if not run.unsupported):
             advice = f"no fault caused a failover: add --scenario {losing[0]}"
             try:
-                scenario_id = FaultScenarioId(losing[0])
-                yield (
-                    mode,
-                    matrix.lacks(scenario, scenario_id)
-                    or matrix.why_unsupported(scenario, scenario_id)
-                    or advice,
-                )
+                omitted = planning.why_omitted(scenario, FaultScenarioId(losing[0]))
             except AckedError:  # the system cannot be built, which its runs report
-                yield mode, advice
+                omitted = None
+            yield mode, omitted.reason if omitted else advice

@@ -133,7 +133,7 @@ OTHER_DIRECTORIES = {
     "harness/host.py": "/proc and /sys",
     "harness/report/pages.py": "Acked's templates",
     "harness/run/clients.py": "/proc",
-    "harness/scenario/builtin/matrix.py": "Acked's examples",
+    "harness/scenario/builtin/examples.py": "Acked's examples",
     "harness/scenario/yaml_document.py": "the files that the user names",
     "harness/testing/runs.py": "a temporary directory",
 }

@@ -42,7 +42,7 @@ from harness.report import run_page
 from harness.run import lifecycle
 from harness.run.progress import record_progress
 from harness.scenario import assembly, overrides, scenario, scenario_file, yaml_document
-from harness.scenario.builtin import known_issues, matrix
+from harness.scenario.builtin import examples, known_issues
 from harness.scenario.builtin.fault_scenarios import BUILT_IN
 from harness.scenario.overrides import Override
 from harness.scenario.scenario import Scenario, plugin_files
@@ -286,7 +286,7 @@ def _scenario_path(path: Path) -> Path:
         return path
     if path.name in BUILT_IN:
         raise UsageError(f"{path} is a fault scenario; run it with `acked verify --scenario {path}`")
-    built_in = {file.stem: file for file in (*matrix.example_files(), *dict(known_issues.catalogue()))}
+    built_in = {file.stem: file for file in (*examples.files(), *dict(known_issues.catalogue()))}
     if path.name not in built_in:
         guess = suggest(path.name, built_in) or ";"
         raise UsageError(

@@ -1,8 +1,9 @@
 """Defines the built-in fault scenarios, which are sequences of faults that try to lose an acknowledged write.
 
-A fault scenario has the same steps for every mode, system and backend, but its waits scale with the system's
-timeouts. If the system has no automatic failover, Acked promotes a replica as an operator would. Some steps wait
-for *preconditions*, such as "clients wrote during the partition". If one is not met, the run is inconclusive.
+A fault scenario asks the same question of every mode and system, but its faults and their targets may depend on
+the mode's guarantee, and its waits scale with the system's timeouts. If the system has no automatic failover,
+Acked promotes a replica as an operator would. Some steps wait for *preconditions*, such as "clients wrote during
+the partition". If one is not met, the run is inconclusive.
 
 An *isolated* node cannot reach the other nodes, but clients can still reach it. A *destroyed* node loses both its
 power and its disk. The scenario's other faults stay active until the node has been destroyed.

@@ -14,7 +14,7 @@ from harness.api.interfaces import ManualFailover
 from harness.api.runbook import POWER_CUT
 from harness.randomness import Draws
 from harness.scenario import assembly
-from harness.scenario.builtin import matrix, storage, timeouts
+from harness.scenario.builtin import planning, storage, timeouts
 from harness.scenario.generated.fault_steps import possible
 from harness.scenario.scenario import Scenario
 
@@ -38,7 +38,7 @@ def with_storage_faults(draws: Draws, scenario: Scenario, lacking: Collection[st
     base_scenario = replace(
         scenario, time_limit_s=_TIME_LIMIT_S, final_power_cut=False, trace_files=False, quiet_s=0.0
     )
-    return matrix.with_steps(base_scenario, partial(storage.plan, chosen))
+    return planning.with_steps(base_scenario, partial(storage.plan, chosen))
 
 
 def _possible_entries(scenario: Scenario, lacking: Collection[str]) -> Sequence[storage.Entry]:

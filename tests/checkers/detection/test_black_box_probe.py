@@ -25,6 +25,7 @@ from nodes.backends.sim.machine import SimulatedMachine
 from nodes.reference.bugs import BUGS
 from tests.support.campaigns.black_box import blinded, simulate
 from tests.support.effort import sample
+from tests.support.planned import matrix_scenario
 
 FOUND = [
     *("ack-before-local-flush", "own-log-not-counted", "ack-before-replica-flush", "memory-counts-as-disk"),
@@ -43,7 +44,7 @@ def probe(mode, nodes=3, **settings):
     base_scenario = Scenario(
         name="x", mode=Mode(mode), nodes=nodes, backend="sim", rate=30, settings=settings
     )
-    return matrix.scenario(base_scenario, matrix.FaultScenarioId("probe"), seed=1)
+    return matrix_scenario(base_scenario, matrix.FaultScenarioId("probe"), seed=1)
 
 
 CLUSTERS = [

@@ -11,6 +11,7 @@ from harness.run import lifecycle
 from harness.scenario.builtin import matrix
 from harness.scenario.scenario import Scenario
 from tests.support.fault_patterns import PATTERNS
+from tests.support.planned import matrix_scenario
 
 pytestmark = pytest.mark.slow
 
@@ -19,7 +20,7 @@ def patterns_of(directory, name, mode=Mode.ASYNC):
     base_scenario = Scenario(
         name="x", mode=mode, backend="sim", rate=30, time_limit_s=4, settings={"failover": "manual"}
     )
-    scenario = matrix.scenario(base_scenario, matrix.FaultScenarioId(name), seed=1)
+    scenario = matrix_scenario(base_scenario, matrix.FaultScenarioId(name), seed=1)
     result = lifecycle.perform(Recording(directory, scenario))
     recording = Recording(directory, scenario)
     return fault_patterns.find(

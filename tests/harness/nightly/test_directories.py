@@ -22,6 +22,7 @@ RUNS = (
     run("a", "often", seed=3, on=1, directory="test_cases/a-s3"),
     run("a", seed=4, on=1, directory="test_cases/a-s4"),
 )
+RUNS = tuple(replace(each, planned_as=make_test_case("a")) for each in RUNS)
 
 
 @pytest.fixture
@@ -125,7 +126,7 @@ def test_a_damaged_journal_line_is_skipped_and_reported_and_a_torn_end_is_ignore
     )
     batch_directory.add_run(directory, added := run("a", seed=5, on=2))
     read = batch_directory.read(directory)
-    assert read.runs == (*RUNS[1:], added)
+    assert read.runs == (*RUNS[1:], replace(added, planned_as=make_test_case("a")))
     assert ["jsonl:1: damaged line" in each for each in read.damaged] == [True]
 
 

@@ -11,7 +11,7 @@ from harness.batch import availability, known_findings
 from harness.errors import UsageError
 from harness.nightly import plan
 from harness.scenario import scenario_file
-from harness.scenario.builtin import matrix, timeouts
+from harness.scenario.builtin import examples, matrix, timeouts
 from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS, usual
 from harness.verify.verification import Verification
 
@@ -91,9 +91,9 @@ def test_a_scenario_or_a_fault_that_the_plan_names_is_required(load):
 
 def test_all_adds_the_examples_that_were_written_for_the_system_and_the_mode(load):
     _, *test_cases = load("}\n- {scenarios: all, modes: async, systems: [reference, redis]").test_cases
-    examples = {file.stem for file in matrix.example_files() if scenario_file.load(file).mode == "async"}
-    assert examples
-    for system, expected in (("reference", examples), ("redis", set())):
+    in_mode = {file.stem for file in examples.files() if scenario_file.load(file).mode == "async"}
+    assert in_mode
+    for system, expected in (("reference", in_mode), ("redis", set())):
         names = {each.test_case.scenario for each in test_cases if each.test_case.system == system}
         assert names == {*IN_ONE_MODE, *expected}
 

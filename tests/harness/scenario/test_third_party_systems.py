@@ -6,7 +6,7 @@ import pytest
 
 from harness.api import Mode
 from harness.scenario import assembly
-from harness.scenario.builtin import matrix
+from harness.scenario.builtin import examples
 from harness.scenario.generated import scenarios, target
 from harness.scenario.scenario import Scenario
 from harness.scenario.trust import ONLY_HARMLESS
@@ -39,7 +39,7 @@ def theirs(tmp_path: Path) -> Path:
 def test_the_bugs_examples_and_search_space_of_a_third_party_system_are_used(theirs: Path) -> None:
     system = f"{theirs}:Rich"
     assert assembly.can_simulate(system) and list(target.bugs(system)) == ["lazy"]
-    assert [file.name for file in matrix.example_files(system)] == ["case.yaml"]
+    assert [file.name for file in examples.files(system)] == ["case.yaml"]
     generated = [scenarios.scenario(seed, scenarios.FuzzTarget(system=system)) for seed in range(10)]
     assert {(each.nodes, *each.settings.items()) for each in generated} == {
         (4, ("pages", 1)),

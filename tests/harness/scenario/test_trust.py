@@ -10,7 +10,7 @@ from harness.api.compose import Compose
 from harness.api.configuration import Configuration
 from harness.api.options import OptionSurvey
 from harness.api.steps import Background, Block, Inject, Parallel, Repeat, Steps
-from harness.scenario.builtin import matrix
+from harness.scenario.builtin import examples
 from harness.scenario.generated import scenarios
 from harness.scenario.scenario import CheckerSpec, Scenario
 from harness.scenario.scenario_file import load
@@ -74,7 +74,7 @@ def test_releases_and_ports_are_harmless(system):
 
 def test_the_examples_and_the_generated_scenarios_of_the_reference_store_are_harmless():
     generated = [scenarios.scenario(seed, scenarios.FuzzTarget()) for seed in range(100)]
-    for harmless in (*map(load, matrix.example_files("reference")), *generated):
+    for harmless in (*map(load, examples.files("reference")), *generated):
         assert ONLY_HARMLESS.refused(harmless) == []
 
 

@@ -15,7 +15,7 @@ from harness.record.summary import summarize
 from harness.report import batch_report, junit, markdown
 from harness.run import lifecycle
 from harness.scenario import assembly
-from harness.scenario.builtin import matrix
+from harness.scenario.builtin import examples, matrix
 from harness.scenario.builtin.matrix import Plan
 from harness.verdict import Verdict
 from harness.verify.outcome import VerifyResult
@@ -112,7 +112,7 @@ def test_a_plan_adds_a_promotion_only_for_a_system_with_manual_failover(
 def test_the_example_is_in_the_package() -> None:
     files = sorted((Path(__file__).parents[3] / "nodes/systems/examples").glob("*.yaml"))
     assert len(files) >= 30
-    assert list(matrix.example_texts()) == [(each.name, each.read_text()) for each in files]
+    assert list(examples.texts()) == [(each.name, each.read_text()) for each in files]
 
 
 @pytest.mark.parametrize(

@@ -30,6 +30,7 @@ from harness.scenario import assembly, scenario_file
 from harness.scenario.builtin import matrix
 from harness.scenario.builtin.elections import ELECTIONS
 from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
+from harness.scenario.builtin.planning import Obstacle, why_omitted
 from harness.scenario.generated import scenarios
 from harness.scenario.generated.scenarios import FuzzTarget
 from harness.verdict import Verdict
@@ -38,6 +39,7 @@ from nodes.backends.compose.container import Container, script_of
 from nodes.systems.compose.discovery import Deployment, starts_server
 from nodes.systems.compose.protocols import ServerState, Url
 from nodes.systems.compose.system import BALANCED_S, Primaries
+from tests.support.planned import matrix_scenario
 from tests.support.waiting import wait_until
 
 
@@ -195,7 +197,7 @@ def test_a_log_has_no_color_codes():
 
 
 def test_recreating_the_containers_needs_no_replica():
-    scenario = matrix.scenario(deployment("a"), matrix.FaultScenarioId("containers-recreated"), 1)
+    scenario = matrix_scenario(deployment("a"), matrix.FaultScenarioId("containers-recreated"), 1)
     assert [step.options["method"] for step in scenario.injections] == [
         "recreate"
     ] and not scenario.does_not_apply
@@ -290,12 +292,12 @@ def test_no_scenario_promotes_a_node_or_passes_without_the_failover_that_it_need
     cluster = deployment(nodes)
     scenario_id = matrix.FaultScenarioId(name)
     kind = FAULT_SCENARIOS[name]
-    scenario = matrix.scenario(cluster, scenario_id, 1)
-    assert bool(scenario.does_not_apply) == (len(nodes) < kind.nodes)
-    is_unsupported = name in UNSUPPORTED and not scenario.does_not_apply
-    assert bool(matrix.why_unsupported(cluster, scenario_id)) == is_unsupported
-    if is_unsupported or scenario.does_not_apply:
+    omitted = why_omitted(cluster, scenario_id)
+    if len(nodes) < kind.nodes or name in UNSUPPORTED:
+        assert omitted.obstacle is (Obstacle.RULED_OUT if len(nodes) < kind.nodes else Obstacle.ADAPTER)
         return
+    scenario = matrix_scenario(cluster, scenario_id, 1)
+    assert not scenario.does_not_apply
     assert scenario_file.parse(scenario_file.dump(scenario), "saved") == scenario
     assert {step.fault for step in scenario.injections}.isdisjoint({"promote", "switchover"})
     required = {step.condition.kind for step in scenario.steps if is_precondition(step)}

@@ -19,6 +19,7 @@ from harness.scenario import assembly, scenario_file
 from harness.scenario.builtin import matrix
 from harness.scenario.generated import target
 from harness.scenario.yaml_document import ScenarioError
+from tests.support.planned import matrix_scenario
 
 SCENARIO = {"name": "own", "system": "mine.yaml", "mode": "quorum"}
 
@@ -198,4 +199,4 @@ def test_own_settings_reach_the_commands(with_settings: Path) -> None:
 )
 def test_the_matrix_uses_the_settings_for_a_scenario(with_settings: Path, name: str, every: int) -> None:
     cluster = scenario_file.parse(SCENARIO, "", base=with_settings)
-    assert matrix.scenario(cluster, matrix.FaultScenarioId(name), 1).settings == {"every": every}
+    assert matrix_scenario(cluster, matrix.FaultScenarioId(name), 1).settings == {"every": every}

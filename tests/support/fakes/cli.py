@@ -15,7 +15,7 @@ from harness.errors import UsageError
 from harness.record.recording import Recording
 from harness.record.result import RunResult
 from harness.run import lifecycle
-from harness.scenario.builtin import matrix
+from harness.scenario.builtin import examples
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
 from tests.support.fakes import batch
@@ -49,7 +49,7 @@ def install(monkeypatch: pytest.MonkeyPatch) -> None:
         return {"acked.backends": StubBackend, "acked.systems": StubSystem}[group]
 
     monkeypatch.setattr(plugins, "lookup", load)
-    monkeypatch.setattr(matrix, "example_texts", lambda system: iter([("t.yaml", EXAMPLE)]))
+    monkeypatch.setattr(examples, "texts", lambda system: iter([("t.yaml", EXAMPLE)]))
 
 
 def conclude(monkeypatch: pytest.MonkeyPatch, **fields: Any) -> list[tuple[Scenario, Path]]:

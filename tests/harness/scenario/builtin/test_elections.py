@@ -21,19 +21,20 @@ from harness.api.steps import (
 from harness.record.recording import Recording
 from harness.run import lifecycle
 from harness.scenario import scenario_file
-from harness.scenario.builtin import matrix
 from harness.scenario.builtin.elections import ELECTIONS
 from harness.scenario.builtin.matrix import FaultScenarioId
+from harness.scenario.builtin.planning import Obstacle, why_omitted
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
 from tests.support.effort import size
+from tests.support.planned import matrix_scenario
 
 CLUSTER = Scenario(name="x", mode=Mode.QUORUM, backend="sim", rate=30, time_limit_s=4)
 
 
 def simulate(directory: Path, name: str, nodes: int) -> tuple[dict[str, Injection], list[Any]]:
     """Run a scenario that must pass. Return its injections by name and occurrence, and the nodes' events."""
-    scenario = matrix.scenario(replace(CLUSTER, nodes=nodes), FaultScenarioId(name), seed=1)
+    scenario = matrix_scenario(replace(CLUSTER, nodes=nodes), FaultScenarioId(name), seed=1)
     assert scenario_file.parse(scenario_file.dump(scenario), "saved") == scenario
     result = lifecycle.perform(recording := Recording(directory, scenario))
     assert result.verdict is Verdict.PASSED, result.headline
@@ -105,6 +106,6 @@ def test_only_a_quorum_that_elects_its_primary_is_tested(
     name: str, fields: dict[str, Any], offered: bool, applies: bool
 ) -> None:
     base_scenario = replace(CLUSTER, backend="local", **fields)
-    scenario_id = FaultScenarioId(name)
-    assert (matrix.lacks(base_scenario, scenario_id) is None) is offered
-    assert (offered and not matrix.scenario(base_scenario, scenario_id, seed=1).does_not_apply) is applies
+    omitted = why_omitted(base_scenario, FaultScenarioId(name))
+    assert (omitted is None or omitted.obstacle is Obstacle.RULED_OUT) is offered
+    assert (omitted is None) is applies

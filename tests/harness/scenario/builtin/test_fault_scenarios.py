@@ -27,7 +27,6 @@ from harness.record.recording import Recording
 from harness.record.result import RunResult
 from harness.run import lifecycle
 from harness.scenario import scenario_file
-from harness.scenario.builtin import matrix
 from harness.scenario.builtin.elections import ELECTIONS
 from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
 from harness.scenario.builtin.matrix import FaultScenarioId
@@ -35,6 +34,7 @@ from harness.scenario.scenario import Scenario, node_names
 from harness.verdict import Verdict
 from tests.support.edited_steps import with_injections, with_waits_of, without_fault
 from tests.support.effort import sample, size
+from tests.support.planned import matrix_scenario
 
 SECOND = 1_000_000_000
 FAILOVERS = ("automatic", "manual")
@@ -47,7 +47,7 @@ def make_test_case(mode: str, fault_scenario: str, nodes: int = 3, **settings: A
     base_scenario = Scenario(
         name="x", mode=Mode(mode), nodes=nodes, backend="sim", rate=rate, time_limit_s=4, settings=settings
     )
-    return matrix.scenario(base_scenario, FaultScenarioId(fault_scenario), seed=1)
+    return matrix_scenario(base_scenario, FaultScenarioId(fault_scenario), seed=1)
 
 
 def simulate(directory: Path, scenario: Scenario) -> RunResult:
@@ -229,7 +229,7 @@ def test_the_replica_loses_power_just_after_an_acknowledgement_even_if_writes_ar
 
 def test_no_client_gives_up_on_a_server_that_flushes_for_each_in_turn() -> None:
     base_scenario = Scenario(name="x", system="mirror", mode=Mode.SYNC, clients=8)
-    pending = matrix.scenario(base_scenario, FaultScenarioId("flush-pending"), seed=1)
+    pending = matrix_scenario(base_scenario, FaultScenarioId("flush-pending"), seed=1)
     (delay_ms,) = (step.options["delay_ms"] for step in pending.injections if step.fault == "slow-disk")
     assert pending.clients * delay_ms < pending.operation_timeout_s * 1000
 
@@ -256,7 +256,7 @@ def test_sync_acknowledges_writes_while_its_flushes_are_slow(tmp_path: Path) -> 
         ("hybrid", {}, "primary-paused logs-diverge"),
         ("semi_sync", {"k": 2}, "replica-lags primary-paused logs-diverge"),
         ("semi_sync", {}, ""),
-        ("async", {"nodes": 2, "failover": "manual"}, ""),
+        ("async", {"nodes": 2, "failover": "manual"}, "replica-lags"),
     ],
 )
 def test_the_contract_decides_which_fault_scenarios_apply(
@@ -271,7 +271,7 @@ def test_the_contract_decides_which_fault_scenarios_apply(
 @pytest.mark.parametrize("fault_scenario", ["primary-isolated", "replicas-down"])
 def test_a_real_database_without_a_timeout_is_tried_for_forty_seconds(fault_scenario: str) -> None:
     base_scenario = Scenario(name="x", system="postgresql", mode=Mode.SEMI_SYNC, time_limit_s=4)
-    scenario = matrix.scenario(base_scenario, FaultScenarioId(fault_scenario), seed=1)
+    scenario = matrix_scenario(base_scenario, FaultScenarioId(fault_scenario), seed=1)
     (loss,) = (step for step in scenario.injections if step.name == "destroyed")
     wait = scenario.steps[scenario.steps.index(loss) - 1]
     assert is_precondition(wait) and (wait.condition.kind, wait.condition.seconds) == ("tried", 40)
@@ -365,7 +365,7 @@ def test_a_brief_failover_ends_before_the_clients_give_up(tmp_path: Path) -> Non
 
 def test_clients_outlast_a_brief_failover_even_if_the_system_declares_no_timeouts() -> None:
     base_scenario = Scenario(name="x", system="postgresql", mode=Mode.SEMI_SYNC, time_limit_s=4)
-    scenario = matrix.scenario(base_scenario, FaultScenarioId("brief-failovers"), seed=1)
+    scenario = matrix_scenario(base_scenario, FaultScenarioId("brief-failovers"), seed=1)
     assert scenario.operation_timeout_s > 2 * least_s(Block(scenario.steps[2:-1]))
 
 

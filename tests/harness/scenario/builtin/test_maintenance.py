@@ -19,20 +19,21 @@ from harness.record.result import RunResult
 from harness.record.summary import summarize
 from harness.report import summary_text
 from harness.run import conditions, lifecycle
-from harness.scenario.builtin import matrix
 from harness.scenario.builtin.maintenance import MAINTENANCE
 from harness.scenario.builtin.matrix import FaultScenarioId
+from harness.scenario.builtin.planning import Obstacle, Omitted, why_omitted
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
 from tests.support.edited_steps import with_waits_of, without_fault
 from tests.support.effort import sample
+from tests.support.planned import matrix_scenario
 
 
 def make_test_case(fault_scenario: str, mode: str = "quorum", nodes: int = 3, **settings: Any) -> Scenario:
     base_scenario = Scenario(
         name="x", mode=Mode(mode), nodes=nodes, backend="sim", rate=30, time_limit_s=4, settings=settings
     )
-    return matrix.scenario(base_scenario, FaultScenarioId(fault_scenario), seed=1)
+    return matrix_scenario(base_scenario, FaultScenarioId(fault_scenario), seed=1)
 
 
 def simulate(directory: Path, scenario: Scenario, verdict: Verdict = Verdict.PASSED) -> RunResult:
@@ -76,9 +77,8 @@ def test_the_lagging_replica_takes_over_and_that_is_no_failover(tmp_path: Path) 
 
 def test_a_system_without_a_way_is_offered_no_switchover() -> None:
     base_scenario = Scenario(name="x", system="zookeeper", mode=Mode.QUORUM)
-    assert (
-        matrix.why_unsupported(base_scenario, FaultScenarioId("switchover"))
-        == "the system has no `switch_over` method"
+    assert why_omitted(base_scenario, FaultScenarioId("switchover")) == Omitted(
+        Obstacle.ADAPTER, "the system has no `switch_over` method"
     )
 
 
@@ -111,7 +111,7 @@ def test_mysql_gets_time_to_begin_its_copy(failover: str) -> None:
     base_scenario = Scenario(
         name="x", system="mysql", mode=Mode.ASYNC, time_limit_s=4, settings={"failover": failover}
     )
-    steps = matrix.scenario(base_scenario, FaultScenarioId("replica-rebuilt"), seed=1).steps
+    steps = matrix_scenario(base_scenario, FaultScenarioId("replica-rebuilt"), seed=1).steps
     assert [condition.seconds for condition in conditions_in(steps) if condition.kind == "rebuilding"] == [20]
 
 

@@ -29,15 +29,17 @@ from harness.errors import UsageError
 from harness.run import capabilities
 from harness.scenario import assembly, overrides
 from harness.scenario.assembly import in_matrix
-from harness.scenario.builtin import matrix
+from harness.scenario.builtin import examples, matrix
 from harness.scenario.builtin.elections import ELECTIONS
 from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS, usual
 from harness.scenario.builtin.matrix import Plan
+from harness.scenario.builtin.planning import Obstacle, Omitted, why_omitted
 from harness.scenario.scenario import Scenario, node_names
 from harness.scenario.yaml_document import ScenarioError
 from harness.verify.verification import Verification
 from harness.verify.verify_run import VerifyRun
 from tests.support.fakes.batch import batch
+from tests.support.planned import matrix_scenario
 
 EXAMPLE = {
     "async-tail.yaml": "{name: async-tail, mode: async, expect: {loss: shown}, seed: 5}",
@@ -50,7 +52,7 @@ ASYNC, SYNC = (Mode.ASYNC,), (Mode.SYNC,)
 
 @pytest.fixture(autouse=True)
 def _example(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(matrix, "example_texts", lambda system: EXAMPLE.items())
+    monkeypatch.setattr(examples, "texts", lambda system: EXAMPLE.items())
 
 
 def make_test_cases(**plan: Any) -> dict[str, VerifyRun]:
@@ -261,7 +263,7 @@ def test_a_system_without_elections_is_told_about_their_scenarios_only_on_reques
 def test_only_a_full_disk_gets_long_keys_and_only_if_the_system_takes_them() -> None:
     def options(system: str, fault_scenario: str, **own: int) -> Any:
         cluster = Scenario(name="x", system=system, mode=Mode.QUORUM, workload_options=own)
-        return matrix.scenario(cluster, matrix.FaultScenarioId(name=fault_scenario), 0).workload_options
+        return matrix_scenario(cluster, matrix.FaultScenarioId(name=fault_scenario), 0).workload_options
 
     assert options("etcd", "disk-fills", length=9) == {"key_bytes": 1500, "length": 9}
     assert options("etcd", "flush-fails") == options("reference", "disk-fills") == {}
@@ -331,15 +333,15 @@ def test_a_fault_can_declare_a_scenario_of_several_steps(monkeypatch: pytest.Mon
     monkeypatch.setattr(matrix, "in_matrix", lambda: {"pause": {"then-failover": declared}})
     (scenario_id,) = matrix.every_variant("pause")
     cluster = Scenario(name="x", mode=Mode.QUORUM, backend="sim")
-    built = matrix.scenario(cluster, scenario_id, seed=1)
+    built = matrix_scenario(cluster, scenario_id, seed=1)
     assert [step.fault for step in built.injections] == ["pause", "power-cut", "disk-loss"]
     assert is_precondition(built.steps[0]), "it waits for the clients, as a built-in scenario does"
     pair = Scenario(name="x", mode=Mode.SYNC, backend="sim", nodes=2)
-    assert matrix.lacks(pair, scenario_id) == "it needs 3 nodes with data"
+    assert why_omitted(pair, scenario_id) == Omitted(Obstacle.TOO_FEW_NODES, "it needs 3 nodes with data")
 
 
 @pytest.mark.parametrize(("settings", "timeout_ms"), [({}, 10_000), ({"timeout_ms": 700}, 700)])
 def test_the_adapters_own_clients_outlast_a_brief_failover(settings: dict, timeout_ms: int) -> None:
     cluster = Scenario(name="cluster", mode=Mode.QUORUM, settings=settings)
-    scenario = matrix.scenario(cluster, matrix.FaultScenarioId("brief-failovers"), 1)
+    scenario = matrix_scenario(cluster, matrix.FaultScenarioId("brief-failovers"), 1)
     assert scenario.settings["timeout_ms"] == timeout_ms

@@ -20,7 +20,7 @@ from harness.record.recording import Recording
 from harness.record.result import RunResult
 from harness.run import lifecycle
 from harness.scenario import scenario_file
-from harness.scenario.builtin import matrix, storage
+from harness.scenario.builtin import planning, storage
 from harness.scenario.builtin.matrix import FaultScenarioId, Plan
 from harness.scenario.builtin.storage import TABLE, Entry, Situation, StorageFault
 from harness.scenario.generated import scenarios
@@ -31,6 +31,7 @@ from harness.verify.verification import Verification
 from tests.support.edited_steps import with_waits_of
 from tests.support.effort import sample
 from tests.support.generated_plans import is_storage_plan
+from tests.support.planned import matrix_scenario
 
 QUORUM = contract_for(Mode.QUORUM, node_names(3))
 DAMAGED_REPLICA = Entry(StorageFault.DAMAGED_RECORD, Situation.REPLICA)
@@ -44,7 +45,7 @@ def simulate(directory: Path, *entries: Entry, mode: Mode, nodes: int = 3, **set
     base_scenario = Scenario(
         name="x", mode=mode, nodes=nodes, backend="sim", rate=60, time_limit_s=4, settings=settings
     )
-    scenario = scenario_file.change(matrix.with_steps(base_scenario, partial(storage.plan, entries)), ())
+    scenario = scenario_file.change(planning.with_steps(base_scenario, partial(storage.plan, entries)), ())
     return lifecycle.perform(Recording(directory, scenario))
 
 
@@ -155,7 +156,7 @@ def test_the_matrix_runs_a_storage_scenario_in_every_mode_that_covers_it(name: s
 def test_all_nodes_lose_power_under_full_load_unless_the_rate_was_chosen(
     rate: float, expected: float
 ) -> None:
-    scenario = matrix.scenario(
+    scenario = matrix_scenario(
         Scenario(name="x", mode=Mode.QUORUM, rate=rate), FaultScenarioId("all-lose-power"), seed=1
     )
     assert (scenario.rate, scenario.clients, scenario.settings) == (expected, 32, {"segment_kb": 16})
@@ -186,7 +187,7 @@ def test_the_fuzzer_draws_no_fault_that_is_not_tolerated_or_not_named() -> None:
 
 def test_no_further_fault_hits_a_cluster_that_has_not_recovered(tmp_path: Path) -> None:
     base_scenario = Scenario(name="x", mode=Mode.QUORUM, backend="sim", rate=20, time_limit_s=4)
-    scenario = matrix.with_steps(base_scenario, partial(storage.plan, (FAILING_EVERYWHERE, ERASED_PRIMARY)))
+    scenario = planning.with_steps(base_scenario, partial(storage.plan, (FAILING_EVERYWHERE, ERASED_PRIMARY)))
     steps = list(with_waits_of(scenario, 2).steps)
     steps.insert(steps.index(Heal(("affected",))), Inject("partition", "all", options={"shape": "isolated"}))
     result = lifecycle.perform(Recording(tmp_path, replace(scenario, steps=tuple(steps))))

@@ -6,12 +6,14 @@ import pytest
 
 from harness.api.contract import Mode
 from harness.scenario import overrides
-from harness.scenario.builtin import matrix, timeouts
+from harness.scenario.builtin import timeouts
 from harness.scenario.builtin.matrix import FaultScenarioId, Plan
 from harness.scenario.scenario import Scenario
 from harness.verify.verification import Verification
 from tests.support.edited_steps import sleeps_between
 from tests.support.fakes.batch import batch
+from tests.support.fakes.fuzz_runs import outcome
+from tests.support.planned import matrix_scenario
 
 TIMEOUT = "rpl_semi_sync_master_timeout"
 
@@ -53,7 +55,7 @@ def base_scenario(system: str, mode: Mode = Mode.SEMI_SYNC, **settings: Any) -> 
 def test_the_primary_is_isolated_for_longer_than_the_longest_timeout_that_counts(
     given: Scenario, longest_s: float, message: str | None
 ) -> None:
-    scenario = matrix.scenario(given, FaultScenarioId("primary-isolated"), seed=1)
+    scenario = matrix_scenario(given, FaultScenarioId("primary-isolated"), seed=1)
     assert timeouts.longest_s(scenario) == longest_s
     assert longest_s < sleeps_between(scenario, "partition", "power-cut") < 2 * longest_s + 2
     text = " ".join(timeouts.describe(given))
@@ -66,7 +68,8 @@ def test_a_timeout_is_shortened_only_in_the_fault_scenarios_and_the_report_says_
     )
     suite = Verification(plan, [overrides.of_option("x", "settings.degrade_after_ms", 90_000)])
     assert [run.scenario.settings["degrade_after_ms"] for run in suite.runs] == [20_000, 90_000] * 2
-    assert {each.title: each.lines for each in suite.conclude(batch()).sections}["Timeouts"] == (
+    result = suite.conclude(batch(*map(outcome, suite.runs)))
+    assert {each.title: each.lines for each in result.sections}["Timeouts"] == (
         "degrade_after_ms is 90 s. Acked shortened it to 20 s for the fault scenarios.",
     )
 

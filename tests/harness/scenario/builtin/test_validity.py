@@ -6,13 +6,13 @@ import pytest
 
 from harness.api.contract import Mode
 from harness.scenario import assembly, scenario_file
-from harness.scenario.builtin import matrix
+from harness.scenario.builtin import examples
 from harness.scenario.builtin.matrix import Plan
 from harness.scenario.scenario import Scenario
 from harness.verify.verification import Verification
 from tests.support.effort import sample
 
-TEXTS = dict(matrix.example_texts())
+TEXTS = dict(examples.texts())
 
 
 @pytest.mark.parametrize("name", TEXTS)

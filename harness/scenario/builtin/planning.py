@@ -1,0 +1,201 @@
+"""Plans one test case of the matrix, for both `acked verify` and `acked nightly`.
+
+`plan_test_case` takes a *base scenario*, which describes a cluster in one mode and has no faults, and a fault
+scenario. It returns either a scenario to run, with notes on what Acked has adjusted, or the reason why the test
+case is omitted.
+
+A fault scenario has the same seed in every mode, but not always the same faults. Its steps may depend on the
+mode's guarantee, such as on the number of replicas that must have a write.
+
+A *verbatim* fault scenario, such as a single fault from `--fault`, runs with its steps and the base scenario
+unchanged. For any other, the module `adjustments` changes the timeouts, the settings and the load, and the
+clients work without faults before and after the steps.
+"""
+
+import math
+from collections.abc import Callable, Iterator, Sequence
+from enum import Enum, auto
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from harness.api.builtin_interfaces import UnknownReplication
+from harness.api.contract import Failover, Mode
+from harness.api.fault_scenario import (
+    THIS_FAULT,
+    Group,
+    ScenarioTiming,
+    sleep,
+    writes_acknowledged,
+)
+from harness.api.interfaces import ManualFailover, Switchover
+from harness.api.planning import KnownBadConfiguration
+from harness.api.replica_group import ReplicaGroup
+from harness.api.steps import Block, Inject, Step, Steps, least_s, rewrite
+from harness.api.system import System, shortest_timeout_s
+from harness.scenario import assembly
+from harness.scenario.builtin import adjustments, leaderless, timeouts
+from harness.scenario.builtin.adjustments import Notes
+from harness.scenario.builtin.matrix import FaultScenarioId, seed_of
+from harness.scenario.scenario import Scenario
+
+ENOUGH_WRITES = 50
+"""How many writes must be acknowledged before the first fault, unless the user has chosen a low rate."""
+
+
+class Runnable(Struct, frozen=True, kw_only=True):
+    """A test case that can run."""
+
+    scenario: Scenario
+    notes: Notes | None = None
+    known_bad_for: str = ""
+    """The name of the fault scenario, if the mode is known to lose writes in it."""
+
+
+class Obstacle(Enum):
+    """What keeps a test case from running."""
+
+    NO_ELECTIONS = auto()
+    """The fault scenario tests elections, but the cluster holds none."""
+    TOO_FEW_NODES = auto()
+    RULED_OUT = auto()
+    """The fault scenario suits the system, but not this mode or this deployment."""
+    ADAPTER = auto()
+    """The fault scenario applies, but the adapter can never run it."""
+
+
+class Omitted(Struct, frozen=True):
+    """A test case that cannot run. `reason` describes the obstacle for the user."""
+
+    obstacle: Obstacle
+    reason: str
+
+    @property
+    def applies(self) -> bool:
+        """Whether reports show the test case as not run. Otherwise it is not applicable."""
+        return self.obstacle is Obstacle.ADAPTER
+
+
+def plan_test_case(
+    base_scenario: Scenario,
+    scenario_id: FaultScenarioId,
+    seed: int,
+    *,
+    least_timeout_s: float = 0.0,
+    outlast_s: float = 0.0,
+) -> Runnable | Omitted:
+    """Add the faults of a fault scenario to `base_scenario`. Raises ScenarioError if the system refuses that.
+
+    The times of the faults scale with the cluster's time limit. Unless the fault scenario is verbatim, it lasts
+    longer than the cluster's timeouts, and longer than `outlast_s`. `least_timeout_s` is set on slow machines,
+    where shorter timeouts would expire without a fault.
+    """
+    if omitted := why_omitted(base_scenario, scenario_id):
+        return omitted
+    fault_scenario = scenario_id.fault_scenario(base_scenario.system)
+    scenario = replace(base_scenario, seed=seed_of(seed, scenario_id.title))
+    is_known_bad = (
+        KnownBadConfiguration(scenario_id.name, scenario.mode)
+        in assembly.system(scenario).traits.known_bad_configurations
+    )
+    known_bad_for = scenario_id.name if is_known_bad else ""
+    if fault_scenario.verbatim:
+        return Runnable(
+            scenario=_with_verbatim_steps(scenario, scenario_id, outlast_s), known_bad_for=known_bad_for
+        )
+    scenario, notes = adjustments.fit_timeouts(scenario, scenario_id, least_timeout_s)
+    timing = _timing(scenario, outlast_s)
+    scenario = _with_steps(scenario, _steps(scenario_id, scenario, timing), timing)
+    notes = replace(notes, setup=(*notes.setup, *adjustments.describe_cluster(scenario, scenario_id)))
+    scenario = adjustments.fit_cluster(scenario, fault_scenario, timing)
+    description = f"Mode {scenario.mode_name}: {fault_scenario.what} ({fault_scenario.asks})"
+    return Runnable(
+        scenario=replace(scenario, description=description), notes=notes, known_bad_for=known_bad_for
+    )
+
+
+def why_omitted(base_scenario: Scenario, scenario_id: FaultScenarioId) -> Omitted | None:
+    """Return what keeps a fault scenario from running on a cluster, or None if it can run."""
+    fault_scenario = scenario_id.fault_scenario(base_scenario.system)
+    if fault_scenario.verbatim:
+        return None
+    system = assembly.system(base_scenario)
+    contract = system.contract()
+    elects = Mode.QUORUM in system.modes and contract.holds_elections
+    if fault_scenario.group is Group.ELECTIONS and (not elects or _is_operated(system)):
+        return Omitted(Obstacle.NO_ELECTIONS, "it needs a quorum of nodes that elect their primary")
+    has_too_few_nodes = len(contract.nodes) < fault_scenario.nodes
+    if isinstance(system, UnknownReplication):
+        # A deployment's nodes may not have been discovered yet, so its plan must remain valid with too few.
+        if has_too_few_nodes:
+            return Omitted(Obstacle.RULED_OUT, f"it needs {fault_scenario.nodes} database nodes")
+        if reason := system.why_unsupported(scenario_id.name):
+            return Omitted(Obstacle.ADAPTER, reason)
+    elif has_too_few_nodes:
+        return Omitted(Obstacle.TOO_FEW_NODES, f"it needs {fault_scenario.nodes} nodes with data")
+    elif reason := fault_scenario.ruled_out(contract):
+        return Omitted(Obstacle.RULED_OUT, reason)
+    needs_operator = fault_scenario.failover and contract.failover.kind is Failover.MANUAL
+    if needs_operator and not isinstance(system, ManualFailover):
+        reason = "the system needs an operator to fail over, but has no `promote` method"
+        return Omitted(Obstacle.ADAPTER, reason)
+    if fault_scenario.switchover and not isinstance(system, Switchover):
+        return Omitted(Obstacle.ADAPTER, "the system has no `switch_over` method")
+    return None
+
+
+def with_steps(base_scenario: Scenario, steps: Callable[[ScenarioTiming], Iterator[Step]]) -> Scenario:
+    """Return `base_scenario` with these steps, timed as in a fault scenario. It keeps its settings and load."""
+    timing = _timing(base_scenario)
+    return _with_steps(base_scenario, tuple(steps(timing)), timing)
+
+
+def _with_steps(base_scenario: Scenario, steps: Sequence[Step], timing: ScenarioTiming) -> Scenario:
+    """Return the scenario with these steps, between two periods in which the clients work without faults."""
+    # Require a quarter of the writes that fit into `calm_s`, up to `ENOUGH_WRITES`. A rate of 0 means no limit.
+    least_writes = min(ENOUGH_WRITES, math.ceil(base_scenario.rate * timing.calm_s / 4) or ENOUGH_WRITES)
+    warmed_up = timing.require(writes_acknowledged(count=least_writes), timing.bound_s + timing.start_s)
+    writing_s = min(timing.calm_s, least_writes / (base_scenario.rate or math.inf))
+    all_steps = (warmed_up, sleep(timing.calm_s - writing_s), *steps, sleep(1.5 * timing.calm_s))
+    time_limit_s = round(writing_s + least_s(Block(all_steps)), 3)
+    return replace(base_scenario, steps=all_steps if steps else (), time_limit_s=time_limit_s)
+
+
+def _with_verbatim_steps(base_scenario: Scenario, scenario_id: FaultScenarioId, outlast_s: float) -> Scenario:
+    steps = _steps(scenario_id, base_scenario, _timing(base_scenario, outlast_s))
+    if not assembly.has_primary(base_scenario.system):
+        steps = rewrite(steps, leaderless.by_count)
+    description = f"Mode {base_scenario.mode_name} under {scenario_id.title}."
+    return replace(base_scenario, steps=steps, description=description)
+
+
+def _timing(base_scenario: Scenario, outlast_s: float = 0.0) -> ScenarioTiming:
+    system = assembly.system(base_scenario)
+    patience_s = assembly.patience_s(base_scenario)
+    return ScenarioTiming(
+        contract=system.contract(),
+        seed=base_scenario.seed,
+        time_limit_s=base_scenario.time_limit_s,
+        longest_timeout_s=max(timeouts.longest_s(base_scenario), outlast_s),
+        shortest_timeout_s=shortest_timeout_s(system),
+        slow_backend=bool(patience_s),
+        operated=_is_operated(system),
+        start_s=base_scenario.ready_s + patience_s,
+        real_database=not assembly.can_simulate(base_scenario.system),
+        deployment_failover_s=system.failover_deadline_s if isinstance(system, UnknownReplication) else 0.0,
+    )
+
+
+def _steps(scenario_id: FaultScenarioId, base_scenario: Scenario, timing: ScenarioTiming) -> Steps:
+    """Return the fault scenario's steps, with `THIS_FAULT` replaced by the fault's name."""
+
+    def name_fault(step: Step) -> Step:
+        is_placeholder = isinstance(step, Inject) and step.fault == THIS_FAULT
+        return replace(step, fault=scenario_id.name) if is_placeholder else step
+
+    return rewrite(scenario_id.fault_scenario(base_scenario.system).steps(timing), name_fault)
+
+
+def _is_operated(system: System) -> bool:
+    """Return whether Acked's operator changes the primary, instead of the system itself."""
+    return isinstance(system, Switchover) and system.switchover_by == ReplicaGroup.OPERATOR

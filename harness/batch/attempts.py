@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from harness import files
 from harness.analysis import problems
-from harness.batch import fork_server, known_bad, simulation, time_limits, workers
+from harness.batch import fork_server, simulation, time_limits, workers
 from harness.batch.records import JournalEntry
 from harness.batch.simulation import SimulationReply, SimulationRequest, unchecked_result
 from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy
@@ -94,7 +94,7 @@ class Attempts:
         """
         scenario = planned.scenario
         began_s = time.monotonic()
-        reached = tuple[str, ...]()
+        unreached = tuple[str, ...]()
         digest = ""
         limit_s = planned.limit_s or time_limits.limit_s(scenario)
         simulated = assembly.is_simulator(scenario.backend)
@@ -107,7 +107,7 @@ class Attempts:
             elif simulated and (self._remote or planned.recording is not RecordingPolicy.KEEP):
                 reply, hung = await self._in_worker(planned, directory, limit_s, left_s)
                 summary = reply.summary
-                reached = reply.reached
+                unreached = reply.unreached
                 digest = reply.digest
             else:
                 result, hung = await self._in_subprocess(scenario, directory, limit_s, left_s)
@@ -124,10 +124,8 @@ class Attempts:
         finally:
             del self._cut_short[directory]
         entry = entry_of(planned, summary, directory, time.monotonic() - began_s)
-        if entry.summary.directory and entry.summary.verdict is not summary.verdict:
-            await asyncio.to_thread(_revise_reports, Recording(directory, scenario), entry.summary)
-        reached = reached or planned.read_coverage(directory, entry)
-        return replace(entry, hung=hung, reached=reached, digest=digest)
+        reached = planned.read_coverage(directory, entry)
+        return replace(entry, hung=hung, reached=reached, unreached=unreached, digest=digest)
 
     def interrupt(self, directory: Path) -> None:
         """Stop the run in `directory`, if it is in progress. It gets `STOP_S` to check what it has recorded."""
@@ -150,8 +148,13 @@ class Attempts:
     ) -> tuple[SimulationReply, bool]:
         keep = planned.recording is RecordingPolicy.KEEP
         twice = planned.recording is RecordingPolicy.COMPARE
-        request = SimulationRequest(scenario=planned.scenario, limit_s=limit_s, twice=twice, with_files=keep)
-        request = replace(request, protocol=planned.protocol)
+        request = SimulationRequest(
+            scenario=planned.scenario,
+            limit_s=limit_s,
+            twice=twice,
+            with_files=keep,
+            protocol=planned.protocol,
+        )
         reply, hung = await self._simulate(request, left_s, self._cut_short[directory])
         if planned.protocol:
             if reply.schedule:
@@ -242,7 +245,7 @@ def entry_of(planned: PlannedRun, summary: RunSummary, directory: Path, seconds:
             directory=f"{TEST_CASES}/{directory.name}" if directory.is_dir() else None,
         ),
     )
-    return known_bad.check_known_bad_run(planned.annotate(entry))
+    return planned.annotate(entry)
 
 
 def recover_entry(planned: PlannedRun, directory: Path) -> JournalEntry | None:
@@ -251,14 +254,6 @@ def recover_entry(planned: PlannedRun, directory: Path) -> JournalEntry | None:
         summary = summarize(json_lines.read_record(directory / RESULTS_FILE, RunResult), directory=None)
         return entry_of(planned, summary, directory, summary.seconds)
     return None
-
-
-def _revise_reports(run: Recording, summary: RunSummary) -> None:
-    """Rewrite the saved reports of a run with the verdict and the first cause from `summary`."""
-    result = json_lines.read_record(run.directory / RESULTS_FILE, RunResult)
-    causes = (summary.causes[0], *result.causes)
-    files.write_json(run.directory / RESULTS_FILE, replace(result, verdict=summary.verdict, causes=causes))
-    run_page.write_run(run)
 
 
 def _describe_hang(limit_s: float) -> str:

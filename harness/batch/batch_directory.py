@@ -26,7 +26,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness import files
-from harness.batch import known_bad
 from harness.batch.fingerprint import fingerprint
 from harness.batch.records import Batch, BatchRecord, JournalEntry, ShrunkScenario
 from harness.errors import DamagedError, UsageError
@@ -105,13 +104,6 @@ def record_in(directory: Path) -> BatchRecord | None:
 
 def read(directory: Path) -> Batch:
     """Read a batch, which may still be running. Raises DamagedError only if its record is not readable."""
-    batch = read_as_recorded(directory)
-    groups = {case.name: (case.scenario, case.system, case.backend) for case in batch.record.test_cases}
-    return known_bad.apply_known_bad_results(batch, groups)
-
-
-def read_as_recorded(directory: Path) -> Batch:
-    """Like `read`, but do not apply the results of known-bad configurations to the other runs."""
     damaged: list[str] = []
     if (record := next(_records(directory, PROGRESS_FILE, BatchRecord, damaged), None)) is None:
         raise DamagedError(damaged[0] if damaged else f"{directory}: not the directory of a batch")

@@ -31,7 +31,6 @@ from harness import files
 from harness.batch import batch_directory
 from harness.batch.batch_directory import JOURNAL
 from harness.batch.fingerprint import hash_each_file
-from harness.batch.protocol import ProtocolOutline
 from harness.batch.records import (
     Batch,
     BatchRecord,
@@ -94,7 +93,6 @@ class WholeBatch(Struct, frozen=True, kw_only=True):
     """The record with which one machine would begin the batch, but with hashes that are equal on all machines."""
     outline: msgspec.Raw
     """What the command needs to know about its plan to conclude the batch. Each command has its own type."""
-    protocol: ProtocolOutline | None = None
     files: Mapping[str, str]
     """The hash of each file and package of the code under test."""
     commits: Mapping[str, str] = {}
@@ -138,13 +136,7 @@ class Bundle(Struct, frozen=True, kw_only=True):
 
 
 def describe_whole(
-    name: str,
-    record: BatchRecord,
-    scenarios: Sequence[Scenario],
-    *,
-    identity: object,
-    outline: Struct,
-    protocol: ProtocolOutline | None = None,
+    name: str, record: BatchRecord, scenarios: Sequence[Scenario], *, identity: object, outline: Struct
 ) -> WholeBatch:
     """Describe a batch before it is divided. `identity` has the parameters that define its runs."""
     # Directories and passwords may differ between machines. The contents of the files are hashed separately.
@@ -155,7 +147,7 @@ def describe_whole(
     encoded = msgspec.Raw(msgspec.json.encode(outline))
     mask = Mask(*scenarios)
     hashes = {mask.exact(file): content for file, content in hash_each_file(*scenarios).items()}
-    return WholeBatch(name=name, record=record, outline=encoded, protocol=protocol, files=hashes)
+    return WholeBatch(name=name, record=record, outline=encoded, files=hashes)
 
 
 def clear_old(results: Path, shard: Shard) -> None:

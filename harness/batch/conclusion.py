@@ -1,4 +1,11 @@
-"""Computes the test case results and the findings of a batch of runs. The module `verdict` gives its verdict.
+"""Concludes a batch: turns the journal of its runs into its result.
+
+Every command takes these steps once, in this order, and no step changes what an earlier one has decided:
+
+1. `relate_runs` notes what the runs mean for each other. It changes no run's verdict.
+2. `conclude_test_case` gives each test case its state.
+3. `conclude_batch` groups the findings, and has `verdict.decide` give the verdict.
+4. The command adds its own fields, and `with_headline` then sums up the result in one line.
 
 A *finding* is a group of violations with the same root cause. Its *key* is a string that identifies that cause. A
 *known* finding is one that the user has chosen to accept. A *gap* is a reason why the whole batch is inconclusive,
@@ -14,6 +21,7 @@ from a protocol simulator. Neither kind counts toward the totals of the batch.
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
+from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -23,9 +31,10 @@ from harness.api.conditions import ConditionKind
 from harness.api.configuration import Measurement
 from harness.api.fault_scenario import FaultScenario, Group
 from harness.api.machine import UnexpectedExit, describe_unexpected_exits
-from harness.batch import batch_directory, verdict
+from harness.batch import batch_directory, known_bad, verdict
 from harness.batch.batch_directory import FAILED_SCENARIOS
 from harness.batch.known_findings import KnownFinding, suggest_entry
+from harness.batch.missing_flushes import link_losses_to_probes
 from harness.batch.records import (
     NIGHTLY,
     Batch,
@@ -60,11 +69,13 @@ from harness.record.batch_result import (
 from harness.record.result import PreconditionResult, RootCause, first_cause_title, qualify
 from harness.record.run_directory import TEST_CASES
 from harness.record.summary import RunSummary
-from harness.report import confidence, overview
+from harness.report import batch_text, confidence, overview
 from harness.scenario.builtin.fault_scenarios import MEASUREMENTS
 from harness.scenario.builtin.probe import PROBE
 from harness.text import brief, clock, plural
 from harness.verdict import Verdict
+
+ResultT = TypeVar("ResultT", bound=BatchResult)
 
 MOST_SEEDS = 10
 
@@ -72,14 +83,19 @@ UNSUCCESSFUL = (TestCaseState.FAILING, TestCaseState.ERROR, TestCaseState.INCONC
 """The states of a test case that ran but did not pass."""
 
 
+def relate_runs(batch: Batch) -> Batch:
+    """Note in each run what the known-bad configurations and the probes of the batch mean for it."""
+    return link_losses_to_probes(known_bad.mark_ineffective(batch))
+
+
 def conclude_batch(
-    batch: Batch, test_cases: Sequence[TestCaseResult], *, gaps: Sequence[str] = (), damaged: bool = False
+    batch: Batch, test_cases: Sequence[TestCaseResult], *, gaps: Iterable[str] = (), damaged: bool = False
 ) -> BatchResult:
-    """Return the result of a batch. `damaged` means that earlier results, which it needs, are damaged."""
+    """Return the result without its headline. `damaged` refers to earlier results that the batch needs."""
     record = batch.record
     gaps = (*_gaps(batch), *gaps)
     damaged = damaged or bool(batch.damaged or batch.failure or record.shard_gaps)
-    decision = verdict.decide(evidence_of(batch, test_cases, gaps=gaps, damaged=damaged))
+    decision = verdict.decide(_evidence_of(batch, test_cases, gaps=gaps, damaged=damaged))
     runs_made = sum(run.summary.was_made for run in batch.runs)
     about = f"{plural(runs_made, 'run')} in {clock(record.spent_s)}"
     if record.budget_s:
@@ -88,17 +104,16 @@ def conclude_batch(
         about += f", resumed {plural(record.starts - 1, 'time')}"
     if record.shard:
         about = f"Provisional result of {record.shard}: {about}"
-    outcomes = (overview.describe_passes(test_cases), *overview.describe_problems(test_cases), *gaps[:1])
-    ordinary_runs = [run for run in batch.runs if not run.expects_violation]
-    totals = Totals.of([run.summary for run in ordinary_runs if run.summary.was_made and not run.protocol])
-    applicable = [run.summary for run in ordinary_runs if run.summary.applies]
+    ordinary_runs = [run for run in batch.runs if not (run.expects_violation or run.protocol)]
+    totals = Totals.of([run.summary for run in ordinary_runs if run.summary.was_made])
+    applicable = [run.summary for run in ordinary_runs if run.summary.applies and run.shows_risk]
     crashed_runs = sum(1 for run in batch.runs if _tolerated_crashes(run))
     known_runs = [run for run in batch.runs if state_of([run], record.known) is TestCaseState.KNOWN]
     return BatchResult(
         command=record.command,
         verdict=decision.verdict,
         rules=decision.rules,
-        headline=qualify("; ".join(outcomes), overview.caveats(test_cases)),
+        headline="",
         about=f"{about}, Acked {record.harness}",
         interrupted=batch.interrupted,
         allow_skipped=record.allow_skipped,
@@ -122,7 +137,18 @@ def conclude_batch(
     )
 
 
-def evidence_of(
+def with_headline(result: ResultT, phrases: Sequence[str] = (), *, opening: str = "") -> ResultT:
+    """Return the result with its headline, which ends with the first gap and with any caveats.
+
+    `phrases` describe the outcome. By default, they count the test cases in each state.
+    """
+    test_cases = result.test_cases
+    phrases = phrases or (overview.describe_passes(test_cases), *overview.describe_problems(test_cases))
+    headline = opening + "; ".join((*phrases, *result.gaps[:1]))
+    return replace(result, headline=qualify(headline, batch_text.caveats(result)))
+
+
+def _evidence_of(
     batch: Batch, test_cases: Sequence[TestCaseResult], *, gaps: Sequence[str], damaged: bool
 ) -> verdict.Evidence:
     """Return what the verdict of a batch depends on."""
@@ -131,6 +157,7 @@ def evidence_of(
     return verdict.Evidence(
         test_cases=test_cases,
         measurements={name for name, scenario in scenarios.items() if scenario in MEASUREMENTS},
+        simulations={run.test_case for run in batch.runs if run.protocol},
         attempts=batch.runs,
         accepted=batch.record.known,
         allow_skipped=batch.record.allow_skipped,
@@ -169,6 +196,9 @@ def conclude_test_case(
         why = "; ".join(
             dict.fromkeys(f"known as {entry.issue}: {entry.reason}" for entry in entries if entry)
         )
+    elif first.ineffective:
+        headline = first.ineffective.headline
+        why = first.ineffective.why
     elif first.expects_violation and example.verdict is not Verdict.ERROR and not example.skipped:
         missed = f"not found in {plural(len(runs), 'run')}"
         why = ""

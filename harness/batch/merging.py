@@ -173,7 +173,7 @@ class Shards:
 
 def read_earlier(directory: Path) -> EarlierMerge:
     """Read the directory of a merged batch. Raises DamagedError if its record is not readable."""
-    batch = batch_directory.read_as_recorded(directory)
+    batch = batch_directory.read(directory)
     try:
         return EarlierMerge(batch, json_lines.read_record(directory / INPUTS_FILE, ShardInputs))
     except DamagedError as error:

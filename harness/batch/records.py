@@ -51,6 +51,13 @@ class NightlyTestCase(Struct, frozen=True, kw_only=True):
     such an entry are spread over several nights."""
 
 
+class Ineffective(Struct, frozen=True, kw_only=True):
+    """Why a run that passed does not show that its mode is safe (see `known_bad`)."""
+
+    headline: str
+    why: str
+
+
 class JournalEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A finished run, as one line of the batch's journal."""
 
@@ -78,13 +85,22 @@ class JournalEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
     optional: bool = False
     """True if the user did not name the scenario. If the backend can never run it, the batch can still pass."""
     reached: tuple[str, ...] = ()
-    """The states of the protocol simulator or of fuzzed servers that this run was the first to reach."""
+    """The states of fuzzed servers that this run was the first to reach."""
+    unreached: tuple[str, ...] = ()
+    """The states of the protocol simulator that this run did not reach."""
     digest: str = ""
     """The hash of a simulation's recording."""
     attempt: str = ""
     """In a merged batch, a hash that distinguishes this run from its other attempts, which have the same name."""
     summary: RunSummary
     """The run's result. Its paths are relative to the batch's directory, and may no longer exist."""
+    ineffective: Ineffective | None = None
+    """This depends on the other runs, so it is set when the batch is concluded, and is not in the journal."""
+
+    @property
+    def shows_risk(self) -> bool:
+        """Whether the number of lost writes says how safe the mode is. A loss always does."""
+        return not self.ineffective or bool(self.summary.lost)
 
 
 class ShardRecord(Struct, frozen=True, kw_only=True):
@@ -128,7 +144,7 @@ class BatchRecord(Struct, frozen=True, kw_only=True):
     test_cases: tuple[NightlyTestCase, ...] = ()
     """The planned test cases. Only a nightly run lists them."""
     planned: Mapping[str, tuple[str, int]] = {}
-    """The mode and the number of runs of each test case, if the batch has a fixed list of runs."""
+    """The group and the number of runs of each test case, if the batch has a fixed list of runs."""
     seed: int = 0
     """The seed of the command, which for fuzzing is the first seed. A nightly run does not use it."""
     fixed_seeds: Mapping[str, tuple[int, ...]] = {}
@@ -319,7 +335,9 @@ def is_conclusive(run: JournalEntry) -> bool:
     """Return whether every check of a run was conclusive. Only such a run shows that a finding did not occur."""
     summary = run.summary
     verdicts = {summary.verdict, *(cause.verdict for cause in summary.causes)}
-    return verdicts <= {Verdict.PASSED, Verdict.FAILED} and not (summary.error or summary.interrupted)
+    return verdicts <= {Verdict.PASSED, Verdict.FAILED} and not (
+        summary.error or summary.interrupted or run.ineffective
+    )
 
 
 def was_cut_short(run: JournalEntry, known: Sequence[KnownFinding]) -> bool:
@@ -355,11 +373,13 @@ def _state(run: JournalEntry, known: Sequence[KnownFinding]) -> TestCaseState:
         return TestCaseState.NOT_RUN
     if findings_in(run):
         rest = [Verdict.PASSED, *(cause.verdict for cause in causes_except_known(run, known))]
-        if summary.interrupted:
+        if summary.interrupted or run.ineffective:
             rest.append(Verdict.INCONCLUSIVE)
         if summary.verdict is Verdict.FAILED and not violations(run):
             rest.append(Verdict.FAILED)
         return TestCaseState.KNOWN if merge(rest) is Verdict.PASSED else TestCaseState.of(merge(rest))
+    if run.ineffective:
+        return TestCaseState.INCONCLUSIVE
     if summary.skipped:
         return TestCaseState.NOT_RUN if summary.applies else TestCaseState.INAPPLICABLE
     if run.expects_violation and summary.verdict is not Verdict.ERROR:

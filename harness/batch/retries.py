@@ -1,5 +1,7 @@
 """Retries a run on real machines once if it has no verdict and shows no problem.
 
+A run of a known-bad configuration that lost no writes is retried too (see `known_bad`).
+
 If the retry passes, the run is marked as flaky. Both attempts are kept. `harness.analysis.problems` decides what a
 problem is. A fuzzing run is retried only after an error during a shortage on the host, because otherwise the next
 seed is as useful. The same rule applies if a run has several attempts because its shard was repeated.
@@ -11,7 +13,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from harness.analysis import problems
-from harness.batch import setup_errors
+from harness.batch import known_bad, setup_errors
 from harness.batch.attempts import Attempts
 from harness.batch.records import JournalEntry
 from harness.batch.suite import Budget, PlannedRun
@@ -38,7 +40,8 @@ class Retries:
         is_stopping = self._interrupted or self._executor.interrupts.stop.is_set()
         if first is None or is_stopping or self._budget.left_s <= 0:
             return entry
-        self._note(f"{planned.name} will be retried, because its verdict was {first.verdict}")
+        reason = first.why if first.verdict is Verdict.PASSED else f"its verdict was {first.verdict}"
+        self._note(f"{planned.name} will be retried, because {reason}")
         again = directory.with_name(directory.name + AGAIN)
         retry = replace(planned, scenario=assembly.for_retry(planned.scenario))
         return combine(entry, first, await self._attempt(retry, again))
@@ -60,19 +63,20 @@ class Retries:
 def first_attempt(entry: JournalEntry) -> FirstAttempt | None:
     """Return a summary of the first attempt if the run should be retried, and otherwise None."""
     run = entry.summary
-    if run.verdict is Verdict.PASSED or run.skipped or run.interrupted or problems.shows_problem(run):
+    if _has_result(entry) or run.skipped or run.interrupted:
         return None
     if entry.hung or assembly.is_simulator(run.backend) or setup_errors.is_permanent(run):
         return None
     if entry.generated and not (problems.had_shortage(run) and run.verdict is Verdict.ERROR):
         return None
-    return _as_first_attempt(run)
+    return _as_first_attempt(entry)
 
 
-def _as_first_attempt(run: RunSummary) -> FirstAttempt:
+def _as_first_attempt(entry: JournalEntry) -> FirstAttempt:
+    run = entry.summary
     return FirstAttempt(
         verdict=run.verdict,
-        why=run.headline,
+        why="the known-bad configuration lost no writes" if known_bad.missed_loss(entry) else run.headline,
         lost=run.lost,
         failovers=run.failovers,
         starved=run.starved,
@@ -86,7 +90,7 @@ def combine(entry: JournalEntry, first: FirstAttempt, second: JournalEntry) -> J
     if (run.interrupted or (run.skipped and run.applies)) and not problems.shows_problem(run):
         return replace(entry, summary=_with_crashes_of(entry.summary, run))
     run = _with_crashes_of(run, entry.summary)
-    summary = replace(run, first_attempt=first, flaky=run.verdict is Verdict.PASSED)
+    summary = replace(run, first_attempt=first, flaky=_passed(second))
     return replace(second, started=entry.started, seconds=entry.seconds + second.seconds, summary=summary)
 
 
@@ -96,23 +100,27 @@ def combine_repeated(attempts: Sequence[JournalEntry]) -> Sequence[JournalEntry]
     Each attempt that passed or shows a problem remains an entry. If there is one, the other attempts count as
     having been retried. The order of the attempts in time is irrelevant, because the shards' clocks may be wrong.
     """
-    with_result = [attempt for attempt in attempts if _has_result(attempt.summary)]
+    with_result = [attempt for attempt in attempts if _has_result(attempt)]
     if not with_result:
         return attempts
     for attempt in attempts:
-        if not _has_result(attempt.summary):
-            with_result = [_as_retry_of(attempt.summary, retry) for retry in with_result]
+        if not _has_result(attempt):
+            with_result = [_as_retry_of(attempt, retry) for retry in with_result]
     return with_result
 
 
-def _has_result(run: RunSummary) -> bool:
-    return run.verdict is Verdict.PASSED or problems.shows_problem(run)
+def _passed(attempt: JournalEntry) -> bool:
+    return attempt.summary.verdict is Verdict.PASSED and not known_bad.missed_loss(attempt)
 
 
-def _as_retry_of(first: RunSummary, retry: JournalEntry) -> JournalEntry:
-    run = _with_crashes_of(retry.summary, first)
-    if not (first.interrupted or first.skipped or run.first_attempt):
-        run = replace(run, first_attempt=_as_first_attempt(first), flaky=run.verdict is Verdict.PASSED)
+def _has_result(attempt: JournalEntry) -> bool:
+    return _passed(attempt) or problems.shows_problem(attempt.summary)
+
+
+def _as_retry_of(first: JournalEntry, retry: JournalEntry) -> JournalEntry:
+    run = _with_crashes_of(retry.summary, first.summary)
+    if not (first.summary.interrupted or first.summary.skipped or run.first_attempt):
+        run = replace(run, first_attempt=_as_first_attempt(first), flaky=_passed(retry))
     return replace(retry, summary=run)
 
 

@@ -46,9 +46,9 @@ class ShardInputs(Struct, frozen=True, kw_only=True):
             **{f"commits of {system}": commit for system, commit in whole.commits.items()},
         }
         test_cases = record.test_cases, record.planned, record.fixed_seeds
-        outlines = msgspec.json.format(whole.outline, indent=-1), whole.protocol
+        outline = msgspec.json.format(whole.outline, indent=-1)
         plans = {
-            "plans or options": _hash((record.digest, record.allow_skipped, test_cases, outlines)),
+            "plans or options": _hash((record.digest, record.allow_skipped, test_cases, outline)),
             _ACCEPTED: _hash(record.known),
         }
         return cls(facts=_as_values(facts), plans=_as_values(plans), files=_as_values(whole.files))

@@ -48,8 +48,8 @@ class SimulationReply(Struct, frozen=True, kw_only=True):
     """The result of a simulated run, with the hash of its recording and its files."""
 
     summary: RunSummary
-    reached: tuple[str, ...] = ()
-    """The states that the protocol simulator reached."""
+    unreached: tuple[str, ...] = ()
+    """The states that the protocol simulator did not reach."""
     digest: str = ""
     files: Mapping[str, bytes] = {}
     schedule: bytes = b""
@@ -166,7 +166,8 @@ def _search_protocol(scenario: Scenario, search: ProtocolSearch) -> SimulationRe
         failovers=outcome.elections,
     )
     if (violation := outcome.violation) is None:
-        return SimulationReply(summary=summary, reached=outcome.reached)
+        unreached = tuple(state for state in simulator.states if state not in outcome.reached)
+        return SimulationReply(summary=summary, unreached=unreached)
     cause = RootCause(
         verdict=Verdict.FAILED,
         checker=PROTOCOL,

@@ -18,10 +18,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness.api.protocol import ProtocolSearch
-from harness.batch import conclusion, known_bad
+from harness.batch import conclusion
 from harness.batch.known_findings import KnownFinding
 from harness.batch.records import (
-    NIGHTLY,
     Batch,
     BatchRecord,
     JournalEntry,
@@ -66,6 +65,8 @@ class PlannedRun(Struct, frozen=True, kw_only=True):
     name: str
     """The name of the run and of its directory. After a resume, the same name must denote the same scenario."""
     test_case: str
+    group: str = ""
+    """The group under which reports list the test case. The default is the scenario's mode."""
     scenario: Scenario
     protocol: ProtocolSearch | None = None
     """If set, the system's protocol simulator performs this search, and `scenario` only labels the result."""
@@ -164,9 +165,11 @@ class ListedRuns(Generic[RunT]):
 
     @property
     def planned(self) -> Mapping[str, tuple[str, int]]:
-        """The mode and the number of runs of each test case."""
+        """The group and the number of runs of each test case."""
         counts = Counter(run.test_case for run in self.runs)
-        return {run.test_case: (run.scenario.mode_name, counts[run.test_case]) for run in self.runs}
+        return {
+            run.test_case: (run.group or run.scenario.mode_name, counts[run.test_case]) for run in self.runs
+        }
 
     def next(self, left_s: float, busy: Collection[str]) -> RunT | None:
         """Return the first run whose backend is not busy."""
@@ -199,33 +202,33 @@ class ListedRuns(Generic[RunT]):
 
 
 def conclude_listed(batch: Batch, planned: Mapping[str, tuple[str, int]]) -> BatchResult:
-    """Return the result of a batch. `planned` has the mode and the number of runs of each test case."""
-    entries = by_test_case(batch.runs)
-    test_cases = [
-        _test_case(name, *plan, entries[name], batch.record.known) for name, plan in planned.items()
-    ]
-    return conclusion.conclude_batch(batch, test_cases, gaps=tuple(_unrepeatable(batch.runs)))
+    """Return the result of a batch. `planned` has the group and the number of runs of each test case."""
+    batch = conclusion.relate_runs(batch)
+    test_cases = conclude_test_cases(batch, planned)
+    return conclusion.with_headline(
+        conclusion.conclude_batch(batch, test_cases, gaps=unrepeatable(batch.runs))
+    )
 
 
 def conclude_killed(batch: Batch) -> BatchResult:
     """Return the result of a batch that was killed, from its journal alone. The result is never a pass."""
-    record = replace(batch.record, finished=False)
-    if record.command != NIGHTLY:  # for a nightly run, `batch_directory.read` has done this
-        groups = {run.test_case: (run.summary.fault, run.summary.backend) for run in batch.runs}
-        batch = known_bad.apply_known_bad_results(batch, groups)
-    entries = by_test_case(batch.runs)
+    record = batch.record
     planned = {case.name: (case.mode, 1) for case in record.test_cases} | dict(record.planned)
-    test_cases = [
-        _test_case(name, *planned.get(name, ("", 1)), entries[name], record.known)
-        for name in {**planned, **entries}
-    ]
-    return conclusion.conclude_batch(replace(batch, record=record), test_cases)
+    for run in batch.runs:
+        planned.setdefault(run.test_case, ("", 1))
+    return conclude_listed(replace(batch, record=replace(record, finished=False)), planned)
+
+
+def conclude_test_cases(batch: Batch, planned: Mapping[str, tuple[str, int]]) -> list[TestCaseResult]:
+    """Return the result of each `planned` test case. It passes only if all its runs have finished."""
+    runs = by_test_case(batch.runs)
+    return [_test_case(name, *plan, runs[name], batch.record.known) for name, plan in planned.items()]
 
 
 def _test_case(
-    name: str, mode: str, planned: int, runs: Sequence[JournalEntry], known: Sequence[KnownFinding]
+    name: str, group: str, planned: int, runs: Sequence[JournalEntry], known: Sequence[KnownFinding]
 ) -> TestCaseResult:
-    test_case = conclusion.conclude_test_case(name, runs, known, group=mode)
+    test_case = conclusion.conclude_test_case(name, runs, known, group=group)
     finished = count_distinct(runs)
     if finished < planned and test_case.state.verdict is Verdict.PASSED:
         headline = f"only {finished} of {plural(planned, 'run')} finished"
@@ -235,7 +238,8 @@ def _test_case(
     return test_case
 
 
-def _unrepeatable(runs: Sequence[JournalEntry]) -> Iterable[str]:
+def unrepeatable(runs: Sequence[JournalEntry]) -> Iterator[str]:
+    """Yield a gap for each seed whose simulations differ."""
     digests: dict[tuple[str, int], set[str]] = {}
     for run in runs:
         if run.digest and not run.summary.interrupted:

@@ -22,7 +22,7 @@ from msgspec.structs import replace
 
 from harness.batch.known_findings import KnownFinding
 from harness.batch.records import JournalEntry, causes_except_known, findings_in
-from harness.record.batch_result import PROTOCOL, BatchResult, Omission, TestCaseResult, TestCaseState
+from harness.record.batch_result import BatchResult, Omission, TestCaseResult, TestCaseState
 from harness.verdict import ExitCode, FailOn, Verdict, exit_code
 
 
@@ -33,6 +33,8 @@ class Evidence(Struct, frozen=True, kw_only=True):
     """The planned test cases, each in the state that its attempts give it."""
     measurements: Collection[str] = ()
     """The names of those test cases that make no attempt to lose a write, such as the probes."""
+    simulations: Collection[str] = ()
+    """The names of those test cases that ran in a protocol simulator."""
     attempts: Sequence[JournalEntry]
     accepted: Sequence[KnownFinding] = ()
     allow_skipped: bool = False
@@ -97,7 +99,7 @@ def unexplained_problem(evidence: Evidence) -> bool:
 
 def nothing_passed(evidence: Evidence) -> bool:
     """No test case passed. Measurements and protocol simulations count only if nothing else was planned."""
-    scenarios = [case for case in evidence.test_cases if not case.name.endswith(PROTOCOL)]
+    scenarios = [case for case in evidence.test_cases if case.name not in evidence.simulations]
     with_faults = [case for case in scenarios if case.name not in evidence.measurements]
     relevant = with_faults or scenarios or evidence.test_cases
     return all(case.state.verdict is not Verdict.PASSED for case in relevant)

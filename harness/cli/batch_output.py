@@ -203,9 +203,8 @@ def _failures(
     groups = [group for group in overview.needing_attention(result) if group[0].state in UNSUCCESSFUL]
     is_matrix = result.command != NIGHTLY and any(case.row for case in result.test_cases)
     if is_matrix:
-        own_block = [
-            case for case in failing if not case.name.endswith(PROTOCOL) and not _probe_of(case, result)
-        ]
+        replayable = {name for finding in result.findings if finding.schedule for name in finding.test_cases}
+        own_block = [case for case in failing if case.name not in replayable and not _probe_of(case, result)]
         groups = [*_by_cause(own_block, result), *(group for group in groups if group[0] not in failing)]
     unaccepted = (finding for finding in result.findings if not finding.known_as)
     for finding, *alike in overview.by_known_issue(unaccepted):

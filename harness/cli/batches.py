@@ -29,13 +29,12 @@ from harness import files, host
 from harness.api import sharing
 from harness.api.backend import Hosts
 from harness.api.deployed_system import DeployedSystem
-from harness.batch import batch_directory, bundles, conclusion, workers
+from harness.batch import batch_directory, bundles, conclusion, protocol, workers
 from harness.batch.absent_findings import with_absent_findings
 from harness.batch.attempts import Attempts
 from harness.batch.availability import require_host, trial_directory
 from harness.batch.bundles import BundleWriter
 from harness.batch.concurrency import Concurrency
-from harness.batch.protocol import WithProtocol
 from harness.batch.records import NIGHTLY, Batch, BatchRecord
 from harness.batch.retention import KeepPolicy, Pruner
 from harness.batch.runner import Runner, RunnerSettings
@@ -130,7 +129,7 @@ def execute(suite: Suite, options: BatchOptions, defaults: SuiteDefaults) -> int
         ruled_out=defaults.ruled_out,
     )
     batch = work(suite, progress, with_bundle(settings, bundle, directory), options, remote)
-    result = with_absent_findings(suite.conclude(batch), batch)
+    result = with_remarks(suite.conclude(batch), batch)
     if pruner:
         result = pruner.with_deletions(result)
     result, links = write_bundle(save(result), batch, bundle)
@@ -138,12 +137,17 @@ def execute(suite: Suite, options: BatchOptions, defaults: SuiteDefaults) -> int
     return exit_code_of(result, options.fail_on)
 
 
+def with_remarks(result: BatchResult, batch: Batch) -> BatchResult:
+    """Add the parts of a report that do not depend on the command, and do not affect the verdict."""
+    return with_absent_findings(protocol.with_summary(result, batch), batch)
+
+
 def _new_record(suite: Suite, options: BatchOptions, seed: int, identity: object) -> BatchRecord:
     command = click.get_current_context().info_name or ""
     record = batch_directory.new_record(
         command, suite.scenarios, identity, budget_s=options.budget_s, now=datetime.now(UTC)
     )
-    planned = suite.planned if isinstance(suite, ListedRuns | WithProtocol) else {}
+    planned = suite.planned if isinstance(suite, ListedRuns) else {}
     return replace(
         record, known=options.known, allow_skipped=options.allow_skipped, planned=planned, seed=seed
     )
@@ -154,9 +158,8 @@ def bundle_of(
 ) -> BundleWriter:
     """Return the writer of a shard's bundle. The other arguments describe the suite before it is divided."""
     record = _new_record(whole, options, seed, identity)
-    protocol = whole.outline() if isinstance(whole, WithProtocol) else None
     description = bundles.describe_whole(
-        record.command, record, whole.scenarios, identity=identity, outline=outline, protocol=protocol
+        record.command, record, whole.scenarios, identity=identity, outline=outline
     )
     return BundleWriter(options.results, shard, description, whole.scenarios)
 

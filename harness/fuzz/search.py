@@ -6,7 +6,7 @@ Each seed generates one scenario, which does not depend on the results of other 
 import itertools
 import re
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Generator, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Final, Self
 
@@ -14,13 +14,13 @@ from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from harness.batch import conclusion
-from harness.batch.records import Batch, JournalEntry, by_test_case, count_distinct, was_cut_short
+from harness.batch.known_findings import KnownFinding
+from harness.batch.records import Batch, JournalEntry, by_test_case, count_distinct, state_of, was_cut_short
 from harness.batch.shards import WHOLE, Shard
 from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy
 from harness.fuzz import coverage
 from harness.randomness import Draws, derive
-from harness.record.batch_result import BatchResult, Section
-from harness.record.result import qualify
+from harness.record.batch_result import BatchResult, Section, TestCaseState
 from harness.report import overview
 from harness.scenario import assembly
 from harness.scenario.generated import scenarios
@@ -63,26 +63,35 @@ class FuzzOutline(Struct, frozen=True, kw_only=True):
 
     def conclude(self, batch: Batch) -> FuzzResult:
         """Return the result. A test case is inconclusive if a seed shows a problem, or if none was conclusive."""
+        known = batch.record.known
         runs = by_test_case(batch.runs)
+        of_seeds = self.modes or [ANY_MODE]
         test_cases = [
-            conclusion.conclude_test_case(name, runs[name], batch.record.known, group="search")
-            for name in self.modes or [ANY_MODE]
+            conclusion.conclude_test_case(name, runs[name], known, group="search")
+            for name in dict.fromkeys([*of_seeds, *runs])
         ]
         made = [run for run in batch.runs if not was_cut_short(run, batch.record.known)]
-        seeds = count_distinct(made)
+        seed_runs = [run for run in made if run.test_case in of_seeds]
+        seeds = count_distinct(seed_runs)
         missing = self.limit and seeds < self.limit
         gaps = [f"only {seeds} of {self.limit} seeds ran"] if missing else []
         result = summarize_seeds(conclusion.conclude_batch(batch, test_cases, gaps=gaps), made)
-        counts = ", ".join(f"{count} {verdict}" for verdict, count in sorted(result.verdicts.items()))
-        findings = f"{plural(len(result.findings), 'finding')} in " if result.findings else ""
-        headline = f"{findings}{plural(seeds, 'seed')} starting at {self.first}"
-        if counts:
-            headline += f": {counts}"
-        if known_seeds := sum(result.known_verdicts.values()):
-            headline += f"; {known_seeds} of them showed only known findings"
-        headline = "; ".join((headline, *result.gaps[:1]))
-        result = replace(result, headline=qualify(headline, overview.caveats(test_cases)))
-        return FuzzResult(**asdict(result), first=self.first, acknowledged=result.totals.acknowledged)
+        result = FuzzResult(**asdict(result), first=self.first, acknowledged=result.totals.acknowledged)
+        phrases = (
+            *self._count_seeds(seed_runs, known),
+            *overview.describe_problems(test_cases[len(of_seeds) :]),
+        )
+        opening = f"{plural(len(result.findings), 'finding')} in " if result.findings else ""
+        return conclusion.with_headline(result, phrases, opening=opening)
+
+    def _count_seeds(self, runs: Sequence[JournalEntry], known: Sequence[KnownFinding]) -> Iterator[str]:
+        """Yield phrases such as "10 seeds starting at 1: 1 failed, 9 passed"."""
+        seeds = f"{plural(count_distinct(runs), 'seed')} starting at {self.first}"
+        verdicts = Counter(run.summary.verdict for run in runs)
+        counts = ", ".join(f"{count} {verdict}" for verdict, count in sorted(verdicts.items()))
+        yield f"{seeds}: {counts}" if counts else seeds
+        if known_seeds := sum(state_of([run], known) is TestCaseState.KNOWN for run in runs):
+            yield f"{known_seeds} of them showed only known findings"
 
 
 class Fuzzing:
@@ -91,7 +100,8 @@ class Fuzzing:
     If the user selected replication `modes`, each mode is reported as a separate test case, which needs at least
     one conclusive run to pass. Otherwise all seeds form one test case.
 
-    Only the seeds of `shard` are run. The shards take turns, and each takes `block` consecutive seeds.
+    Only the seeds of `shard` are run. The shards take turns, and each takes `block` consecutive seeds. One
+    of the `searches`, which form a further test case, follows each block.
     """
 
     def __init__(
@@ -103,19 +113,18 @@ class Fuzzing:
         modes: Sequence[str] = (),
         shard: Shard = WHOLE,
         block: int = 1,
+        searches: Iterable[PlannedRun] = (),
     ) -> None:
         own_limit = limit and shard.share_of(limit, block=block)
         self.outline = FuzzOutline(first=first, limit=own_limit, modes=tuple(modes))
-        self._modes = modes
         seeds = shard.take(_seeds(first, limit), block=block)
-        self._runs = (_plan_run(fuzz_target, seed) for seed in seeds)
+        self._runs = self._plan(fuzz_target, seeds, block, iter(searches))
         self.scenarios = [scenarios.scenario(first, fuzz_target)]
         self._reached: set[str] = set()
 
     def next(self, left_s: float, busy: Collection[str]) -> PlannedRun | None:
-        """Return the run for the next seed."""
-        planned = next(self._runs, None)
-        return replace(planned, test_case=planned.scenario.mode.value) if planned and self._modes else planned
+        """Return the run for the next seed, or the next search."""
+        return next(self._runs, None)
 
     def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
         """Accept the result of a run. The journal gets only the states that no earlier run has reached."""
@@ -130,6 +139,15 @@ class Fuzzing:
     def conclude(self, batch: Batch) -> FuzzResult:
         """Return the result."""
         return self.outline.conclude(batch)
+
+    def _plan(
+        self, fuzz_target: FuzzTarget, seeds: Iterable[int], block: int, searches: Iterator[PlannedRun]
+    ) -> Generator[PlannedRun, None, None]:
+        for count, seed in enumerate(seeds, start=1):
+            planned = _plan_run(fuzz_target, seed)
+            yield replace(planned, test_case=planned.scenario.mode.value) if self.outline.modes else planned
+            if count % block == 0:
+                yield from itertools.islice(searches, 1)
 
 
 def plan_runs(fuzz_target: FuzzTarget, *, first: int, limit: int | None = None) -> Iterator[PlannedRun]:

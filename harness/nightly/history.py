@@ -16,7 +16,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness.analysis import problems
-from harness.batch.conclusion import UNSUCCESSFUL
+from harness.batch.conclusion import UNSUCCESSFUL, relate_runs
 from harness.batch.known_findings import KnownFinding, Occurrence, entry_for
 from harness.batch.records import (
     Batch,
@@ -153,6 +153,7 @@ class NightlyHistory(Struct, frozen=True, kw_only=True):
 
 def history_of(nightly_run: Batch) -> NightlyHistory:
     """Return a history that consists of a single nightly run."""
+    nightly_run = relate_runs(nightly_run)
     history = NightlyHistory(
         nightly_runs=(nightly_run.name,),
         harness=nightly_run.record.harness,

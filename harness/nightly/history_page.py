@@ -81,7 +81,8 @@ def column_of(nightly_run: Batch, earlier: NightlyHistory) -> NightlyRunColumn:
     cases = {}
     for test_case in result.test_cases:
         known = nightly_run.record.known
-        alike = [run for run in runs[test_case.name] if state_of([run], known) is test_case.state]
+        worst = state_of(runs[test_case.name], known)
+        alike = [run for run in runs[test_case.name] if state_of([run], known) is worst]
         cases[test_case.name] = CaseResult(
             state=test_case.state,
             headline="" if test_case.state is TestCaseState.PASSING else test_case.headline,

@@ -20,7 +20,6 @@ from msgspec.structs import asdict, replace
 
 from harness.batch import absent_findings, conclusion, trade_offs
 from harness.batch.known_findings import KnownFinding
-from harness.batch.missing_flushes import link_losses_to_probes
 from harness.batch.records import (
     Batch,
     BatchRecord,
@@ -116,8 +115,8 @@ class NightlyResult(BatchResult, frozen=True, kw_only=True):
 
 def conclude(nightly_run: Batch, before: NightlyHistory) -> NightlyResult:
     """Return the result of a nightly run. `before` is the combined history of the earlier nightly runs."""
-    nightly_run = link_losses_to_probes(nightly_run)
     after = before.then(history_of(nightly_run))
+    nightly_run = conclusion.relate_runs(nightly_run)
     record = nightly_run.record
     runs = by_test_case(nightly_run.runs)
     test_cases = [_test_case(case, runs[case.name], record, after) for case in record.test_cases]
@@ -135,7 +134,7 @@ def conclude(nightly_run: Batch, before: NightlyHistory) -> NightlyResult:
         _findings(nightly_run, after), key=lambda finding: (finding.known is not None, -finding.runs)
     )
     confidences = {
-        name: confidence.from_runs(run.summary for run in entries)
+        name: confidence.from_runs(run.summary for run in entries if run.shows_risk)
         for name, entries in runs.items()
         if entries and not entries[0].expects_violation
     }
@@ -175,7 +174,8 @@ def conclude(nightly_run: Batch, before: NightlyHistory) -> NightlyResult:
     if result.has_primary:
         tally += f" over {plural(result.failovers, 'failover')}"
     about = f"Nightly run {nightly_run.name}: {result.about}; {tally}"
-    return _with_matrix(replace(result, about=about, sections=(*_sections(result), *result.sections)), record)
+    result = replace(result, about=about, sections=(*_sections(result), *result.sections))
+    return conclusion.with_headline(_with_matrix(result, record))
 
 
 def _with_matrix(result: NightlyResult, record: BatchRecord) -> NightlyResult:

@@ -18,7 +18,7 @@ from harness.verdict import Verdict
 BATCH_FILE = "batch.json"
 
 PROTOCOL = "protocol-simulation"
-"""The end of the name of each test case of a protocol simulator, and the name of the checker in their causes."""
+"""The name of the checker in the causes that a protocol simulator reports."""
 
 SCHEDULE_SUFFIX = ".schedule.json"
 """The suffix of a file that replays a violation in a protocol simulator."""

@@ -14,7 +14,7 @@ Paths in a result are relative to the batch's directory. `directory` is the pref
 
 import os
 import shlex
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from harness.record.batch_result import (
@@ -27,6 +27,7 @@ from harness.record.batch_result import (
     ProbeAnswer,
     Section,
     TestCaseResult,
+    TestCaseState,
     TradeOff,
 )
 from harness.record.summary import RunSummary, compared_backends, side_by_side
@@ -186,14 +187,9 @@ def tables(result: BatchResult) -> Iterator[Section]:
     """Yield the comparison of backends, and the statistical confidence."""
     examples = overview.examples(result.test_cases)
     if backends := compared_backends(examples):
+        states = {test_case.name: test_case.state for test_case in result.test_cases}
         rows = (
-            (
-                title,
-                *(
-                    _in_short(by_backend[backend]) if backend in by_backend else "not run"
-                    for backend in backends
-                ),
-            )
+            (title, *(_in_short(by_backend.get(backend), states) for backend in backends))
             for title, by_backend in side_by_side(examples).items()
         )
         yield Section("Side by side", columns=("test case", *backends), rows=tuple(rows))
@@ -293,7 +289,8 @@ def _test_cases_alike(test_cases: Sequence[TestCaseResult], directory: Path) -> 
     run = test_case.example
     text = ". ".join(filter(None, (test_case.headline, test_case.why)))
     if run and run.first_attempt:
-        text = ("" if run.flaky else f"{text.rstrip('.')}. ") + summary_text.first_attempt(run.first_attempt)
+        text = "" if test_case.state is TestCaseState.FLAKY else f"{text.rstrip('.')}. "
+        text += summary_text.first_attempt(run.first_attempt)
     if run:
         text = " ".join((text, *(advice for _, advice in next_steps.of_run(run))))
     path = f" ({directory / run.directory})" if run and run.directory and not run.skipped else ""
@@ -310,9 +307,12 @@ def _confidence(result: BatchResult) -> Iterator[str]:
         yield " ".join(("For all estimates:", *shared))
 
 
-def _in_short(run: RunSummary) -> str:
-    return run.outcome + (
-        "" if run.skipped or not run.has_primary else f", {summary_text.primary_changes(run)}"
+def _in_short(run: RunSummary | None, states: Mapping[str, TestCaseState]) -> str:
+    if run is None:
+        return "not run"
+    outcome = states[run.name].outcome
+    return (
+        outcome if run.skipped or not run.has_primary else f"{outcome}, {summary_text.primary_changes(run)}"
     )
 
 

@@ -56,7 +56,8 @@ def count_losses(planned: Sequence[RunOutline], test_cases: Sequence[TestCaseRes
     if not tests:
         yield from _probed(test_cases)
         yield "no fault scenario was run"
-    others = [by_name[run.test_case] for run in planned if run not in runs]
+    in_columns = {run.test_case for run in runs}
+    others = [test_case for test_case in test_cases if test_case.name not in in_columns]
     if any(test_case.state.ran for test_case in others):
         yield overview.describe_passes(others, "other test case" if made else "test case")
     yield from overview.describe_problems(test_cases, "test case")
@@ -80,7 +81,7 @@ def _count_passes(runs: Sequence[RunOutline], by_name: Mapping[str, TestCaseResu
     return ", ".join(phrases)
 
 
-def headline(
+def describe_configuration(
     configured: Scenario, planned: Sequence[RunOutline], test_cases: Sequence[TestCaseResult]
 ) -> str:
     """Return the one-line summary of the fault scenarios in `planned`, for the configuration of a scenario."""

@@ -7,28 +7,23 @@ The *probe* is the scenario that measures which copies of a write an acknowledge
 why the result cannot be a pass, even if every test case passed.
 """
 
-from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Annotated, Self
 
 from msgspec import Meta, Struct
 from msgspec.structs import asdict, replace
 
-from harness.batch import conclusion, known_bad, trade_offs
-from harness.batch.missing_flushes import link_losses_to_probes
-from harness.batch.records import Batch, by_test_case, state_of
-from harness.batch.suite import conclude_listed
-from harness.record.batch_result import BatchResult, LossesByMode, Section, TestCaseResult
-from harness.record.result import qualify
+from harness.batch import conclusion, trade_offs
+from harness.batch.records import Batch, JournalEntry, by_test_case, state_of
+from harness.batch.suite import conclude_test_cases, unrepeatable
+from harness.record.batch_result import BatchResult, ConfigAnswer, LossesByMode, Section, TestCaseResult
 from harness.record.summary import RunSummary
-from harness.report import batch_text
 from harness.scenario import assembly
 from harness.scenario.builtin.fault_scenarios import CRASH_POINTS
+from harness.scenario.scenario import Scenario
 from harness.verify.crash_point_runs import Coverage
-from harness.verify.losses import count_losses, losses_by_mode
+from harness.verify.losses import count_losses, describe_configuration, losses_by_mode
 from harness.verify.verify_run import RunOutline
-
-_SIMULATED = "all runs used simulated machines, not real processes"
 
 
 class VerifyResult(BatchResult, frozen=True, kw_only=True):
@@ -41,10 +36,26 @@ class VerifyResult(BatchResult, frozen=True, kw_only=True):
     """Maps each mode that had no failover to the reason. With `expect_no_loss`, such a mode prevents a pass."""
 
 
+class OwnResults(Struct, frozen=True, kw_only=True):
+    """What only the command that made the runs can add to the result. A merge has none of it."""
+
+    gaps: Sequence[str] = ()
+    configured: Scenario | None = None
+    """A scenario of the matrix, if it tests the user's server configuration."""
+    configuration: ConfigAnswer | None = None
+    trials: Sequence[RunSummary] = ()
+    """The runs that tested the suggested fix for that configuration."""
+    complete_command: str = ""
+    """The command that runs the complete matrix."""
+
+
 class VerifyOutline(Struct, frozen=True, kw_only=True):
     """What the result of `acked verify` needs to know about the plan."""
 
     runs: tuple[RunOutline, ...]
+    """The runs that execute a scenario."""
+    planned: Mapping[str, tuple[str, int]]
+    """The group and the number of runs of every test case."""
     backends: Annotated[tuple[str, ...], Meta(min_length=1)]
     seed: int
     expect_no_loss: bool
@@ -73,84 +84,73 @@ class VerifyOutline(Struct, frozen=True, kw_only=True):
         return replace(
             self,
             runs=(*self.runs, *added),
+            planned={**self.planned, **other.planned},
             backends=tuple(dict.fromkeys((*self.backends, *other.backends))),
             descriptions=replace(self.descriptions, fault_scenarios=fault_scenarios, groups=groups),
         )
 
-    def conclude(self, batch: Batch) -> VerifyResult:
+    def conclude(self, batch: Batch, own: OwnResults | None = None) -> VerifyResult:
         """Combine the results of all runs, and compare the modes."""
-        return self.finish(self.summarize(batch), batch)
-
-    def summarize(self, batch: Batch, more_gaps: Sequence[str] = ()) -> BatchResult:
-        """Return the common fields of the result. A caller can amend them before it calls `finish`."""
-        batch = self.relate_runs(batch)
-        done = self.done(batch)
+        own = own or OwnResults()
+        batch = conclusion.relate_runs(batch)
+        coverage = Coverage(by_test_case(batch.runs))
+        test_cases = list(
+            self._with_positions(map(coverage.in_headline, conclude_test_cases(batch, self.planned)))
+        )
+        done = self.done(batch.runs)
         without_failover = self._without_failover(done)
         untested = tuple(f"{mode}: no failover was tested; {why}" for mode, why in without_failover.items())
-        counts = Counter(run.test_case for run in self.runs)
-        result = conclude_listed(
-            batch, {run.test_case: (run.mode_name, counts[run.test_case]) for run in self.runs}
-        )
-        gaps = [*more_gaps, *self._gaps(batch, result.test_cases)]
+        gaps = [*own.gaps, *self._gaps(batch, test_cases), *unrepeatable(batch.runs)]
         if self.expect_no_loss:
             gaps += untested
-        if gaps:
-            result = conclusion.conclude_batch(batch, result.test_cases, gaps=gaps)
-        about = f"{result.about}, seed {self.seed}"
+        common = conclusion.conclude_batch(batch, test_cases, gaps=gaps)
+        about = f"{common.about}, seed {self.seed}"
         if self.expect_no_loss:
             about += ", every loss counts as a violation"
-        coverage = Coverage(by_test_case(batch.runs))
-        test_cases = tuple(self._with_positions(map(coverage.in_headline, result.test_cases)))
-        phrases = list(count_losses(self._tests(), test_cases))
-        if CRASH_POINTS in self.named:
-            phrases += coverage.phrases()
+        summaries = [summary for _, summary in done]
         no_failover = Section("Modes without a failover", () if self.expect_no_loss else untested)
-        return replace(
-            result,
-            test_cases=test_cases,
-            headline="; ".join((*phrases, *result.gaps[:1])),
+        common = replace(
+            common,
             about=about,
-            probes=tuple(conclusion.probes([summary for _, summary in done])),
+            probes=(*conclusion.probes(summaries), *conclusion.probes(own.trials, " with the fix")),
             trade_offs=tuple(trade_offs.compare(test_cases)),
-            answer=losses_by_mode(self.runs, result.test_cases, self.descriptions),
-            sections=(no_failover, *coverage.sections(), *result.sections, *self.notes),
+            answer=losses_by_mode(self.runs, test_cases, self.descriptions),
+            configuration=own.configuration,
+            left_out=self.left_out,
+            complete_command=own.complete_command if self.left_out else "",
+            sections=(no_failover, *coverage.sections(), *common.sections, *self.notes),
         )
-
-    def finish(self, result: BatchResult, batch: Batch, complete_command: str = "") -> VerifyResult:
-        """Add the limits of the verdict, and the fields that only `acked verify` has.
-
-        `complete_command` runs the complete matrix. A merge does not know it.
-        """
-        if self.left_out:
-            result = replace(
-                result,
-                headline=f"in a quick run, {result.headline}",
-                left_out=self.left_out,
-                complete_command=complete_command,
-            )
-        if self.excluded:
-            result = replace(result, headline=f"{result.headline}; excluded: {', '.join(self.excluded)}")
-        if all(map(assembly.is_simulator, self.backends)):
-            result = replace(result, headline=f"{result.headline}; {_SIMULATED}")
-        done = self.done(batch)
-        return VerifyResult(
-            **asdict(replace(result, headline=qualify(result.headline, batch_text.caveats(result)))),
+        result = VerifyResult(
+            **asdict(common),
             seed=self.seed,
             expect_no_loss=self.expect_no_loss,
-            failovers=sum(summary.failovers for _, summary in done),
-            without_failover=self._without_failover(done),
+            failovers=sum(summary.failovers for summary in summaries),
+            without_failover=without_failover,
         )
+        phrases = list(self._phrases(test_cases, coverage, own.configured))
+        return conclusion.with_headline(result, phrases, opening="in a quick run, " if self.left_out else "")
 
-    def relate_runs(self, batch: Batch) -> Batch:
-        """Apply the results of the known-bad configurations and of the probes to the other runs."""
-        groups = {run.test_case: (run.fault, run.backend) for run in self._tests()}
-        return link_losses_to_probes(known_bad.apply_known_bad_results(batch, groups))
-
-    def done(self, batch: Batch) -> list[tuple[RunOutline, RunSummary]]:
-        """Return each planned run that has ended, with the most severe result among its attempts."""
-        worst_last = sorted(batch.runs, key=lambda run: state_of([run], ()).rank(), reverse=True)
+    def done(self, attempts: Iterable[JournalEntry]) -> list[tuple[RunOutline, RunSummary]]:
+        """Return each of the `runs` that has ended, with the most severe result among its attempts."""
+        worst_last = sorted(attempts, key=lambda run: state_of([run], ()).rank(), reverse=True)
         summaries = {run.summary.name: run.summary for run in worst_last}
         return [(run, summaries[run.name]) for run in self.runs if run.name in summaries]
+
+    def _phrases(
+        self, test_cases: Sequence[TestCaseResult], coverage: Coverage, configured: Scenario | None
+    ) -> Iterator[str]:
+        """Yield the phrases of the headline. With a configuration, one phrase stands for all fault scenarios."""
+        described = [run for run in self._tests() if configured and run.is_fault_scenario]
+        if configured and described:
+            yield describe_configuration(configured, described, test_cases)
+        if not described or len(described) < len(test_cases):
+            yield from count_losses(self._tests(), test_cases)
+        if CRASH_POINTS in self.named:
+            yield from coverage.phrases()
+        if self.excluded:
+            yield f"excluded: {', '.join(self.excluded)}"
+        if all(map(assembly.is_simulator, self.backends)):
+            yield "all runs used simulated machines, not real processes"
 
     def _tests(self) -> list[RunOutline]:
         """Return one run of each test case."""
@@ -169,7 +169,7 @@ class VerifyOutline(Struct, frozen=True, kw_only=True):
     def _with_positions(self, test_cases: Iterable[TestCaseResult]) -> Iterator[TestCaseResult]:
         positions = {run.test_case: (run.row, run.column) for run in self.runs}
         for test_case in test_cases:
-            row, column = positions[test_case.name]
+            row, column = positions.get(test_case.name, ("", ""))
             yield replace(test_case, row=row, column=column)
 
     def _without_failover(self, done: Sequence[tuple[RunOutline, RunSummary]]) -> Mapping[str, str]:

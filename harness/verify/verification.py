@@ -1,7 +1,7 @@
 """Plans the runs of `acked verify`. The module `outcome` combines their results.
 
 Most runs belong to the matrix, which tests each replication mode in each fault scenario. Other runs execute
-example scenarios or the user's scenario files.
+example scenarios or the user's scenario files, or are *searches* by the system's protocol simulator.
 
 `Verification` plans all runs in its constructor. Its base class, `ListedRuns`, keeps them in `runs`. The runner
 calls `next` to get a run, `take` with each result, and `conclude` at the end.
@@ -11,25 +11,24 @@ measures which copies of a write an acknowledgement waits for. A *trial* repeats
 for the user's configuration.
 """
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
-from itertools import islice
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 import msgspec
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from harness import plugins
 from harness.api.backend import Backend
 from harness.api.contract import Mode
 from harness.api.fault_scenario import FaultScenario
 from harness.api.system import System
-from harness.batch import conclusion, protocol
+from harness.batch import conclusion
 from harness.batch.concurrency import Concurrency
 from harness.batch.records import Batch, JournalEntry
 from harness.batch.suite import ListedRuns, PlannedRun
 from harness.errors import AckedError, UsageError
 from harness.masking import Mask
-from harness.record.batch_result import BatchResult, Section
+from harness.record.batch_result import ConfigAnswer, Section
 from harness.record.summary import RunSummary
 from harness.report import overview
 from harness.scenario import assembly, scenario_file
@@ -42,13 +41,14 @@ from harness.scenario.builtin.probe import PROBE
 from harness.scenario.overrides import Override
 from harness.scenario.scenario import Scenario
 from harness.scenario.yaml_document import ScenarioError
-from harness.verdict import Verdict
 from harness.verify import crash_point_runs, explanation
 from harness.verify.explanation import Explainer
 from harness.verify.failover_watch import FailoverWatch
-from harness.verify.losses import headline
-from harness.verify.outcome import VerifyOutline, VerifyResult
+from harness.verify.outcome import OwnResults, VerifyOutline, VerifyResult
 from harness.verify.verify_run import RunOutline, VerifyRun
+
+PlanSearches = Callable[[Plan, Mapping[Mode, Mapping[str, Any]]], Iterable[PlannedRun]]
+"""Takes a plan and the system's settings in each mode, and returns the searches."""
 
 
 class Verification(ListedRuns[VerifyRun]):
@@ -68,6 +68,7 @@ class Verification(ListedRuns[VerifyRun]):
         fail_fast: bool = False,
         jobs: int | None = None,
         complete_command: str = "",
+        plan_searches: PlanSearches | None = None,
     ) -> None:
         self._jobs = jobs
         self._complete_command = complete_command
@@ -103,12 +104,22 @@ class Verification(ListedRuns[VerifyRun]):
         configured = [run.scenario for run in tests if run.scenario.config and run.scenario.config.answers]
         if configured and not self._explainer:
             self._explainer = Explainer(configured[0])
-        runs = self._divide_crash_points(tests)
+        runs = list(self._divide_crash_points(tests))
         self._require_runs(runs, scenario_ids)
+        if plan_searches:
+            runs += [VerifyRun(**asdict(search)) for search in plan_searches(plan, self._settings)]
         super().__init__(runs, rank=VerifyRun.rank_for_failure if fail_fast else VerifyRun.rank_for_speed)
+        self._first_stage = {run.name for run in runs if bool(run.protocol) is fail_fast}
+        """The unfinished runs for which all others wait. The searches would slow real servers, so they run after
+        the scenarios. With `fail_fast`, they run before them."""
         self.positions = {run.test_case: _position(run, plan) for run in tests if run.fault}
         """The row and the column of each test case in the matrix."""
         self._watch = FailoverWatch(tests)
+
+    @property
+    def scenarios(self) -> Sequence[Scenario]:
+        """The scenarios that are executed. A shard that has only searches returns their labels."""
+        return [run.scenario for run in self._scenario_runs() or self.runs]
 
     def only_scenario(self) -> Scenario:
         """Return the scenario of the only test case. Raises UsageError if there are more, or if it cannot run."""
@@ -121,19 +132,6 @@ class Verification(ListedRuns[VerifyRun]):
         if why := run.skipped or run.scenario.does_not_apply:
             raise UsageError(f"{run.name} cannot run: {why}")
         return run.scenario
-
-    def protocol_runs(self, *, any_size: bool, shrink: bool) -> list[PlannedRun]:
-        """Return a run of the protocol simulator for each mode. With `any_size`, it varies the number of nodes."""
-        plan = self._plan
-        modes = tuple(self._settings)
-        nodes = None if any_size else plan.nodes
-        settings = next(iter(self._settings.values()), {})
-        # The simulator takes the mode from its seed, modulo the number of modes. Consecutive seeds cover them all.
-        first = plan.seed * len(modes)
-        runs = protocol.searches(
-            plan.system, modes, settings, nodes, first, shrink=shrink, expect_no_loss=plan.expect_no_loss
-        )
-        return list(islice(runs, len(modes)))
 
     def next(self, left_s: float, busy: Collection[str]) -> VerifyRun | None:
         """Return the next planned run. After all planned runs have ended, return the runs that test the fix."""
@@ -148,18 +146,25 @@ class Verification(ListedRuns[VerifyRun]):
         return self._watch.start(run) if run else None
 
     def may_start(self, run: VerifyRun) -> bool:
-        """Return False while the run must wait to see whether the deployment fails over at all."""
-        return self._watch.may_start(run)
+        """Return False while the run must wait for the first stage, or to see whether a deployment fails over."""
+        has_turn = run.name in self._first_stage or not self._first_stage
+        return has_turn and self._watch.may_start(run)
 
     def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
         """Record the result of a finished run."""
         entry = replace(entry, summary=self._watch.end(entry.summary))
         self._ended[planned.name] = entry.summary
+        self._first_stage.discard(planned.name)
         return super().take(planned, entry)
+
+    def cancel(self, planned: PlannedRun) -> None:
+        """Stop waiting for a run that cannot start."""
+        self._first_stage.discard(planned.name)
 
     def keep_only(self, names: Collection[str]) -> None:
         """Leave out the other runs, which other shards perform."""
         super().keep_only(names)
+        self._first_stage.intersection_update(names)
         kept = {run.fault or run.title for run in self.runs}
         self._plan = replace(self._plan, named=tuple(name for name in self._plan.named if name in kept))
         test_cases = self.planned
@@ -169,21 +174,23 @@ class Verification(ListedRuns[VerifyRun]):
         """Return what the result needs to know about the planned runs."""
         plan = self._plan
         offered = fault_scenarios.of_system(plan.system)
-        planned = {run.fault for run in self.runs}
+        runs = self._scenario_runs()
+        planned = {run.fault for run in runs}
         only_measures = planned <= {PROBE, LATENCY}
-        alone = all(run.scenario.nodes == 1 for run in self.runs)
+        alone = all(run.scenario.nodes == 1 for run in runs)
         can_fail_over = assembly.has_primary(plan.system) and not alone
         needs_failover = can_fail_over and not (only_measures or _preconditions_suffice(plan))
         tested = {name: scenario for name, scenario in offered.items() if name in planned}
         return VerifyOutline(
-            runs=tuple(self._outline_of(run, offered) for run in self.runs),
+            runs=tuple(self._outline_of(run, offered) for run in runs),
+            planned=self.planned,
             backends=plan.backends,
             seed=plan.seed,
             expect_no_loss=plan.expect_no_loss,
             named=plan.named,
             excluded=tuple(dict.fromkeys(plan.excluded)),
             needs_failover=needs_failover,
-            no_failover_planned=dict(_modes_without_failover(self.runs)) if needs_failover else {},
+            no_failover_planned=dict(_modes_without_failover(runs)) if needs_failover else {},
             descriptions=conclusion.describe_scenarios(tested),
             notes=self._sections(alone=alone),
             left_out=tuple(self._left_out),
@@ -203,11 +210,18 @@ class Verification(ListedRuns[VerifyRun]):
     def conclude(self, batch: Batch) -> VerifyResult:
         """Return the result of the outline, with the explanation of a configuration and the trials of its fix."""
         outline = self.outline()
-        result = outline.summarize(batch, [self._watch.advice] if self._watch.advice else [])
-        trials = conclusion.probes(self._ended_trials(), " with the fix")
-        result = replace(result, probes=(*result.probes, *trials))
-        result = self._with_explanation(result, outline, batch)
-        return outline.finish(result, batch, self._complete_command)
+        trials = self._trials.runs if self._trials else ()
+        own = OwnResults(
+            gaps=[self._watch.advice] if self._watch.advice else [],
+            configured=next((run.scenario for run in self.runs if run.fault and run.scenario.config), None),
+            configuration=self._explain(self._explainer, outline, batch) if self._explainer else None,
+            trials=[self._ended[run.name] for run in trials if run.name in self._ended],
+            complete_command=self._complete_command,
+        )
+        return outline.conclude(batch, own)
+
+    def _scenario_runs(self) -> list[VerifyRun]:
+        return [run for run in self.runs if not run.protocol]
 
     def _outline_of(self, run: VerifyRun, offered: Mapping[str, FaultScenario]) -> RunOutline:
         scenario = run.scenario
@@ -229,12 +243,6 @@ class Verification(ListedRuns[VerifyRun]):
             removes_primary=bool(fault_scenario and fault_scenario.failover),
         )
 
-    def _ended_trials(self) -> list[RunSummary]:
-        """Return the results of the runs that tested the suggested fix."""
-        if not self._trials:
-            return []
-        return [run for name, run in self._ended.items() if name.startswith(explanation.FIX)]
-
     def _sections(self, *, alone: bool) -> tuple[Section, ...]:
         omitted = overview.by_reason(self._not_applicable)
         if omitted and alone and self._plan.by_default:
@@ -244,26 +252,12 @@ class Verification(ListedRuns[VerifyRun]):
             Section("Not applicable to this cluster", omitted),
         )
 
-    def _with_explanation(self, result: BatchResult, outline: VerifyOutline, batch: Batch) -> BatchResult:
-        """If the user supplied a server configuration, add which of its settings lose writes."""
-        if not self._explainer:
-            return result
-        explained = self._explained_runs(self._explainer)
-        in_matrix = [run for run in outline.runs if run.is_fault_scenario]
-        phrases = []
-        if in_matrix:
-            configured = next(run.scenario for run in self.runs if run.name == in_matrix[0].name)
-            phrases.append(headline(configured, in_matrix, result.test_cases))
-        if not in_matrix or len(in_matrix) < len(self.runs):
-            phrases.append(result.headline)
-        elif result.verdict is not Verdict.FAILED:
-            phrases += result.gaps[:1]
-        descriptions = {run.name: _describe_faults(run) for run in explained}
-        runs = [
-            summary for run, summary in outline.done(outline.relate_runs(batch)) if run.name in descriptions
-        ]
-        configuration = self._explainer.answer(runs, self._ended, descriptions, batch.directory)
-        return replace(result, headline="; ".join(phrases), configuration=configuration)
+    def _explain(self, explainer: Explainer, outline: VerifyOutline, batch: Batch) -> ConfigAnswer:
+        """Return which settings of the user's server configuration lose writes."""
+        descriptions = {run.name: _describe_faults(run) for run in self._explained_runs(explainer)}
+        telling = (run for run in conclusion.relate_runs(batch).runs if run.shows_risk)
+        runs = [summary for run, summary in outline.done(telling) if run.name in descriptions]
+        return explainer.answer(runs, self._ended, descriptions, batch.directory)
 
     def _explained_runs(self, explainer: Explainer) -> list[VerifyRun]:
         return [run for run in self.runs if run.fault or explainer.can_explain(run.scenario)]

@@ -18,6 +18,7 @@ from harness import files
 from harness.analysis import log_patterns, run_analysis
 from harness.api.checker import Limits
 from harness.batch import batch_directory
+from harness.batch.conclusion import with_headline
 from harness.batch.suite import conclude_killed
 from harness.batch.verdict import exit_code_of, with_failure
 from harness.cli import batch_output, common, options
@@ -124,8 +125,8 @@ def _conclude_if_killed(directory: Path) -> BatchResult | None:
     batch = batch_directory.read(directory)
     result = conclude_killed(batch)
     if result.command == "fuzz":
-        result = summarize_seeds(result, batch.runs)
-        result = replace(result, headline=f"seeds starting at {batch.record.seed}: {result.headline}")
+        opening = f"seeds starting at {batch.record.seed}: "
+        result = with_headline(summarize_seeds(result, batch.runs), opening=opening)
     advice = (
         f"The batch was killed. To finish it, repeat its command with --resume {shlex.quote(str(directory))}"
     )

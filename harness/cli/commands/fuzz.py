@@ -6,17 +6,17 @@ of the time goes to the protocol simulator, unless you select faults or real mac
 """
 
 import random
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
 import click
 
 from harness import files
-from harness.api.contract import Mode
 from harness.api.planning import BUG
 from harness.batch import availability, batch_directory, bundles, protocol
 from harness.batch.shards import WHOLE, Shard
-from harness.batch.suite import Suite
+from harness.batch.suite import PlannedRun
 from harness.cli import batch_options, batches, common, options
 from harness.cli.batch_options import BatchOptions
 from harness.cli.batches import SuiteDefaults
@@ -94,15 +94,18 @@ def command(
     with_protocol = simulated and assembly.protocol_simulator(system) and not fuzz_target.faults
     # A shard takes whole blocks of seeds, so that the shards perform the same searches as one machine.
     part = shard or WHOLE
-    block = PROTOCOL_EVERY if with_protocol else 1
-    suite: Suite = Fuzzing(fuzz_target, first=first, limit=seeds, modes=modes, shard=part, block=block)
-    runs = seeds and part.share_of(seeds, block=block)
+    block = 1
+    searches: Iterable[PlannedRun] = ()
     if with_protocol:
-        cluster = fuzz_target.modes or tuple(Mode), fuzz_target.settings, fuzz_target.nodes
+        block = PROTOCOL_EVERY
         # A search is one run of the protocol simulator, with its own seed.
-        searches = protocol.searches(system, *cluster, first, shrink=batch.shrink is not False)
-        suite = protocol.WithProtocol(suite, part.take(searches), every=PROTOCOL_EVERY)
-        runs = runs and runs + runs // PROTOCOL_EVERY
+        searches = part.take(protocol.for_fuzzing(fuzz_target, first, shrink=batch.shrink is not False))
+    suite = Fuzzing(
+        fuzz_target, first=first, limit=seeds, modes=modes, shard=part, block=block, searches=searches
+    )
+    runs = suite.outline.limit
+    if runs and with_protocol:
+        runs += runs // block
     bundle = None
     if shard:
         outline = FuzzOutline(first=first, limit=seeds, modes=modes)

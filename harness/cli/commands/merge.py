@@ -17,9 +17,7 @@ from msgspec.structs import replace
 
 from harness import files
 from harness.batch import batch_directory, merging
-from harness.batch.absent_findings import with_absent_findings
 from harness.batch.merging import Shards
-from harness.batch.protocol import ProtocolOutline
 from harness.batch.records import NIGHTLY, Batch
 from harness.batch.verdict import exit_code_of
 from harness.cli import batch_output, batches, common, nightly_results, options
@@ -88,10 +86,9 @@ def _merge_batch(shards: Shards, root: Path) -> BatchResult:
         outline = _outline_of_all(shards, FuzzOutline)
     else:
         raise DamagedError(f"{shards.bundles[0].path}: `acked {record.command}` has no shards")
-    protocol = _protocol_of_all(shards)
     batch = merge.save(common.new_directory(root, record.command, record.seed), record)
-    result = protocol.conclude(batch, outline.conclude) if protocol else outline.conclude(batch)
-    return batches.save(merging.with_shards(with_absent_findings(result, batch), batch))
+    result = batches.with_remarks(outline.conclude(batch), batch)
+    return batches.save(merging.with_shards(result, batch))
 
 
 def _outline_of_all(shards: Shards, kind: type[OutlineT]) -> OutlineT:
@@ -104,14 +101,6 @@ def _outlines(shards: Shards, kind: type[StructT]) -> list[StructT]:
         json_lines.decode(bytes(bundle.header.whole.outline), kind, str(bundle.path))
         for bundle in shards.bundles
     ]
-
-
-def _protocol_of_all(shards: Shards) -> ProtocolOutline | None:
-    outlines = [bundle.header.whole.protocol for bundle in shards.bundles if bundle.header.whole.protocol]
-    if not outlines:
-        return None
-    required = dict.fromkeys(name for outline in outlines for name in outline.required)
-    return replace(outlines[0], required=tuple(required))
 
 
 @contextlib.contextmanager

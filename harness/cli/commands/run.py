@@ -115,7 +115,7 @@ def command(
         defaults = SuiteDefaults(
             "replay", planned.scenario.seed, planned, runs=1, jobs=1, directory=directory
         )
-        return batches.execute(protocol.WithProtocol(ListedRuns(()), [planned]), batch, defaults)
+        return batches.execute(ListedRuns([planned]), batch, defaults)
     # The variable is set only in such a child process.
     if expected_hash := os.environ.pop(attempts.SCENARIO_HASH, None):
         sources = [_source_of_batch(path, expected_hash) for path in paths]

@@ -8,6 +8,7 @@ matrix of the reference store also tests each mode in the protocol simulator.
 import contextlib
 import sys
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +18,6 @@ from msgspec.structs import replace
 
 from harness.api.contract import Mode
 from harness.batch import bundles, protocol
-from harness.batch.protocol import WithProtocol
 from harness.batch.shards import Shard
 from harness.cli import batch_options, batches, common, options
 from harness.cli.batch_options import BatchOptions
@@ -146,6 +146,9 @@ def command(
         quick = True
         outline.append(f"{too_slow} This is therefore a quick run.")
     plan = replace(plan, quick=bool(quick), time_limit_s=time_limit_s or plan.time_limit_s)
+    # A search is one run of the protocol simulator. Without `--nodes`, it chooses the size of each cluster.
+    any_size = click.get_current_context().get_parameter_source("nodes") is ParameterSource.DEFAULT
+    plan_searches = partial(protocol.for_matrix, any_size=any_size, shrink=batch.shrink is not False)
     try:
         with contextlib.redirect_stdout(sys.stderr if only_print else sys.stdout):
             batch, configured = batches.with_server_settings(
@@ -166,6 +169,7 @@ def command(
             fail_fast=batch.fail_fast,
             jobs=batch.jobs,
             complete_command=_complete_command(plan),
+            plan_searches=None if selected or plan.quick else plan_searches,
         )
     except PluginError as error:
         raise common.with_traceback(
@@ -174,26 +178,15 @@ def command(
     if only_print:
         click.echo(scenario_file.dump(suite.only_scenario(), with_copy=False), nl=False)
         return 0
-    # A search is one run of the protocol simulator. Without `--nodes`, it chooses the size of each cluster.
-    any_size = click.get_current_context().get_parameter_source("nodes") is ParameterSource.DEFAULT
-    searches = []
-    if not (selected or plan.quick):
-        searches = suite.protocol_runs(any_size=any_size, shrink=batch.shrink is not False)
     bundle = None
     if shard:
+        identity = [run.protocol or run.scenario for run in suite.runs]
         bundle = batches.bundle_of(
-            shard,
-            WithProtocol(suite, searches),
-            batch,
-            seed=plan.seed,
-            identity=([run.scenario for run in suite.runs], [run.protocol for run in searches]),
-            outline=suite.shared_outline(),
+            shard, suite, batch, seed=plan.seed, identity=identity, outline=suite.shared_outline()
         )
-        chosen = shard.choose({run.name: protocol.expected_s(run) for run in (*suite.runs, *searches)})
-        suite.keep_only(chosen)
-        searches = [run for run in searches if run.name in chosen]
+        suite.keep_only(shard.choose({run.name: protocol.expected_s(run) for run in suite.runs}))
     ruled_out = {run.name for run in suite.runs if run.fault and run.is_ruled_out}
-    runs = len(suite.runs) - len(ruled_out) + len(searches)
+    runs = len(suite.runs) - len(ruled_out)
     defaults = SuiteDefaults(
         "verify",
         plan.seed,
@@ -204,7 +197,7 @@ def command(
         ruled_out=ruled_out,
         bundle=bundle,
     )
-    return batches.execute(WithProtocol(suite, searches, first=batch.fail_fast), batch, defaults)
+    return batches.execute(suite, batch, defaults)
 
 
 def _with_answers(from_file: Scenario, batch: BatchOptions, backend: str) -> Scenario:

@@ -1,9 +1,11 @@
 """`fuzz` and `verify` include the protocol simulator in their verdicts and reports, and `run` replays it."""
 
 import json
+import math
 import re
 import shlex
 import shutil
+from functools import partial
 from pathlib import Path
 from typing import Any
 from xml.etree import ElementTree as ET
@@ -11,6 +13,7 @@ from xml.etree import ElementTree as ET
 import pytest
 from msgspec.structs import replace
 
+from harness.api.contract import Mode
 from harness.batch import protocol
 from harness.batch.attempts import Attempts, entry_of
 from harness.batch.records import JournalEntry
@@ -18,8 +21,12 @@ from harness.batch.simulation import unchecked_result
 from harness.batch.suite import PlannedRun
 from harness.record.batch_result import PROTOCOL
 from harness.record.summary import summarize
+from harness.scenario.builtin.matrix import Plan
 from harness.verdict import Verdict
+from harness.verify.verification import Verification
 from tests.support.command import acked
+from tests.support.fakes.batch import batch
+from tests.support.fakes.fuzz_runs import outcome
 
 VERIFY = ("verify", "--backend=sim", "--mode=quorum")
 FUZZ = ("fuzz", "--seed=1", "--seeds=10", "--mode=quorum")
@@ -68,6 +75,26 @@ def test_with_fail_fast_a_violation_in_the_simulator_prevents_all_other_runs() -
     assert code == 1 and "All runs used simulated machines" not in out
     ran = [case["name"] for case in saved()["test_cases"] if case["state"] != "not run"]
     assert ran == [f"quorum-{PROTOCOL}"]
+
+
+def test_the_searches_wait_until_every_scenario_has_ended_or_was_canceled() -> None:
+    plan = Plan(modes=(Mode.SYNC,), fault_scenarios=("primary-destroyed", "primary-restarts"))
+    suite = Verification(plan, plan_searches=partial(protocol.for_matrix, any_size=True, shrink=False))
+    first = suite.next(math.inf, ())
+    second = suite.next(math.inf, ())
+    suite.take(first, outcome(first))
+    assert suite.next(math.inf, ()) is None
+    suite.cancel(second)
+    assert suite.next(math.inf, ()).protocol.mode is Mode.SYNC
+    assert {scenario.backend for scenario in suite.scenarios} == {"local"}
+
+
+def test_simulated_elections_are_not_failovers_of_the_matrix() -> None:
+    plan = Plan(modes=(Mode.SYNC,), fault_scenarios=("primary-destroyed",), expect_no_loss=True)
+    suite = Verification(plan, plan_searches=partial(protocol.for_matrix, any_size=True, shrink=False))
+    result = suite.conclude(batch(*(outcome(run, failovers=9 if run.protocol else 0) for run in suite.runs)))
+    assert (result.verdict, result.failovers, result.totals.runs) == (Verdict.INCONCLUSIVE, 0, 1)
+    assert list(result.without_failover) == ["sync"]
 
 
 def test_with_fail_fast_the_matrix_follows_a_simulation_that_passed() -> None:
@@ -125,7 +152,7 @@ def test_a_damaged_schedule_is_a_usage_error(text: str) -> None:
 
 
 def test_check_lists_what_a_killed_verify_did_not_run(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(protocol.WithProtocol, "next", lambda *_: None)
+    monkeypatch.setattr(Verification, "next", lambda *_: None)
     acked(*VERIFY)
     shutil.copytree("runs/latest", "killed", ignore=shutil.ignore_patterns("batch.json"))
     code, out, _ = acked("check", "killed", "--json")

@@ -12,7 +12,6 @@ from harness.api.contract import Mode
 from harness.batch import batch_directory
 from harness.batch.attempts import Attempts
 from harness.batch.concurrency import Concurrency
-from harness.batch.protocol import WithProtocol
 from harness.batch.runner import Runner, RunnerSettings
 from harness.batch.suite import Suite
 from harness.fuzz.search import Fuzzing
@@ -87,7 +86,7 @@ def test_a_resumed_batch_performs_the_canceled_runs(tmp_path: Path) -> None:
 
 def test_endless_fuzzing_stops(tmp_path: Path) -> None:
     target = FuzzTarget(system="etcd", modes=(Mode.QUORUM,), backend="local")
-    assert attempts_of(WithProtocol(Fuzzing(target, first=1, limit=None), ()), tmp_path) == ["seed-1"]
+    assert attempts_of(Fuzzing(target, first=1, limit=None), tmp_path) == ["seed-1"]
 
 
 @pytest.mark.parametrize("difference", [{"system": "redis"}, {"settings": {"k": 2}}])

@@ -73,7 +73,7 @@ def test_an_attempt_counts_even_if_no_test_case_has_it(ending, expected):
 
 
 def test_a_protocol_simulation_alone_does_not_make_a_matrix_pass():
-    simulation = attempt("pass", "sync-protocol-simulation")
+    simulation = replace(attempt("pass", "search"), protocol=True)
     planned = {"other": ("sync", 1), simulation.test_case: ("sync", 1)}
     assert conclude_listed(batch(SKIPPED, simulation, allow_skipped=True), planned).rules == (
         "nothing-passed",

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from harness.api.contract import Mode
-from harness.batch.protocol import WithProtocol
+from harness.batch import protocol
 from harness.batch.records import JournalEntry
 from harness.batch.suite import PlannedRun
 from harness.cli.batch_output import summary_line
@@ -47,14 +47,13 @@ MADE = (*PASSES, "failed", "inconclusive", "error")
 
 
 @functools.cache
-def planned_runs(number: int) -> tuple[WithProtocol, list[PlannedRun]]:
+def planned_runs(number: int) -> tuple[Verification, tuple[PlannedRun, ...]]:
     """Return the suite of a plan and its runs. Only a plan of whole modes has a protocol simulation."""
     plan = PLANS[number]
-    verification = Verification(plan)
     is_complete = plan.by_default and not plan.quick
-    searches = verification.protocol_runs(any_size=True, shrink=False) if is_complete else []
-    searches = [replace(run, test_case=f"{run.scenario.mode}-protocol-simulation") for run in searches]
-    return WithProtocol(verification, searches), [*verification.runs, *searches]
+    plan_searches = functools.partial(protocol.for_matrix, any_size=True, shrink=False)
+    suite = Verification(plan, plan_searches=plan_searches if is_complete else None)
+    return suite, suite.runs
 
 
 def journal_entry(run: PlannedRun, ending: str) -> JournalEntry:

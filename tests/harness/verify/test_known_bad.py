@@ -1,7 +1,6 @@
 """Each fault scenario detects a known-bad configuration, and a missed detection is reported."""
 
-import asyncio
-import math
+import json
 from pathlib import Path
 from typing import Any
 
@@ -15,23 +14,27 @@ from harness.api.steps import (
     Wait,
 )
 from harness.batch import attempts, batch_directory, retries
+from harness.batch.records import JournalEntry
+from harness.batch.suite import conclude_listed
 from harness.nightly.history import NightlyHistory
 from harness.nightly.plan import load_plan
 from harness.nightly.schedule import NightlySuite
 from harness.record.recording import Recording
+from harness.report import batch_text
 from harness.run import lifecycle
-from harness.run.interrupts import Interrupts
 from harness.scenario.builtin import fault_scenarios
 from harness.scenario.builtin.matrix import Plan
-from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
 from harness.verify.outcome import VerifyResult
 from harness.verify.verification import Verification
-from harness.verify.verify_run import VerifyRun
+from tests.support import nightly_records
 from tests.support.campaigns.known_bad import NOT_SIMULATED, KnownBadResult, KnownBadRuns
 from tests.support.campaigns.known_bad_configurations import BY_SYSTEM, STORE, KnownBad
+from tests.support.command import acked
 from tests.support.effort import size
 from tests.support.fakes.batch import batch, entry
+from tests.support.fakes.fuzz_runs import outcome
+from tests.support.nightly_records import make_test_case
 from tests.support.pages import known_bad
 
 PASSED, INCONCLUSIVE, ERROR, FAILED = Verdict
@@ -133,15 +136,12 @@ def verify(fault_scenario: str, verdict: Verdict, **fields: Any) -> VerifyResult
     suite = Verification(
         Plan(modes=modes, fault_scenarios=(fault_scenario, "primary-restarts"), backends=("local", "sim"))
     )
-    special = (
-        entry(f"async-{fault_scenario}-local", verdict, **fields),
-        entry(f"async-{fault_scenario}-sim", lost=5, permitted=5),
-        entry(f"quorum-{fault_scenario}-local", FAILED),
-    )
-    runs = {run.test_case: run for run in (*(entry(run.name) for run in suite.runs), *special)}
-    return suite.conclude(
-        batch(*(replace(runs[run.test_case], known_bad_for=run.known_bad_for) for run in suite.runs))
-    )
+    special = {
+        f"async-{fault_scenario}-local": {"verdict": verdict, **fields},
+        f"async-{fault_scenario}-sim": {"lost": 5, "permitted": 5},
+        f"quorum-{fault_scenario}-local": {"verdict": FAILED},
+    }
+    return suite.conclude(batch(*(outcome(run, **special.get(run.name, {})) for run in suite.runs)))
 
 
 @pytest.mark.parametrize("fault_scenario", ["primary-destroyed", "primary-isolated"])
@@ -175,19 +175,75 @@ def test_the_asynchronous_mirror_passes_only_if_its_isolated_primary_lost_a_writ
     assert test_case.state == state
 
 
+WEAK_SCENARIO = """
+from msgspec.structs import replace
+from harness.api.contract import Mode
+from harness.api.planning import KnownBadConfiguration
+from nodes.systems.reference import ReferenceSystem
+
+class Store(ReferenceSystem):
+    traits = replace(
+        ReferenceSystem.traits, known_bad_configurations=(KnownBadConfiguration("primary-restarts", Mode.ASYNC),)
+    )
+"""
+
+
 @pytest.mark.slow
-def test_the_reports_of_a_missed_known_bad_configuration_agree_with_its_test_case(tmp_path: Path) -> None:
-    calm = Scenario(name="a", mode=Mode.ASYNC, backend="sim", time_limit_s=0.5)
-    planned = VerifyRun(name="a", test_case="a", scenario=calm, known_bad_for="primary-destroyed")
-    maker = attempts.Attempts(Interrupts())
-    with asyncio.Runner() as runner:
-        runner.run(maker.make(planned, tmp_path / "a", math.inf))
-        runner.run(maker.close())
-    for name in ("report.html", "summary.md"):
-        assert (
-            "INCONCLUSIVE: the known-bad configuration for primary-destroyed lost no"
-            in (tmp_path / "a" / name).read_text()
-        )
+def test_check_gives_every_run_of_a_batch_its_recorded_verdict(tmp_path: Path) -> None:
+    (tmp_path / "store.py").write_text(WEAK_SCENARIO)
+    command = acked(
+        *("verify", f"--system={tmp_path}/store.py:Store", "--backend=sim", "--scenario=primary-restarts"),
+        *("--mode=async", "--mode=sync", "--set=workload.rate=30", f"--results={tmp_path}", "--json"),
+    )
+    directory = Path(command.json["directory"])
+    journal = {run.test_case: run.summary.verdict for run in batch_directory.read(directory).runs}
+    assert command.code == 2 and len(journal) == 2
+    for test_case in command.json["test_cases"]:
+        assert test_case["state"] == "inconclusive" and "known-bad" in test_case["headline"]
+        run = directory / test_case["example"]["directory"]
+        recorded = json.loads((run / "results.json").read_text())["verdict"]
+        checked = acked("check", str(run), "--trust", "--json").json
+        assert checked["verdict"] == recorded == journal[test_case["name"]] == test_case["example"]["verdict"]
+        assert not any("differs" in warning for warning in checked["warnings"])
+    assert acked("check", str(directory)).code == 2
+    (directory / "batch.json").unlink()
+    killed = acked("check", str(directory), "--json").json
+    assert {test_case["state"] for test_case in killed["test_cases"]} == {"inconclusive"}
+
+
+def test_an_ineffective_run_counts_toward_no_estimate_and_no_table_shows_it_as_passed() -> None:
+    result = verify("primary-destroyed", PASSED, lost=0, looked_for=7, failovers=20)
+    assert result.confidence["async"].failovers == 0
+    side_by_side = next(batch_text.tables(result))
+    (row,) = (row for row in side_by_side.rows if row[0] == "sync-primary-destroyed")
+    assert [text.partition(",")[0] for text in row[1:]] == ["inconclusive", "passed"]
+
+
+@pytest.mark.parametrize(("lost", "flaky"), [(0, False), (2, True)])
+def test_a_retry_of_a_known_bad_configuration_passes_only_with_a_loss(lost: int, flaky: bool) -> None:
+    missed = replace(entry("a", lost=0, backend="local"), known_bad_for="primary-destroyed")
+    retry = replace(missed, summary=replace(missed.summary, lost=lost, permitted=lost))
+    combined = retries.combine(missed, retries.first_attempt(missed), retry)
+    (test_case,) = conclude_listed(batch(combined), {"a": ("async", 1)}).test_cases
+    assert test_case.state == ("flaky" if flaky else "inconclusive")
+    assert [run.summary.flaky for run in retries.combine_repeated([missed, retry])] == (
+        [True] if flaky else [False] * 2
+    )
+
+
+@pytest.mark.parametrize(("lost", "stays_open"), [(0, True), (2, False)])
+def test_an_ineffective_run_does_not_close_an_open_finding(lost: int, stays_open: bool) -> None:
+    def planned(run: JournalEntry) -> JournalEntry:
+        return replace(run, planned_as=replace(make_test_case(run.test_case), scenario="primary-destroyed"))
+
+    known_bad_run = replace(
+        nightly_records.run("async", lost=lost, permitted=lost), known_bad_for="primary-destroyed"
+    )
+    history = nightly_records.past(
+        nightly_records.nightly_run("1", planned(nightly_records.run("sync", "loss"))),
+        nightly_records.nightly_run("2", planned(known_bad_run), planned(nightly_records.run("sync"))),
+    )
+    assert bool(history.open) is stays_open
 
 
 def test_the_other_modes_pass_once_async_has_lost_a_write() -> None:

@@ -161,7 +161,9 @@ class PairedArms:
         result = conclusion.conclude_batch(
             batch, [conclusion.conclude_test_case(arm, runs[arm]) for arm in ARMS]
         )
-        return replace(result, confidence={}, sections=(Section("Comparison", tuple(lines)),))
+        return conclusion.with_headline(
+            replace(result, confidence={}, sections=(Section("Comparison", tuple(lines)),))
+        )
 
 
 def _describe(arm: str, runs: Sequence[JournalEntry]) -> str:

@@ -232,11 +232,7 @@ def entry_of(planned: PlannedRun, summary: RunSummary, directory: Path, seconds:
         seconds=round(seconds, 3),
         generated=planned.purpose is Purpose.FUZZING,
         protocol=planned.protocol is not None,
-        commit=planned.commit,
-        expects_violation=planned.expects_violation,
-        notes=planned.notes,
-        known_bad_for=planned.known_bad_for,
-        optional=planned.optional,
+        **planned.labels(),
         summary=replace(
             problems.with_starvation(summary, directory),
             name=planned.name,

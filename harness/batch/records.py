@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 from msgspec import Meta, Struct
 
@@ -58,7 +58,26 @@ class Ineffective(Struct, frozen=True, kw_only=True):
     why: str
 
 
-class JournalEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
+class RunLabels(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What the conclusion of a batch must know about a run's plan. It is copied from the plan into the journal."""
+
+    commit: str = ""
+    """The Git commit of the system under test, if the nightly plan says where its source code is."""
+    expects_violation: bool = False
+    """True if the system has a planted bug. The run's violations are then not reported as findings."""
+    notes: Notes | None = None
+    """For a test case of the matrix, what Acked has adjusted."""
+    known_bad_for: str = ""
+    """If the run is expected to lose writes, the name of the fault scenario in which its mode is unsafe."""
+    optional: bool = False
+    """True if the user did not name the scenario. If the backend can never run it, the batch can still pass."""
+
+    def labels(self) -> dict[str, Any]:
+        """Return the fields of this class, as keyword arguments for another subclass."""
+        return {name: getattr(self, name) for name in RunLabels.__struct_fields__}
+
+
+class JournalEntry(RunLabels, frozen=True, kw_only=True, omit_defaults=True):
     """A finished run, as one line of the batch's journal."""
 
     test_case: FileName
@@ -68,22 +87,12 @@ class JournalEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The time at which the first attempt started."""
     seconds: float
     """The elapsed real time, including a retry."""
-    commit: str = ""
-    """The Git commit of the system under test, if the nightly plan says where its source code is."""
     hung: bool = False
     """True if the run was stopped at its time limit."""
     generated: bool = False
     """True if the fuzzer generated the scenario."""
     protocol: bool = False
     """True if the run was a search by the system's protocol simulator."""
-    expects_violation: bool = False
-    """True if the system has a planted bug. The run's violations are then not reported as findings."""
-    notes: Notes | None = None
-    """For a test case of the matrix, what Acked has adjusted."""
-    known_bad_for: str = ""
-    """If the run is expected to lose writes, the name of the fault scenario in which its mode is unsafe."""
-    optional: bool = False
-    """True if the user did not name the scenario. If the backend can never run it, the batch can still pass."""
     reached: tuple[str, ...] = ()
     """The states of fuzzed servers that this run was the first to reach."""
     unreached: tuple[str, ...] = ()

@@ -14,7 +14,6 @@ from enum import Enum, auto
 from pathlib import Path
 from typing import Generic, Protocol, TypeVar
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from harness.api.protocol import ProtocolSearch
@@ -25,13 +24,13 @@ from harness.batch.records import (
     BatchRecord,
     JournalEntry,
     NightlyTestCase,
+    RunLabels,
     by_test_case,
     count_distinct,
 )
 from harness.errors import UsageError
 from harness.record.batch_result import BatchResult, Omission, TestCaseResult, TestCaseState
 from harness.record.summary import AGAIN
-from harness.scenario.builtin.adjustments import Notes
 from harness.scenario.scenario import Scenario
 from harness.text import plural
 from harness.verdict import Verdict
@@ -59,7 +58,7 @@ class RecordingPolicy(Enum):
     """Like `DISCARD`, but a simulation runs twice, and it is an error if the two recordings differ."""
 
 
-class PlannedRun(Struct, frozen=True, kw_only=True):
+class PlannedRun(RunLabels, frozen=True, kw_only=True):
     """What the runner needs to know about a run. A suite that needs more data defines a subclass."""
 
     name: str
@@ -86,12 +85,7 @@ class PlannedRun(Struct, frozen=True, kw_only=True):
     announcement: str = ""
     """A line to print when the run starts."""
     planned_as: NightlyTestCase | None = None
-    commit: str = ""
-    expects_violation: bool = False
-    notes: Notes | None = None
-    known_bad_for: str = ""
-    optional: bool = False
-    """`JournalEntry` describes the fields from `planned_as` on."""
+    """For a run of a nightly plan, its test case in that plan."""
 
     @property
     def is_ruled_out(self) -> bool:

@@ -31,7 +31,7 @@ from harness.api.contract import Mode
 from harness.api.system import System
 from harness.batch import availability, known_findings, time_limits
 from harness.batch.known_findings import KnownFinding
-from harness.batch.records import BatchRecord, NightlyTestCase
+from harness.batch.records import BatchRecord, NightlyTestCase, RunLabels
 from harness.batch.retention import KeepPolicy
 from harness.batch.shards import WHOLE, Shard
 from harness.errors import MissingError, UsageError
@@ -39,7 +39,6 @@ from harness.record import run_directory
 from harness.scenario import assembly, fields, overrides, scenario, scenario_file, yaml_document
 from harness.scenario.assembly import in_fuzzing
 from harness.scenario.builtin import examples, fault_scenarios, known_issues, latency, matrix, planning
-from harness.scenario.builtin.adjustments import Notes
 from harness.scenario.builtin.latency import LATENCY
 from harness.scenario.builtin.matrix import FaultScenarioId
 from harness.scenario.builtin.planning import Obstacle, Runnable
@@ -60,12 +59,11 @@ class TestCaseList(Struct, frozen=True, forbid_unknown_fields=True):
     test_cases: tuple[NightlyTestCase, ...]
 
 
-class PlannedTestCase(Struct, frozen=True, kw_only=True):
-    """A test case with everything that is needed to run it."""
+class PlannedTestCase(RunLabels, frozen=True, kw_only=True):
+    """A test case with everything that is needed to run it. One with a planted bug passes once a run finds it."""
 
     test_case: NightlyTestCase
     scenario: Scenario
-    commit: str = ""
     share: float = 1.0
     """The weight of this test case when the budget is divided."""
     fixed_seeds: tuple[int, ...] = (1,)
@@ -73,13 +71,6 @@ class PlannedTestCase(Struct, frozen=True, kw_only=True):
     """The maximum number of new seeds, or None if only the budget limits them."""
     fuzz_target: FuzzTarget | None = None
     """If set, each seed generates its own scenario, and `scenario` is only a sample."""
-    expects_violation: bool = False
-    """Whether the test case has a planted bug. Such a test case passes as soon as one run finds a violation."""
-    notes: Notes | None = None
-    known_bad_for: str = ""
-    """For a known-bad configuration, the name of the fault scenario that must make it lose writes."""
-    optional: bool = False
-    """Whether the test case was selected only as a part of the matrix."""
     unsupported: str | None = None
     """Why the adapter can never run the test case. It is then reported as not run."""
     shard: Shard = WHOLE

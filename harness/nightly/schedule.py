@@ -180,13 +180,9 @@ class NightlySuite:
             due=due,
             limit_s=self._plan.limit_s(scenario),
             planned_as=test_case.test_case,
-            commit=test_case.commit,
-            expects_violation=test_case.expects_violation,
-            notes=test_case.notes,
-            known_bad_for=test_case.known_bad_for,
-            optional=test_case.optional,
             skipped=test_case.unsupported,
             unsupported=bool(test_case.unsupported),
+            **test_case.labels(),
         )
 
     def _begun_in(self, nightly_run: Batch) -> Iterator[tuple[str, int]]:

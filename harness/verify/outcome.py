@@ -8,9 +8,9 @@ why the result cannot be a pass, even if every test case passed.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Annotated, Self
+from typing import Self
 
-from msgspec import Meta, Struct
+from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from harness.batch import conclusion, trade_offs
@@ -56,7 +56,6 @@ class VerifyOutline(Struct, frozen=True, kw_only=True):
     """The runs that execute a scenario."""
     planned: Mapping[str, tuple[str, int]]
     """The group and the number of runs of every test case."""
-    backends: Annotated[tuple[str, ...], Meta(min_length=1)]
     seed: int
     expect_no_loss: bool
     named: tuple[str, ...]
@@ -85,7 +84,6 @@ class VerifyOutline(Struct, frozen=True, kw_only=True):
             self,
             runs=(*self.runs, *added),
             planned={**self.planned, **other.planned},
-            backends=tuple(dict.fromkeys((*self.backends, *other.backends))),
             descriptions=replace(self.descriptions, fault_scenarios=fault_scenarios, groups=groups),
         )
 
@@ -149,7 +147,7 @@ class VerifyOutline(Struct, frozen=True, kw_only=True):
             yield from coverage.phrases()
         if self.excluded:
             yield f"excluded: {', '.join(self.excluded)}"
-        if all(map(assembly.is_simulator, self.backends)):
+        if all(assembly.is_simulator(run.backend) for run in self.runs):
             yield "all runs used simulated machines, not real processes"
 
     def _tests(self) -> list[RunOutline]:

@@ -20,7 +20,6 @@ from msgspec.structs import asdict, replace
 from harness import plugins
 from harness.api.backend import Backend
 from harness.api.contract import Mode
-from harness.api.fault_scenario import FaultScenario
 from harness.api.system import System
 from harness.batch import conclusion
 from harness.batch.concurrency import Concurrency
@@ -45,7 +44,7 @@ from harness.verify import crash_point_runs, explanation
 from harness.verify.explanation import Explainer
 from harness.verify.failover_watch import FailoverWatch
 from harness.verify.outcome import OwnResults, VerifyOutline, VerifyResult
-from harness.verify.verify_run import RunOutline, VerifyRun
+from harness.verify.verify_run import VerifyRun
 
 PlanSearches = Callable[[Plan, Mapping[Mode, Mapping[str, Any]]], Iterable[PlannedRun]]
 """Takes a plan and the system's settings in each mode, and returns the searches."""
@@ -83,8 +82,6 @@ class Verification(ListedRuns[VerifyRun]):
         """The errors of the scenarios that are invalid with the user's changes."""
         self._not_applicable: dict[str, str] = {}
         """The reason for each mode and each fault scenario that the cluster cannot run."""
-        self._settings: dict[Mode, Mapping[str, Any]] = {}
-        """The system's settings in each mode of the matrix that is valid with the user's changes."""
         self._left_out: list[str] = []
         """What a quick run leaves out of the complete matrix."""
         base_runs = self._base_runs() if plan.has_fault_scenarios else {}
@@ -104,16 +101,16 @@ class Verification(ListedRuns[VerifyRun]):
         configured = [run.scenario for run in tests if run.scenario.config and run.scenario.config.answers]
         if configured and not self._explainer:
             self._explainer = Explainer(configured[0])
-        runs = list(self._divide_crash_points(tests))
+        runs = self._divide_crash_points(tests)
         self._require_runs(runs, scenario_ids)
         if plan_searches:
-            runs += [VerifyRun(**asdict(search)) for search in plan_searches(plan, self._settings)]
+            settings = {mode: run.scenario.settings for mode, run in base_runs.items() if not run.skipped}
+            searches = plan_searches(plan, settings)
+            runs = [*runs, *(VerifyRun(**asdict(search)) for search in searches)]
         super().__init__(runs, rank=VerifyRun.rank_for_failure if fail_fast else VerifyRun.rank_for_speed)
         self._first_stage = {run.name for run in runs if bool(run.protocol) is fail_fast}
         """The unfinished runs for which all others wait. The searches would slow real servers, so they run after
         the scenarios. With `fail_fast`, they run before them."""
-        self.positions = {run.test_case: _position(run, plan) for run in tests if run.fault}
-        """The row and the column of each test case in the matrix."""
         self._watch = FailoverWatch(tests)
 
     @property
@@ -167,8 +164,6 @@ class Verification(ListedRuns[VerifyRun]):
         self._first_stage.intersection_update(names)
         kept = {run.fault or run.title for run in self.runs}
         self._plan = replace(self._plan, named=tuple(name for name in self._plan.named if name in kept))
-        test_cases = self.planned
-        self.positions = {name: place for name, place in self.positions.items() if name in test_cases}
 
     def outline(self) -> VerifyOutline:
         """Return what the result needs to know about the planned runs."""
@@ -182,9 +177,8 @@ class Verification(ListedRuns[VerifyRun]):
         needs_failover = can_fail_over and not (only_measures or _preconditions_suffice(plan))
         tested = {name: scenario for name, scenario in offered.items() if name in planned}
         return VerifyOutline(
-            runs=tuple(self._outline_of(run, offered) for run in runs),
+            runs=tuple(run.outline(offered) for run in runs),
             planned=self.planned,
-            backends=plan.backends,
             seed=plan.seed,
             expect_no_loss=plan.expect_no_loss,
             named=plan.named,
@@ -222,26 +216,6 @@ class Verification(ListedRuns[VerifyRun]):
 
     def _scenario_runs(self) -> list[VerifyRun]:
         return [run for run in self.runs if not run.protocol]
-
-    def _outline_of(self, run: VerifyRun, offered: Mapping[str, FaultScenario]) -> RunOutline:
-        scenario = run.scenario
-        fault_scenario = offered.get(run.fault or "")
-        row, column = self.positions.get(run.test_case, ("", ""))
-        return RunOutline(
-            name=run.name,
-            test_case=run.test_case,
-            title=run.title,
-            fault=run.fault,
-            mode=scenario.mode,
-            mode_name=scenario.mode_name,
-            knows_mode=assembly.knows_mode(scenario.system),
-            backend=scenario.backend,
-            nodes=scenario.nodes,
-            row=row,
-            column=column,
-            is_fault_scenario=fault_scenario is not None,
-            removes_primary=bool(fault_scenario and fault_scenario.failover),
-        )
 
     def _sections(self, *, alone: bool) -> tuple[Section, ...]:
         omitted = overview.by_reason(self._not_applicable)
@@ -353,19 +327,18 @@ class Verification(ListedRuns[VerifyRun]):
     ) -> Iterator[VerifyRun]:
         """Yield the test cases of one mode."""
         plan = self._plan
-        mode = base_run.scenario.mode
-        if not base_run.skipped:
-            self._settings[mode] = base_run.scenario.settings
         if base_run.scenario.config:
             self._explainer = Explainer(base_run.scenario)
         knows_mode = assembly.knows_mode(plan.system)
         for scenario_id in scenario_ids:
-            name = f"{mode}-{scenario_id.title}" if knows_mode else scenario_id.title
+            name = f"{base_run.name}-{scenario_id.title}" if knows_mode else scenario_id.title
             test_case = replace(
                 base_run,
                 name=name,
                 fault=scenario_id.name,
                 variant=scenario_id.label,
+                row=f"{scenario_id.name} ({scenario_id.label})" if scenario_id.label else scenario_id.name,
+                column=base_run.scenario.mode_name,
                 optional=plan.by_default,
             )
             if base_run.skipped:
@@ -398,15 +371,6 @@ class Verification(ListedRuns[VerifyRun]):
         except ScenarioError as error:
             self._rejections.append(error)
             return replace(run, skipped=str(error))
-
-
-def _position(run: VerifyRun, plan: Plan) -> tuple[str, str]:
-    """Return the headings of the row and the column in which reports show a test case."""
-    row = f"{run.fault} ({run.variant})" if run.variant else str(run.fault)
-    column = run.scenario.mode_name
-    if len(plan.backends) > 1:
-        column += f" on {run.scenario.backend}"
-    return row, column
 
 
 def _applies(base_scenario: Scenario, scenario_id: FaultScenarioId) -> bool:
@@ -468,10 +432,16 @@ def _examples(plan: Plan) -> Iterator[VerifyRun]:
 
 
 def _on_backend(backend: str, test_case: VerifyRun, plan: Plan) -> VerifyRun:
-    name = test_case.name if len(plan.backends) == 1 else f"{test_case.name}-{backend}"
+    name = test_case.name
+    column = test_case.column
+    if len(plan.backends) > 1:
+        name += f"-{backend}"
+        column = column and f"{column} on {backend}"
     expect = {"loss": "none"} if plan.expect_no_loss else test_case.scenario.expect
     scenario = replace(test_case.scenario, name=name, backend=backend, expect=expect)
-    return replace(test_case, name=name, test_case=name, title=test_case.name, scenario=scenario)
+    return replace(
+        test_case, name=name, test_case=name, title=test_case.name, column=column, scenario=scenario
+    )
 
 
 def _preconditions_suffice(plan: Plan) -> bool:

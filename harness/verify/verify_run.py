@@ -1,14 +1,17 @@
 """A run that `acked verify` plans, with its position in the matrix of replication modes and faults."""
 
 import math
+from collections.abc import Mapping
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from harness.api.contract import Mode
+from harness.api.fault_scenario import FaultScenario
 from harness.batch import time_limits
 from harness.batch.records import JournalEntry
 from harness.batch.suite import PlannedRun
+from harness.scenario import assembly
 from harness.scenario.builtin.probe import PROBE
 
 _LONG_S = 20.0
@@ -32,9 +35,7 @@ class RunOutline(Struct, frozen=True, kw_only=True):
     knows_mode: bool
     """False if the mode does not describe how the system really replicates."""
     backend: str
-    nodes: int
     row: str
-    """The heading of the row in which reports show the test case. It is empty outside the matrix."""
     column: str
     is_fault_scenario: bool
     """Whether `fault` names a fault scenario, and not a single fault."""
@@ -50,6 +51,27 @@ class VerifyRun(PlannedRun, frozen=True, kw_only=True):
     """The name of the fault scenario or single fault that the run tests, or None for a run outside the matrix."""
     variant: str = ""
     """Distinguishes runs that inject the same fault in different ways, for example into different targets."""
+    row: str = ""
+    """The heading of the row in which reports show the test case. It is empty outside the matrix."""
+    column: str = ""
+
+    def outline(self, offered: Mapping[str, FaultScenario]) -> RunOutline:
+        """Return what the result needs to know about the run. `offered` has the system's fault scenarios."""
+        fault_scenario = offered.get(self.fault or "")
+        return RunOutline(
+            name=self.name,
+            test_case=self.test_case,
+            title=self.title,
+            fault=self.fault,
+            mode=self.scenario.mode,
+            mode_name=self.scenario.mode_name,
+            knows_mode=assembly.knows_mode(self.scenario.system),
+            backend=self.scenario.backend,
+            row=self.row,
+            column=self.column,
+            is_fault_scenario=fault_scenario is not None,
+            removes_primary=bool(fault_scenario and fault_scenario.failover),
+        )
 
     def rank_for_speed(self) -> float:
         """Return a rank that starts the short runs first, so that results appear early.

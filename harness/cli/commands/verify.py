@@ -193,7 +193,7 @@ def command(
         suite.runs,
         runs=runs,
         outline=outline,
-        matrix=suite.positions,
+        matrix={run.test_case: (run.row, run.column) for run in suite.runs if run.row},
         ruled_out=ruled_out,
         bundle=bundle,
     )

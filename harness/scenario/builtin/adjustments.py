@@ -13,10 +13,10 @@ from msgspec.structs import replace
 from harness.api.contract import Failover
 from harness.api.fault_scenario import FaultScenario, ScenarioTiming
 from harness.api.interfaces import Switchover
+from harness.api.system import Traits
 from harness.scenario import assembly
 from harness.scenario.builtin import probe, timeouts
 from harness.scenario.builtin.fault_scenarios import CRASH_POINTS, FAULT_SCENARIOS
-from harness.scenario.builtin.matrix import FaultScenarioId
 from harness.scenario.scenario import RATE, Scenario
 
 _FULL_RATE = 10 * RATE
@@ -35,8 +35,11 @@ class Notes(Struct, frozen=True, kw_only=True):
     """Which other settings were changed, and who replaces the primary."""
 
 
-def fit_timeouts(scenario: Scenario, scenario_id: FaultScenarioId, least_s: float) -> tuple[Scenario, Notes]:
-    """Lengthen the timeouts if all are below `least_s`, and shorten those that are too long to wait for."""
+def fit_timeouts(scenario: Scenario, name: str, least_s: float) -> tuple[Scenario, Notes]:
+    """Lengthen the timeouts if all are below `least_s`, and shorten those that are too long to wait for.
+
+    `name` is the name of the fault scenario.
+    """
     longer = timeouts.to_lengthen(scenario, least_s)
     lengthened = tuple(
         f"{timeout.name} is {timeout.seconds:g} s. Acked used {to_s:g} s, because these machines are slow."
@@ -44,50 +47,41 @@ def fit_timeouts(scenario: Scenario, scenario_id: FaultScenarioId, least_s: floa
     )
     scenario = timeouts.change(scenario, longer)
     shortened = timeouts.shorten(scenario)
-    if scenario_id.name == probe.PROBE:
+    if name == probe.PROBE:
         return probe.prepare(shortened), Notes(timeouts=lengthened, setup=tuple(probe.notes(shortened)))
     return shortened, Notes(timeouts=(*lengthened, *timeouts.describe(scenario)))
 
 
-def fit_cluster(scenario: Scenario, fault_scenario: FaultScenario, timing: ScenarioTiming) -> Scenario:
-    """Return the scenario with the settings, the load and the phases that a fault scenario needs."""
-    crash_points_s = 0.0
-    # Only a scenario that cuts the power at crash points after its steps has a `search_s`.
-    if search_s := round(fault_scenario.search_s(timing), 1):
-        crash_points_s = scenario.crash_points_s or search_s
-        if timing.real_database and scenario.rate == RATE:
-            scenario = replace(scenario, rate=2 * RATE)  # more writes cause more snapshots
-    reconnect_s = timing.contract.failover.reconnect_s or 0
-    return replace(
-        _with_load(scenario, fault_scenario, timing),
-        crash_points_s=crash_points_s,
-        unflushed_setup=scenario.unflushed_setup or fault_scenario.unflushed_setup,
-        disk_log=scenario.disk_log or fault_scenario.disk_log,
-        settings={
-            **scenario.settings,
-            **_file_settings(scenario, fault_scenario),
-            **_client_timeouts(scenario, fault_scenario),
-        },
-        recovery_s=max(scenario.recovery_s, 1.5 * reconnect_s),
+def fit_settings(scenario: Scenario, name: str, fault_scenario: FaultScenario) -> tuple[Scenario, list[str]]:
+    """Add the settings that a fault scenario needs, unless the user has set them. Also return a note on each."""
+    traits = assembly.system(scenario).traits
+    file_settings = _unless_set(scenario.settings, _file_settings(traits, fault_scenario))
+    large_writes = _unless_set(scenario.workload_options, _large_writes(scenario, fault_scenario))
+    client_timeouts = _unless_set(
+        scenario.settings, traits.probe_settings if fault_scenario.patient_clients else {}
     )
-
-
-def describe_cluster(scenario: Scenario, scenario_id: FaultScenarioId) -> Iterator[str]:
-    """Yield a note on each setting that `fit_cluster` will change, and on who replaces the primary."""
-    if assembly.is_deployment(scenario.system):
-        return
-    fault_scenario = scenario_id.fault_scenario(scenario.system)
-    system = assembly.system(scenario)
-    if fault_scenario.switchover and isinstance(system, Switchover):
-        yield f"The switchover was done by {system.switchover_by}."
-    if changed := {**_file_settings(scenario, fault_scenario), **_large_writes(scenario, fault_scenario)}:
-        named = ", ".join(f"{name} = {value}" for name, value in changed.items())
+    notes = []
+    if changed := file_settings | large_writes:
+        named = ", ".join(f"{setting} = {value}" for setting, value in changed.items())
         purpose = "the system soon needs new files or more disk space"
         if fault_scenario.long_logs:
             purpose = "records cross block boundaries and stay in the log"
-        yield f"{scenario_id.name} ran with {named}, so that {purpose}."
-    for name, value in _client_timeouts(scenario, fault_scenario).items():
-        yield f"{scenario_id.name} ran with {name} = {value}, so that clients wait during a failover."
+        notes.append(f"{name} ran with {named}, so that {purpose}.")
+    for setting, value in client_timeouts.items():
+        notes.append(f"{name} ran with {setting} = {value}, so that clients wait during a failover.")
+    settings = {**scenario.settings, **file_settings, **client_timeouts}
+    return replace(
+        scenario, settings=settings, workload_options={**scenario.workload_options, **large_writes}
+    ), notes
+
+
+def describe_failover(scenario: Scenario, fault_scenario: FaultScenario) -> Iterator[str]:
+    """Yield a note on who replaces the primary. The user of a deployment has chosen that, and needs none."""
+    if assembly.is_deployment(scenario.system):
+        return
+    system = assembly.system(scenario)
+    if fault_scenario.switchover and isinstance(system, Switchover):
+        yield f"The switchover was done by {system.switchover_by}."
     if fault_scenario.failover and system.contract().failover.kind is Failover.MANUAL:
         yield (
             "This system has no automatic failover, so Acked promotes the most advanced replica. "
@@ -95,47 +89,49 @@ def describe_cluster(scenario: Scenario, scenario_id: FaultScenarioId) -> Iterat
         )
 
 
-def _with_load(scenario: Scenario, fault_scenario: FaultScenario, timing: ScenarioTiming) -> Scenario:
-    """Return the scenario with its clients adjusted to the limits of a fault scenario."""
-    clients = min(scenario.clients, fault_scenario.most_clients or scenario.clients)
+def fit_run(scenario: Scenario, fault_scenario: FaultScenario, timing: ScenarioTiming) -> Scenario:
+    """Return the scenario with the clients and the phases that a fault scenario needs."""
     rate = scenario.rate
     if fault_scenario.full_load and rate == RATE:
         rate = _FULL_SIMULATED_RATE if assembly.is_simulator(scenario.backend) else _FULL_RATE
+    # Only a scenario that cuts the power at crash points after its steps has a `search_s`.
+    search_s = round(fault_scenario.search_s(timing), 1)
+    if search_s and timing.real_database and scenario.rate == RATE:
+        rate = 2 * RATE  # more writes cause more snapshots
     rate_limits = filter(None, (rate, fault_scenario.most_rate))  # 0 means no limit
+    clients = min(scenario.clients, fault_scenario.most_clients or scenario.clients)
     patient_s = timing.patient_s if fault_scenario.patient_clients else 0.0
+    reconnect_s = timing.contract.failover.reconnect_s or 0
     return replace(
         scenario,
         clients=max(clients, fault_scenario.least_clients),
         rate=min(rate_limits, default=rate),
         operation_timeout_s=max(scenario.operation_timeout_s, fault_scenario.operation_timeout_s, patient_s),
-        workload_options={**scenario.workload_options, **_large_writes(scenario, fault_scenario)},
+        recovery_s=max(scenario.recovery_s, 1.5 * reconnect_s),
+        crash_points_s=(scenario.crash_points_s or search_s) if search_s else 0.0,
+        unflushed_setup=scenario.unflushed_setup or fault_scenario.unflushed_setup,
+        disk_log=scenario.disk_log or fault_scenario.disk_log,
     )
 
 
 def _large_writes(scenario: Scenario, fault_scenario: FaultScenario) -> Mapping[str, Any]:
     """Return workload options that use up disk space quickly, by creating many long keys."""
     pads_keys = fault_scenario.small_files or fault_scenario.long_logs
-    if not pads_keys or scenario.workload not in ("append", "mixed", "set"):
-        return {}
     key_bytes = assembly.system(scenario).key_bytes
-    large = {"key_bytes": key_bytes, "length": 5} if key_bytes else {}
-    if scenario.workload == "set":
-        large.pop("length", None)
-    return {name: value for name, value in large.items() if name not in scenario.workload_options}
+    if not (pads_keys and key_bytes) or scenario.workload not in ("append", "mixed", "set"):
+        return {}
+    return {"key_bytes": key_bytes} if scenario.workload == "set" else {"key_bytes": key_bytes, "length": 5}
 
 
-def _file_settings(scenario: Scenario, fault_scenario: FaultScenario) -> Mapping[str, Any]:
-    """Return settings for how soon the system creates new files or snapshots, unless the user has set them."""
-    traits = assembly.system(scenario).traits
-    settings = traits.crash_settings if fault_scenario.small_files else {}
-    if fault_scenario.long_logs:
-        settings = traits.long_log_settings
+def _file_settings(traits: Traits, fault_scenario: FaultScenario) -> Mapping[str, Any]:
+    """Return settings for how soon the system creates new files or snapshots."""
     if fault_scenario is FAULT_SCENARIOS[CRASH_POINTS] or fault_scenario.disk_log:
-        settings = traits.snapshot_settings
-    return {name: value for name, value in settings.items() if name not in scenario.settings}
+        return traits.snapshot_settings
+    if fault_scenario.long_logs:
+        return traits.long_log_settings
+    return traits.crash_settings if fault_scenario.small_files else {}
 
 
-def _client_timeouts(scenario: Scenario, fault_scenario: FaultScenario) -> Mapping[str, Any]:
-    """Return settings that keep the adapter's clients from giving up early, unless the user has set them."""
-    longer = assembly.system(scenario).traits.probe_settings if fault_scenario.patient_clients else {}
-    return {name: value for name, value in longer.items() if name not in scenario.settings}
+def _unless_set(own: Mapping[str, Any], wanted: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the `wanted` values, except those for which the user has an `own` value."""
+    return {name: value for name, value in wanted.items() if name not in own}

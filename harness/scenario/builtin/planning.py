@@ -103,11 +103,14 @@ def plan_test_case(
         return Runnable(
             scenario=_with_verbatim_steps(scenario, scenario_id, outlast_s), known_bad_for=known_bad_for
         )
-    scenario, notes = adjustments.fit_timeouts(scenario, scenario_id, least_timeout_s)
+    scenario, notes = adjustments.fit_timeouts(scenario, scenario_id.name, least_timeout_s)
     timing = _timing(scenario, outlast_s)
     scenario = _with_steps(scenario, _steps(scenario_id, scenario, timing), timing)
-    notes = replace(notes, setup=(*notes.setup, *adjustments.describe_cluster(scenario, scenario_id)))
-    scenario = adjustments.fit_cluster(scenario, fault_scenario, timing)
+    scenario = adjustments.fit_run(scenario, fault_scenario, timing)
+    scenario, changes = adjustments.fit_settings(scenario, scenario_id.name, fault_scenario)
+    notes = replace(
+        notes, setup=(*notes.setup, *changes, *adjustments.describe_failover(scenario, fault_scenario))
+    )
     description = f"Mode {scenario.mode_name}: {fault_scenario.what} ({fault_scenario.asks})"
     return Runnable(
         scenario=replace(scenario, description=description), notes=notes, known_bad_for=known_bad_for

@@ -1,6 +1,6 @@
 """Concludes a batch: turns the journal of its runs into its result.
 
-Every command takes these steps once, in this order, and no step changes what an earlier one has decided:
+A command takes these steps in this order, and no step changes what an earlier one has decided:
 
 1. `relate_runs` notes what the runs mean for each other. It changes no run's verdict.
 2. `conclude_test_case` gives each test case its state.

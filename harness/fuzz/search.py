@@ -15,9 +15,9 @@ from msgspec.structs import asdict, replace
 
 from harness.batch import conclusion
 from harness.batch.known_findings import KnownFinding
-from harness.batch.records import Batch, JournalEntry, by_test_case, count_distinct, state_of, was_cut_short
+from harness.batch.records import Batch, JournalEntry, count_distinct, state_of, was_cut_short
 from harness.batch.shards import WHOLE, Shard
-from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy
+from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy, conclude_test_cases
 from harness.fuzz import coverage
 from harness.randomness import Draws, derive
 from harness.record.batch_result import BatchResult, Section, TestCaseState
@@ -63,13 +63,9 @@ class FuzzOutline(Struct, frozen=True, kw_only=True):
 
     def conclude(self, batch: Batch) -> FuzzResult:
         """Return the result. A test case is inconclusive if a seed shows a problem, or if none was conclusive."""
-        known = batch.record.known
-        runs = by_test_case(batch.runs)
         of_seeds = self.modes or [ANY_MODE]
-        test_cases = [
-            conclusion.conclude_test_case(name, runs[name], known, group="search")
-            for name in dict.fromkeys([*of_seeds, *runs])
-        ]
+        names = (*of_seeds, *(run.test_case for run in batch.runs))
+        test_cases = conclude_test_cases(batch, dict.fromkeys(names, ("search", 1)))
         made = [run for run in batch.runs if not was_cut_short(run, batch.record.known)]
         seed_runs = [run for run in made if run.test_case in of_seeds]
         seeds = count_distinct(seed_runs)
@@ -78,7 +74,7 @@ class FuzzOutline(Struct, frozen=True, kw_only=True):
         result = summarize_seeds(conclusion.conclude_batch(batch, test_cases, gaps=gaps), made)
         result = FuzzResult(**asdict(result), first=self.first, acknowledged=result.totals.acknowledged)
         phrases = (
-            *self._count_seeds(seed_runs, known),
+            *self._count_seeds(seed_runs, batch.record.known),
             *overview.describe_problems(test_cases[len(of_seeds) :]),
         )
         opening = f"{plural(len(result.findings), 'finding')} in " if result.findings else ""

@@ -1,10 +1,8 @@
-"""Plans the runs of `acked verify`. The module `outcome` combines their results.
+"""The suite of `acked verify`, which decides when each of its runs starts.
 
-Most runs belong to the matrix, which tests each replication mode in each fault scenario. Other runs execute
-example scenarios or the user's scenario files, or are *searches* by the system's protocol simulator.
-
-`Verification` plans all runs in its constructor. Its base class, `ListedRuns`, keeps them in `runs`. The runner
-calls `next` to get a run, `take` with each result, and `conclude` at the end.
+The module `selection` plans the runs that execute a scenario, and the complete matrix also has *searches* by the
+system's protocol simulator. The base class, `ListedRuns`, keeps all of them in `runs`. The runner calls `next` to
+get a run, `take` with each result, and `conclude` at the end, which passes the results to the module `outcome`.
 
 `VerifyRun.fault` names a run's fault scenario, and is None outside the matrix. The *probe* is the scenario that
 measures which copies of a write an acknowledgement waits for. A *trial* repeats a test case with the suggested fix
@@ -14,36 +12,30 @@ for the user's configuration.
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-import msgspec
 from msgspec.structs import asdict, replace
 
-from harness import plugins
-from harness.api.backend import Backend
 from harness.api.contract import Mode
-from harness.api.system import System
 from harness.batch import conclusion
 from harness.batch.concurrency import Concurrency
 from harness.batch.records import Batch, JournalEntry
 from harness.batch.suite import ListedRuns, PlannedRun
-from harness.errors import AckedError, UsageError
+from harness.errors import AckedError
 from harness.masking import Mask
 from harness.record.batch_result import ConfigAnswer, Section
 from harness.record.summary import RunSummary
-from harness.report import overview
-from harness.scenario import assembly, scenario_file
-from harness.scenario.builtin import examples, fault_scenarios, matrix, planning, quick, timeouts
-from harness.scenario.builtin.fault_scenarios import CRASH_POINTS
+from harness.scenario import assembly
+from harness.scenario.builtin import fault_scenarios, planning, timeouts
 from harness.scenario.builtin.latency import LATENCY
 from harness.scenario.builtin.matrix import FaultScenarioId, Plan
-from harness.scenario.builtin.planning import Obstacle, Runnable
+from harness.scenario.builtin.planning import Runnable
 from harness.scenario.builtin.probe import PROBE
 from harness.scenario.overrides import Override
 from harness.scenario.scenario import Scenario
-from harness.scenario.yaml_document import ScenarioError
 from harness.verify import crash_point_runs, explanation
 from harness.verify.explanation import Explainer
 from harness.verify.failover_watch import FailoverWatch
 from harness.verify.outcome import OwnResults, VerifyOutline, VerifyResult
+from harness.verify.selection import Selection
 from harness.verify.verify_run import VerifyRun
 
 PlanSearches = Callable[[Plan, Mapping[Mode, Mapping[str, Any]]], Iterable[PlannedRun]]
@@ -69,66 +61,30 @@ class Verification(ListedRuns[VerifyRun]):
         complete_command: str = "",
         plan_searches: PlanSearches | None = None,
     ) -> None:
-        self._jobs = jobs
-        self._complete_command = complete_command
-        self._explainer: Explainer | None = None
-        self._ended: dict[str, RunSummary] = {}
-        self._trials: ListedRuns[VerifyRun] | None = None
-        """The runs that test the suggested fix. They are planned once all other runs have ended."""
-        _require_plugins(plan)
-        self._plan = plan
-        self._changes = changes
-        self._rejections: list[ScenarioError] = []
-        """The errors of the scenarios that are invalid with the user's changes."""
-        self._not_applicable: dict[str, str] = {}
-        """The reason for each mode and each fault scenario that the cluster cannot run."""
-        self._left_out: list[str] = []
-        """What a quick run leaves out of the complete matrix."""
-        base_runs = self._base_runs() if plan.has_fault_scenarios else {}
-        scenario_ids = matrix.scenario_ids(replace(plan, modes=tuple(base_runs) or plan.modes))
-        in_matrix = [
-            run for base_run in base_runs.values() for run in self._test_cases(base_run, scenario_ids)
-        ]
-        test_cases = [
-            *map(self._apply_changes, _scenario_file_runs(plan)),
-            *in_matrix,
-            *map(self._apply_changes, _examples(plan)),
-        ]
-        tests = [
-            _on_backend(backend, test_case, plan) for test_case in test_cases for backend in plan.backends
-        ]
-        self._undivided_runs = tests
-        configured = [run.scenario for run in tests if run.scenario.config and run.scenario.config.answers]
-        if configured and not self._explainer:
-            self._explainer = Explainer(configured[0])
-        runs = self._divide_crash_points(tests)
-        self._require_runs(runs, scenario_ids)
+        self.selection = Selection(plan, changes)
+        runs = self.selection.runs
         if plan_searches:
-            settings = {mode: run.scenario.settings for mode, run in base_runs.items() if not run.skipped}
-            searches = plan_searches(plan, settings)
-            runs = [*runs, *(VerifyRun(**asdict(search)) for search in searches)]
+            runs = [
+                *runs,
+                *(VerifyRun(**asdict(search)) for search in plan_searches(plan, self.selection.settings)),
+            ]
         super().__init__(runs, rank=VerifyRun.rank_for_failure if fail_fast else VerifyRun.rank_for_speed)
         self._first_stage = {run.name for run in runs if bool(run.protocol) is fail_fast}
         """The unfinished runs for which all others wait. The searches would slow real servers, so they run after
         the scenarios. With `fail_fast`, they run before them."""
-        self._watch = FailoverWatch(tests)
+        self._plan = plan
+        self._jobs = jobs
+        self._complete_command = complete_command
+        self._watch = FailoverWatch(runs)
+        self._explainer = Explainer(self.selection.configured) if self.selection.configured else None
+        self._ended: dict[str, RunSummary] = {}
+        self._trials: ListedRuns[VerifyRun] | None = None
+        """The runs that test the suggested fix. They are planned once all other runs have ended."""
 
     @property
     def scenarios(self) -> Sequence[Scenario]:
         """The scenarios that are executed. A shard that has only searches returns their labels."""
         return [run.scenario for run in self._scenario_runs() or self.runs]
-
-    def only_scenario(self) -> Scenario:
-        """Return the scenario of the only test case. Raises UsageError if there are more, or if it cannot run."""
-        run, *others = self._undivided_runs
-        if others:
-            raise UsageError(
-                f"--print needs one test case, but {1 + len(others)} are selected. "
-                f"Give one --scenario and one --mode, such as --mode {others[-1].scenario.mode}."
-            )
-        if why := run.skipped or run.scenario.does_not_apply:
-            raise UsageError(f"{run.name} cannot run: {why}")
-        return run.scenario
 
     def next(self, left_s: float, busy: Collection[str]) -> VerifyRun | None:
         """Return the next planned run. After all planned runs have ended, return the runs that test the fix."""
@@ -186,8 +142,8 @@ class Verification(ListedRuns[VerifyRun]):
             needs_failover=needs_failover,
             no_failover_planned=dict(_modes_without_failover(runs)) if needs_failover else {},
             descriptions=conclusion.describe_scenarios(tested),
-            notes=self._sections(alone=alone),
-            left_out=tuple(self._left_out),
+            notes=self.selection.sections(alone=alone),
+            left_out=tuple(self.selection.left_out),
         )
 
     def shared_outline(self) -> VerifyOutline:
@@ -216,15 +172,6 @@ class Verification(ListedRuns[VerifyRun]):
 
     def _scenario_runs(self) -> list[VerifyRun]:
         return [run for run in self.runs if not run.protocol]
-
-    def _sections(self, *, alone: bool) -> tuple[Section, ...]:
-        omitted = overview.by_reason(self._not_applicable)
-        if omitted and alone and self._plan.by_default:
-            omitted = (f"Acked left out {len(self._not_applicable)} scenarios that need more than one node.",)
-        return (
-            Section("Excluded with --exclude", tuple(dict.fromkeys(self._plan.excluded))),
-            Section("Not applicable to this cluster", omitted),
-        )
 
     def _explain(self, explainer: Explainer, outline: VerifyOutline, batch: Batch) -> ConfigAnswer:
         """Return which settings of the user's server configuration lose writes."""
@@ -259,189 +206,11 @@ class Verification(ListedRuns[VerifyRun]):
                 if isinstance(planned, Runnable):
                     yield explanation.plan_trial(test_case, planned.scenario)
 
-    def _divide_crash_points(self, tests: list[VerifyRun]) -> list[VerifyRun]:
-        """Return the runs of the test cases. If the user has named `crash-points`, it has a run for each share."""
-        if CRASH_POINTS not in self._plan.named:
-            return tests
-        has_own_limit = any(change.path[0] == "crash_points_s" for change in self._changes)
-        return [run for test in tests for run in crash_point_runs.divide(test, keep_limit=has_own_limit)]
-
-    def _require_runs(self, runs: Sequence[VerifyRun], scenario_ids: Sequence[FaultScenarioId]) -> None:
-        """Raise UsageError if the cluster, its adapter or the user's changes rule out every run."""
-        if not all(run.skipped for run in runs):
-            return
-        reasons = self._not_applicable | {str(run.fault): str(run.skipped) for run in runs if run.unsupported}
-        lacking = any(scenario_id.name in reasons for scenario_id in scenario_ids)
-        if self._rejections and not lacking:
-            raise self._rejections[0]
-        if all(run.unsupported for run in runs):
-            raise UsageError("; ".join(f"{name} cannot run: {why}" for name, why in reasons.items()))
-
-    def _base_runs(self) -> Mapping[Mode, VerifyRun]:
-        """Return a run without faults for each mode to test."""
-        plan = self._plan
-        scenario_file.system_defaults(plan.system)  # a mistake in them must not look like an unsupported mode
-        base_runs = {mode: base_run for mode in plan.modes or Mode if (base_run := self._base_run(mode))}
-        if not plan.quick:
-            return base_runs
-        chosen = plan.modes or quick.modes(plan.system, tuple(base_runs), slow_backend=plan.slow_backend)
-        tested = matrix.scenario_ids(replace(plan, modes=tuple(chosen)))
-        base_scenarios = [base_run.scenario for base_run in base_runs.values() if not base_run.skipped]
-        omitted = [
-            scenario_id.name
-            for scenario_id in matrix.scenario_ids(replace(plan, quick=False))
-            if scenario_id not in tested
-            and any(_applies(base_scenario, scenario_id) for base_scenario in base_scenarios)
-        ]
-        other_modes = [mode for mode in base_runs if mode not in chosen]
-        self._left_out = quick.describe_omissions(plan.system, scenarios=omitted, modes=other_modes)
-        return {mode: base_runs[mode] for mode in chosen}
-
-    def _base_run(self, mode: Mode) -> VerifyRun | None:
-        """Return a mode's run without faults. Return None if it is unsupported, unless the user selected it."""
-        plan = self._plan
-        fields = {
-            "name": mode.value,
-            "system": plan.system,
-            "mode": mode.value,
-            "nodes": plan.nodes,
-            "backend": plan.backends[0],
-        }
-        try:
-            return VerifyRun(name=mode, test_case=mode, scenario=plan.base_scenario(fields, self._changes))
-        except ScenarioError as error:
-            rejection = error
-        self._rejections.append(rejection)
-        if plan.modes or _is_valid(plan, fields):
-            label = msgspec.convert(fields, Scenario)  # this scenario never runs
-            return VerifyRun(name=mode, test_case=mode, scenario=label, skipped=str(rejection))
-        # The mode is invalid even without the user's changes, so this cluster does not support it.
-        if plan.nodes > 1:  # It is obvious that a single node has no replication modes.
-            why_not = "; ".join(problem.message for problem in rejection.problems)
-            # Without the mode's name, all modes that the system lacks share one line of the report.
-            self._not_applicable[mode] = why_not.replace(f"no mode {mode}", "no such mode")
-        return None
-
-    def _test_cases(
-        self, base_run: VerifyRun, scenario_ids: Sequence[FaultScenarioId]
-    ) -> Iterator[VerifyRun]:
-        """Yield the test cases of one mode."""
-        plan = self._plan
-        if base_run.scenario.config:
-            self._explainer = Explainer(base_run.scenario)
-        knows_mode = assembly.knows_mode(plan.system)
-        for scenario_id in scenario_ids:
-            name = f"{base_run.name}-{scenario_id.title}" if knows_mode else scenario_id.title
-            test_case = replace(
-                base_run,
-                name=name,
-                fault=scenario_id.name,
-                variant=scenario_id.label,
-                row=f"{scenario_id.name} ({scenario_id.label})" if scenario_id.label else scenario_id.name,
-                column=base_run.scenario.mode_name,
-                optional=plan.by_default,
-            )
-            if base_run.skipped:
-                yield test_case
-                continue
-            planned = planning.plan_test_case(
-                base_run.scenario, scenario_id, plan.seed, least_timeout_s=plan.least_timeout_s
-            )
-            if isinstance(planned, Runnable):
-                yield replace(
-                    test_case,
-                    scenario=planned.scenario,
-                    notes=planned.notes,
-                    known_bad_for=planned.known_bad_for,
-                )
-            elif planned.obstacle is Obstacle.ADAPTER:
-                yield replace(test_case, skipped=planned.reason, unsupported=True)
-            elif planned.obstacle is Obstacle.RULED_OUT:
-                seed = matrix.seed_of(plan.seed, scenario_id.title)
-                label = replace(base_run.scenario, seed=seed, does_not_apply=planned.reason)
-                yield replace(test_case, scenario=label)
-            # No mode has this test case. A lack of elections is not a gap, so it is usually not mentioned.
-            elif planned.obstacle is Obstacle.TOO_FEW_NODES or scenario_id.name in plan.named:
-                self._not_applicable[scenario_id.name] = planned.reason
-
-    def _apply_changes(self, run: VerifyRun) -> VerifyRun:
-        """Apply the user's changes. If they make the scenario invalid, mark the run as skipped."""
-        try:
-            return replace(run, scenario=scenario_file.change(run.scenario, self._changes))
-        except ScenarioError as error:
-            self._rejections.append(error)
-            return replace(run, skipped=str(error))
-
-
-def _applies(base_scenario: Scenario, scenario_id: FaultScenarioId) -> bool:
-    omitted = planning.why_omitted(base_scenario, scenario_id)
-    return omitted is None or omitted.applies
-
 
 def _describe_faults(run: VerifyRun) -> str:
     if not run.fault:
         return "the faults of the scenario file"
     return FaultScenarioId(run.fault, run.variant).fault_scenario(run.scenario.system).what or run.title
-
-
-def _is_valid(plan: Plan, fields: Mapping[str, Any]) -> bool:
-    try:
-        plan.base_scenario(fields)
-    except ScenarioError:
-        return False
-    return True
-
-
-def _require_plugins(plan: Plan) -> None:
-    named: list[tuple[str, type[plugins.Plugin], str]] = [
-        ("backend", Backend, name) for name in plan.backends
-    ]
-    named.append(("system", System, plan.system))
-    for option, base, name in named:
-        try:
-            plugins.load(base, name)
-        except UsageError as error:
-            raise UsageError(f"--{option} {name}: {error}") from error
-
-
-def _scenario_file_runs(plan: Plan) -> Iterator[VerifyRun]:
-    seen: set[str] = set()
-    for scenario in plan.scenarios:
-        if scenario.name in seen:
-            raise UsageError(f"two scenarios are named {scenario.name}: rename one of them")
-        seen.add(scenario.name)
-        yield VerifyRun(name=scenario.name, test_case=scenario.name, scenario=scenario)
-
-
-def _examples(plan: Plan) -> Iterator[VerifyRun]:
-    own = plugins.load(System, plan.system).traits.examples
-    if not plan.examples and not (plan.full and plan.by_default and own):
-        return
-    offered = examples.load(plan.system)
-    matrix.refuse_unknown("scenario", plan.examples, tuple(example.name for example in offered))
-    for example in offered:
-        in_selected_mode = not plan.modes or example.mode in plan.modes
-        selected = example.name in plan.examples if plan.examples else in_selected_mode
-        if selected:
-            scenario = replace(example, seed=matrix.seed_of(plan.seed, example.name), system=plan.system)
-            if example.system != plan.system:
-                scenario = replace(scenario, **scenario_file.system_defaults(plan.system))
-            yield VerifyRun(
-                name=example.name, test_case=example.name, scenario=scenario, optional=not plan.examples
-            )
-
-
-def _on_backend(backend: str, test_case: VerifyRun, plan: Plan) -> VerifyRun:
-    name = test_case.name
-    column = test_case.column
-    if len(plan.backends) > 1:
-        name += f"-{backend}"
-        column = column and f"{column} on {backend}"
-    expect = {"loss": "none"} if plan.expect_no_loss else test_case.scenario.expect
-    scenario = replace(test_case.scenario, name=name, backend=backend, expect=expect)
-    return replace(
-        test_case, name=name, test_case=name, title=test_case.name, column=column, scenario=scenario
-    )
 
 
 def _preconditions_suffice(plan: Plan) -> bool:

@@ -176,7 +176,7 @@ def command(
             error, common.new_directory(batch.results, "verify", plan.seed)
         ) from error
     if only_print:
-        click.echo(scenario_file.dump(suite.only_scenario(), with_copy=False), nl=False)
+        click.echo(scenario_file.dump(suite.selection.only_scenario(), with_copy=False), nl=False)
         return 0
     bundle = None
     if shard:

@@ -228,7 +228,7 @@ class _Evidence:
         for run in self._runs.values():
             by_name[run.test_case, run.summary.name].append(run)
         entries = (entry for attempts in by_name.values() for entry in retries.combine_repeated(attempts))
-        return tuple(_in_order(entries))
+        return tuple(sorted(entries, key=lambda run: run.started))
 
     def _add_attempt(self, attempt: ShardRecord) -> ShardRecord:
         """Add an attempt and return its record. Of two states of a resumed attempt, keep the more advanced."""
@@ -382,15 +382,6 @@ def _copy_files(source: _Source, directory: Path, taken: frozenset[str]) -> Iter
                 files.write(directory / path, data)
     except DamagedError as error:
         yield f"{bundle.header.progress.shard} is damaged: {error}"
-
-
-def _in_order(runs: Iterable[JournalEntry]) -> Iterator[JournalEntry]:
-    """Yield the runs by their start. As in any journal, each has only the states that no earlier run reached."""
-    reached: set[str] = set()
-    for run in sorted(runs, key=lambda run: run.started):
-        new = tuple(state for state in run.reached if state not in reached)
-        reached.update(new)
-        yield replace(run, reached=new)
 
 
 def with_shards(result: ResultT, batch: Batch) -> ResultT:

@@ -44,7 +44,7 @@ class Retries:
         self._note(f"{planned.name} will be retried, because {reason}")
         again = directory.with_name(directory.name + AGAIN)
         retry = replace(planned, scenario=assembly.for_retry(planned.scenario))
-        return combine(entry, first, await self._attempt(retry, again))
+        return combine(entry, await self._attempt(retry, again))
 
     def interrupt(self) -> None:
         """Interrupt the attempts in progress, and start no more retries. This does not affect shrinking."""
@@ -84,14 +84,12 @@ def _as_first_attempt(entry: JournalEntry) -> FirstAttempt:
     )
 
 
-def combine(entry: JournalEntry, first: FirstAttempt, second: JournalEntry) -> JournalEntry:
+def combine(entry: JournalEntry, second: JournalEntry) -> JournalEntry:
     """Combine both attempts. An interrupted or skipped retry is ignored unless it shows a problem."""
     run = second.summary
     if (run.interrupted or (run.skipped and run.applies)) and not problems.shows_problem(run):
         return replace(entry, summary=_with_crashes_of(entry.summary, run))
-    run = _with_crashes_of(run, entry.summary)
-    summary = replace(run, first_attempt=first, flaky=_passed(second))
-    return replace(second, started=entry.started, seconds=entry.seconds + second.seconds, summary=summary)
+    return replace(_as_retry_of(entry, second), started=entry.started, seconds=entry.seconds + second.seconds)
 
 
 def combine_repeated(attempts: Sequence[JournalEntry]) -> Sequence[JournalEntry]:

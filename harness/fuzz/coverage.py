@@ -66,11 +66,14 @@ def _role_changes(samples: Iterable[StatusSample], injections: Sequence[Injectio
 
 def summarize(runs: Sequence[JournalEntry]) -> Section:
     """Return the numbers of distinct items, and how recently they grew. The section is empty for simulations."""
-    distinct = {item for run in runs for item in run.reached}
-    counts = Counter(item.partition(":")[0] for item in distinct)
-    if not counts:
+    first_runs = dict[str, int]()
+    for number, run in enumerate(runs, start=1):
+        for item in run.reached:
+            first_runs.setdefault(item, number)
+    if not first_runs:
         return Section("Reached")
-    last = max(number for number, run in enumerate(runs, start=1) if run.reached)
+    counts = Counter(item.partition(":")[0] for item in first_runs)
+    last = max(first_runs.values())
     totals = ", ".join(plural(counts[kind], kind) for kind in KINDS)
     return Section("Reached", (f"{totals}. Run {last} of {len(runs)} was the last to reach something new.",))
 

@@ -20,7 +20,7 @@ from harness.record import starvation
 from harness.record.result import RunResult
 from harness.record.run_state import STATE_FILE
 from harness.record.starvation import StarvationPeriod
-from harness.record.summary import FirstAttempt, summarize
+from harness.record.summary import summarize
 from harness.report import batch_report, summary_text
 from harness.run.interrupts import Interrupts
 from harness.verdict import Verdict
@@ -81,8 +81,7 @@ def test_neither_a_simulation_nor_a_generated_seed_on_an_idle_host_is_retried() 
     ],
 )
 def test_a_retry_that_was_cut_short_counts_only_with_a_violation(second: JournalEntry, outcome: str) -> None:
-    first = FirstAttempt(verdict=Verdict.INCONCLUSIVE, why="", directory="")
-    assert retries.combine(inconclusive_entry(), first, second).summary.outcome == outcome
+    assert retries.combine(inconclusive_entry(), second).summary.outcome == outcome
 
 
 def evidence(shown: bool) -> tuple[Evidence, ...]:

@@ -223,7 +223,7 @@ def test_an_ineffective_run_counts_toward_no_estimate_and_no_table_shows_it_as_p
 def test_a_retry_of_a_known_bad_configuration_passes_only_with_a_loss(lost: int, flaky: bool) -> None:
     missed = replace(entry("a", lost=0, backend="local"), known_bad_for="primary-destroyed")
     retry = replace(missed, summary=replace(missed.summary, lost=lost, permitted=lost))
-    combined = retries.combine(missed, retries.first_attempt(missed), retry)
+    combined = retries.combine(missed, retry)
     (test_case,) = conclude_listed(batch(combined), {"a": ("async", 1)}).test_cases
     assert test_case.state == ("flaky" if flaky else "inconclusive")
     assert [run.summary.flaky for run in retries.combine_repeated([missed, retry])] == (
@@ -288,4 +288,4 @@ def test_a_retry_may_show_that_a_scenario_does_not_apply(tmp_path: Path) -> None
     missed = entry("full", INCONCLUSIVE, backend="local")
     roomy = entry("full", INCONCLUSIVE, skipped="it needed no new space", applies=False)
     first = retries.first_attempt(missed)
-    assert first and not retries.combine(missed, first, roomy).summary.applies
+    assert first and not retries.combine(missed, roomy).summary.applies

@@ -231,10 +231,15 @@ class _Clients:
         # times order two writes only if they are from the same client, so only `PREFIX` compares strictly.
         last = max(writes, key=attrgetter("call_ns"))
         for key, values in shown.items():
+            # A hole within one list may be forbidden where the order of two lists is not guaranteed.
+            of_key = (write for write in writes if write.key == key)
+            last_of_key = max(of_key, key=attrgetter("call_ns"), default=last)
             for missed in self._surviving.before(key, last.call_ns + 1):
                 if missed.value in values:
                     continue
-                if missed.return_ns < last.call_ns:
+                if missed.return_ns < last_of_key.call_ns:
+                    yield _Violation(SessionGuarantee.PREFIX, missed, last_of_key)
+                elif missed.return_ns < last.call_ns:
                     yield _Violation(SessionGuarantee.PREFIX, missed, last)
                 for later in writes:
                     if later.process == missed.process and missed.return_ns <= later.call_ns:

@@ -64,6 +64,14 @@ def all_evidence(run: RecordedRun) -> list[Corruption]:
     return sorted(evidence, key=lambda corruption: corruption.at_ns)
 
 
+def describe_first(run: RecordedRun) -> str:
+    """Return a sentence about the first corruption that is not permitted, or "" if there was none."""
+    for corruption in all_evidence(run):
+        if not _why_permitted(run, corruption):
+            return _summarize(corruption)
+    return ""
+
+
 def _why_permitted(run: RecordedRun, corruption: Corruption) -> str:
     """Return a sentence that says why this evidence is no violation, or "" if it is one."""
     node = corruption.node
@@ -158,10 +166,14 @@ def _finding(run: RecordedRun, evidence: Sequence[Corruption]) -> Finding:
     return Finding(verdict=Verdict.FAILED, title=title, lines=lines, diagnosis=diagnosis)
 
 
-def _describe(corruption: Corruption) -> str:
+def _summarize(corruption: Corruption) -> str:
     if corruption.by:
-        return f"{corruption.by} found corruption on {corruption.node}: {corruption.lines[0]}"
-    return f"{corruption.node} reported corruption: {corruption.lines[0]}"
+        return f"{corruption.by} found corruption on {corruption.node}"
+    return f"{corruption.node} reported corruption"
+
+
+def _describe(corruption: Corruption) -> str:
+    return f"{_summarize(corruption)}: {corruption.lines[0]}"
 
 
 def _explain(run: RecordedRun, evidence: Sequence[Corruption]) -> Iterator[ExplanationLine]:

@@ -14,6 +14,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 import numpy as np
 from msgspec.structs import replace
 
+from checkers.durability import corruption
 from checkers.durability.attribution import (
     Alone,
     Attribution,
@@ -402,6 +403,8 @@ def _describe_required_copy(facts: RunFacts, loss: Attribution) -> str:
     may_be_election = (loss.successor or loss.failovers) and len(loss.required) > 1 and not all_crashed
     if loss.destroyer is None:
         text += ", and no crash permits the loss"
+    elif corrupt_files := corruption.describe_first(facts.run):
+        text += f". {corrupt_files}, which may have caused the loss"
     elif wrong_list := describe_wrong_list(facts):
         text += f". {wrong_list}. The cause may therefore lie in replication or recovery"
     elif loss.destroyer.has_effect(Effect.MEMORY_LOST) and may_be_election:

@@ -21,6 +21,8 @@ A correct node may give up its copy, so nothing is concluded unless all of this 
 - The successor directly replaced the origin. Until it acknowledged a write that survived, no other term was
   sampled, and no operator tried to make another node the primary. Such a primary may have truncated the write.
 - Until then, the successor was neither erased nor repaired.
+- Before the successor took over, the origin did not return from a crash as the primary. It may have lost the
+  write, and its replicas may have followed it.
 - Nothing has damaged the disk of any primary of the run, or faked its flushes.
 - No node returned from an erasure that the contract does not tolerate, and nodes do not resynchronize in place.
 
@@ -58,6 +60,7 @@ from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import FOREVER, active_injections, crashed_nodes
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.primaries import SAMPLE_NS, Term
+from checkers.evidence.restarts import restarts_of
 from harness.api.checker import Failover, Injection, RecordedRun, Role
 from harness.api.injection import UNRELIABLE_DISK
 from harness.api.progress import FlushedSample
@@ -88,9 +91,9 @@ class Succession:
         if new is None or new.node != loss.successor or new.node == old.node:
             return None
         succession = cls(loss, old, new)
-        if succession._has_other_primary() or succession._storage_may_explain_loss():
+        if succession._has_other_primary() or succession._origin_returned():
             return None
-        return succession
+        return None if succession._storage_may_explain_loss() else succession
 
     @property
     def may_hide_term(self) -> bool:
@@ -143,6 +146,19 @@ class Succession:
             for term in self._loss.terms.terms
             if not (_continues(term, self._old) or _continues(term, self._new))
         )
+
+    def _origin_returned(self) -> bool:
+        """Return whether the origin restarted after the write, and was the primary again before the successor."""
+        loss = self._loss
+        claims_ns = [
+            sample.at_ns
+            for sample in loss.run.statuses
+            if sample.node == self._old.node and sample.role is Role.PRIMARY
+            if sample.at_ns < self._new.first_ns
+        ]
+        last_claim_ns = max(claims_ns, default=0)
+        restarts = restarts_of(loss.run, self._old.node)
+        return any(loss.call_ns <= (restart.until_ns or FOREVER) <= last_claim_ns for restart in restarts)
 
     def _storage_may_explain_loss(self) -> bool:
         loss = self._loss

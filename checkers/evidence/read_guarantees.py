@@ -129,7 +129,7 @@ class ReadGuarantees:
             ):
                 return True
         samples = self._roles_during(read.node, read.call_ns, answered_ns)
-        return any(sample.role is Role.UNKNOWN or sample.counts is False for sample in samples)
+        return any(sample.role is Role.UNKNOWN for sample in samples)
 
     def _entered_one_log(self, first: SurvivingWrite, second: SurvivingWrite) -> bool:
         if self._sole_primary(min(first.call_ns, second.call_ns), max(first.return_ns, second.return_ns)):
@@ -151,9 +151,13 @@ class ReadGuarantees:
     def _may_have_been_primary(self, node: str, since_ns: int, until_ns: int) -> bool:
         kills = (fault for fault in self._run.injections if fault.has_effect(Effect.KILLED))
         downtimes = filter(None, (proven_interval(fault) for fault in kills if node in fault.targets))
-        if any(down_ns <= since_ns and until_ns <= up_ns for down_ns, up_ns in downtimes):
+        earlier = [(down_ns, up_ns) for down_ns, up_ns in downtimes if down_ns <= since_ns]
+        if any(until_ns <= up_ns for _, up_ns in earlier):
             return False
-        return any(sample.role is Role.PRIMARY for sample in self._roles_during(node, since_ns, until_ns))
+        # The role of a server that has been killed says nothing about the server that replaces it.
+        killed_ns = max((down_ns for down_ns, _ in earlier), default=-FOREVER)
+        samples = self._roles_during(node, since_ns, until_ns)
+        return any(sample.role is Role.PRIMARY and sample.at_ns >= killed_ns for sample in samples)
 
     def _remained_primary(self, node: str, since_ns: int, until_ns: int) -> bool:
         samples = self._roles_during(node, since_ns, until_ns)

@@ -98,7 +98,16 @@ def run_checkers(
         results.append(
             inconclusive_result(CHOICE, "no checker applies to this run", uncertainty=Uncertainty.UNTESTED)
         )
+    # No choice of checkers may hide corruption. If it is permitted, it does not count as a check that applied.
+    integrity = CheckerSpec(name="integrity")
+    if integrity.name not in (*usual, *wanted) and _shows_corruption(run):
+        results.append(run_catching_errors(integrity.name, partial(_check_run, integrity, run, chosen=True)))
     return tuple(results)
+
+
+def _shows_corruption(run: RecordedRun) -> bool:
+    damaged_at_end = any(inspection.damage for inspection in run.state.inspections.values())
+    return bool(run.logged_corruption or run.state.erased_corruption or damaged_at_end)
 
 
 def run_event_checkers(run: RecordedRun) -> tuple[CheckResult, ...]:

@@ -213,6 +213,10 @@ def _cause(symptoms: Sequence[_Symptom]) -> RootCause:
     rules = Counter[str]()
     for symptom in losses or roots:
         rules += Counter(symptom.diagnosis.rules)
+    # A crash with which a server reports corruption keeps its own key, but is evidence of the same strength.
+    has_corruption = any(
+        symptom.checker == "integrity" and symptom.diagnosis.wrong_data for symptom in followers
+    )
     cause = RootCause(
         verdict=root.verdict,
         checker=root.checker,
@@ -228,7 +232,7 @@ def _cause(symptoms: Sequence[_Symptom]) -> RootCause:
         operation=next(map(int, diagnosis.operations), None),
         operations=format_ids(operation_ids),
         lost=format_ids(lost_ids),
-        wrong_data=diagnosis.wrong_data,
+        wrong_data=diagnosis.wrong_data or has_corruption,
         without_power=diagnosis.without_power,
         site=diagnosis.site,
         rules=dict(rules),

@@ -18,6 +18,8 @@ POSTGRESQL_CORRUPTION = (
     r"|(missing|unexpected) chunk (number|size) .* for toast value"
     r"|compressed \w+ data is corrupt"
     r")",
+    # With `zero_damaged_pages`, the server discards a page of a table or an index, and continues.
+    r"WARNING: +(\w{5}: )?invalid page in block \d+ of relation \S+/\d+\"?; zeroing out page",
     r"DETAIL: +Could not read from file \"pg_xact/\w+\" at offset \d+: (read too few bytes|Success)",
 )
 

@@ -8,6 +8,7 @@ from msgspec.structs import asdict, replace
 
 from harness.analysis import servers
 from harness.analysis.disk_log.planning import Planner, acknowledged_ns, holders_at
+from harness.analysis.grouping import explanation_lines
 from harness.api.checker import (
     CheckResult,
     Diagnosis,
@@ -122,7 +123,9 @@ class _ReplayCheck:
             return
         integrity = assembly.checker(CheckerSpec(name="integrity")).check(replace(self._record, statuses=()))
         for finding in integrity.findings:
-            if finding.verdict is not Verdict.PASSED:
+            if finding.verdict is Verdict.FAILED:
+                yield _as_wrong_data(self._in_replay(finding))
+            elif finding.verdict is not Verdict.PASSED:
                 yield self._in_replay(finding)
         if earlier := [write for write in self.forbidden if write.call_ns <= self._replay.at_ns]:
             yield self._loss(earlier)
@@ -217,6 +220,12 @@ def _faults_and_restarts(run: RecordedRun) -> Iterator[tuple[int, str]]:
         if fault.healing_ns is not None and fault.has_effect(Effect.KILLED):
             yield fault.healing_ns, f"{listed(fault.targets)} restarted after the fault '{fault.fault}'"
     yield from ((ending.at_ns, ending.description) for ending in run.state.unexpected_exits)
+
+
+def _as_wrong_data(finding: Finding) -> Finding:
+    """Return the finding with a diagnosis that puts it before the lost writes."""
+    lines = explanation_lines(finding.lines)
+    return replace(finding, diagnosis=Diagnosis(clause="", title=finding.title, lines=lines, wrong_data=True))
 
 
 def _run_checkers(record: RecordedRun) -> Iterator[Finding]:

@@ -129,7 +129,7 @@ class PostgresNode:
                 )
             await self.admin.execute(_CHECK_INDEXES, TABLE, timeout_s=WAIT_S)
         except NodeError as error:
-            if isinstance(error.__cause__, psycopg.errors.DataCorrupted | psycopg.errors.IndexCorrupted):
+            if _is_damage(error.__cause__):
                 damage.append(str(error.__cause__).partition("\n")[0])
             elif not damage:
                 raise
@@ -239,3 +239,10 @@ async def packaged_program(machine: Machine, name: str) -> str:
     """Return the path of a program in the newest PostgreSQL package from Debian, or `name` if there is none."""
     result = await machine.run(["find", "/usr/lib/postgresql", "-maxdepth", "3", "-name", name])
     return find_newest(result.stdout.decode(errors="replace").split()) or name
+
+
+def _is_damage(error: BaseException | None) -> bool:
+    if isinstance(error, psycopg.errors.UndefinedFile):
+        # The storage manager misses the file of a relation. A missing library has the same error code.
+        return error.diag.source_file == "md.c"
+    return isinstance(error, psycopg.errors.DataCorrupted | psycopg.errors.IndexCorrupted)

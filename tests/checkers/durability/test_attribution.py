@@ -11,6 +11,7 @@ from harness.analysis.grouping import group_findings
 from harness.api import Evidence, Mode
 from harness.api.checker import Effect, Role, StatusSample, Verdict
 from harness.api.configuration import Copy
+from harness.api.interfaces import Corruption
 from harness.api.machine import UnexpectedExit
 from harness.api.system import Repair
 from harness.record.result import RunResult
@@ -256,6 +257,14 @@ def test_a_missing_flush_is_suggested_only_without_stronger_evidence():
     sentence = diagnosis_of(power_cut_with([0, 0, 2])).sentence
     assert "a read from n1 showed list-0=0 more than once" in sentence
     assert "not on disk" not in sentence
+
+
+@pytest.mark.parametrize("is_permitted", [False, True])
+def test_a_report_of_corruption_replaces_the_suggestion_of_a_missing_flush(is_permitted):
+    report = Corruption(node="n1", at_ns=ms(800), lines=("bad page",), in_unfinished_copy=is_permitted)
+    sentence = diagnosis_of(replace(power_cut_with([0, 2]), logged_corruption=[report])).sentence
+    assert ("n1 reported corruption" in sentence) is not is_permitted
+    assert ("not on disk" in sentence) is is_permitted
 
 
 def test_a_duplicate_precedes_a_loss_in_the_causes_and_in_the_headline():

@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from checkers.durability.integrity import Integrity
-from harness.analysis import grouping, servers
+from harness.analysis import checking, grouping, servers
 from harness.api import Inspection, Role
 from harness.api.checker import Diagnosis, StatusSample, result_of, violation
 from harness.api.interfaces import BY_THE_END, Corruption
@@ -124,3 +124,24 @@ def test_a_crash_that_quotes_the_report_keeps_its_key_and_adds_none(last_line, k
     run = after("power-cut", "n2").run(logged_corruption=[REPORT], unexpected_exits=(crash,))
     _, causes = grouping.group_findings([Integrity().check(run), servers.check_servers(run, acknowledged=1)])
     assert [cause.key for cause in causes] == keys
+
+
+def test_a_crash_that_quotes_the_report_precedes_a_loss():
+    lost = Diagnosis(clause="forbidden-loss", title="lost", operations=[1], lost=True)
+    durability = result_of("durability", "lost", [violation("lost", diagnosis=lost)])
+    crash = UnexpectedExit(
+        node="n2", process="server", at_ns=REPORT.at_ns, status=-6, crashed_by="panic", last_line="bad page"
+    )
+    run = after("power-cut", "n2").run(logged_corruption=[REPORT], unexpected_exits=(crash,))
+    checks = [durability, Integrity().check(run), servers.check_servers(run, acknowledged=1)]
+    _, causes = grouping.group_findings(checks)
+    assert [(cause.checker, cause.wrong_data) for cause in causes] == [
+        ("servers", True),
+        ("durability", False),
+    ]
+
+
+@pytest.mark.parametrize("evidence", [{"logged_corruption": [REPORT]}, {"inspections": {"n2": DAMAGED}}])
+def test_a_workload_that_chooses_its_checkers_does_not_hide_corruption(evidence):
+    checks = checking.run_checkers(after("power-cut", "n2").run(**evidence), (), (), usual=["copies"])
+    assert [check.checker for check in checks if check.verdict is Verdict.FAILED] == ["integrity"]

@@ -187,6 +187,20 @@ def test_another_primary_may_have_truncated_the_copy(evidence, later_terms, expe
     assert status(*evidence(script_of(AUTOMATIC)), terms=(*TERMS[:2], *later_terms)) is expected
 
 
+@EVIDENCE
+@pytest.mark.parametrize(
+    ("returned", "expected"), [(True, LossStatus.PERMITTED), (False, LossStatus.FORBIDDEN)]
+)
+def test_a_primary_that_returns_without_the_write_may_truncate_the_copy(evidence, returned, expected):
+    script = Script(contract=AUTOMATIC, reports=False)
+    script.append(0, at=500, entry=(None, 10))
+    script.append(1, at=1_100, entry=(None, 20))
+    script.injection("power-cut", "n1", at=1_500, until=2_000)
+    script.injection("disk-loss", "n1", at=2_750, until=6_000)
+    terms = (*TERMS[:2], (2_250, "n1" if returned else None, 1), (2_750, None, 0), TERMS[2])
+    assert status(*evidence(script), terms=terms) is expected
+
+
 def test_an_offset_proves_nothing_unless_the_contract_declares_it():
     contract = MANUAL.with_storage(flushed_survives_restart=False)
     assert status(script_of(contract), HELD) is LossStatus.PERMITTED

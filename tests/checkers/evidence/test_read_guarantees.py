@@ -7,7 +7,7 @@ from checkers.consistency.sessions import Sessions
 from checkers.consistency.stale_reads import Recency
 from checkers.durability.lost_writes import Durability
 from harness.analysis.grouping import group_findings
-from harness.api.checker import Failover, Mode, Role, Verdict
+from harness.api.checker import Failover, History, Mode, Role, Verdict
 from harness.api.machine import UnexpectedExit
 from tests.support.checkers.recorded_runs import Script, mixed_script, ms, samples
 
@@ -79,6 +79,17 @@ def test_a_write_may_have_been_retried_on_a_former_primary_unless_that_was_down(
     assert outcome(script, primary="n2", statuses=silent) == expected
 
 
+@pytest.mark.parametrize(("role", "expected"), [(Role.REPLICA, "failed"), (Role.PRIMARY, "changed-primary")])
+def test_the_role_of_a_restarted_primary_is_that_of_its_next_answer(role, expected):
+    script = with_hole(("disk-loss", "n1", 1200, 1600))
+    statuses = [
+        replace(sample, role=role) if sample.node == "n1" and sample.at_ns == ms(5000) else sample
+        for sample in FAILOVER
+        if sample.node != "n1" or not ms(1200) < sample.at_ns < ms(5000)
+    ]
+    assert outcome(script, primary="n2", statuses=statuses) == expected
+
+
 def test_a_primary_may_lose_a_write_in_a_restart_that_a_promoted_replica_has_kept():
     late_failover = samples((0, "n1", 1), (6000, "n2", 2))
     assert outcome(with_hole(), primary="n2", statuses=late_failover) == "failed"
@@ -95,10 +106,12 @@ def test_nothing_is_concluded_without_the_roles_of_the_nodes():
     assert outcome(with_hole(), statuses=()) == "changed-primary"
 
 
-@pytest.mark.parametrize("change", [{"counts": False}, {"role": Role.UNKNOWN}])
-def test_a_node_that_is_loading_its_data_may_show_a_part_of_it(change):
+@pytest.mark.parametrize(
+    ("change", "expected"), [({"role": Role.UNKNOWN}, "rebuilding"), ({"counts": False}, "failed")]
+)
+def test_a_node_may_show_a_hole_while_it_loads_its_data_but_not_while_it_catches_up(change, expected):
     loading = [replace(sample, **change) if sample.node == "n3" else sample for sample in ONE_PRIMARY]
-    assert outcome(with_hole(), statuses=loading) == "rebuilding"
+    assert outcome(with_hole(), statuses=loading) == expected
 
 
 def test_a_node_may_show_a_part_of_its_data_while_it_is_rebuilt():
@@ -132,6 +145,18 @@ def test_separate_lists_and_the_elements_of_a_set_have_no_order(f, keys):
     result = Sessions().check(script.run(statuses=ONE_PRIMARY))
     assert result.verdict is Verdict.PASSED
     assert {exemption.rule for exemption in result.exemptions} == {"no-shared-order", "replica-lag"}
+
+
+def test_a_later_write_to_another_list_does_not_hide_a_hole():
+    script = Script(Mode.ASYNC, reports=False)
+    script.op("append", "list-0", 1, at=100, node="n1")
+    script.op("append", "list-0", 2, at=200, returned=700, node="n1")
+    script.op("append", "list-1", 3, at=300, node="n1")
+    script.op("peek", ("list-0", "list-1"), at=400, node="n3", value=[[2], [3]])
+    script.final("n1", {"list-0": [1, 2], "list-1": [3]})
+    run = script.run(statuses=ONE_PRIMARY)
+    history = History.of(replace(op, process=op.id) if op.f == "append" else op for op in run.history)
+    assert Sessions().check(replace(run, history=history)).verdict is Verdict.FAILED
 
 
 @pytest.mark.parametrize(

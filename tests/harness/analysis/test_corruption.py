@@ -34,6 +34,8 @@ def find(directory, system, *lines, dated=True):
     ("system", "line"),
     [
         ("postgresql", INVALID_PAGE),
+        ("postgresql", "WARNING:  invalid page in block 1 of relation base/5/16385; zeroing out page"),
+        ("postgresql", 'WARNING:  invalid page in block 1 of relation "base/5/16385"; zeroing out page'),
         ("patroni", 'ERROR:  could not read block 3 in file "base/5/16385": read only 0 of 8192 bytes'),
         ("compose", "PANIC:  could not locate a valid checkpoint record"),
         ("mariadb", FAILED_READ),

@@ -99,6 +99,16 @@ async def postgresql(cluster):
         await assert_reports_corruption(system, cluster)
 
 
+async def postgresql_missing_file(cluster):
+    async with intact("postgresql", cluster, ports={"server": 15000}) as system:
+        server = system._servers["n1"]
+        path = await server.admin.value("SELECT pg_relation_filepath('pg_largeobject')", timeout_s=60)
+        await output_of(server.machine, "rm", f"{server.account.home}/data/{path}")
+        await stop(system)
+        await system.start(server.machine)
+        assert path in (await inspect(system)).damage[0]
+
+
 async def mariadb(cluster):
     async with intact("mariadb", cluster, ports={"server": 15000}) as system:
         server = system._servers["n1"]
@@ -195,6 +205,7 @@ async def mongodb(cluster):
     ("steps", "machines"),
     [
         pytest.param(postgresql, 2, marks=pytest.mark.needs("PostgreSQL")),
+        pytest.param(postgresql_missing_file, 2, marks=pytest.mark.needs("PostgreSQL")),
         pytest.param(mariadb, 1, marks=pytest.mark.needs("mariadbd")),
         pytest.param(redis, 1, marks=pytest.mark.needs("redis-server")),
         pytest.param(redis_snapshot, 1, marks=pytest.mark.needs("redis-server")),

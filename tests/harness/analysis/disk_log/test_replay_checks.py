@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from harness.analysis.disk_log import checking
 from harness.analysis.disk_log.planning import Planner
+from harness.analysis.grouping import group_findings
 from harness.api.checker import CheckResult, Failover, Guarantee, History, Mode, RecordedRun, Verdict
 from harness.api.copies import Copy, CopyLoss
 from harness.api.interfaces import Inspection
@@ -188,6 +189,13 @@ def test_damaged_files_in_a_replay_are_a_violation() -> None:
     inspections = {"n2": Inspection(by="check", damage=("the index is corrupt",))}
     assert check(original(), SAFE, [1], inspections=inspections).verdict is Verdict.FAILED
     assert check(original(), SAFE, [], None, inspections=inspections).verdict is Verdict.FAILED
+
+
+def test_damaged_files_in_a_replay_precede_its_loss() -> None:
+    inspections = {"n2": Inspection(by="check", damage=("the index is corrupt",))}
+    _, (corruption, loss) = group_findings([check(original(), SAFE, [], inspections=inspections)])
+    assert (corruption.key, corruption.wrong_data) == ("disk-log", True)
+    assert loss.lost
 
 
 def test_a_write_that_a_replay_lost_is_not_said_to_have_been_on_enough_disks() -> None:

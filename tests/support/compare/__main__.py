@@ -4,7 +4,7 @@ The exit code is 1 if there is a difference. Nothing runs on real machines. The 
 .cache/compare, and is used again until the product's source changes.
 
 \b
-P  the scenarios and notes that `acked verify` and `acked nightly` plan
+P  the scenarios that `acked verify` and `acked nightly` plan
 S  the digests and results of simulated runs
 R  the analysis of recorded runs, including those that OLD has simulated
 B  batch.json and the reports, concluded again from the journals of OLD

@@ -52,7 +52,7 @@ class Inputs(NamedTuple):
 
 
 def plans(commit: Commit, inputs: Inputs) -> Texts:
-    """Yield the scenarios that each command plans, and its result if none of them runs, which has the notes."""
+    """Yield the scenarios that each command plans, and its result if none of them runs."""
     commands = {
         "reference": ["verify", "--full"],
         "reference-quick": ["verify", "--quick"],

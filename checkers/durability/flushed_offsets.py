@@ -21,6 +21,7 @@ A correct node may also have a shorter log after a restart, so two samples are c
   flush that was in progress, and one by the next flush.
 - Nothing has damaged the node's disk or faked its flushes, and no operator has forced a promotion. Between the
   samples, the disk was not erased and the adapter did not repair the node.
+- The node's disk has not failed, unless the contract tolerates damage. See `may_count_cached_entries`.
 
 If an offset falls under these conditions although Acked saw no restart, a wrapper may have hidden one, or the
 adapter may report wrong offsets. Such a decrease is inconclusive.
@@ -59,6 +60,7 @@ from harness.api.checker import (
 )
 from harness.api.injection import UNRELIABLE_DISK
 from harness.api.progress import FlushedSample
+from harness.api.runbook import affected_nodes
 
 _INCREASES = 3
 """A replica whose offset has grown this often in an epoch has stored entries from that epoch's primary."""
@@ -140,6 +142,17 @@ def has_no_divergent_entries(run: RecordedRun, last: FlushedSample) -> bool:
     return sum(earlier < later for earlier, later in pairwise(offsets)) >= _INCREASES
 
 
+def may_count_cached_entries(run: RecordedRun, sample: FlushedSample) -> bool:
+    """Return whether the offset of a sample may include entries that the node's disk failed to store.
+
+    After a failed flush, Linux can keep the data in its cache and never write it. A restarted server finds it
+    there, and loses it at the next power cut. That is damage to its log, which the contract need not tolerate.
+    """
+    earlier_faults = (fault for fault in run.injections if fault.from_ns <= sample.at_ns)
+    disk_failed = sample.node in affected_nodes(earlier_faults, (Effect.DISK_FAILED,))
+    return disk_failed and not run.contract.storage.tolerates_damage
+
+
 def _around_restarts(run: RecordedRun) -> Iterator[OffsetPair]:
     for restart in restarts_of(run, partial=True):
         cause = restart.cause
@@ -166,6 +179,7 @@ def _is_comparable(run: RecordedRun, pair: OffsetPair) -> bool:
         run.contract.storage.flushed_survives_restart
         and _in_one_epoch(run, pair)
         and has_no_divergent_entries(run, pair.before)
+        and not may_count_cached_entries(run, pair.before)
         and not _may_lose_entries(run, pair)
     )
 

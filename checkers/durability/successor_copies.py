@@ -31,6 +31,7 @@ Offsets can be compared only within one log, so a sample must also meet these co
 - The successor was a replica in the epoch of the write, and had no divergent entries. The epoch had one primary,
   and no operator had forced a promotion.
 - The sample was answered before the successor can have begun to write entries of its own.
+- The successor's disk had not failed, unless the contract tolerates damage.
 - The offset of the write is that of its reply. If replies have none, the origin's first sample after the
   acknowledgement gives an upper bound. There is no such bound for the last writes before a crash.
 
@@ -55,7 +56,11 @@ import numpy as np
 
 from checkers.durability.black_box_evidence import BlackBoxLoss
 from checkers.durability.classification import Match
-from checkers.durability.flushed_offsets import has_no_divergent_entries, samples_with_offset
+from checkers.durability.flushed_offsets import (
+    has_no_divergent_entries,
+    may_count_cached_entries,
+    samples_with_offset,
+)
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import FOREVER, active_injections, crashed_nodes
 from checkers.evidence.ledger import LedgerRow
@@ -121,6 +126,8 @@ class Succession:
         offsets = loss.run.derived(_Offsets)
         sample = offsets.last_as_replica(self._new.node, self._old.epoch, self._earliest_start_ns())
         if sample is None or sample.at_ns < loss.call_ns or loss.facts.forced_ns <= sample.at_ns:
+            return None
+        if may_count_cached_entries(loss.run, sample):
             return None
         flushed = sample.flushed or 0
         write_offset = offsets.upper_bound(loss.write, self._old)

@@ -354,5 +354,6 @@ def _confirmed(node: str, statuses: Mapping[str, NodeStatus], primary: str) -> i
     """Return the offset that a replica has confirmed, preferably as the primary sees it. -1 means unknown."""
     offset = statuses[primary].replicas.get(node) if primary in statuses else None
     if offset is None and node in statuses:
-        offset = statuses[node].flushed
+        status = statuses[node]
+        offset = status.applied if status.flushed is None else status.flushed
     return -1 if offset is None else offset

@@ -167,6 +167,11 @@ def commit_level(values: Mapping[str, str]) -> str:
     return "off" if level in ("false", "no", "0") else level
 
 
+def flushes_commits(values: Mapping[str, str]) -> bool:
+    """Return whether a primary flushes each commit before it returns, and so never reuses the commit's offset."""
+    return is_on(values["fsync"]) and commit_level(values) != "off"
+
+
 def commit_risks(values: Mapping[str, str]) -> Iterator[Risk]:
     """Yield the risks that apply with or without Patroni."""
     level = commit_level(values)

@@ -31,11 +31,11 @@ _PAGE_HEADER = 24
 
 _STATUS = """
 SELECT pg_is_in_recovery() AS standby,
+    (pg_last_wal_receive_lsn() - '0/0')::bigint AS received,
     (CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END
         - '0/0')::bigint AS applied,
     CASE WHEN current_setting('synchronous_commit') = 'off' AND NOT pg_is_in_recovery()
         THEN (pg_current_wal_insert_lsn() - '0/0')::bigint END AS inserted,
-    (pg_last_wal_receive_lsn() - '0/0')::bigint AS received,
     CASE WHEN pg_is_in_recovery() THEN (SELECT received_tli FROM pg_stat_wal_receiver)
         ELSE ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int END AS timeline,
     current_setting('synchronous_standby_names') = '' AS alone,
@@ -44,6 +44,7 @@ SELECT pg_is_in_recovery() AS standby,
             WHEN 'remote_write' THEN write_lsn ELSE flush_lsn END - '0/0')
         FROM pg_stat_replication WHERE flush_lsn IS NOT NULL AND application_name = ANY(%s)) AS replicas
 """
+"""`received` is read before `applied`, because it is NULL until a restarted standby has replayed its local WAL."""
 _CANCEL = (
     "SELECT count(*) FILTER (WHERE pg_cancel_backend(pid)) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
 )
@@ -233,6 +234,17 @@ def record_end(inserted: int) -> int:
     if inserted % _SEGMENT == _SEGMENT_HEADER:
         return inserted - _SEGMENT_HEADER
     return inserted - _PAGE_HEADER if inserted % _PAGE == _PAGE_HEADER else inserted
+
+
+def may_end_within_record(status: NodeStatus) -> bool:
+    """Return whether the `flushed` offset may include the first part of a record, which a restart discards.
+
+    A server flushes and sends its WAL up to the end of either a record or a page (see XLogSendPhysical in
+    walsender.c). A standby replays only whole records.
+    """
+    if status.flushed is None or status.flushed % _PAGE:
+        return False
+    return status.role is Role.PRIMARY or status.flushed != status.applied
 
 
 async def packaged_program(machine: Machine, name: str) -> str:

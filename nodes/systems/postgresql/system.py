@@ -11,6 +11,7 @@ from functools import partial
 from itertools import starmap
 
 import psycopg
+from msgspec.structs import replace
 
 from harness import api
 from harness.api import Machine, sharing
@@ -28,6 +29,7 @@ from nodes.systems.postgresql.configuration import (
     REFUSAL,
     UNSEEN_SETTINGS_RISK,
     commit_risks,
+    flushes_commits,
     line,
     standby_risks,
 )
@@ -37,6 +39,7 @@ from nodes.systems.postgresql.node import (
     PostgresNode,
     alter_system,
     initdb,
+    may_end_within_record,
     packaged_program,
     prepare_cluster,
     promote_standby,
@@ -220,8 +223,21 @@ class PostgresSystem(BackedUpSystem[PostgresServer]):
         self._settings = PostgresSettings(config, options, api.Failover(options.failover))
         self._left_out = config.configuration.left_out if config.configuration else {}
         self._configure(self._settings, options.isolation)
+        self._contract = self._contract.with_storage(
+            flushed_survives_restart=flushes_commits(self._settings.parameters.values)
+        )
         self._fail_over_after(options.failover_after_s)
         self._cluster = tuple(self._name_standbys()) if config.configuration else ()
+
+    async def status(self, node: str) -> api.NodeStatus:
+        """Return a server's status, with a `flushed` offset only if a restart cannot decrease it."""
+        status = await super().status(node)
+        if may_end_within_record(status):
+            return replace(status, flushed=None)
+        if status.flushed is None or not status.counts:
+            return status
+        # A restarted server has now replayed its WAL. Once it has caught up, its offset no longer shows a loss.
+        return replace(status, joining=tuple(other for other in status.joining if other != node))
 
     async def stop(self, node: str) -> None:
         await self.machines[node].terminate(api.ReplicaGroup.MARKER)

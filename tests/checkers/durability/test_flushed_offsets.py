@@ -88,6 +88,17 @@ def test_a_rebuilt_node_may_have_a_lower_offset(node, verdict):
     assert check([*GROWING, LOWER], repairs=(repair,)).verdict is verdict
 
 
+@pytest.mark.parametrize(
+    ("node", "tolerates_damage", "compared"), [("n2", False, False), ("n2", True, True), ("n3", False, True)]
+)
+def test_a_node_that_relies_on_its_disk_may_lose_what_the_disk_failed_to_flush(
+    node, tolerates_damage, compared
+):
+    contract = DECLARED.with_storage(tolerates_damage=tolerates_damage)
+    result = check([*GROWING, LOWER], ("flush-error", node, 10, 20), contract=contract)
+    assert (result.verdict is Verdict.FAILED) is compared
+
+
 def test_nothing_is_checked_unless_the_contract_declares_it():
     assert not check([*GROWING, LOWER], contract=contract_for(Mode.QUORUM, NODES)).applies
 

@@ -201,6 +201,15 @@ def test_a_primary_that_returns_without_the_write_may_truncate_the_copy(evidence
     assert status(*evidence(script), terms=terms) is expected
 
 
+@pytest.mark.parametrize(
+    ("tolerates_damage", "expected"), [(True, LossStatus.FORBIDDEN), (False, LossStatus.PERMITTED)]
+)
+def test_an_offset_after_a_failed_flush_counts_only_if_damage_is_tolerated(tolerates_damage, expected):
+    script = script_of(MANUAL.with_storage(tolerates_damage=tolerates_damage))
+    script.injection("flush-error", "n2", at=1_150, until=1_200)
+    assert status(script, HELD) is expected
+
+
 def test_an_offset_proves_nothing_unless_the_contract_declares_it():
     contract = MANUAL.with_storage(flushed_survives_restart=False)
     assert status(script_of(contract), HELD) is LossStatus.PERMITTED

@@ -129,6 +129,12 @@ def test_flushed_offsets_rank_replicas_when_the_primary_reports_none() -> None:
     assert resolve(system, "slowest") == ("n4",)
 
 
+def test_a_replica_without_a_flushed_offset_is_ranked_by_what_it_has_applied() -> None:
+    ahead = NodeStatus(role=Role.REPLICA, applied=7)
+    system = StatusSystem({"n1": NodeStatus(role=Role.PRIMARY), "n2": replica(4), "n3": ahead})
+    assert resolve(system, "holder") == ("n3",)
+
+
 def test_the_primary_with_the_newer_epoch_counts() -> None:
     old, new = NodeStatus(role=Role.PRIMARY, epoch=1), NodeStatus(role=Role.PRIMARY, epoch=2)
     assert primary_of({"n1": old, "n2": new, "n3": replica()}) == "n2"

@@ -2,7 +2,7 @@
 
 import asyncio
 import socket
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import AsyncMock, Mock, patch
 
 import aiomysql
 import psycopg
@@ -13,7 +13,9 @@ from harness.api import (
     Effect,
     Failover,
     Mode,
+    NodeStatus,
     OperationFailed,
+    Role,
     SettingError,
     SystemConfig,
     Visibility,
@@ -27,6 +29,7 @@ from nodes.systems.postgresql.node import PostgresNode
 from nodes.systems.postgresql.patroni import PatroniSystem
 from nodes.systems.postgresql.settings import PostgresOptions, PostgresSettings
 from nodes.systems.postgresql.system import PostgresSystem
+from nodes.systems.sql.system import OperatedSystem
 
 
 def contract(system, mode, **settings):
@@ -193,3 +196,47 @@ def test_a_primary_has_applied_its_unflushed_commits(flushed, inserted, applied)
     node.admin = AsyncMock(**{"execute.return_value": [row | {"replicas": None, "awaited": []}]})
     status = asyncio.run(node.status())
     assert (status.flushed, status.applied) == (flushed, applied)
+
+
+@pytest.mark.parametrize(
+    ("system", "parameters", "survives"),
+    [
+        (PostgresSystem, {}, True),
+        (PostgresSystem, {"synchronous_commit": "local"}, True),
+        (PostgresSystem, {"synchronous_commit": False}, False),
+        (PostgresSystem, {"fsync": "off"}, False),
+        (PatroniSystem, {}, False),
+    ],
+)
+def test_offsets_survive_a_restart_only_if_commits_are_flushed(system, parameters, survives):
+    assert contract(system, "async", parameters=parameters).storage.flushed_survives_restart is survives
+
+
+def reported_status(**fields):
+    """Return what `PostgresSystem` reports for n2 if its server and its `ReplicaGroup` give these fields."""
+    system = PostgresSystem(SystemConfig(mode=Mode.ASYNC, nodes=("n1", "n2", "n3"), settings={}, seed=0))
+    with patch.object(OperatedSystem, "status", return_value=NodeStatus(**fields)):
+        return asyncio.run(system.status("n2"))
+
+
+@pytest.mark.parametrize(
+    ("role", "flushed", "applied", "reported"),
+    [
+        (Role.REPLICA, 9000, 8000, 9000),
+        (Role.REPLICA, 8192, 8000, None),
+        (Role.REPLICA, 8192, 8192, 8192),
+        (Role.PRIMARY, 9000, 9000, 9000),
+        (Role.PRIMARY, 8192, 8192, None),
+    ],
+)
+def test_an_offset_that_may_be_within_a_record_is_not_reported(role, flushed, applied, reported):
+    assert reported_status(role=role, flushed=flushed, applied=applied).flushed == reported
+
+
+@pytest.mark.parametrize(
+    ("flushed", "counts", "joining"),
+    [(9000, True, ("n3",)), (None, True, ("n2", "n3")), (9000, False, ("n2", "n3"))],
+)
+def test_a_restarted_standby_has_loaded_its_data_before_it_has_caught_up(flushed, counts, joining):
+    status = reported_status(role=Role.REPLICA, flushed=flushed, counts=counts, joining=("n2", "n3"))
+    assert status.joining == joining

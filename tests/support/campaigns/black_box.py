@@ -4,7 +4,8 @@
 
 Each run is checked twice. The ground truth uses node events, in which the copies on disk come from the simulated
 disks. The black-box analysis gets only what the adapter of PostgreSQL provides: a history without log positions,
-samples of the roles, the evidence of faults, and the final reads.
+samples of the roles, the evidence of faults, and the final reads. The adapter's `flushed` offsets are left out,
+because simulations do not sample them.
 """
 
 import sys

@@ -46,7 +46,8 @@ class ShardInputs(Struct, frozen=True, kw_only=True):
             **{f"commits of {system}": commit for system, commit in whole.commits.items()},
         }
         test_cases = record.test_cases, record.planned, record.fixed_seeds
-        outline = msgspec.json.format(whole.outline, indent=-1)
+        # Merged nightly runs store this hash. Those of release 0.7 computed it from a pair that ended with None.
+        outline = msgspec.json.format(whole.outline, indent=-1), None
         plans = {
             "plans or options": _hash((record.digest, record.allow_skipped, test_cases, outline)),
             _ACCEPTED: _hash(record.known),

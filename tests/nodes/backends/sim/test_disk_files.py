@@ -303,14 +303,14 @@ def test_a_notified_watcher_already_sees_the_durable_bytes() -> None:
 
 
 def test_the_disk_knows_neither_the_harness_nor_the_store_nor_the_event_loop() -> None:
-    """The only exception is the API module that defines `DiskFault`."""
+    """The only exception is the module that defines `DiskFault`."""
     directory = Path(nodes.backends.sim.disk.__file__).parent
     for path in (directory / "disk.py", directory / "disk_files.py"):
         for node in ast.walk(ast.parse(path.read_text())):
             names = [alias.name for alias in node.names] if isinstance(node, ast.Import) else []
             names += [node.module or ""] if isinstance(node, ast.ImportFrom) else []
             for name in names:
-                ours = name.startswith("nodes.backends.sim.disk") or name == "harness.api.capabilities"
+                ours = name.startswith("nodes.backends.sim.disk") or name == "harness.disk_fault"
                 assert ours or name.split(".")[0] not in ("asyncio", "harness", "nodes"), (
                     f"{path.name}: {name}"
                 )

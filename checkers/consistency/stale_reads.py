@@ -16,7 +16,6 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from checkers.evidence.exemptions import Rule, exemptions_of
-from checkers.evidence.facts import RunFacts
 from checkers.evidence.read_guarantees import ReadGuarantees
 from checkers.evidence.surviving_writes import (
     SurvivingWrite,
@@ -135,20 +134,13 @@ class Staleness(Checker):
         if result := without_final_state(self.name, run):
             return result
         surviving = SurvivingWrites(run)
-        promoted_ns = RunFacts(run).promoted_ns
-
-        def rule_for(read: Operation, write: SurvivingWrite) -> Rule | None:
-            if (read.return_ns or 0) >= promoted_ns:
-                return Rule.NO_FENCING
-            return Rule.RESTORED_WRITE if surviving.dropped(write, read.epoch) else None
-
         reads_checked = plural(len(answered), "bounded read")
         misses = (
             (read, write)
             for read in answered
             for write in surviving.missed(read, before_ns=read.call_ns - round(_bound_ns(read) * (1 + DRIFT)))
         )
-        stale, exemptions = _apply_rules(misses, rule_for)
+        stale, exemptions = _apply_rules(misses, run.derived(ReadGuarantees).rule_for_exceeded_bound)
         if not stale:
             summary = f"{reads_checked} stayed within the bound{_except(exemptions)}"
             return unless_unread(run, result_of(self.name, summary, exemptions=exemptions))

@@ -80,14 +80,19 @@ class ReadGuarantees:
         if write.return_ns > read.call_ns:
             return Rule.PENDING_WRITE
         if contract.fenced and answered_ns < self._facts.forced_ns:
-            was_dropped = self._surviving.dropped(write, read.epoch) or self._perhaps_restored(read, write)
-            return Rule.RESTORED_WRITE if was_dropped else None
+            return self._rule_for_dropped_write(read, write)
         if self._had_unreliable_disk(answered_ns):
             return Rule.UNRELIABLE_DISK
         primary = self._sole_primary(write.call_ns, answered_ns)
         if primary is None:
             return Rule.CHANGED_PRIMARY
         return None if primary == (read.node or self._run.only_server) else Rule.REPLICA_LAG
+
+    def rule_for_exceeded_bound(self, read: Operation, write: SurvivingWrite) -> Rule | None:
+        """Decide about a bounded read that lacks a write which is older than its bound."""
+        if (read.return_ns or read.call_ns) >= self._facts.promoted_ns:
+            return Rule.NO_FENCING
+        return self._rule_for_dropped_write(read, write)
 
     def rule_for_disorder(
         self, read: Operation, first: SurvivingWrite, second: SurvivingWrite
@@ -104,13 +109,20 @@ class ReadGuarantees:
             return Rule.REBUILDING
         return None if self._entered_one_log(first, second) else Rule.CHANGED_PRIMARY
 
+    def _rule_for_dropped_write(self, read: Operation, write: SurvivingWrite) -> Rule | None:
+        was_dropped = self._surviving.dropped(write, read.epoch) or self._perhaps_restored(read, write)
+        return Rule.RESTORED_WRITE if was_dropped else None
+
     def _perhaps_restored(self, read: Operation, write: SurvivingWrite) -> bool:
         """Return whether a failover may have dropped the write and a later promotion may have brought it back."""
         if self._run.reports or Permit.FAILOVER_SUFFIX not in self._run.contract.permits:
             return False
         promotions = self._facts.promotions
         later = {node for fault in promotions if fault.from_ns >= read.call_ns for node in fault.targets}
-        return bool(later) if write.node is None else write.node in later - {read.node}
+        # Any promoted node may have had a write that a replica lacked.
+        if write.node is None or read.f != "get":
+            return bool(later)
+        return write.node in later - {read.node}
 
     def _had_unreliable_disk(self, by_ns: int) -> bool:
         """Return whether any node's data may have been wrong by then. Replication can spread wrong data."""

@@ -208,7 +208,7 @@ def test_a_second_interrupt_kills_the_runs_and_keeps_their_results(start, tmp_pa
 def test_an_interrupted_run_enters_the_journal_only_with_a_violation(start, tmp_path: Path) -> None:
     driver = start(tmp_path, "cut-inconclusive", "cut-failed")
     driver.send_signal(signal.SIGINT)
-    test_cases = {"cut-inconclusive": "inconclusive", "cut-failed": "failing"}
+    test_cases = {"cut-inconclusive": "not run", "cut-failed": "failing"}
     assert json.loads(driver.communicate(timeout=20)[0]) == [True, "failed", test_cases]
     assert journal(tmp_path) == ["cut-failed"]
 

@@ -246,7 +246,7 @@ class Runner:
         elif planned.purpose is not Purpose.AUXILIARY and self._is_worth_keeping(entry, directory):
             self._journal.unsaved.append(entry)
             self._watcher.ended(planned, entry, self._budget.spent_s)
-        elif _is_unchecked(directory) or (findings_in(entry) and entry.summary.directory):
+        elif _has_unchecked_operations(directory) or (findings_in(entry) and entry.summary.directory):
             command = check_command(directory, planned.scenario)
             self._watcher.note(
                 f"{planned.name} was stopped before its end; `{command}` checks what it recorded"
@@ -340,6 +340,10 @@ class Runner:
 
 def _is_unchecked(directory: Path) -> bool:
     return (directory / HISTORY_FILE).exists() and not (directory / RESULTS_FILE).exists()
+
+
+def _has_unchecked_operations(directory: Path) -> bool:
+    return _is_unchecked(directory) and (directory / HISTORY_FILE).stat().st_size > 0
 
 
 def _event_keys(entry: JournalEntry) -> set[tuple[str, str]]:

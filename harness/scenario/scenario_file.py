@@ -53,8 +53,8 @@ from harness.scenario.scenario import (
 from harness.scenario.yaml_document import InvalidValue, YamlNode, hint
 from harness.text import first_few
 
-Content = str | Mapping[str, Any]
-"""The text of a scenario file, or its fields."""
+Content = str | Mapping[str, Any] | YamlNode
+"""The text of a scenario file, its fields, or its `document`."""
 
 _TOP_LEVEL: Readers = {
     **fields.readers_of(Scenario, without=(*WORKLOAD_FIELDS, "workload_options")),
@@ -105,7 +105,7 @@ def build(
     content: Content, source: str, changes: Sequence[Override] = (), *, base: Path | None = None
 ) -> tuple[Scenario, System, Workload]:
     """Parse a scenario, and return it with the system and the workload that were built to validate it."""
-    root = overrides.applied(_document(content, source), changes)
+    root = overrides.applied(document(content, source), changes)
     validator = Validator(root, "a scenario", base or Path())
     scenario = _read_fields(root, validator)
     system = None
@@ -134,9 +134,9 @@ def build(
     return scenario, system, workload
 
 
-def saved_config(content: Content, source: str) -> Configuration | None:
+def saved_config(root: YamlNode) -> Configuration | None:
     """Return the copy of a configuration that `dump` or `plain` has put into a scenario, if there is one."""
-    node = _document(content, source)["config"]
+    node = root["config"]
     if isinstance(node.value, Configuration):
         return node.value
     if "taken" not in node.keys:
@@ -180,7 +180,10 @@ def dump(scenario: Scenario, *, with_copy: bool = True) -> str:
     return yaml_document.quote(values)
 
 
-def _document(content: Content, source: str) -> YamlNode:
+def document(content: Content, source: str) -> YamlNode:
+    """Return the content as a YAML document, from which several scenarios can be built. Raises ScenarioError."""
+    if isinstance(content, YamlNode):
+        return content
     if isinstance(content, str):
         return yaml_document.read(content, source)
     return yaml_document.of_value(content, source)

@@ -177,9 +177,10 @@ def _build(
 ) -> tuple[Scenario, System, Workload]:
     """Build a scenario. If it has the user's configuration or deployment, add what a trial start reports."""
     base = source.path.parent
-    build = partial(scenario_file.build, source.content, str(source.path), base=base)
+    root = scenario_file.document(source.content, str(source.path))
+    build = partial(scenario_file.build, root, str(source.path), base=base)
     replaces_config = any(change.path[0] == "config" for change in changes)
-    saved = None if replaces_config else scenario_file.saved_config(source.content, str(source.path))
+    saved = None if replaces_config else scenario_file.saved_config(root)
 
     def with_config(config: Configuration) -> list[Override]:
         return [*changes, overrides.of_value(str(source.path), "config", config)]

@@ -254,7 +254,7 @@ def test_a_saved_copy_needs_the_file_no_more():
     made = scenario("postgresql", "fsync = off")
     Path("my.conf").unlink()
     text = scenario_file.dump(made)
-    saved = overrides.of_value("", "config", scenario_file.saved_config(text, ""))
+    saved = overrides.of_value("", "config", scenario_file.saved_config(scenario_file.document(text, "")))
     assert scenario_file.parse(text, "", [saved]) == made
 
 

@@ -13,6 +13,7 @@ import pytest
 
 from harness.cli.command_line import cli
 from harness.files import Manifest
+from harness.nightly import directories
 from tests.support.command import Outcome, acked
 
 pytestmark = pytest.mark.slow
@@ -88,8 +89,10 @@ def test_no_command_runs_a_module_of_the_directory_and_all_results_can_be_pruned
         done = run_script(hostile, line)
         assert done.code == code, line + done.out + done.err
     assert_no_foreign_files(hostile)
-    assert [path.name for path in hostile.glob("nightly/[12]")] == ["2"]
-    assert list(hostile.glob("nightly/2/test_cases/*")) == []
+    # No limit of `keep` deletes the latest nightly runs, or the evidence of their open failure.
+    assert directories.remove(hostile / "nightly/1")
+    assert directories.remove(hostile / "nightly/2")
+    assert list(hostile.glob("nightly/[12]")) == []
 
 
 @pytest.mark.needs("machines")

@@ -80,7 +80,7 @@ def test_on_emulated_machines_a_configuration_meets_every_failure_and_its_client
 
     def plan(backend: str, *options: str) -> dict[str | None, Scenario]:
         command_line.main(["verify", *(f"--backend={each}" for each in backend.split()), *options])
-        return {run.fault: run.scenario for run in calls[-1][0].suite.runs}
+        return {run.fault: run.scenario for run in calls[-1][0].runs if not run.protocol}
 
     assert {each.operation_timeout_s for each in plan("vagrant").values()} == {1}
     assert plan("vagrant")["primary-destroyed"].settings == {"lease_ms": 4800, "election_ms": 6400}

@@ -1,4 +1,5 @@
 # The plan of `make nightly-vm`: every mode in every fault scenario, and one mode with single faults.
+# The fault scenarios include combinations, in which each new seed tests other rounds.
 # Each test case runs once, with the same timeouts with and without KVM. The budget applies to each shard.
 name: acked-vms
 budget: 3h

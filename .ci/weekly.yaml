@@ -14,5 +14,6 @@ matrix:
     systems: [mirror]
     modes: [async, semi_sync_memory, sync]
     backend: [local]
+    set: {combinations_s: 60}
     seeds: {fixed: [], new: 1}
   - {generated: all, systems: [mirror], backend: [local], seeds: {fixed: []}, share: 10}

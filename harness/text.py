@@ -65,6 +65,11 @@ def listed(texts: Sequence[str]) -> str:
     return f"{', '.join(others)} and {last}" if others else last
 
 
+def upper_first(text: str) -> str:
+    """Capitalize the first character, and leave the others unchanged."""
+    return text[:1].upper() + text[1:]
+
+
 def suggest(wrong: str, allowed: Iterable[str]) -> str:
     """Return "; did you mean 'x'?" with a synonym or the closest spelling, or "". Case is ignored."""
     plain = {_plain(name): name for name in allowed}

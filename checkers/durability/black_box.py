@@ -7,7 +7,8 @@ possible, and forbidden otherwise. The rules use these terms:
 - Suppose that n1 acknowledges write A, that n2 later acknowledges write B, and that only B survives. A log has no
   gaps, so A was already missing when B was acknowledged. That time is the *horizon* of A, and n2 is the
   *successor*. Only faults between the write and its horizon can explain the loss. If no later write survives,
-  all later faults count, and the successor is the final primary. A later fault can therefore hide a violation.
+  all later faults count, and the successor is the final primary. A later fault can therefore hide a violation,
+  unless each node had been read by then, and had shown a later write but not A.
 - A write *could reach* a node unless evidence shows that the node was down, or that every path to it was blocked,
   from the write's invocation until its acknowledgement.
 - A *holder set* is a smallest set of nodes that satisfies the guarantee and that the write could reach. If n1

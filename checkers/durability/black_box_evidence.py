@@ -11,6 +11,8 @@ things:
 1. When was the write gone? A log has no gaps. If a later write to the same log survives, the lost write was
    already missing when the later one was acknowledged. That time is the *horizon*, and the node that acknowledged
    the later write is the *successor*. A fault after the horizon cannot explain the loss, unless it damages a disk.
+   Reads give a horizon too, if every node has shown a later write without the lost one. Even damage after that
+   time cannot explain the loss.
 2. Which nodes had to have it? A *holder set* is a smallest set of nodes that satisfies the guarantee and that the
    write could reach. A correct system stored the write on at least one of these sets, but it is unknown on which.
 3. What happened to these copies before the horizon? A fault may have destroyed them, or an operator may have
@@ -21,8 +23,8 @@ Invariants
 
 A correct system must never be reported, so every uncertainty is resolved in the system's favor:
 
-- The horizon may be too late, but never too early. It is `FOREVER` if no later write survives. It is also
-  `FOREVER` if two primaries may have been active, because the other primary may then still have had the write.
+- The horizon may be too late, but never too early. Without such reads, it is `FOREVER` if no later write survives.
+  It is also `FOREVER` if two primaries may have been active, because the other one may still have had the write.
 - The holder sets include every set that may have had the write. Only a fault that evidently took effect excludes a
   node.
 - A copy counts as destroyed if a fault may have destroyed it. This needs no evidence that the fault took effect.
@@ -66,6 +68,7 @@ from checkers.evidence.fault_effects import FOREVER, crashed_nodes, sole_member_
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.primaries import SAMPLE_NS, Promotion, Terms
 from harness.api.checker import Contract, Medium
+from harness.api.workload import DELETED
 
 
 class WriteTrace(Struct, frozen=True, kw_only=True):
@@ -106,9 +109,10 @@ class BlackBoxLoss:
         following = facts.next_surviving(trace.write.key, trace.existed_ns)
         self.successor = (following.node or facts.only_server) if following else facts.final_primary
         self.successor_ns = following.end_ns if following else FOREVER
-        self.horizon_ns = FOREVER
+        self._gone_everywhere_ns = self._find_gone_everywhere_ns()
+        self.horizon_ns = self._gone_everywhere_ns
         if following and not self._two_primaries_possible(following):
-            self.horizon_ns = self.successor_ns
+            self.horizon_ns = min(self.horizon_ns, self.successor_ns)
         if horizon_ns is not None:
             self.successor = self.origin
             self.successor_ns = horizon_ns
@@ -147,7 +151,7 @@ class BlackBoxLoss:
             for destruction in self.facts.destructions
             if destruction.until_ns >= self.call_ns
             and max(destruction.from_ns, self.call_ns)
-            <= (until_ns or (FOREVER if destruction.damage else self.horizon_ns))
+            <= (until_ns or (self._gone_everywhere_ns if destruction.damage else self.horizon_ns))
             and (destruction.disk or (in_memory and destruction.node != primary))
         )
 
@@ -251,6 +255,19 @@ class BlackBoxLoss:
     @cached_property
     def _primaries(self) -> set[str]:
         return {primary for primary, _ in self.holder_sets}
+
+    def _find_gone_everywhere_ns(self) -> int:
+        """Return by when every node had shown a later write and no longer showed this one, or FOREVER."""
+        if self.write.value == DELETED:
+            return FOREVER
+        reads = self.facts.derived(AnomalousReads)
+        last_shown = reads.last_shown.get((self.write.key, self.write.value), {})
+        since_ns = max((self.existed_ns, *last_shown.values()))
+        lacked_ns: dict[str | None, int] = {}
+        for peek in reads.peeks.get(self.write.key, ()):
+            if peek.newest_ns > since_ns:
+                lacked_ns.setdefault(peek.read.node, peek.read.end_ns)
+        return max(lacked_ns.get(node, FOREVER) for node in self.contract.nodes)
 
     def _never_received(self, node: str) -> bool:
         """Return whether a node evidently lacked the write, although it had not crashed since the write."""

@@ -16,8 +16,9 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence, Set
 from functools import partial
 from itertools import islice
-from typing import Any
+from typing import Any, NamedTuple
 
+import msgspec
 import numpy as np
 from msgspec.structs import replace
 
@@ -56,6 +57,7 @@ from harness.api.checker import (
     result_of,
     violation,
 )
+from harness.api.run_state import Lag
 from harness.api.workload import SetWorkload
 from harness.text import first_few, plural
 
@@ -88,7 +90,7 @@ class Durability(Checker):
             "looked_for": ledger.operations(ledger.acknowledged() & ledger.covered),
         }
         if statistics["looked_for"]:
-            statistics |= {**totals.counts(), **totals.rpo(ledger, run.injections)}
+            statistics |= {**totals.counts(), **totals.rpo(ledger, run)}
         summary = _summary(run, statistics) + _missing_key_error(facts, rows)
         if run.state.read_through:
             statistics["duplicates"] = len(ledger.duplicates())
@@ -231,6 +233,9 @@ EXPLANATIONS = 10
 _BLOCKED_NS = 1_000_000_000
 """A primary that leaves a write unacknowledged for this long has stopped serving."""
 
+_HINDERING = (Effect.NETWORK_CUT, Effect.SLOWED, Effect.PAUSED, Effect.KILLED)
+"""The effects that make a replica lag."""
+
 
 class _LossGroup:
     """Losses that have the same status and the same cause."""
@@ -241,6 +246,18 @@ class _LossGroup:
         self.ids = array("q")
         self.epochs = array("q")
         self.offsets = array("q")
+
+
+class _LossWindow(NamedTuple):
+    """A period whose acknowledged writes were lost. `node` acknowledged the last of them, if that is known."""
+
+    start_ns: int
+    end_ns: int
+    node: str | None
+
+    @property
+    def length_ns(self) -> int:
+        return self.end_ns - self.start_ns
 
 
 class LossTotals:
@@ -266,12 +283,17 @@ class LossTotals:
             counted = np.concatenate((counted, new))
         return {"lost": len(counted), **counts}
 
-    def rpo(self, ledger: Ledger, injections: Sequence[Injection]) -> dict[str, Any]:
-        """Return the measured RPO: the lost operations and bytes, and the longest loss window in seconds."""
+    def rpo(self, ledger: Ledger, run: RecordedRun) -> dict[str, Any]:
+        """Return the measured RPO: the lost operations and bytes, and the longest loss window with its lag."""
+        window = max(
+            self._loss_windows(ledger, run.injections), key=lambda window: window.length_ns, default=None
+        )
+        lag = _lag(window, run.injections) if window and run.contract.has_primary else None
         return {
             "rpo_operations": self.counts()["lost"],
             "rpo_bytes": self._bytes,
-            "rpo_seconds": max(self._loss_windows_ns(ledger, injections)) / 1e9,
+            "rpo_seconds": window.length_ns / 1e9 if window else 0.0,
+            "rpo_lag": msgspec.to_builtins(lag),
         }
 
     def findings(
@@ -298,8 +320,8 @@ class LossTotals:
                     findings.append(summarize_remaining(VERDICTS[status], f"{what}, {status}", entries))
                 yield from (replace(finding, diagnosis=diagnosis) for finding in findings)
 
-    def _loss_windows_ns(self, ledger: Ledger, injections: Sequence[Injection]) -> Iterator[int]:
-        """Divide all lost writes into windows of time, and yield the length of each window.
+    def _loss_windows(self, ledger: Ledger, injections: Sequence[Injection]) -> Iterator[_LossWindow]:
+        """Divide all lost writes into windows of time.
 
         A window starts at the acknowledgement of its oldest write, and ends when the node stopped serving after
         its newest write. A lost write starts a new window if a different fault caused its loss, and its node
@@ -308,6 +330,11 @@ class LossTotals:
         survived = ledger.acknowledged() & ledger.present
         causes: set[int] = set()
         start_ns = newest_row = 0
+
+        def current_window() -> _LossWindow:
+            end_ns = _stopped_serving_ns(ledger, injections, newest_row, causes)
+            return _LossWindow(start_ns, end_ns, ledger.write(newest_row).node)
+
         for index in np.argsort(ledger.return_ns[np.asarray(self._rows)], kind="stable"):
             row = self._rows[index]
             cause = self._causes[index]
@@ -315,13 +342,14 @@ class LossTotals:
             if causes and cause >= 0 and cause not in causes:
                 between = (ledger.call_ns > ledger.return_ns[newest_row]) & (ledger.return_ns < at_ns)
                 if (survived & between & (ledger.node == ledger.node[row])).any():
-                    yield _stopped_serving_ns(ledger, injections, newest_row, causes) - start_ns
+                    yield current_window()
                     causes = set()
             if not causes:
                 start_ns = at_ns
             newest_row = row
             causes.add(cause)
-        yield _stopped_serving_ns(ledger, injections, newest_row, causes) - start_ns if causes else 0
+        if causes:
+            yield current_window()
 
     def _groups_with(self, status: LossStatus) -> Iterator[_LossGroup]:
         return (group for key, group in self._groups.items() if key[0] is status)
@@ -338,6 +366,35 @@ class LossTotals:
         self._bytes += write.size_bytes
         self._rows.append(write.row)
         self._causes.append(next(iter(loss.classification.injections), -1))
+
+
+def _lag(window: _LossWindow, injections: Sequence[Injection]) -> Lag | None:
+    """Return how long the node of a window was isolated, or else how long faults hindered other nodes."""
+    crashes_ns = (
+        fault.from_ns
+        for fault in injections
+        if fault.has_effect(Effect.KILLED) and window.node in (None, *fault.targets)
+    )
+    crash_ns = min((at_ns for at_ns in crashes_ns if at_ns > window.start_ns), default=None)
+    isolations = []
+    replica_faults = []
+    for fault in active_injections(injections, since_ns=window.start_ns, until_ns=window.end_ns):
+        # A fault often acts before Acked has confirmed it. If so, the first lost write shows that.
+        from_ns = min(fault.effective_ns or fault.from_ns, max(fault.from_ns, window.start_ns))
+        until_ns = min(filter(None, (fault.healing_ns, crash_ns)), default=window.end_ns)
+        primary = window.node or fault.primary
+        if max(from_ns, window.start_ns) >= min(until_ns, window.end_ns):
+            continue
+        if fault.has_effect(Effect.NETWORK_CUT) and fault.targets == (primary,):
+            isolations.append((from_ns, until_ns))
+        elif fault.has_effect(*_HINDERING) and primary not in fault.targets:
+            replica_faults.append((from_ns, until_ns))
+    covered_ns = 0
+    latest_ns = 0
+    for from_ns, until_ns in sorted(isolations or replica_faults):
+        covered_ns += max(0, until_ns - max(from_ns, latest_ns))
+        latest_ns = max(latest_ns, until_ns)
+    return Lag(seconds=covered_ns / 1e9, isolated=bool(isolations)) if covered_ns else None
 
 
 def _stopped_serving_ns(ledger: Ledger, injections: Sequence[Injection], row: int, causes: Set[int]) -> int:

@@ -3,8 +3,8 @@
 `AnomalousReads` reads the history once, and collects four kinds of anomalies: an element that the final state
 lacks (`absent`), an element whose write failed (`refused`), an element that occurs twice in one list (`repeated`),
 and a list that contradicts the final order (`order_violations`). It gives no verdict. `dirty_reads` examines the
-first kind, and `checkers.durability.integrity` examines all four. The same pass fills `last_shown` and `reads`,
-which `checkers.durability.black_box_evidence` uses as evidence about lost writes.
+first kind, and `checkers.durability.integrity` examines all four. The same pass fills `last_shown`, `reads`
+and `peeks`, which `checkers.durability.black_box_evidence` uses as evidence about lost writes.
 
 An *element* is one value written to one key. A `get` is a read from the primary, and a `peek` is a read from a
 node that the client chooses.
@@ -12,7 +12,7 @@ node that the client chooses.
 
 from array import array
 from collections import Counter, defaultdict
-from collections.abc import Container, Iterable, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 
 from msgspec import Struct
 
@@ -39,6 +39,13 @@ class OrderViolation(Struct, frozen=True, kw_only=True):
     """The rule that permits the read, if there is one."""
 
 
+class Peek(Struct, frozen=True):
+    """A read from a specific node. Of the surviving writes that it showed, the last was invoked at `newest_ns`."""
+
+    read: Operation
+    newest_ns: int
+
+
 class AnomalousReads:
     """The reads of a run that contradict its final state. Get an instance with `facts.derived(AnomalousReads)`."""
 
@@ -51,6 +58,8 @@ class AnomalousReads:
         """The reads, anomalous or not, of each key that lacks a write in the final state, by node and key.
         A `peek` is included only if its node was the target of a promotion. If the missing write is a delete,
         only the reads that show the key are included."""
+        self.peeks: dict[str, list[Peek]] = defaultdict(list)
+        """For each list that lacks a write in the final state, its peeks while the clients worked."""
         self.any_shown = False
         """Whether any read returned an element while the workload was still running."""
         self.absent_read_ids = array("q")
@@ -82,6 +91,10 @@ class AnomalousReads:
                 for key in keys_with_missing_writes.intersection(keys_read(operation)):
                     if key in shown or key not in revived_keys:
                         self.reads[operation.node, key].append(operation)
+            if keys_with_missing_writes and operation.f == "peek":
+                self._record_peek(
+                    keys_with_missing_writes.intersection(keys_read(operation)), shown, operation
+                )
             if revived_keys and operation.f == "peek":
                 self._record_applied_deletes(
                     revived_keys.intersection(keys_read(operation)), shown, operation
@@ -90,6 +103,15 @@ class AnomalousReads:
                 self.any_shown = True
             for key, values in shown.items():
                 self._examine_key(key, values, operation)
+
+    def _record_peek(self, keys: Iterable[str], shown: Mapping[str, list[int]], read: Operation) -> None:
+        lists = [key for key in keys if key in self._facts.ledger.lists]
+        if not lists or read.call_ns >= (self._facts.state.stopped_ns or self._facts.stopped_ns):
+            return
+        writes = (self._surviving.of(key).by_value.get(values[-1]) for key, values in shown.items())
+        peek = Peek(read, max((write.call_ns for write in writes if write), default=0))
+        for key in lists:
+            self.peeks[key].append(peek)
 
     def _record_applied_deletes(self, keys: Iterable[str], shown: Container[str], read: Operation) -> None:
         """Record the lost deletes whose keys were absent from the recovered primary before the final power cut.

@@ -15,7 +15,8 @@ Invariants
 ----------
 
 A node is the *sole primary* of a period if it was the primary of one epoch throughout, did not restart, and no
-other running node claimed that role.
+other running node claimed that role. A node that has acknowledged a write was the primary by then, even if only
+a later status sample shows its promotion.
 
 - Two writes within such a period entered one log, so every node must show them in the same order.
 - The same holds if only the second write is within such a period, and the node remained the primary until the
@@ -33,6 +34,7 @@ as elections. Otherwise their roles are known only from periodic status samples.
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from itertools import dropwhile
 from operator import attrgetter
 
 from checkers.evidence.exemptions import Rule
@@ -152,7 +154,8 @@ class ReadGuarantees:
         return any(sample.role is Role.UNKNOWN for sample in samples)
 
     def _entered_one_log(self, first: SurvivingWrite, second: SurvivingWrite) -> bool:
-        if self._sole_primary(min(first.call_ns, second.call_ns), max(first.return_ns, second.return_ns)):
+        since_ns = min(first.call_ns, second.call_ns)
+        if self._sole_primary(since_ns, max(first.return_ns, second.return_ns), first):
             return True
         primary = self._sole_primary(second.call_ns, second.return_ns)
         if primary is None or primary != self._facts.final_primary:
@@ -161,12 +164,19 @@ class ReadGuarantees:
         is_in_order = final.index(first.value) < final.index(second.value)
         return is_in_order and self._remained_primary(primary, second.call_ns, FOREVER)
 
-    def _sole_primary(self, since_ns: int, until_ns: int) -> str | None:
-        """Return the sole primary of a period, or None if the records show none."""
+    def _sole_primary(self, since_ns: int, until_ns: int, first: SurvivingWrite | None = None) -> str | None:
+        """Return the sole primary of a period, or None if the records show none.
+
+        If the period begins with the write `first`, the node that acknowledged it may have just been promoted.
+        """
         claimants = [node for node in self._roles if self._may_have_been_primary(node, since_ns, until_ns)]
-        if len(claimants) == 1 and self._remained_primary(claimants[0], since_ns, until_ns):
-            return claimants[0]
-        return None
+        if len(claimants) != 1:
+            return None
+        (node,) = claimants
+        promoted_by_ns = -FOREVER
+        if first and first.node == node and first.return_ns < FOREVER:
+            promoted_by_ns = first.return_ns
+        return node if self._remained_primary(node, since_ns, until_ns, promoted_by_ns) else None
 
     def _may_have_been_primary(self, node: str, since_ns: int, until_ns: int) -> bool:
         """Return whether a node may have claimed the role in a period. One that was down throughout did not."""
@@ -180,8 +190,13 @@ class ReadGuarantees:
         samples = self._roles_during(node, since_ns, until_ns)
         return any(sample.role is Role.PRIMARY and sample.at_ns >= killed_ns for sample in samples)
 
-    def _remained_primary(self, node: str, since_ns: int, until_ns: int) -> bool:
-        samples = self._roles_during(node, since_ns, until_ns)
+    def _remained_primary(
+        self, node: str, since_ns: int, until_ns: int, promoted_by_ns: int = -FOREVER
+    ) -> bool:
+        def precedes_promotion(sample: StatusSample) -> bool:
+            return sample.role is not Role.PRIMARY and sample.at_ns < promoted_by_ns
+
+        samples = list(dropwhile(precedes_promotion, self._roles_during(node, since_ns, until_ns)))
         if not samples or any(sample.role is not Role.PRIMARY for sample in samples):
             return False
         if samples[0].epoch != samples[-1].epoch:

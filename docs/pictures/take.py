@@ -16,7 +16,7 @@ from playwright.sync_api import sync_playwright
 
 # For each picture: an element that identifies its page, and the first and the last element that it shows.
 PICTURES = {
-    "report": ("#matrix", "header", ".overview"),
+    "report": ("#modes", "header", "#noticed"),
     "failed-run": ("#steps", ".kicker", ".statistics"),
     "failed-timeline": ("#steps", "#timeline", "#timeline"),
     "failed-steps": ("#steps", "#steps", ".sequence"),

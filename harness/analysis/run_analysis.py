@@ -46,6 +46,7 @@ from harness.analysis import (
     own_causes,
     preconditions,
     recognition,
+    rounds,
     servers,
     statistics,
     step_outcomes,
@@ -70,13 +71,14 @@ from harness.api.checker import (
 )
 from harness.api.configuration import Measurement
 from harness.api.interfaces import NodeEvents
-from harness.api.run_state import RunState
+from harness.api.run_state import Lag, Rpo, RunState
+from harness.api.steps import rounds_in
 from harness.api.system import shortest_timeout_s
 from harness.errors import DamagedError
 from harness.history.history import without_positions
 from harness.record import starvation
 from harness.record.recording import Recording
-from harness.record.result import RootCause, Rpo, RunResult
+from harness.record.result import RootCause, RunResult
 from harness.record.run_directory import RESULTS_FILE
 from harness.scenario import assembly
 from harness.scenario.scenario import FINAL_CUT, Scenario
@@ -260,18 +262,23 @@ def _run_checks(run: RecordedRun, recording: Recording, *, killed: bool) -> RunR
     precondition_results = tuple(
         dict.fromkeys(step_outcomes.preconditions_of(steps, recording.step_outcomes))
     )
+    round_results = rounds.results_of(scenario, recording.step_outcomes, run.injections)
+    if rounds_in(steps):
+        precondition_results += (rounds.precondition_of(round_results),)
     for feature in recording.features:
         precondition_results += tuple(feature.preconditions())
     measured = statistics.measure(run.history, run.workload, run.injections, state)
     optional = step_outcomes.optional_injections(steps, recording.step_outcomes)
     left_out = state.left_out if state else {}
+    surplus = step_outcomes.surplus_injections(steps, recording.step_outcomes)
+    planned = tuple(step for id_, step in enumerate(scenario.injections) if id_ not in surplus)
     final_steps = (FINAL_CUT,) if run.state.final_cut_ns else ()
     precondition_check = preconditions.check_preconditions(
         state,
         run.injections,
         acknowledged=measured.by_clients,
         preconditions=precondition_results,
-        planned=len(scenario.injections) - len(left_out) + len(final_steps),
+        planned=len(planned) - len(left_out.keys() - surplus) + len(final_steps),
         optional=optional,
         generated=scenario.generated,
         recovery_expected=run.recovery_expected,
@@ -301,9 +308,9 @@ def _run_checks(run: RecordedRun, recording: Recording, *, killed: bool) -> RunR
     result = _conclude(scenario, state or RunState(), measured, checks, run)
     if why and result.verdict is Verdict.PASSED:
         result = replace(result, verdict=Verdict.INCONCLUSIVE, skipped=why, applies=False)
-    faults = fault_outcomes.tally(scenario.injections + final_steps, run.injections, optional)
+    faults = fault_outcomes.tally(planned + final_steps, run.injections, optional)
     result = replace(result, faults=faults, preconditions=precondition_results)
-    return _with_primary_changes(result, run)
+    return _with_primary_changes(rounds.with_rounds(result, round_results, run.history), run)
 
 
 def _run_checkers(run: RecordedRun, recording: Recording) -> Iterator[CheckResult]:
@@ -425,6 +432,7 @@ def _with_losses(result: RunResult, losses: Mapping[str, Any]) -> RunResult:
         operations=losses.get("rpo_operations", 0),
         bytes=losses.get("rpo_bytes", 0),
         seconds=losses.get("rpo_seconds", 0.0),
+        lag=msgspec.convert(losses.get("rpo_lag"), Lag | None),
     )
     return replace(
         result,

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from harness.api.steps import Check, Inject, Sleep, Step, Steps, injection_ids, is_precondition, walk
 from harness.record.result import PreconditionResult
 from harness.record.run_directory import STEPS_FILE
-from harness.record.step_log import WHOLE, StepOutcome, StepState
+from harness.record.step_log import WHOLE, StepOutcome, StepState, in_surplus_rounds
 
 
 def preconditions_of(steps: Steps, outcomes: Sequence[StepOutcome]) -> Iterator[PreconditionResult]:
@@ -52,7 +52,10 @@ def _why_incomplete(steps: Steps, outcomes: Sequence[StepOutcome]) -> str | None
     required_by_number = {number: step for number, step in walk(steps) if is_precondition(step)}
     ended_numbers = {outcome.number for outcome in outcomes if outcome.state is not StepState.UNFINISHED}
     evaluated_steps = {required_by_number.get(outcome.number) for outcome in outcomes if outcome.result}
+    surplus_numbers = in_surplus_rounds(steps, outcomes)
     for number, step in required_by_number.items():
+        if number in surplus_numbers:
+            continue
         if number not in ended_numbers:
             return f"the run ended before step {number} had ended"
         if _is_met_by_any_round(step) and step not in evaluated_steps:
@@ -62,6 +65,12 @@ def _why_incomplete(steps: Steps, outcomes: Sequence[StepOutcome]) -> str | None
 
 def _is_met_by_any_round(step: Step) -> bool:
     return isinstance(step, Check) and step.any_round
+
+
+def surplus_injections(steps: Steps, outcomes: Sequence[StepOutcome]) -> set[int]:
+    """Return the ids of the injections in the rounds that never began. The run has no record of them."""
+    surplus_numbers = in_surplus_rounds(steps, outcomes)
+    return {id_ for number, id_ in injection_ids(steps).items() if number in surplus_numbers}
 
 
 def optional_injections(steps: Steps, outcomes: Sequence[StepOutcome]) -> set[int]:

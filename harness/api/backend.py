@@ -17,6 +17,7 @@ from msgspec import Struct
 
 from harness.api import capabilities
 from harness.api.machine import (
+    Capability,
     Check,
     ClockSample,
     Cluster,
@@ -124,6 +125,8 @@ class Backend(Plugin):
     """Whether the user must name the hosts. Such a backend overrides `on_hosts`, and must be `remote`."""
     mounts_ext4: ClassVar[bool] = False
     """Whether machines that can lose power have ext4 disks, mounted as `ClusterConfig.auto_da_alloc` says."""
+    lacks: ClassVar[tuple[Capability, ...]] = ()
+    """The capabilities that the machines never have. Generated rounds of faults avoid the steps that need them."""
     no_shell: str = ""
     """If the backend cannot run programs on the nodes, this is an error message that explains why."""
     needs_environment: bool = False

@@ -45,6 +45,10 @@ class Thresholds(Struct, frozen=True, kw_only=True):
     """Whether, with `low`, a node is certain to receive a snapshot if it has missed 500 writes and the other nodes
     have since restarted."""
 
+    truncates_log: bool = False
+    """Whether, with `high`, a former primary is certain to truncate its log if that differs from its successor's.
+    It is false for a server that receives a snapshot instead, or that must be rebuilt."""
+
     def at(self, level: Level) -> Mapping[str, Any]:
         """Return the settings of a level."""
         return {Level.LOW: self.low, Level.MIDDLE: self.middle, Level.HIGH: self.high}[level]

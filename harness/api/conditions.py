@@ -58,6 +58,8 @@ class ConditionKind(enum.StrEnum):
     """The nodes completed `count` checkpoints or snapshots. The adapter must be able to count them."""
     SNAPSHOT_RECEIVED = "snapshot-received"
     """The nodes received `count` snapshots from other nodes. The adapter must be able to count them."""
+    LOG_TRUNCATED = "log-truncated"
+    """The nodes truncated their logs `count` times. The adapter must be able to count that."""
 
     TOOK_EFFECT = "took-effect"
     """The named injection took effect on at least `count` targets."""
@@ -108,6 +110,7 @@ SAMPLED = (
 COUNTED_WORK = {
     ConditionKind.CHECKPOINTED: BackgroundWork.CHECKPOINT,
     ConditionKind.SNAPSHOT_RECEIVED: BackgroundWork.SNAPSHOT_TRANSFER,
+    ConditionKind.LOG_TRUNCATED: BackgroundWork.LOG_TRUNCATION,
 }
 """The conditions on background work, each with the kind of work that it counts."""
 

@@ -21,6 +21,7 @@ from msgspec.structs import replace
 
 from harness.api.events import Medium
 from harness.api.injection import DAMAGE, Effect, Injection
+from harness.text import plural
 
 IsolationLevel = Annotated[
     Literal["read-committed", "repeatable-read", "serializable"],
@@ -465,12 +466,14 @@ def contract_for(
             permits = (Permit.HOLDERS_DISKS_LOST, Permit.UNFLUSHED_COPIES_LOST)
             if gives_up:
                 permits = (*permits, Permit.GAVE_UP_ON_PRIMARY)
-            guarantee = f"on the primary's disk and in the page cache of any {k} of its replicas"
+            guarantee = f"on the primary's disk and in the memory of any {plural(k, 'replica')}"
         case Mode.SYNC:
             required_nodes = required_nodes or nodes
             copies = len(required_nodes)
             permits = (Permit.HOLDERS_DISKS_LOST,)
-            guarantee = f"on the disks of the primary and of the whole sync set ({', '.join(required_nodes)})"
+            guarantee = f"on the disks of the primary and of each of {', '.join(required_nodes)}"
+            if set(required_nodes) == set(nodes):
+                guarantee = f"on the disks of all nodes ({', '.join(nodes)})"
         case Mode.QUORUM:
             copies = len(nodes) // 2 + 1
             required_nodes = ()

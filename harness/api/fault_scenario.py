@@ -93,6 +93,7 @@ class Group(enum.StrEnum):
     DISKS = "disks"
     ELECTIONS = "elections"
     MAINTENANCE = "maintenance"
+    GENERATED = "generated"
 
 
 class ScenarioTiming(Struct, frozen=True, kw_only=True):

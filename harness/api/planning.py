@@ -95,13 +95,18 @@ class SetupConstraints(Struct, frozen=True, kw_only=True):
 
 
 class KnownBadConfiguration(Struct, frozen=True):
-    """A positive control: a mode that is known to lose acknowledged writes in `fault_scenario` with any settings.
+    """A configuration that is known to lose acknowledged writes in `fault_scenario`.
 
-    If no write is lost, the faults were too weak, and the scenario cannot pass in any other mode.
+    Without a `bug`, the mode must lose them with any settings. If no write is lost, the faults were too weak, and
+    the scenario cannot pass in any other mode.
     """
 
     fault_scenario: str
     mode: Mode
+    bug: str = ""
+    """The name of a planted bug. `acked verify` then adds a run with it, which must fail."""
+    defect: str = ""
+    """With `bug`, a noun phrase that describes the system to the reader of a report."""
 
 
 class DefaultMatrix(Struct, frozen=True, kw_only=True):

@@ -28,6 +28,27 @@ class Saturation(Struct, frozen=True, kw_only=True):
     cpu: float
 
 
+class Lag(Struct, frozen=True, kw_only=True):
+    """How long faults kept writes from a replica, until they were healed or the primary crashed."""
+
+    seconds: float
+    isolated: bool
+    """True if the primary was isolated. Otherwise a replica was slow, unreachable or down."""
+
+
+class Rpo(Struct, frozen=True, kw_only=True):
+    """The lost acknowledged writes: their number, their size, and the time span that they cover.
+
+    If separate faults lost writes at different times, `seconds` is the longest of those spans.
+    """
+
+    operations: int = 0
+    bytes: int = 0
+    seconds: float = 0.0
+    lag: Lag | None = None
+    """None if no fault hindered the replication during that span, and for a system without a primary."""
+
+
 class PartialWrites(Struct, frozen=True, kw_only=True):
     """How many writes reached a disk only in part."""
 
@@ -131,6 +152,8 @@ class RunState(Struct, kw_only=True):
     """The time at which the power of all nodes was cut, if the scenario ends that way. Recovery follows it."""
     lost_before_cut: int | None = None
     """The number of lost writes that the checks before that power cut found and permitted. None in 0.7."""
+    rpo_before_cut: Rpo | None = None
+    """The RPO of those writes."""
     final_cut_omitted: str = ""
     """Why the power cut was impossible, if the scenario has `final_power_cut: auto`."""
     reread_ns: int = 0

@@ -145,7 +145,19 @@ class Background(_Step, frozen=True):
     steps: "Steps"
 
 
-Compound = Block | Repeat | Parallel | Background
+class Round(_Step, frozen=True):
+    """Executes its steps in order, and then reads the keys that the clients wrote meanwhile from every node.
+
+    The reads preserve the evidence of damage that a later round could repair. Only the scenario's own list of
+    steps can contain a round, and no round begins after the scenario's `combinations_s`.
+    """
+
+    steps: "Steps"
+    choices: Mapping[str, str] = {}
+    """The values from which the steps were generated. They only label the round in reports."""
+
+
+Compound = Block | Repeat | Parallel | Background | Round
 Step = Inject | Heal | Sleep | Wait | Check | Compound
 Steps = tuple[Step, ...]
 
@@ -176,6 +188,11 @@ def injection_ids(steps: Iterable[Step]) -> Mapping[str, int]:
     return {number: id_ for id_, number in enumerate(numbers)}
 
 
+def rounds_in(steps: Iterable[Step]) -> tuple[Round, ...]:
+    """Return the steps that are rounds."""
+    return tuple(step for step in steps if isinstance(step, Round))
+
+
 def conditions_in(steps: Iterable[Step]) -> tuple[Condition, ...]:
     """Return the conditions of all waits and checks."""
     return tuple(step.condition for _, step in walk(steps) if isinstance(step, Wait | Check))
@@ -202,7 +219,7 @@ def rewrite(steps: Iterable[Step], change: Callable[[Step], Step | None]) -> Ste
 
 
 def least_s(step: Step) -> float:
-    """Return how long a step takes if no injection, heal or wait takes any time."""
+    """Return how long a step takes if no injection, heal or wait takes any time. A round may never begin."""
     match step:
         case Sleep(seconds):
             return seconds
@@ -232,7 +249,7 @@ def longest_s(step: Step, *, wait_s: float, action_s: float) -> float:
         case Repeat(_, times, within_s):
             round_s = sum(nested_s)
             return min(times * round_s, (within_s or math.inf) + round_s)
-        case Block():
+        case Block() | Round():
             return sum(nested_s)
         case Parallel():
             return max(nested_s, default=0.0)

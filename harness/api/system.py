@@ -185,7 +185,7 @@ class Traits(Struct, frozen=True, kw_only=True):
     """Additional fault scenarios for `acked verify`, by name. They cannot replace built-in scenarios."""
 
     known_bad_configurations: Sequence[KnownBadConfiguration] = ()
-    """Modes that are known to lose writes in a given scenario."""
+    """Modes and planted bugs that are known to lose writes in a given scenario."""
 
     examples: Path | None = None
     """A directory of scenario files, which `acked verify --full` runs."""
@@ -422,6 +422,11 @@ def background_operations(system: System, level: Level | None) -> Sequence[str]:
     """Return the names of the adapter's methods with which Acked starts background work at a level."""
     may_operate = level in (Level.LOW, Level.MIDDLE) and not isinstance(system, ManagedService)
     return system.background_operations if may_operate and isinstance(system, Maintenance) else ()
+
+
+def has_levels(system: System) -> bool:
+    """Return whether the scenario field `thresholds` changes a setting of the system, or starts an operation."""
+    return any(system.traits.thresholds.at(level) or background_operations(system, level) for level in Level)
 
 
 def routed_client(system: System, process: int) -> Client:

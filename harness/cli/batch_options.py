@@ -179,7 +179,8 @@ def add(*, results: str = "runs") -> Callable[[Callback], Callback]:
         @click.option(
             "--shrink/--no-shrink",
             default=None,
-            help="Whether to reduce each failing scenario to a minimal one.",
+            help="Whether to reduce each failing scenario to a minimal one. "
+            "A scenario with rounds is reduced by default.",
         )
         @click.option(
             "--resume",

@@ -14,9 +14,9 @@ A *batch* is a set of runs with one combined verdict. Its `BatchResult` contains
 - `configuration`: set only if the user's own server configuration was tested.
 - `verdicts`: the number of seeds with each verdict, set only by `acked fuzz`.
 
-`show` prints, in order: the tables, the blocks of the failures (`_failures`), the suggested fixes, the limits of
-the result (`_qualifications`), and the closing lines. A *block* has a verdict, a title, and *fields*, each of
-which is a label with a text:
+`show` prints, in order: the verdict, the tables, the blocks of the failures (`_failures`), the suggested fixes,
+the limits of the result (`_qualifications`), what was tested, and the closing lines.
+A *block* has a verdict, a title, and *fields*, each of which is a label with a text:
 
     FAILED: sync-primary-destroyed
       result  ...
@@ -46,9 +46,17 @@ from harness.record.batch_result import (
 from harness.record.result import EXPECTATIONS
 from harness.record.run_directory import TEST_CASES
 from harness.record.summary import RunSummary
-from harness.report import batch_text, next_steps, overview, sequence, summary_text, tables, trade_off_text
+from harness.report import (
+    answers,
+    batch_text,
+    next_steps,
+    overview,
+    sequence,
+    summary_text,
+    tables,
+    trade_off_text,
+)
 from harness.report.run_page import REPORT_FILE
-from harness.scenario.assembly import is_simulator
 from harness.scenario.builtin.fault_scenarios import MEASUREMENTS
 from harness.scenario.builtin.probe import PROBE
 from harness.scenario.scenario import Scenario
@@ -78,8 +86,8 @@ def show(
     A recorded run is shown only if its values are harmless, or equal those of the scenarios `planned`.
     """
     directory = short_path(result.directory)
-    if result.trade_offs:
-        _show_trade_offs(result, display)
+    if result.tested or result.trade_offs:
+        _show_verdict_and_costs(result, display)
     if verbose or not _is_long_column_of_zeros(result):
         show_matrix(tables.losses(result.test_cases), display)
     show_matrix(tables.waits_for(result.probes), display)
@@ -102,6 +110,8 @@ def show(
         show_section(section, display)
     display.say("")
     _show_what_was_tested(result, display)
+    for line in _known_bad(result, verbose=verbose):
+        display.paragraph("", line)
     for line in filter(None, (result.protocol, *links, common.report_line(directory))):
         display.say(line)
     display.say(Colored(summary_line(result), result.verdict))
@@ -129,28 +139,50 @@ def summary_line(result: BatchResult) -> str:
 
 
 def _show_what_was_tested(result: BatchResult, display: Display) -> None:
-    """Print the versions, the headline, and what a quick run has left out."""
+    """Print the versions, the counts or else the headline, and what a quick run has left out."""
     runs = (case.example for case in result.test_cases)
     if versions := sorted({f"{run.system} {run.version}" for run in runs if run and run.version}):
         display.paragraph("Tested: ", ", ".join(versions))
-    if result.configuration or result.command == NIGHTLY or not any(case.row for case in result.test_cases):
-        display.paragraph("", f"{result.headline}.")
+    for line in answers.tested_in_short(result) or [f"{result.headline}."]:
+        display.paragraph("", line)
     if result.left_out:
         display.paragraph("", overview.describe_quick_run(result))
     if result.complete_command:
         display.say(f"  {result.complete_command}")
 
 
-def _show_trade_offs(result: BatchResult, display: Display) -> None:
-    """Print the guarantee and the latency of each mode, if the latency was measured."""
-    latencies = trade_off_text.latencies(result.trade_offs)
-    if latencies.rows:
-        display.say("")
-        display.say(trade_off_text.GUARANTEE)
-        width = max(len(trade_off.mode) for trade_off in result.trade_offs)
-        for trade_off in result.trade_offs:
-            display.paragraph(f"{trade_off.mode:<{width}}  ", trade_off.guarantee)
-        show_matrix(latencies, display)
+def _known_bad(result: BatchResult, *, verbose: bool) -> Iterator[str]:
+    """Yield a line for each known-bad configuration. One with a defect stands for the modes that were caught."""
+    configurations = answers.known_bad(result)
+    if not verbose and any(configuration.has_defect for configuration in configurations):
+        configurations = [
+            configuration
+            for configuration in configurations
+            if configuration.has_defect or configuration.caught is False
+        ]
+    shown = configurations if verbose else configurations[:MOST_LINES]
+    yield from map(answers.describe_known_bad, shown)
+    if more := len(configurations) - len(shown):
+        yield f"There are {more} more. See the report, or use -v."
+
+
+def _show_verdict_and_costs(result: BatchResult, display: Display) -> None:
+    """Print the verdict, and what each mode costs and loses. The guarantees are printed with the latencies."""
+    trade_offs = result.trade_offs
+    has_latencies = any(trade_off.latency for trade_off in trade_offs)
+    display.say("")
+    if len(trade_offs) <= 1 and not has_latencies:
+        sentences = (answers.verdict(result), *map(trade_off_text.in_a_sentence, trade_offs))
+        display.paragraph("", " ".join(sentences).strip())
+        return
+    display.paragraph("", answers.verdict(result))
+    guarantees = {trade_off.mode: trade_off.guarantee for trade_off in trade_offs if trade_off.guarantee}
+    if has_latencies and guarantees:
+        display.say(f"{trade_off_text.GUARANTEE}:")
+        width = max(map(len, guarantees))
+        for mode, guarantee in guarantees.items():
+            display.paragraph(f"{mode:<{width}}  ", guarantee)
+    show_matrix(trade_off_text.in_short(trade_offs), display)
 
 
 def _is_long_column_of_zeros(result: BatchResult) -> bool:
@@ -308,6 +340,7 @@ def _commands(
 
 
 def _details(result: BatchResult) -> Iterator[Section]:
+    yield answers.tested(result)
     if result.probes:
         yield batch_text.measurements(result.probes)
     yield tables.all_test_cases(result)
@@ -320,7 +353,7 @@ def _details(result: BatchResult) -> Iterator[Section]:
     retries = (f"{name}: {summary_text.first_attempt(first)}" for name, first in attempts.items() if first)
     yield Section("Retries", tuple(retries))
     yield Section(batch_text.ANSWER, result.answer.sentences if result.answer else ())
-    yield Section("Summary", (result.headline, result.about))
+    yield Section("Summary", (*batch_text.totals(result).lines, result.about))
 
 
 def _charts(result: BatchResult, width: int, planned: Sequence[Scenario]) -> Iterator[Section]:
@@ -345,7 +378,8 @@ def _qualifications(result: BatchResult, *, verbose: bool) -> Iterator[Section]:
     # With several modes, the dashes in the matrix already show what is not applicable.
     shown_in_matrix = len(tables.losses(result.test_cases).columns[1:]) > 1 and not verbose
     known_lines = tuple(" ".join((f"{finding.title} ({finding.key}).", *finding.notes)) for finding in known)
-    sections = [section for section in result.sections if not (section.detail or section.rows)]
+    sections = [result.since_last_run] if result.since_last_run else []
+    sections += (section for section in result.sections if not (section.detail or section.rows))
     sections.append(Section("Known findings", known_lines))
     sections += batch_text.problems(result, short_path(result.directory))
     if not shown_in_matrix:
@@ -365,7 +399,8 @@ def _qualifications(result: BatchResult, *, verbose: bool) -> Iterator[Section]:
     yield Section("Warnings about your configuration", batch_text.caveats(result))
     probe_notes = () if verbose else _probe_notes(result)
     limits = summary_text.storage_limits(overview.examples(result.test_cases))
-    limits += batch_text.untested_work(result)
+    limits += answers.verdict_notes(result)
+    limits += (sentence for row in result.tested for sentence in row.limits)
     disk_notes = summary_text.disk_notes(overview.examples(result.test_cases), short=not verbose)
     yield Section("Notes", (*_totals(result), *_remarks(result), *probe_notes, *limits, *disk_notes))
     yield Section(batch_text.GAPS, result.gaps)
@@ -377,8 +412,9 @@ def _not_run(result: BatchResult, *, verbose: bool) -> Iterator[str]:
     ]
     skipped = sum(case.omission is Omission.SKIPPED for case in result.test_cases)
     if result.allow_skipped and skipped:
-        if result.complete_command and not verbose:  # the result of a quick run must fit on a screen
-            yield f"{plural(skipped, 'test case')} cannot run here (--allow-skipped). The report says why."
+        if (
+            result.complete_command and not verbose
+        ):  # a quick run must fit on a screen, and its verdict says this
             groups = [group for group in groups if group[0].omission is not Omission.SKIPPED]
         else:
             yield "Test cases that cannot run here do not affect the verdict (--allow-skipped)."
@@ -387,18 +423,17 @@ def _not_run(result: BatchResult, *, verbose: bool) -> Iterator[str]:
 
 
 def _totals(result: BatchResult) -> Iterator[str]:
-    runs = overview.examples(result.test_cases)
     rows = [case.row for case in result.test_cases]
     has_matrix = any(rows)
     if has_matrix and MEASUREMENTS.issuperset(rows):
         yield "No fault scenario was run."
-    if totals := overview.describe_totals(result):
-        yield totals
+    if not result.tested and result.totals.looked_for:
+        yield overview.describe_totals(result)
     others = [case.name for case in result.test_cases if not case.row and not case.name.endswith(PROTOCOL)]
     if has_matrix and others:
         yield f"The tables do not show {plural(len(others), 'other test case')}, such as {others[0]}."
-    backends = [run.backend for run in runs if not (has_matrix and PROTOCOL in run.name)]
-    if backends and all(map(is_simulator, backends)):
+    is_in_verdict = result.left_out and result.verdict is Verdict.PASSED
+    if answers.only_simulated(result) and not is_in_verdict:
         yield "All runs used simulated machines. For real processes, use --backend local."
 
 
@@ -411,7 +446,6 @@ def _remarks(result: BatchResult) -> Iterator[str]:
             remarks = {
                 "Passed only on retry (flaky)": run.flaky,
                 "Not checked for lost writes": run.lost is None,
-                "Lost writes although no machine failed": run.lost and run.only_maintenance,
                 f"Passed, but {summary_text.left_out(run)}": summary_text.left_out(run),
             }
             for remark, applies in remarks.items():

@@ -80,8 +80,8 @@ class SuiteDefaults(NamedTuple):
     """Lines to print before the first run."""
     matrix: Mapping[str, tuple[str, str]] = {}
     """The row and the column of each test case that belongs to a matrix."""
-    ruled_out: Collection[str] = ()
-    """The names of the matrix's runs that will not be made. `runs` does not include them."""
+    uncounted: Collection[str] = ()
+    """The runs that `runs` does not include, because they will not be made or belong to no test case."""
     directory: Path | None = None
     """The directory of the batch. By default, a new directory is named after `name` and `seed`."""
     bundle: BundleWriter | None = None
@@ -123,16 +123,20 @@ def execute(suite: Suite, options: BatchOptions, defaults: SuiteDefaults) -> int
     if options.max_size is not None:
         pruner = Pruner(directory, KeepPolicy(size_bytes=options.max_size), options.known)
         pruner.add_batch(batch_directory.read(directory))
-    shrink = defaults.shrink if options.shrink is None else options.shrink
     # `RunnerSettings.shrink` is the fraction of the budget that shrinking may use. Infinity allows all of it.
-    settings = RunnerSettings(jobs=jobs, shrink=math.inf if shrink else 0.0, pruner=pruner)
+    settings = RunnerSettings(
+        jobs=jobs,
+        shrink=0.0 if options.shrink is False else math.inf,
+        shrinks_only_rounds=not (options.shrink or defaults.shrink),
+        pruner=pruner,
+    )
     progress = BatchProgress(
         directory,
         record,
         total=defaults.runs,
         verbose=options.verbose,
         matrix=defaults.matrix,
-        ruled_out=defaults.ruled_out,
+        uncounted=defaults.uncounted,
     )
     batch = work(suite, progress, with_bundle(settings, bundle, directory), options, remote)
 

@@ -50,8 +50,8 @@ COUNT_EVERY_S = 30.0
 class BatchProgress:
     """Shows the progress of the batch in `directory`. `total` is the number of runs, or None if it is unknown.
 
-    `matrix` has the row and the column of each test case that belongs to a matrix. `ruled_out` names those of
-    its runs that will not be made, which `total` does not include.
+    `matrix` has the row and the column of each test case that belongs to a matrix. `uncounted` names the runs
+    that `total` does not include, because they will not be made or belong to no test case.
     """
 
     def __init__(
@@ -62,20 +62,20 @@ class BatchProgress:
         total: int | None,
         verbose: bool,
         matrix: Mapping[str, tuple[str, str]] = {},
-        ruled_out: Collection[str] = (),
+        uncounted: Collection[str] = (),
     ) -> None:
         self.directory = directory
         self.record = record
         self._display = Display(stderr=True)
         self._total = total
         self._matrix = matrix
-        self._ruled_out = ruled_out
+        self._uncounted = uncounted
         self._marks = dict.fromkeys(matrix, _WAITING)
         self._done_before = record.runs
         if matrix and record.runs:
             for entry in batch_directory.read(directory).runs:
                 self._marks[entry.test_case] = _mark(state_of([entry], record.known))
-                self._done_before -= entry.summary.name in ruled_out
+                self._done_before -= entry.summary.name in uncounted
         self._every_run = verbose or (not self._display.is_terminal and 0 < (total or 0) <= FEW_RUNS)
         self._counted_s = -math.inf
         self._origin_s = time.monotonic() - record.spent_s
@@ -106,7 +106,7 @@ class BatchProgress:
         self._running.pop(planned.name, None)
         state = state_of([entry], self.record.known)
         self._marks[planned.test_case] = _mark(state)
-        if planned.name in self._ruled_out:
+        if planned.name in self._uncounted:
             return
         self._states[state] += 1
         if self._total and not entry.summary.skipped:

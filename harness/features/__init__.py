@@ -15,6 +15,15 @@ from harness.scenario.scenario import Scenario
 T = TypeVar("T")
 
 
+class TestedRow(NamedTuple):
+    """A feature's row in the table "What was tested". `harness.batch.conclude.tested` describes how it is used."""
+
+    subject: str
+    meaning: str
+    fill_in: str
+    """The function that adds the count, as `module:function`."""
+
+
 class Feature(NamedTuple):
     """What the core must know about an optional feature without importing it."""
 
@@ -28,6 +37,7 @@ class Feature(NamedTuple):
     """Returns for how long it keeps the clients working after the steps."""
     recoveries: int = 0
     """The most times that it repeats the recovery and the final reads."""
+    row: TestedRow | None = None
 
 
 FEATURES = {
@@ -48,6 +58,11 @@ FEATURES = {
         },
         needs=(TracesFiles, PowerControl),
         overtime_s=lambda scenario: scenario.crash_points_s,
+        row=TestedRow(
+            "crash point",
+            "The power was cut just before or just after a file operation of a server.",
+            "harness.features.crash_points.crash_point_runs:count_tested",
+        ),
     ),
     "disk_log": Feature(
         "disk_log",
@@ -57,6 +72,11 @@ FEATURES = {
         },
         needs=(LoggedDisk,),
         recoveries=4,
+        row=TestedRow(
+            "traced write",
+            "Acked recorded the disks, to check that the write had enough copies at every instant.",
+            "harness.features.disk_log.totals:count_tested",
+        ),
     ),
     "protocol_simulation": Feature(
         "with_protocol", {"VerifyPart": "harness.features.protocol_simulation.protocol:MatrixSearches"}

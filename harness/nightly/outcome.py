@@ -24,7 +24,7 @@ from typing import Literal, NamedTuple
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
-from harness.batch.conclude import absent_findings, conclusion, missing_failovers, trade_offs
+from harness.batch.conclude import absent_findings, conclusion, missing_failovers
 from harness.batch.conclude.known_findings import KnownFinding
 from harness.batch.record.records import (
     Batch,
@@ -49,8 +49,23 @@ from harness.record.batch_result import (
 from harness.record.result import RootCause
 from harness.report import confidence, overview
 from harness.scenario.builtin.fault_scenarios import BUILT_IN
-from harness.text import plural
+from harness.text import listed, plural
 from harness.verdict import Verdict
+
+_CHANGE_PHRASES = {
+    "new finding": ("new violation", "appeared"),
+    "new problem": ("other new problem", "appeared"),
+    "new crash": ("new kind", "of server crash appeared"),
+    "first loss": ("test case", "newly lost writes"),
+    "finding gone": ("earlier problem", "did not recur"),
+    "measurement": ("measured wait", "for a copy changed"),
+    "worse": ("test case", "had a worse result"),
+    "better": ("test case", "had a better result"),
+    "version": ("program", "changed in version"),
+    "test case added": ("test case", "joined the plan"),
+    "test case removed": ("test case", "left the plan"),
+}
+"""For each kind of `NightlyChange`, the noun that counts it and the rest of its phrase."""
 
 
 class TestCaseOutcome(TestCaseResult, frozen=True, kw_only=True):
@@ -148,6 +163,7 @@ def conclude(nightly_run: Batch, before: NightlyHistory) -> NightlyResult:
     ranked = sorted(test_cases, key=lambda test_case: test_case.state.rank())
     # This call decides the verdict.
     batch_result = conclusion.conclude_batch(nightly_run, ranked, gaps=gaps, damaged=bool(before.damaged))
+    batch_result = conclusion.with_answers(batch_result, nightly_run, test_cases)
     changes = (
         *_first_losses(nightly_run, before, after),
         *_new_problems(batch_result, before),
@@ -188,7 +204,8 @@ def _with_report_text(result: NightlyResult, nightly_run: Batch) -> NightlyResul
         tally += f" over {plural(result.failovers, 'failover')}"
     about = f"Nightly run {nightly_run.name}: {result.about}; {tally}"
     no_failover = missing_failovers.section(_modes_without_failover(nightly_run))
-    return replace(result, about=about, sections=(*_sections(result), no_failover, *result.sections))
+    sections = (*_sections(result), no_failover, *result.sections)
+    return replace(result, about=about, since_last_run=_since_last_run(result), sections=sections)
 
 
 def _with_matrix(result: NightlyResult, record: BatchRecord) -> NightlyResult:
@@ -202,7 +219,6 @@ def _with_matrix(result: NightlyResult, record: BatchRecord) -> NightlyResult:
         result,
         test_cases=(*matrix, *(case for case in result.test_cases if case.name not in planned)),
         probes=tuple(conclusion.probes(overview.examples(matrix))),
-        trade_offs=tuple(trade_offs.compare(matrix)),
         answer=conclusion.describe_scenarios({case.row: BUILT_IN[case.row] for case in matrix}),
     )
 
@@ -258,7 +274,7 @@ def _modes_without_failover(nightly_run: Batch) -> Iterator[tuple[str, str]]:
     clusters = defaultdict(list)
     for case in nightly_run.record.test_cases:
         clusters[f"{case.system} on {case.backend} machines"].append(case)
-    replicated = (run for run in nightly_run.runs if run.summary.has_primary and run.summary.nodes != 1)
+    replicated = (run for run in nightly_run.runs if run.summary.has_replicas)
     runs = by_test_case(run for run in replicated if not run.expects_violation)
     for cluster, cases in clusters.items():
         built_in = {case.name: BUILT_IN[case.scenario] for case in cases if case.in_matrix}
@@ -417,14 +433,23 @@ def _changed_states(
             yield NightlyChange("test case removed", name, f"{name} is no longer in the plan.")
 
 
+def _since_last_run(result: NightlyResult) -> Section:
+    if not result.previous:
+        first = "This is the first nightly run in this directory, so there is nothing to compare."
+        return Section("Changes", (first,))
+    counts = Counter[str](change.kind for change in result.changes)
+    phrases = [
+        f"{plural(counts[kind], noun)} {what}"
+        for kind, (noun, what) in _CHANGE_PHRASES.items()
+        if counts[kind]
+    ]
+    overall = f"{listed(phrases)}." if phrases else "None."
+    return Section(
+        f"Changes since {result.previous}", (overall, *(change.sentence for change in result.changes))
+    )
+
+
 def _sections(result: NightlyResult) -> Iterator[Section]:
-    if result.previous:
-        changes = tuple(change.sentence for change in result.changes)
-        yield Section(f"Changes since {result.previous}", changes or ("None.",))
-    else:
-        yield Section(
-            "Changes", ("This is the first nightly run in this directory, so there is nothing to compare.",)
-        )
     absent = (known for known in result.known if known.state != "still occurs")
     yield Section(
         absent_findings.TITLE,
@@ -432,9 +457,9 @@ def _sections(result: NightlyResult) -> Iterator[Section]:
     )
     ages = Counter(case.last_ran for case in result.test_cases if case.state is TestCaseState.WAITING)
     waiting = (f"{plural(count, 'test case')}: {age}" for age, count in sorted(ages.items()))
-    yield Section("Test cases deferred to a later nightly run", tuple(waiting))
+    yield Section("Test cases deferred to a later nightly run", tuple(waiting), limits_result=True)
     missed = (
         case for case in result.test_cases if case.missed_seeds and case.state.verdict is Verdict.PASSED
     )
     seeds = (f"{test_case.name}: {', '.join(map(str, test_case.missed_seeds))}" for test_case in missed)
-    yield Section("Fixed seeds that did not run", tuple(seeds))
+    yield Section("Fixed seeds that did not run", tuple(seeds), limits_result=True)

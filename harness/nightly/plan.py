@@ -98,9 +98,18 @@ class PlannedTestCase(RunLabels, frozen=True, kw_only=True):
     """If this is a probe that may be brief, the test cases of which each nightly run chooses one to be full."""
     by_level: Mapping[Level, Runnable] = {}
     """If each seed chooses the thresholds of background work, the plan for each level."""
+    without_rounds: Scenario | None = None
+    """For `combinations`, the scenario to which each seed adds other rounds."""
+    least_timeout_s: float = 0.0
+    """The argument with which those rounds are planned."""
 
     def for_seed(self, seed: int) -> "PlannedTestCase":
-        """Return the test case with the thresholds that a seed chooses, and with their steps and notes."""
+        """Return the test case with the thresholds, the steps and the notes that depend on a seed."""
+        if self.without_rounds:
+            (with_rounds,) = planning.plan_combinations(
+                self.without_rounds, seed, least_timeout_s=self.least_timeout_s, in_one_run=True
+            )
+            return replace(self, scenario=with_rounds.scenario, notes=with_rounds.notes)
         if not self.by_level:
             return self
         level = thresholds.level_of(seed, tuple(self.by_level))
@@ -350,6 +359,11 @@ class _MatrixSource(NamedTuple):
             seed_has_chosen = planned.scenario.thresholds != base_scenario.thresholds and len(levels) > 1
             if seed_has_chosen:
                 case = replace(case, by_level={level: cast(Runnable, plan_with(level)) for level in levels})
+            if planned.table:
+                least_timeout_s = fitted_plan.least_timeout_s
+                case = replace(
+                    case, table=planned.table, without_rounds=base_scenario, least_timeout_s=least_timeout_s
+                )
             return replace(
                 case, scenario=planned.scenario, notes=planned.notes, known_bad_for=planned.known_bad_for
             )

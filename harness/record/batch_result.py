@@ -7,8 +7,9 @@ at the end of the module. It contains the others:
 - `BatchFinding` combines the violations that have the same cause. Its `Counterexample` is a shrunk scenario.
 - `BatchProblem` combines the runs that show the same *problem*, which is something that went wrong without being
   a violation. A finding or a problem is *known* if the user's file of known findings accepts it.
-- `LossesByMode`, `TradeOff` and `ProbeAnswer` compare the modes: which lose writes, what each costs, and which
-  copies of a write each waits for.
+- `ModeResult`, `LossesByMode`, `TradeOff` and `ProbeAnswer` compare the modes: which kept their guarantees, which
+  lose writes, what each costs, and which copies of a write each waits for.
+- `Tested` counts one kind of thing that the runs tested, and `KnownBadResult` says whether Acked noticed a defect.
 - `ConfigAnswer` exists if the user's own server configuration was tested. It has an `Explanation` for each fault
   scenario in which something went wrong, with its `LossCause`s, and a `Snippet` with the suggested settings.
 - `Section` is text or a table that is ready to be shown. `Entry` is a value in such a table.
@@ -21,7 +22,7 @@ from typing import Annotated, Self
 from msgspec import Meta, Struct
 
 from harness.api.configuration import Measurement, ServerSetting
-from harness.api.run_state import BackgroundTally
+from harness.api.run_state import BackgroundTally, Rpo
 from harness.history.json_lines import FORMAT
 from harness.record.summary import Confidence, RunSummary
 from harness.verdict import Verdict
@@ -169,6 +170,8 @@ class Counterexample(Struct, frozen=True, kw_only=True):
     repeated: int = 0
     repeats: int = 0
     """The number of reruns on real servers. `repeated` of those reruns reproduced the finding."""
+    rounds: int = 0
+    """The number of rounds, if the scenario was reduced to some of its rounds."""
     run: str | None = None
     """The directory of one run of the scenario."""
 
@@ -242,6 +245,55 @@ class Section(Struct, frozen=True):
     """The first value names the row. If all others are empty, it is the heading of the rows that follow."""
     detail: bool = False
     """Whether the terminal shows the section only with `--verbose`. That is always the case for a table."""
+    limits_result: bool = False
+    """Whether it says what Acked changed or left out, so that no report may collapse it."""
+
+
+class ModeResult(Struct, frozen=True, kw_only=True):
+    """The combined result of the runs of one mode."""
+
+    mode: str
+    """The mode. It includes the system and the backend if there are several."""
+    state: TestCaseState
+    """The most severe state among the runs that were made."""
+    lost: int
+    only_measured: bool = False
+    """Whether no fault scenario ran on its clusters, although a measurement or a protocol simulation did."""
+
+
+class Tested(Struct, frozen=True, kw_only=True):
+    """How often the runs that passed or failed tested one kind of thing."""
+
+    subject: str
+    """What is counted, as a noun in the singular, such as "failover"."""
+    meaning: str
+    """A sentence that explains the subject to a newcomer."""
+    count: int | None = 0
+    """None if Acked cannot count it."""
+    total: int | None = None
+    """The highest count that was possible, if there is one."""
+    limits: tuple[str, ...] = ()
+    """Sentences that say what the count does not cover."""
+
+
+class KnownBadResult(Struct, frozen=True, kw_only=True):
+    """Whether Acked noticed the defect of a known-bad configuration, or a planted bug."""
+
+    name: str
+    """The name under which its runs are recorded."""
+    what: str
+    """A noun phrase that describes the configuration."""
+    caught: bool | None
+    """None if no run could show it."""
+    outcome: str
+    """A phrase such as "caught" or "not run"."""
+    why: str = ""
+    """If `caught` is None, the reason."""
+    lost: int = 0
+    """The writes that one run lost, if it was caught."""
+    directory: str | None = None
+    has_defect: bool
+    """True if the system had a planted bug. Otherwise its mode is unsafe in the scenario."""
 
 
 class LossesByMode(Struct, frozen=True, kw_only=True):
@@ -266,7 +318,9 @@ class MeasuredValue(Struct, frozen=True, kw_only=True):
     text: str
     detail: str = ""
     number: float | None = None
-    """The median latency in seconds, or the number of lost writes. It is None if there is no such number."""
+    """A time in seconds, or the number of lost writes. It is None if there is no such number."""
+    rpo: Rpo | None = None
+    """For lost writes: the longest time span that they cover in one run."""
     test_case: str
 
 
@@ -274,9 +328,9 @@ class TradeOff(Struct, frozen=True, kw_only=True):
     """What one mode guarantees, and what that costs. A value is None if its scenario was not selected."""
 
     mode: str
-    """The mode, followed by the backend if there are several."""
+    """The same name as in `ModeResult`."""
     guarantee: str
-    """Where a write is stored when it is acknowledged."""
+    """Where a write is stored when it is acknowledged. Empty if that is unknown, or differs between the runs."""
     round_trip_ms: int
     """The round-trip time that was added between the nodes while the next three values were measured."""
     latency: MeasuredValue | None
@@ -286,6 +340,10 @@ class TradeOff(Struct, frozen=True, kw_only=True):
     """The writes that were lost when the primary was destroyed."""
     lost_with_power: MeasuredValue | None
     """The writes that were lost when the replicas lost power as well."""
+    worst_loss: MeasuredValue | None = None
+    """The lost writes of the run with the highest RPO, in any scenario."""
+    rto: MeasuredValue | None = None
+    """The time until writes resumed, when the primary was destroyed or else in the run where it was longest."""
 
 
 class ProbeAnswer(Struct, frozen=True, kw_only=True):
@@ -300,6 +358,25 @@ class ProbeAnswer(Struct, frozen=True, kw_only=True):
     measurement: Measurement
     without_replicas: str = ""
     gave_up_s: float | None = None
+
+
+class CombinationCoverage(Struct, frozen=True, kw_only=True):
+    """Which combinations of the table of choices the runs of one test case have tested.
+
+    A round is *effective* if its faults took effect and its conditions were met. Only such rounds cover anything.
+    """
+
+    test_case: str
+    mode: str
+    rounds: int
+    """The number of rounds that began."""
+    effective_rounds: int
+    covered_pairs: int
+    possible_pairs: int
+    covered_triples: int
+    possible_triples: int
+    never_reached: tuple[str, ...]
+    """The possible values that no effective round had, such as "fault: disk-full"."""
 
 
 class LossCause(Struct, frozen=True, kw_only=True):
@@ -380,7 +457,7 @@ class BatchResult(Struct, frozen=True, kw_only=True):
     """The number of runs that were made."""
     seconds: float
     totals: Totals = Totals()
-    """The sums over all runs, except those of the protocol simulator and those that hunt a planted bug."""
+    """The sums over all runs, except those of the protocol simulator and those with a planted bug."""
     test_cases: tuple[TestCaseResult, ...]
     findings: tuple[BatchFinding, ...]
     problems: tuple[BatchProblem, ...] = ()
@@ -404,11 +481,19 @@ class BatchResult(Struct, frozen=True, kw_only=True):
     """A sentence for each kind of repair that the adapter performed, with the test cases that needed it."""
     background_work: Mapping[str, BackgroundTally] = {}
     """For each system: the work that its servers did in the runs that `totals` counts, except measurements."""
+    combinations: tuple[CombinationCoverage, ...] = ()
+    """The coverage of each test case of the scenario `combinations` that began a round."""
     confidence: Mapping[str, Confidence] = {}
     probes: tuple[ProbeAnswer, ...] = ()
     answer: LossesByMode | None = None
     configuration: ConfigAnswer | None = None
+    modes: tuple[ModeResult, ...] = ()
     trade_offs: tuple[TradeOff, ...] = ()
+    tested: tuple[Tested, ...] = ()
+    """What the runs tested. Only `acked verify` and `acked nightly` set this, `modes` and `known_bad`."""
+    known_bad: tuple[KnownBadResult, ...] = ()
+    since_last_run: Section | None = None
+    """For a nightly run: what has changed. The first line sums up the others."""
     left_out: tuple[str, ...] = ()
     """For a quick run: a phrase for each part of the complete matrix that it did not test."""
     complete_command: str = ""

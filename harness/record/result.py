@@ -15,7 +15,7 @@ from harness.api.checker import CheckResult, ExplanationLine, LossSite, Uncertai
 from harness.api.configuration import Copy, FaultPattern, Measurement
 from harness.api.contract import Guarantee, StorageRules
 from harness.api.injection import Injection
-from harness.api.run_state import RunState
+from harness.api.run_state import Rpo, RunState
 from harness.history.history import Int64
 from harness.history.json_lines import FORMAT
 from harness.record.disk_log import DiskLogTally
@@ -30,6 +30,9 @@ EXPECTATIONS = "expectations"
 
 LOG_PATTERNS = "log-patterns"
 """The name of the check that `acked check --log-pattern` adds."""
+
+ROUNDS = "rounds"
+"""The name of the precondition that at least one round was effective."""
 
 
 class LogQuote(Struct, frozen=True, kw_only=True):
@@ -121,6 +124,8 @@ class RootCause(Struct, frozen=True, kw_only=True):
     """The types of copy that the lost writes had to have on a disk, and whose node then lost power."""
     explained_by: str = ""
     """In a batch, the key of the probe's finding that such a copy is not flushed before the acknowledgement."""
+    round: int | None = None
+    """For a violation in a scenario with rounds, the `RoundResult.number` of the round with the first evidence."""
 
 
 def first_cause_title(verdict: Verdict, causes: Iterable[RootCause]) -> str:
@@ -145,17 +150,6 @@ def ranges(ids: str) -> Iterator[range]:
 
 P99_WRITES = 100
 """The minimum number of writes for which a 99th percentile is computed."""
-
-
-class Rpo(Struct, frozen=True, kw_only=True):
-    """The lost acknowledged writes: their number, their size, and the time span that they cover.
-
-    If separate faults lost writes at different times, `seconds` is the longest of those spans.
-    """
-
-    operations: int = 0
-    bytes: int = 0
-    seconds: float = 0.0
 
 
 class Latency(Struct, frozen=True, kw_only=True):
@@ -227,6 +221,21 @@ class PreconditionResult(Struct, frozen=True, kw_only=True):
     """The time from the fault until the affected primary stepped down. None if it never did."""
 
 
+class RoundResult(Struct, frozen=True, kw_only=True):
+    """A `round` of a scenario's steps that began. It is `effective` if all its faults and conditions occurred."""
+
+    number: int
+    """The position among the scenario's rounds, counted from 1."""
+    choices: Mapping[str, str]
+    from_ns: Int64
+    until_ns: Int64
+    effective: bool
+
+    def __str__(self) -> str:
+        choices = ", ".join(f"{name}: {value}" for name, value in self.choices.items())
+        return f"round {self.number} ({choices})" if choices else f"round {self.number}"
+
+
 class RunOutcome(Struct, frozen=True, kw_only=True):
     """The verdict and the statistics of a run. They are at the top level of both `results.json` and `--json`."""
 
@@ -281,6 +290,7 @@ class RunOutcome(Struct, frozen=True, kw_only=True):
     """Which copies of a write must exist before it is acknowledged. None unless the run measured this."""
     on_disks: DiskLogTally | None = None
     """None unless the run had a disk log."""
+    rounds: tuple[RoundResult, ...] = ()
     causes: tuple[RootCause, ...] = ()
     """The findings of all checks, grouped by cause. The most severe cause comes first."""
     preconditions: tuple[PreconditionResult, ...] = ()
@@ -308,6 +318,11 @@ class RunOutcome(Struct, frozen=True, kw_only=True):
     def lost_in_steps(self) -> int | None:
         """Like `lost`, but without the writes that were lost only in the final power cut."""
         return self.lost if self.state.lost_before_cut is None else self.state.lost_before_cut
+
+    @property
+    def rpo_in_steps(self) -> Rpo | None:
+        """Like `rpo`, but without the writes that were lost only in the final power cut."""
+        return self.rpo if self.lost == self.lost_in_steps else self.state.rpo_before_cut
 
     @property
     def failed_only_after_cut(self) -> bool:
@@ -351,7 +366,8 @@ class RunResult(RunOutcome, frozen=True, kw_only=True):
             what = "the run was skipped" if self.applies else "the scenario does not apply"
             return f"{what}: {self.skipped}"
         if self.verdict is Verdict.PASSED:
-            tested = (fact.text for fact in self.preconditions if fact.that in features.PRECONDITIONS)
+            notable = (ROUNDS, *features.PRECONDITIONS)
+            tested = (fact.text for fact in self.preconditions if fact.that in notable)
             checked = (check.summary for check in self.checks if check.checker in features.CHECKS)
             return qualify(
                 "; ".join((_passed_headline(self), *tested, *checked, *_tolerated_crashes(self))),

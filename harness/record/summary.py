@@ -84,6 +84,8 @@ class RunSummary(RunOutcome, frozen=True, kw_only=True):
     only_maintenance: bool = False
     """True if the only faults were clean shutdowns, switchovers and delays, and no server exited unexpectedly.
     A final power cut counts only if it lost writes."""
+    power_cuts: int = 0
+    """The number of power cuts that took effect. One may affect several nodes."""
     checks: tuple[CheckLine, ...]
     starved: str | None = None
     """For a run in a batch: describes the lack of CPU time on the host, if it explains the run's timeouts."""
@@ -105,6 +107,11 @@ class RunSummary(RunOutcome, frozen=True, kw_only=True):
     def has_unpermitted_loss(self) -> bool:
         """Whether the run lost a write without a cause that its guarantees permit."""
         return (self.lost or 0) > (self.permitted or 0)
+
+    @property
+    def has_replicas(self) -> bool:
+        """Whether the system had a primary and other nodes."""
+        return self.has_primary and self.nodes != 1
 
     @property
     def was_made(self) -> bool:
@@ -139,6 +146,9 @@ def summarize(result: RunResult, *, directory: Path | None = None) -> RunSummary
     return RunSummary(
         directory=None if directory is None else str(directory),
         only_maintenance=only_maintenance(faults) and not result.state.unexpected_exits,
+        power_cuts=sum(
+            cut.injection_proven for cut in result.injections if cut.has_effect(Effect.MEMORY_LOST)
+        ),
         checks=tuple(map(CheckLine.of, result.checks)),
         seconds=round(sum(result.state.seconds.values()), 3),
         headline=result.headline,

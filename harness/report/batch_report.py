@@ -1,6 +1,5 @@
 """Writes the reports of a batch of runs: an HTML page, JUnit XML and a Markdown summary."""
 
-import re
 import shlex
 from collections.abc import Collection
 from pathlib import Path
@@ -12,6 +11,7 @@ from harness.record import run_directory
 from harness.record.batch_result import BATCH_FILE, BatchResult
 from harness.record.run_directory import RunInfo
 from harness.report import (
+    answers,
     batch_text,
     junit,
     markdown,
@@ -47,7 +47,6 @@ def render(result: BatchResult, info: RunInfo | None, with_pages: Collection[str
     if result.failed_scenarios_directory:
         failed = Path(result.directory, result.failed_scenarios_directory)
         commands.append(("Repeat the failed test cases", batch_text.rerun_command(failed)))
-    trade_offs = () if result.configuration else result.trade_offs
     directories = {run.name: run.directory for run in examples}
     by_name = {case.name: case for case in result.test_cases}
     return pages.render(
@@ -57,9 +56,8 @@ def render(result: BatchResult, info: RunInfo | None, with_pages: Collection[str
         overview=overview,
         next_steps=next_steps,
         words=batch_text,
-        headline=re.split(r"([\w.-]+)", result.headline),
+        answers=answers,
         problems=list(batch_text.problems(result, Path())),
-        trade_offs=trade_offs,
         trade_off_text=trade_off_text,
         storage_limits=summary_text.storage_limits(examples),
         info=info,

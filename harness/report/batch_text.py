@@ -1,7 +1,7 @@
 """Formats the result of a batch of runs as sections of text, for the terminal, Markdown and the HTML page.
 
-`sections` yields the complete summary. The other public functions return its pieces, for the reports that
-arrange them differently.
+`failures` and `details` yield all sections apart from those of the module `answers`. The other public functions
+return their pieces, for the reports that arrange them differently.
 
 Three terms recur. A *test case* is one scenario, which may be run several times. A *finding* is a violation that
 one or more runs showed. A *probe* is a run that measures which copies of a write exist when it is acknowledged.
@@ -32,7 +32,7 @@ from harness.record.batch_result import (
     TestCaseResult,
     TestCaseState,
 )
-from harness.report import background_text, next_steps, overview, summary_text, tables, trade_off_text
+from harness.report import background_text, next_steps, overview, summary_text, tables
 from harness.text import plural
 
 ANSWER = "Which scenarios lose acknowledged writes"
@@ -44,52 +44,59 @@ _ADVICE_WITHOUT_FIX = (
 )
 
 
-def sections(result: BatchResult, directory: Path) -> Iterator[Section]:
-    """Yield the sections of a complete summary, some of which may be empty. Paths start with `directory`."""
-    if result.trade_offs and not result.configuration:
-        yield trade_off_text.table(result.trade_offs)
-    if result.probes:
-        yield measurements(result.probes)
-    yield from _losses(result, directory)
-    yield tables.losses(result.test_cases)
-    yield background_work(result)
-    yield overview.waits(result)
-    yield overview.inapplicable(result)
-    yield overview.unsupported(result)
+def failures(result: BatchResult, directory: Path) -> Iterator[Section]:
+    """Yield the sections on what went wrong, some of which may be empty. Paths start with `directory`."""
+    yield from _explanations(result, directory)
     for similar_findings in overview.by_known_issue(result.findings):
         finding = similar_findings[0]
-        if not _is_explained(finding, result.configuration):
+        if not is_explained(finding, result.configuration):
             fields = (
                 *describe_finding(similar_findings, directory),
                 *_describe_files(finding, directory, Path(result.directory)),
             )
             yield Section(
-                f"Finding {finding.key}", tuple(f"{label}: {text}" for label, text in fields if text)
+                f"Finding: {finding.title}", tuple(f"{label}: {text}" for label, text in fields if text)
             )
     yield from problems(result, directory)
-    yield Section(GAPS, result.gaps)
     attention_lines = (_describe_test_cases(group, directory) for group in overview.needing_attention(result))
     yield Section("Test cases that did not pass cleanly", tuple(attention_lines))
-    yield from result.sections
+
+
+def details(result: BatchResult) -> Iterator[Section]:
+    """Yield the sections that answer none of the report's questions, some of which may be empty."""
+    yield totals(result)
+    yield tables.losses(result.test_cases)
+    yield Section(ANSWER, result.answer.sentences if result.answer and not result.configuration else ())
+    if result.probes:
+        yield measurements(result.probes)
+    yield background_work(result)
+    yield overview.waits(result)
+    yield overview.inapplicable(result)
+    yield from (section for section in result.sections if not section.limits_result)
     yield warnings(result)
     yield tables.side_by_side(result.test_cases)
     yield confidence(result)
+    yield Section("Disks", tuple(summary_text.disk_notes(overview.examples(result.test_cases))))
+    yield tables.all_test_cases(result)
 
 
-def _losses(result: BatchResult, directory: Path) -> Iterator[Section]:
-    """Yield the sections on lost writes: one sentence for each mode, or the details for a user's configuration."""
+def totals(result: BatchResult) -> Section:
+    """Return the section with the counts of the test cases and of the writes."""
+    lines = (result.headline, overview.describe_totals(result), result.protocol)
+    return Section("Totals", tuple(filter(None, lines)))
+
+
+def _explanations(result: BatchResult, directory: Path) -> Iterator[Section]:
+    """Yield the sections on the losses of a user's configuration, and on their fix."""
     config = result.configuration
     if not config:
-        yield Section(ANSWER, result.answer.sentences if result.answer else ())
         return
-    yield configuration(config)
     for explanation in config.explanations:
         lines = (f"{label:<7} {text}" for label, text in reasons(explanation))
         what = explanation.what
         title = f"{what[0].upper()}{what[1:]} ({explanation.fault_scenario}): {explanation.outcome}"
         yield Section(title, tuple(lines))
     yield from fix(result, directory)
-    yield Section("Not tested", config.not_tested)
 
 
 def configuration(config: ConfigAnswer, *, with_setup: bool = True) -> Section:
@@ -191,7 +198,7 @@ def _describe_problem(problem: BatchProblem, directory: Path, actual_directory: 
 
 def shrinking(shortest: Counterexample) -> str:
     """Describe the size of a minimized failing scenario, and how often it reproduced the finding."""
-    size = plural(shortest.faults, "fault")
+    size = plural(shortest.rounds, "round") if shortest.rounds else plural(shortest.faults, "fault")
     size += "" if shortest.operations is None else f" and {plural(shortest.operations, 'operation')}"
     text = f"{'Shrunk to' if shortest.complete else 'The shortest scenario so far has'} {size}"
     repeats = plural(shortest.repeats, "further run")
@@ -238,7 +245,7 @@ def rerun_command(path: Path) -> str:
     return f"acked run {shlex.quote(os.path.normpath(path))}" + ("" if path.suffix else "/*.yaml")
 
 
-def _is_explained(finding: BatchFinding, config: ConfigAnswer | None) -> bool:
+def is_explained(finding: BatchFinding, config: ConfigAnswer | None) -> bool:
     """Return whether the sections on the configuration make a section for this finding unnecessary.
 
     Each of its test cases needs an explanation. One that is about lost writes counts only if the finding lost

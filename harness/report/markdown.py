@@ -10,7 +10,16 @@ from pathlib import Path
 
 from harness.record.batch_result import BatchResult, Section
 from harness.record.summary import RunSummary
-from harness.report import batch_text, confidence, next_steps, overview, summary_text, tables
+from harness.report import (
+    answers,
+    batch_text,
+    confidence,
+    next_steps,
+    overview,
+    summary_text,
+    tables,
+    trade_off_text,
+)
 from harness.report.pages import SYMBOLS
 from harness.text import brief, escape_invisible, plural
 from harness.verdict import Verdict
@@ -59,23 +68,33 @@ def of_run(run: RunSummary) -> bytes:
 def of_batch(result: BatchResult) -> bytes:
     """Return the summary of a batch of runs. Paths in it start with the name of the batch's directory."""
     directory = Path(Path(result.directory).name)
-    sections = (part for part in batch_text.sections(result, directory) if part.lines or part.rows)
     blocks = [
-        title(result.verdict, result.headline),
+        title(result.verdict, answers.verdict(result)),
         bullets(f"Warning: {caveat}" for caveat in batch_text.caveats(result)),
-        bullets(f"Note: {line}" for line in (*result.repairs, *batch_text.untested_work(result))),
-        text(f"{overview.describe_quick_run(result)} {result.complete_command}"),
+        bullets(f"Note: {line}" for line in answers.verdict_notes(result)),
         text(result.about),
-        text(overview.describe_totals(result)),
-        text(result.protocol),
-        *map(text, summary_text.disk_notes(overview.examples(result.test_cases))),
+        *_section(Section(batch_text.GAPS, result.gaps)),
     ]
-    for section in sections:
-        blocks += (f"### {text(section.title)}", table(section), bullets(section.lines))
+    for section in batch_text.failures(result, directory):
+        blocks += _collapsed(section)
     to_accept = next_steps.to_accept(result)
-    code_block = "\n".join(f"    {escape_invisible(line)}" for line in to_accept.lines)
-    blocks += (text(to_accept.title), code_block)
-    blocks += _collapsed(tables.all_test_cases(result))
+    if to_accept.lines:
+        code_block = "\n".join(f"    {escape_invisible(line)}" for line in to_accept.lines)
+        blocks += _in_details("Accepting the findings", text(to_accept.title), code_block)
+    if result.trade_offs:
+        blocks += _section(trade_off_text.table(result))
+    blocks += _section(answers.tested(result))
+    blocks.append(text(f"{overview.describe_quick_run(result)} {result.complete_command}"))
+    for section in answers.limits(result):
+        blocks += _section(section, level=4)
+    if result.tested:
+        configurations = bullets(map(answers.describe_known_bad, answers.known_bad(result)))
+        blocks += (f"### {answers.NOTICED}", text(answers.noticed(result)), configurations)
+    if result.since_last_run:
+        blocks += _section(result.since_last_run)
+    blocks.append("### Details")
+    for section in batch_text.details(result):
+        blocks += _collapsed(section)
     return document(blocks)
 
 
@@ -123,7 +142,7 @@ def _verdict_and_causes(run: RunSummary) -> Iterator[str]:
     yield title(run.verdict, run.headline)
     yield text(overview.why(run))
     yield text(summary_text.subject(run))
-    yield from map(text, summary_text.disk_notes([run]))
+    yield from map(text, (*summary_text.disk_notes([run]), *summary_text.partial_writes(run)))
     for cause in run.causes[:MOST_CAUSES]:
         if len(run.causes) > 1 or cause.title != run.headline:
             yield f"### {SYMBOLS[cause.verdict]} {text(brief(cause.title))}"
@@ -140,8 +159,24 @@ def _checks(run: RunSummary) -> Sequence[str]:
     return _collapsed(Section("Checks", columns=("Check", "Verdict", "Summary"), rows=rows))
 
 
-def _collapsed(section: Section) -> Sequence[str]:
-    """Return the table of a section in a collapsed `details` element, unless it has no rows."""
-    if not section.rows:
+def _section(section: Section, level: int = 3) -> Sequence[str]:
+    """Return a section under a heading, unless it is empty."""
+    if not (section.rows or section.lines):
         return ()
-    return f"<details><summary>{section.title}</summary>", table(section), "</details>"
+    return f"{'#' * level} {text(section.title)}", table(section), bullets(section.lines)
+
+
+def _collapsed(section: Section) -> Sequence[str]:
+    """Return a section in a collapsed `details` element, unless it is empty."""
+    if not (section.rows or section.lines):
+        return ()
+    return _in_details(section.title, table(section), bullets(section.lines))
+
+
+def _in_details(summary: str, *blocks: str) -> Sequence[str]:
+    """The summary is HTML, in which Markdown's escapes have no effect. A `code` element prevents links in it."""
+    plain = escape_invisible(summary)[:LONGEST_TEXT]
+    escaped = re.sub(r"[^\w ,.:()'-]", lambda match: f"&#{ord(match[0])};", plain)
+    if any(match["link"] for match in _MARKUP.finditer(summary)):
+        escaped = f"<code>{escaped}</code>"
+    return f"<details><summary>{escaped}</summary>", *blocks, "</details>"

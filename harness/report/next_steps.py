@@ -44,6 +44,10 @@ def of_run(run: RunSummary, key: str | None = None, *, has_cause: bool = False) 
     `has_cause` means that the report has already named the setting that explains them.
     """
     causes = [cause for cause in run.causes if key in (None, cause.key)]
+    first_round = next((cause.round for cause in causes if cause.round), None)
+    for round_ in run.rounds:
+        if round_.number == first_round:
+            yield "round", f"The first evidence is in {round_}."
     yield from of_resemblances(causes)
     violations = [cause for cause in causes if cause.verdict is Verdict.FAILED]
     inconclusive = [

@@ -25,7 +25,7 @@ from harness.record.batch_result import (
 from harness.record.result import EXPECTATIONS, RootCause
 from harness.record.summary import Confidence, RunSummary
 from harness.report import next_steps
-from harness.text import brief, first_few, listed, lost_of, plural
+from harness.text import brief, first_few, listed, lost_of, plural, share_of
 from harness.verdict import Verdict
 
 MOST_NAMED = 3
@@ -56,8 +56,8 @@ def describe_passes(test_cases: Sequence[TestCaseResult], noun: str = "test case
 def describe_problems(test_cases: Sequence[TestCaseResult], what: str = "") -> Iterator[str]:
     """Yield a phrase such as "1 was inconclusive: sync-kill" for each outcome other than a clean pass."""
     groups: dict[str, list[str]] = {}
-    for case in sorted(test_cases, key=lambda case: (case.state.rank(), _only_unexpected(case))):
-        how = "failed an expectation" if _only_unexpected(case) else _WHAT_HAPPENED.get(case.state)
+    for case in sorted(test_cases, key=lambda case: (case.state.rank(), only_unexpected(case))):
+        how = "failed an expectation" if only_unexpected(case) else _WHAT_HAPPENED.get(case.state)
         if how:
             groups.setdefault(how, []).append(case.name)
     unnamed = {how for state, how in _WHAT_HAPPENED.items() if not state.counts}
@@ -72,7 +72,7 @@ def first_names(names: Sequence[str]) -> str:
     return first_few(names, MOST_NAMED)
 
 
-def _only_unexpected(test_case: TestCaseResult) -> bool:
+def only_unexpected(test_case: TestCaseResult) -> bool:
     """Return whether the test case failed only because its scenario's `expect` field was not met."""
     checks = (
         test_case.example.checks if test_case.example and test_case.state is TestCaseState.FAILING else ()
@@ -86,30 +86,31 @@ def examples(test_cases: Sequence[TestCaseResult]) -> list[RunSummary]:
 
 
 def describe_totals(result: BatchResult) -> str:
-    """Return sentences with the totals of all runs, or "" if no write was acknowledged."""
+    """Return sentences with the totals of all runs, or "" if no write was checked."""
     totals = result.totals
     over = f" over {plural(totals.failovers, 'failover')}" if totals.failovers else ""
     sentences = []
     if totals.looked_for:
-        sentences.append(f"{lost_of(totals.lost, totals.looked_for)}{over}{_loss_statuses(result)}.")
-        if (unchecked := totals.acknowledged - totals.looked_for) > 0:
-            sentences.append(f"Acked did not check {unchecked:,} more, of {totals.acknowledged:,} in all.")
-            failed = (run for run in examples(result.test_cases) if run.verdict is Verdict.FAILED)
-            if names := [run.name for run in failed if run.looked_for < run.acknowledged]:
-                sentences.append(f"Unchecked writes may have been lost in {first_names(names)}.")
-    elif totals.acknowledged:
-        sentences.append(
-            f"Acked did not check the {plural(totals.acknowledged, 'acknowledged write')}{over}."
-        )
+        sentences.append(f"{lost_of(totals.lost, totals.looked_for)}{over}{loss_statuses(result)}.")
     if totals.deletes:
         sentences.append(f"The writes include {plural(totals.deletes, 'delete')}.")
-    elif totals.acknowledged:
-        sentences.append("No delete was tested.")
     if totals.lost_in_final_cut:
         sentences.append(f"The final power cuts caused {totals.lost_in_final_cut:,} of the losses.")
-    if totals.lost_before_retry:
-        sentences.append(f"Retried runs also lost {plural(totals.lost_before_retry, 'write')} at first.")
     return " ".join(sentences)
+
+
+def limits_of_totals(result: BatchResult) -> Iterator[str]:
+    """Yield a sentence for each kind of write that the totals do not cover."""
+    totals = result.totals
+    if (unchecked := totals.acknowledged - totals.looked_for) > 0:
+        yield f"Acked did not check {share_of(unchecked, totals.acknowledged, 'acknowledged write')}."
+        failed = (run for run in examples(result.test_cases) if run.verdict is Verdict.FAILED)
+        if names := [run.name for run in failed if run.looked_for < run.acknowledged]:
+            yield f"Unchecked writes may have been lost in {first_names(names)}."
+    if totals.acknowledged and not totals.deletes:
+        yield "No delete was tested."
+    if totals.lost_before_retry:
+        yield f"Retried runs also lost {plural(totals.lost_before_retry, 'write')} at first."
 
 
 def describe_quick_run(result: BatchResult) -> str:
@@ -120,7 +121,7 @@ def describe_quick_run(result: BatchResult) -> str:
     return f"This quick run left out {listed(result.left_out)}. For the complete matrix, {advice}"
 
 
-def _loss_statuses(result: BatchResult) -> str:
+def loss_statuses(result: BatchResult) -> str:
     """Return a suffix such as " (3 permitted, 1 forbidden)", or "" if the losses need no breakdown."""
     totals = result.totals
     if totals.lost in (0, totals.forbidden):

@@ -21,7 +21,7 @@ from harness.api import machine, sharing
 from harness.api.checker import CheckResult, Finding
 from harness.record.result import RootCause
 from harness.report import next_steps, summary_text, tables
-from harness.text import brief, plural, visible
+from harness.text import brief, plural, upper_first, visible
 from harness.verdict import Verdict
 
 SYMBOLS: Mapping[Verdict, str] = {
@@ -94,11 +94,13 @@ def _engine() -> jinja2.Environment:
         loss=summary_text.loss,
         primary_changes=summary_text.primary_changes,
         disk_notes=summary_text.disk_notes,
+        partial_writes=summary_text.partial_writes,
+        lag=summary_text.lag,
         background_work=summary_text.background_work,
         notes=summary_text.notes,
         risky_settings=next_steps.of_settings,
         saturation=summary_text.saturation,
-        upper_first=_upper_first,
+        upper_first=upper_first,
         left_out=summary_text.left_out,
         clock=_format_time,
         unexpected_exits=machine.describe_unexpected_exits,
@@ -113,10 +115,6 @@ def _engine() -> jinja2.Environment:
 @functools.cache
 def _script(name: str) -> Markup:
     return Markup((resources.files("harness.report") / "templates" / name).read_text("utf-8"))  # noqa: S704
-
-
-def _upper_first(text: str) -> str:
-    return text[:1].upper() + text[1:]
 
 
 def _format_time(at_ns: int | None) -> str:

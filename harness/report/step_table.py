@@ -7,7 +7,7 @@ from msgspec import Struct
 
 from harness.api.injection import Injection
 from harness.api.steps import Compound, Heal, Inject, Step, Steps, walk
-from harness.record.step_log import StepOutcome, StepState
+from harness.record.step_log import StepOutcome, StepState, in_surplus_rounds
 from harness.scenario import step_file
 
 
@@ -34,15 +34,18 @@ class StepRow(Struct, frozen=True, kw_only=True):
 
 
 def rows(steps: Steps, outcomes: Sequence[StepOutcome], injections: Sequence[Injection]) -> Iterator[StepRow]:
-    """Yield a row for each step, from top to bottom."""
+    """Yield a row for each step, from top to bottom. A `round` that never began has only one row."""
     by_id = {injection.id: injection for injection in injections}
     by_number = defaultdict(list)
     for outcome in outcomes:
         by_number[outcome.number].append(outcome)
+    surplus_numbers = in_surplus_rounds(steps, outcomes)
     for number, step in walk(steps):
+        if number in surplus_numbers:
+            continue
         rounds = by_number[number]
         endings = [_ending(step, outcome, by_id) for outcome in rounds]
-        if not rounds and not isinstance(step, Compound):
+        if not rounds and (not isinstance(step, Compound) or f"{number}.1" in surplus_numbers):
             endings = [Ending("not reached")]
         counts = Counter(ending.label for ending in endings)
         last = {ending.label: ending for ending in endings}

@@ -14,8 +14,8 @@ from harness.analysis import problems
 from harness.api import events
 from harness.api.checker import CheckResult
 from harness.api.machine import describe_unexpected_exits
-from harness.record.disk_log import DiskLogTally
-from harness.record.result import EXPECTATIONS, Latency, Outage, Rpo, RunResult
+from harness.api.run_state import Lag, Rpo
+from harness.record.result import EXPECTATIONS, Latency, Outage, RunResult
 from harness.record.summary import CheckLine, FirstAttempt, RunSummary, summarize
 from harness.report import confidence, next_steps
 from harness.text import brief, first_few, plural
@@ -57,6 +57,7 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
     if not short:
         yield from (f"  note: {line}" for line in storage_limits([result]))
     yield from (f"  note: {line}" for line in disk_notes([result], short=short))
+    yield from (f"  note: {line}" for line in partial_writes(result, short=short))
     if result.state.server and not short:
         yield f"  server: SHA-256 {result.state.server.sha256[:12]}, from {result.state.server.source}"
     if result.error:
@@ -173,7 +174,7 @@ def storage_limits(runs: Iterable[RunResult | RunSummary]) -> list[str]:
 
 
 def disk_notes(runs: Sequence[RunResult | RunSummary], *, short: bool = False) -> list[str]:
-    """Return a sentence for each way in which the runs' disks were mounted, and what happened on them.
+    """Return a sentence for each way in which the runs' disks were mounted.
 
     If `short` is true, Acked's default is mentioned only if a run with it failed, because it may be the cause.
     """
@@ -187,37 +188,34 @@ def disk_notes(runs: Sequence[RunResult | RunSummary], *, short: bool = False) -
         if auto_da_alloc or has_failure or not short:
             scope = f" of {first_few([run.name for run in alike], 3)}" if len(by_option) > 1 else ""
             sentences.append(f"The disk model{scope} was {_DISK_MODELS[auto_da_alloc]}.")
-    return [*sentences, *_partial_writes(runs, short=short), *_disk_logs(runs)]
+    return sentences
 
 
-def _disk_logs(runs: Sequence[RunResult | RunSummary]) -> Iterator[str]:
-    """Yield the totals of a batch's disk logs. A single result has them in its headline or its checks."""
-    runs = [run for run in runs if isinstance(run, RunSummary)]
-    if tallies := [run.on_disks for run in runs if run.on_disks and run.on_disks.measured]:
-        total = DiskLogTally(
-            measured=sum(tally.measured for tally in tallies),
-            suspect=sum(tally.suspect for tally in tallies),
-            unrecovered=sum(tally.unrecovered for tally in tallies),
-        )
-        yield f"In disk logs, {total.sentence}."
-    if untested := sum(tally.untested for tally in tallies):
-        yield f"No replay confirmed or refuted {plural(untested, 'suspect write')}."
-    if names := [run.name for run in runs if run.on_disks and not run.on_disks.measured]:
-        yield f"The copies on the disks were not measured in {first_few(names, 2)}."
+def partial_writes(run: RunResult | RunSummary, *, short: bool = False) -> Iterator[str]:
+    """Yield the counts of a run's torn and short writes unless `short` is true, and say if it lacked them."""
+    writes = run.state.partial_writes
+    if writes is None or (short and not writes.intended):
+        return
+    if writes.torn is not None and not short:
+        yield f"Power cuts tore {plural(writes.torn, 'write')}."
+    if writes.short is not None and not short:
+        yield f"Full disks visibly shortened {plural(writes.short, 'write')}."
+    yield from missing_torn_writes([run])
+    yield from missing_short_writes([run])
 
 
-def _partial_writes(runs: Sequence[RunResult | RunSummary], *, short: bool) -> Iterator[str]:
-    """Yield the totals unless `short` is true, and name the runs that lacked their intended partial writes."""
+def missing_torn_writes(runs: Sequence[RunResult | RunSummary]) -> Iterator[str]:
+    """Name the backends that cannot tear a write, and the runs that tore none although they were meant to."""
     counted = [(run, run.state.partial_writes) for run in runs if run.state.partial_writes]
-    if not short:
-        if torn := [writes.torn for _, writes in counted if writes.torn is not None]:
-            yield f"Power cuts tore {plural(sum(torn), 'write')}."
-        if shortened := [writes.short for _, writes in counted if writes.short is not None]:
-            yield f"Full disks visibly shortened {plural(sum(shortened), 'write')}."
-        for backend in sorted({run.backend for run, writes in counted if writes.torn is None}):
-            yield f"The backend {backend} does not tear writes, so the recovery from one was not tested there."
-    if names := [run.name for run, writes in counted if writes.intended and not writes.torn]:
+    for backend in sorted({run.backend for run, writes in counted if writes.torn is None}):
+        yield f"The backend {backend} does not tear writes, so the recovery from one was not tested there."
+    if names := [run.name for run, writes in counted if writes.intended and writes.torn == 0]:
         yield f"No write was torn in {first_few(names, 2)}, so the recovery from one was not tested there."
+
+
+def missing_short_writes(runs: Sequence[RunResult | RunSummary]) -> Iterator[str]:
+    """Name the runs that showed no short write although they were meant to."""
+    counted = [(run, run.state.partial_writes) for run in runs if run.state.partial_writes]
     if names := [run.name for run, writes in counted if writes.intended and writes.short == 0]:
         yield (
             f"No short write was seen in {first_few(names, 2)}. "
@@ -348,6 +346,11 @@ def rpo(value: Rpo | None) -> str:
     return f"{plural(value.operations, 'operation')}, {value.bytes:,} bytes, {value.seconds:.2f} s"
 
 
+def lag(value: Lag) -> str:
+    """Return a phrase such as "primary isolated for 0.15 s"."""
+    return f"{'primary isolated' if value.isolated else 'replica lagged'} for {seconds(value.seconds)}"
+
+
 def latency(value: Latency) -> str:
     """Return the percentiles that are known, or a dash."""
     known = (("p50", value.p50), ("p99", value.p99))
@@ -356,7 +359,9 @@ def latency(value: Latency) -> str:
 
 def seconds(value: float | None) -> str:
     """Return a time in seconds, or a dash."""
-    return "-" if value is None else f"{value:.2f} s"
+    if value is None:
+        return "-"
+    return f"{value:.3f} s" if 0 < value < 0.005 else f"{value:.2f} s"
 
 
 def milliseconds(value: float | None) -> str:

@@ -187,11 +187,11 @@ def _describe_miss_rates(probes: Sequence[ProbeAnswer]) -> str:
     copies = [copy for probe in probes for copy in _sampled_copies(probe)]
     samples = min(copy.samples for copy in copies)
     percent = detectable_percent(samples)
-    note = f"At least {samples} stalls per guarantee (would detect a miss rate above {percent}%)"
+    note = f"The probe could miss a wait that is skipped for under {percent}% of writes"
     counts = [copy.group_commit_samples for copy in copies if copy.copy is not Copy.REPLICA_MEMORY]
     if fewest := min(counts, default=0):
-        return f"{note}, and {fewest} for group commit ({detectable_percent(fewest)}%)"
-    return f"{note}, but group commit was {'only partly' if any(counts) else 'not'} tested"
+        return f"{note}, or for under {detectable_percent(fewest)}% of those that arrive during a flush"
+    return f"{note}. Writes that arrive during a flush were {'only partly' if any(counts) else 'not'} tested"
 
 
 def _test_case(test_case: TestCaseResult, *, with_failovers: bool) -> Row:

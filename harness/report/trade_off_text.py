@@ -1,18 +1,19 @@
-"""Defines the table and the chart that compare what the modes guarantee and cost.
+"""Defines the table and the chart that compare what the modes guarantee, cost and lose.
 
 A `TradeOff` holds the results of one mode, and becomes one row. A `Measure` is one column, such as the latency
-with a slow replica. `table` has all columns, `latencies` has only the latencies, and `bars` gives the bars of one
-column in the chart.
+with a slow replica. `table` has all columns, `in_short` is narrow enough for a terminal, and `bars` gives the bars
+of one column in the chart.
 """
 
 from collections.abc import Callable, Iterator, Sequence
 from operator import attrgetter
 from typing import NamedTuple
 
-from harness.record.batch_result import Entry, MeasuredValue, Section, TradeOff
-from harness.report import tables
-from harness.scenario.builtin.latency import PAUSE_S
+from harness.record.batch_result import BatchResult, Entry, MeasuredValue, Section, TradeOff
+from harness.report import overview, summary_text, tables
+from harness.report.summary_text import seconds
 
+QUESTION = "What does each mode cost, and how much can it lose?"
 GUARANTEE = "An acknowledged write is"
 
 
@@ -22,73 +23,154 @@ class Measure(NamedTuple):
     heading: str
     value_of: Callable[[TradeOff], MeasuredValue | None]
     """Returns this column's value for one mode."""
-    charted: bool = False
-    """Whether the chart shows it too."""
-    latency_heading: str = ""
-    """The heading in `latencies`. It is empty if the column is not a latency."""
+    chart_heading: str = ""
+    """Empty if the chart does not show the column."""
+    short_heading: str = ""
+    """The heading in `in_short`, if the column is a latency."""
 
 
-def table(trade_offs: Sequence[TradeOff]) -> Section:
-    """Return the table of what each mode guarantees and costs."""
+def table(result: BatchResult) -> Section:
+    """Return the table of what each mode guarantees, costs and loses. `result.trade_offs` must not be empty."""
+    trade_offs = result.trade_offs
     rows = []
     for trade_off in trade_offs:
         row: dict[str, str | Entry] = {"Mode": trade_off.mode, GUARANTEE: trade_off.guarantee}
         for measure in measures(trade_offs):
             value = measure.value_of(trade_off)
-            entry = value and Entry(value.text, detail=value.detail, test_case=value.test_case)
-            row[measure.heading] = entry or "not run"
+            row[measure.heading] = _entry(measure, value) if value else "not run"
         rows.append(row)
-    return tables.table("What each mode guarantees and costs", rows, _notes(trade_offs))
+    return tables.table(QUESTION, rows, (*_notes(result), *_named_scenarios(result)), missing="varies")
 
 
-def latencies(trade_offs: Sequence[TradeOff]) -> Section:
-    """Return the part of `table` that a terminal shows. `trade_offs` must not be empty."""
-    entries = {}
+def in_short(trade_offs: Sequence[TradeOff]) -> Section:
+    """Return the latencies, the worst loss and the RTO of each mode. `trade_offs` must not be empty."""
+    rows = []
+    latencies = [measure for measure in measures(trade_offs) if measure.short_heading]
     for trade_off in trade_offs:
-        for measure in measures(trade_offs):
+        row: dict[str, str | None] = {"": trade_off.mode}
+        for measure in latencies:
             value = measure.value_of(trade_off)
-            if value and measure.latency_heading:
-                entries[trade_off.mode, measure.latency_heading] = value.text
-    title = f"Median latency of a write, at a round trip of {trade_offs[0].round_trip_ms} ms"
-    return tables.matrix(title, entries)
+            row[measure.short_heading] = value.text if value else None
+        row |= _loss_in_short(trade_off.worst_loss)
+        row["RTO"] = trade_off.rto.text if trade_off.rto else None
+        rows.append(row)
+    notes = []
+    if latencies:
+        round_trip_ms = trade_offs[0].round_trip_ms
+        notes.append(
+            f"healthy, slow, dead: median latency with such a replica, at a {round_trip_ms} ms round trip"
+        )
+    if any(trade_off.worst_loss for trade_off in trade_offs):
+        notes.append("RPO: span of the worst loss, after this lag or isolation   RTO: time to recover")
+    return tables.table("Cost and risk", rows, notes, missing="-") if notes else Section("")
+
+
+def in_a_sentence(trade_off: TradeOff) -> str:
+    """Return the RPO of a mode's worst loss and its RTO, or "" if neither was measured."""
+    phrases = []
+    loss = trade_off.worst_loss
+    if loss and loss.rpo:
+        lag = f" ({summary_text.lag(loss.rpo.lag)})" if loss.rpo.lag else ""
+        phrases.append(f"RPO: {seconds(loss.rpo.seconds)} {loss.detail}{lag}.")
+    elif loss and loss.number == 0:
+        phrases.append("RPO: 0 s.")
+    if trade_off.rto:
+        phrases.append(f"RTO: {trade_off.rto.text}.")
+    return " ".join(phrases)
 
 
 def measures(trade_offs: Sequence[TradeOff]) -> list[Measure]:
     """Return the measures whose scenario was selected for at least one mode. `trade_offs` must not be empty."""
     healthy_heading = f"Latency at a round trip of {trade_offs[0].round_trip_ms} ms"
     all_measures = (
-        Measure(healthy_heading, attrgetter("latency"), charted=True, latency_heading="healthy nodes"),
-        Measure("With a slow replica", attrgetter("with_slow_replica"), latency_heading="a slow replica"),
-        Measure("With a dead replica", attrgetter("with_dead_replica"), latency_heading="a dead replica"),
-        Measure("Lost when the primary is destroyed", attrgetter("lost_with_primary"), charted=True),
-        Measure("Lost if the replicas also lose power", attrgetter("lost_with_power"), charted=True),
+        Measure(healthy_heading, attrgetter("latency"), healthy_heading, "healthy"),
+        Measure("With a slow replica", attrgetter("with_slow_replica"), short_heading="slow"),
+        Measure("With a dead replica", attrgetter("with_dead_replica"), short_heading="dead"),
+        Measure(
+            "Lost when the primary is destroyed",
+            attrgetter("lost_with_primary"),
+            "RPO when the primary is destroyed",
+        ),
+        Measure(
+            "Lost if replicas also lose power",
+            attrgetter("lost_with_power"),
+            "RPO if replicas also lose power",
+        ),
+        Measure("Highest RPO in any scenario", attrgetter("worst_loss")),
+        Measure("Writes resumed after (RTO)", attrgetter("rto")),
     )
     return [measure for measure in all_measures if any(map(measure.value_of, trade_offs))]
 
 
 def bars(measure: Measure, trade_offs: Sequence[TradeOff]) -> Iterator[tuple[str, float]]:
     """Yield the label of each mode's bar, and its length as a fraction of the longest bar."""
-    values = list(map(measure.value_of, trade_offs))
-    largest = max((value.number or 0 for value in values if value), default=0)
-    for value in values:
-        if value and value.number:
-            yield value.text, value.number / largest
-        else:
-            yield value.text if value else "not run", 0.0
+    # All columns of losses share one scale.
+    charted = (other for other in measures(trade_offs) if other.chart_heading)
+    alike = [other for other in charted if other.short_heading == measure.short_heading]
+    longest_s = max(_bar(other, other.value_of(trade_off))[1] for other in alike for trade_off in trade_offs)
+    for trade_off in trade_offs:
+        label, length_s = _bar(measure, measure.value_of(trade_off))
+        yield label, length_s / longest_s if length_s else 0.0
 
 
-def _notes(trade_offs: Sequence[TradeOff]) -> Iterator[str]:
-    """Yield sentences that say how the values were measured."""
-    if any(trade_off.latency for trade_off in trade_offs):
+def _bar(measure: Measure, value: MeasuredValue | None) -> tuple[str, float]:
+    """Return the label and the length, in seconds, of a latency or an RPO."""
+    if value is None:
+        return "not run", 0.0
+    if value.rpo:
+        return seconds(value.rpo.seconds), value.rpo.seconds
+    return value.text, (value.number or 0.0) if measure.short_heading else 0.0
+
+
+def _entry(measure: Measure, value: MeasuredValue) -> Entry:
+    """The parts of the entry's detail are separated by semicolons."""
+    if measure.short_heading and value.number is not None:  # the page of the run has the number of writes
+        return Entry(value.text, test_case=value.test_case)
+    if value.rpo is None:
+        return Entry(value.text, detail=value.detail, test_case=value.test_case)
+    detail = f"{value.text} {value.detail}"
+    if value.rpo.lag:
+        detail += f"; {summary_text.lag(value.rpo.lag)}"
+    return Entry(f"RPO {seconds(value.rpo.seconds)}", detail=detail, test_case=value.test_case)
+
+
+def _loss_in_short(loss: MeasuredValue | None) -> dict[str, str | None]:
+    if loss is None or loss.number is None:
+        return {"lost": "?" if loss else None, "RPO": None, "lag": None}
+    rpo = loss.rpo
+    without_rpo = "?" if loss.number else "0 s"
+    return {
+        "lost": f"{loss.number:,.0f}",
+        "RPO": seconds(rpo.seconds) if rpo else without_rpo,
+        "lag": seconds(rpo.lag.seconds) if rpo and rpo.lag else "-",
+    }
+
+
+def _named_scenarios(result: BatchResult) -> Iterator[str]:
+    """Describe the fault scenarios that caused the worst losses."""
+    descriptions = result.answer.fault_scenarios if result.answer else {}
+    worst = {trade_off.worst_loss.test_case for trade_off in result.trade_offs if trade_off.worst_loss}
+    for name in dict.fromkeys(case.row for case in result.test_cases if case.name in worst):
+        if name in descriptions:
+            yield f"In {name}, {descriptions[name][0]}."
+
+
+def _notes(result: BatchResult) -> Iterator[str]:
+    """Yield sentences that say what the values mean."""
+    trade_offs = result.trade_offs
+    has_replicas = any(run.has_replicas for run in overview.examples(result.test_cases) if run.acknowledged)
+    if any(trade_off.worst_loss for trade_off in trade_offs):
+        rpo = "The RPO (recovery point objective) is the time span of the lost writes."
+        longer = "If a mode permits losses, a longer isolation or lag can lose more than these runs did."
+        yield f"{rpo} {longer}" if has_replicas else rpo
+    if any(trade_off.rto for trade_off in trade_offs):
         yield (
-            "A latency is the median of the writes in one run of the latency scenario. The slow replica is paused "
-            f"repeatedly, for at least {PAUSE_S:g} s each time. The dead one stays down until "
-            "the system's timeouts have expired."
+            "The RTO (recovery time objective) is the longest time without an acknowledged write. "
+            "If writes need the failed node, it includes the wait until Acked restored that node."
         )
-    if any(trade_off.lost_with_primary or trade_off.lost_with_power for trade_off in trade_offs):
-        yield "The number of lost writes depends on the write rate and on the timing of the faults."
+    if any(trade_off.lost_with_primary for trade_off in trade_offs):
+        yield "A destroyed primary loses its power and disk. An RTO without a scenario is from that fault."
     if len(trade_offs) > 1 and any(trade_off.lost_with_power for trade_off in trade_offs):
-        yield (
-            "Only as many replicas lose power as a mode waits for, or all of them if it waits for none. "
-            "The last column therefore compares the modes under different faults."
-        )
+        yield "Only as many replicas lose power as a mode waits for, or all if it waits for none."
+    if any(trade_off.latency for trade_off in trade_offs):
+        yield "A latency is the median of the writes, with a delay added between the nodes."

@@ -47,7 +47,7 @@ from harness.api.machine import (
 from harness.api.progress import ProgressHooks, StatusSample
 from harness.api.run_state import RunState
 from harness.api.server_failures import with_exit
-from harness.api.steps import Inject, conditions_in
+from harness.api.steps import Inject, conditions_in, rounds_in
 from harness.api.system import NodeStatus, Repair
 from harness.errors import AckedError
 from harness.history.history import HOST_TIME, Clock, Invocation, Operation, Origin
@@ -200,8 +200,8 @@ class RunContext:
 
     @cached_property
     def keeps_observations(self) -> bool:
-        """Whether `writes` and `samples` are filled, because a condition needs them."""
-        return not self.condition_kinds.issubset(EVENTS)
+        """Whether `writes` and `samples` are filled, because a condition or a round needs them."""
+        return not self.condition_kinds.issubset(EVENTS) or bool(rounds_in(self.scenario.steps))
 
     @cached_property
     def records_keys(self) -> bool:

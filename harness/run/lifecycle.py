@@ -226,6 +226,7 @@ async def _test_final_power_cut(run: RunContext) -> None:
     """If the run has passed so far, cut the power of all nodes, and repeat the recovery and the final reads."""
     if result := await _passing_result_so_far(run):
         run.state.lost_before_cut = result.lost or 0
+        run.state.rpo_before_cut = result.rpo
         await recovery.cut_power(run)
         await _recover_and_read(run)
     elif run.interrupts.stop.is_set():

@@ -17,6 +17,7 @@ A scenario has either `steps`, or the *short form*: a list of `faults` with time
 
 import asyncio
 import contextlib
+import math
 from collections.abc import Callable
 from functools import partial
 
@@ -30,7 +31,15 @@ from harness.api.interfaces import ColdStandby, Diagnostics, NodeEvents, ServerC
 from harness.api.run_state import PartialWrites
 from harness.api.runbook import POWER_CUT
 from harness.api.steps import injection_ids
-from harness.api.system import STATUS_S, background_operations, find_unready, primary_of, receive_work, set_up
+from harness.api.system import (
+    STATUS_S,
+    background_operations,
+    find_unready,
+    has_levels,
+    primary_of,
+    receive_work,
+    set_up,
+)
 from harness.api.workload import MOST_ATTEMPTS, SetWorkload, reserve
 from harness.errors import NodeError
 from harness.randomness import Draws, derive
@@ -246,6 +255,8 @@ async def run_clients(run: RunContext, generator: Generator) -> None:
         if not ends_at_time_limit and not run.steering:
             stoppers.append(asyncio.create_task(_stop_after_steps(run, runner, sequencer)))
         observers = {} if run.simulated else {"saturation-watch": clients.watch(run, runner)}
+        if scenario.thresholds and not has_levels(run.system):
+            run.warn("`thresholds` has no effect, because the adapter declares no thresholds or operations")
         if scenario.thresholds and background_operations(run.system, scenario.thresholds):
             observers["background-operations"] = run.background.operate(
                 run.nodes, scenario.thresholds, scenario.seed, slow_backend=bool(run.patience_s)
@@ -285,7 +296,16 @@ def _new_sequencer(run: RunContext, nemesis: Nemesis) -> Sequencer:
     if scenario.faults:
         steps, ids = timed_faults.translate(scenario.faults, scenario.time_limit_s, slow=bool(run.patience_s))
     conditions = RunConditions(run, nemesis.targets)
-    return Sequencer(steps, ids, run.plan, nemesis, conditions, record=run.record_step)
+    return Sequencer(
+        steps,
+        ids,
+        run.plan,
+        nemesis,
+        conditions,
+        record=run.record_step,
+        read_back=partial(final_reads.read_recent, run),
+        rounds_s=scenario.combinations_s or math.inf,
+    )
 
 
 def new_nemesis(run: RunContext) -> Nemesis:
@@ -375,10 +395,12 @@ def count_partial_writes(run: RunContext) -> PartialWrites | None:
     machine = next(iter(run.cluster.machines.values()))
     torn = sum(evidence.torn_writes for injection in injections for evidence in injection.healed)
     short = sum(evidence.short_writes for injection in injections for evidence in injection.injected)
+    recorded_ids = {injection.id for injection in injections}  # none is from a round that never began
+    steps = (step for id_, step in enumerate(run.scenario.injections) if id_ in recorded_ids)
     return PartialWrites(
         torn=torn if isinstance(machine, TearsWrites) else None,
         short=short if filled_disk and isinstance(machine, ShowsShortWrites) else None,
-        intended=any(step.options.get("tear") for step in run.scenario.injections),
+        intended=any(step.options.get("tear") for step in steps),
     )
 
 

@@ -7,6 +7,7 @@ The times in this module are *planned* times. Those of steps are estimates: a sl
 takes the time of one round, and any other step takes a short fixed time.
 """
 
+import itertools
 import math
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
@@ -22,6 +23,7 @@ from harness.api.steps import (
     Heal,
     Inject,
     Parallel,
+    Round,
     Sleep,
     Step,
     Steps,
@@ -141,6 +143,13 @@ def without_period(scenario: Scenario, from_s: float, until_s: float) -> Scenari
     saved_s = least_s(Block(scenario.steps)) - least_s(Block(steps))
     limit_s = from_s if math.isinf(until_s) else max(_LEAST_LIMIT_S, scenario.time_limit_s - saved_s)
     return replace(scenario, steps=steps, time_limit_s=min(scenario.time_limit_s, round(limit_s, 3)))
+
+
+def with_rounds(scenario: Scenario, first: int, last: int) -> Scenario:
+    """Return the scenario with only these rounds, which are counted from 1, and without a limit on their time."""
+    numbers = itertools.count(1)
+    steps = (step for step in scenario.steps if not isinstance(step, Round) or first <= next(numbers) <= last)
+    return replace(scenario, steps=tuple(steps), combinations_s=0.0)
 
 
 def simplified(steps: Steps) -> Steps:

@@ -21,6 +21,7 @@ from harness.plugins import is_file
 from harness.scenario import fields
 from harness.scenario.timed_faults import TimedFault
 
+AS_DEPLOYED = "as-deployed"
 DEFAULT_SYSTEM = "reference"
 DEFAULT_BACKEND = "local"
 DEFAULT_WORKLOAD = "append"
@@ -167,6 +168,9 @@ class Scenario(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """after `time_limit_s`, keep cutting the power at untested crash points for at most this long"""
     crash_point_share: Annotated[int, Range(least=0, most=CRASH_POINT_SHARES)] = 0
     """1 to 4 selects the quarter of the crash points that this run tests within `crash_points_s`"""
+    combinations_s: Annotated[float, Range(least=0, most=86_400)] = 0.0
+    """no `round` begins later than this after the first; 0 means no limit. In the matrix, this sets the time limit
+    of `combinations`"""
     does_not_apply: str = ""
     """why the scenario is not applicable to the mode; if set, it does not run and does not affect the verdict"""
     generated: bool = False
@@ -189,7 +193,7 @@ class Scenario(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     @property
     def mode_name(self) -> str:
         """The mode as results show it. Acked does not know the replication mode of a user's deployment."""
-        return "as-deployed" if self.compose else self.mode.value
+        return AS_DEPLOYED if self.compose else self.mode.value
 
     @property
     def supplied(self) -> object | None:

@@ -37,6 +37,7 @@ from harness.api.compose import COMPOSE, Compose
 from harness.api.configuration import Configuration
 from harness.api.contract import Failover, Guarantee, Mode
 from harness.api.interfaces import ServerConfiguration
+from harness.api.steps import rounds_in
 from harness.api.system import System
 from harness.api.workload import Workload
 from harness.errors import UsageError
@@ -129,6 +130,8 @@ def build(
     scenario = step_file.read(root, validator, scenario, system)
     if validator.valid("steps", "faults"):
         _check_expectations(scenario, root["expect"], validator)
+        if scenario.combinations_s and scenario.injections and not rounds_in(scenario.steps):
+            validator.reject(root["combinations_s"], "it has no effect, because no step is a `round`")
     validator.finish()
     assert system is not None and workload is not None, "a failed build always records an error"
     return scenario, system, workload
@@ -218,6 +221,7 @@ def plain(scenario: Scenario, *, mode: bool = True) -> dict[str, Any]:
         "faults": [step_file.timed_entry(fault) for fault in scenario.faults],
         "crash_points_s": scenario.crash_points_s or None,
         "crash_point_share": scenario.crash_point_share or None,
+        "combinations_s": scenario.combinations_s or None,
         "checkers": [{spec.name: spec.options} if spec.options else spec.name for spec in scenario.checkers],
     }
     # `answers` holds the settings that a server has reported. It is empty until a server has run with `config`.

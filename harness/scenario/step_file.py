@@ -33,6 +33,7 @@ from harness.api.steps import (
     Inject,
     Parallel,
     Repeat,
+    Round,
     Sleep,
     Step,
     Steps,
@@ -52,6 +53,7 @@ KINDS: Mapping[str, Readers] = {
     "wait": {"within_s": fields.number(above=0), "else": fields.choice(*Unmet)},
     "check": {"any_round": fields.flag},
     "repeat": {"steps": None},
+    "round": {"steps": None},
     "block": {},
     "parallel": {},
     "background": {},
@@ -78,6 +80,7 @@ CONDITION_KEYS: Mapping[ConditionKind, tuple[str, ...]] = {
     ConditionKind.REBUILDING: (*_PERIOD, "seconds"),
     ConditionKind.CHECKPOINTED: ("of", *_PERIOD),
     ConditionKind.SNAPSHOT_RECEIVED: ("of", *_PERIOD),
+    ConditionKind.LOG_TRUNCATED: ("of", *_PERIOD),
     ConditionKind.TOOK_EFFECT: ("count",),
     ConditionKind.NEEDED_ROOM: ("count",),
     ConditionKind.JUST_VOTED: _PERIOD,
@@ -162,6 +165,8 @@ def entry(step: Step) -> dict[str, Any]:
             if within_s and times == MOST_REPETITIONS:
                 del limits["times"]
             values = {"repeat": limits, "steps": list(map(entry, steps))}
+        case Round(steps, choices):
+            values = {"round": dict(choices), "steps": list(map(entry, steps))}
         case _:
             values = {type(step).__name__.lower(): list(map(entry, step.steps))}
     return _without_none(values)
@@ -251,6 +256,9 @@ class _Reader:
                 return Check(condition, **values)
             case "repeat":
                 return self._read_repeat(node)
+            case "round":
+                choices = {name: fields.text(subject[name]) for name in fields.mapping(subject)}
+                return Round(self._read_nested(node["steps"]), choices)
         compounds: Mapping[str, type[Block | Parallel | Background]] = {
             "block": Block,
             "parallel": Parallel,
@@ -267,6 +275,9 @@ class _Reader:
     def _read_nested(self, node: YamlNode) -> Steps:
         if not node.elements:
             self.validator.reject(node, "missing; give a list of steps")
+        for element in node.elements:
+            if "round" in element.keys:
+                self.validator.reject_key(element["round"], "a round cannot be inside another step")
         return self.read_steps(node)
 
     def _read_heal(self, node: YamlNode) -> Heal:

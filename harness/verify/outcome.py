@@ -19,7 +19,7 @@ from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from harness import features
-from harness.batch.conclude import conclusion, missing_failovers, trade_offs
+from harness.batch.conclude import conclusion, missing_failovers
 from harness.batch.plan.suite import conclude_test_cases, unrepeatable
 from harness.batch.record.records import Batch, JournalEntry, state_of
 from harness.record.batch_result import BatchResult, LossesByMode, Section, TestCaseResult
@@ -103,6 +103,8 @@ class VerifyOutline(Struct, frozen=True, kw_only=True):
             gaps += no_failover_section.lines
             no_failover_section = replace(no_failover_section, lines=())
         batch_result = conclusion.conclude_batch(batch, test_cases, gaps=gaps)
+        batch_result = conclusion.with_answers(batch_result, batch, test_cases)
+        test_cases = list(batch_result.test_cases)  # without the known-bad configurations that have a defect
         summaries = [summary for _, summary in finished_runs]
         batch_result = self._with_report(batch_result, test_cases, summaries, complete_command)
         tests = self._one_run_per_test_case()
@@ -135,7 +137,6 @@ class VerifyOutline(Struct, frozen=True, kw_only=True):
             result,
             about=about,
             probes=tuple(conclusion.probes(summaries)),
-            trade_offs=tuple(trade_offs.compare(test_cases)),
             answer=losses_by_mode(self.runs, test_cases, self.descriptions),
             left_out=self.left_out,
             complete_command=complete_command if self.left_out else "",

@@ -2,7 +2,8 @@
 
 Most runs belong to the matrix. Each mode has a *base run*, whose scenario has the user's changes but no faults,
 and `planning.plan_test_case` adds each fault scenario to it. Other runs execute example scenarios or the user's
-scenario files. Every test case is then repeated for each backend.
+scenario files. Every test case is then repeated for each backend. A known-bad configuration with a planted bug
+gets a run of its own on each backend, which is not a test case.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -14,12 +15,15 @@ from msgspec.structs import replace
 from harness import plugins
 from harness.api.backend import Backend
 from harness.api.contract import Mode
+from harness.api.planning import KnownBadConfiguration
 from harness.api.system import System
+from harness.batch.conclude.known_bad import WITH_DEFECT
 from harness.errors import UsageError
 from harness.record.batch_result import Section
 from harness.report import overview
-from harness.scenario import assembly, scenario_file
+from harness.scenario import assembly, overrides, scenario_file
 from harness.scenario.builtin import examples, matrix, planning, probe, quick
+from harness.scenario.builtin.fault_scenarios import COMBINATIONS
 from harness.scenario.builtin.matrix import FaultScenarioId, Plan
 from harness.scenario.builtin.planning import Obstacle, Runnable
 from harness.scenario.overrides import Override
@@ -51,16 +55,21 @@ class Selection:
             *_with_brief_probes(in_matrix, plan),
             *map(self._apply_changes, _examples(plan)),
         ]
-        self.runs = [
-            _on_backend(backend, test_case, plan) for test_case in test_cases for backend in plan.backends
+        self.known_bad_runs = [
+            _on_backend(backend, run, plan) for run in self._known_bad_runs() for backend in plan.backends
         ]
-        self._require_runs(self.runs, scenario_ids)
         self.base_scenarios = {mode: run.scenario for mode, run in base_runs.items() if not run.skipped}
         """The scenario without faults of each mode of the matrix that is valid with the user's changes."""
+        self._test_case_runs = [
+            _on_backend(backend, test_case, plan) for test_case in test_cases for backend in plan.backends
+        ]
+        """One run of each test case, even if `runs` has several."""
+        self.runs = [run for whole in self._test_case_runs for run in self._divided(whole)]
+        self._require_runs(self.runs, scenario_ids)
 
     def only_scenario(self) -> Scenario:
         """Return the scenario of the only test case. Raises UsageError if there are more, or if it cannot run."""
-        run, *others = self.runs
+        run, *others = self._test_case_runs
         if others:
             raise UsageError(
                 f"--print needs one test case, but {1 + len(others)} are selected. "
@@ -68,7 +77,8 @@ class Selection:
             )
         if why := run.skipped or run.scenario.does_not_apply:
             raise UsageError(f"{run.name} cannot run: {why}")
-        return run.scenario
+        (undivided,) = self._divided(run, in_one_run=True)
+        return undivided.scenario
 
     def sections(self, *, alone: bool) -> tuple[Section, ...]:
         """Return the sections that say what was left out. `alone` means that every cluster has a single node."""
@@ -76,7 +86,7 @@ class Selection:
         if omitted and alone and self.plan.by_default:
             omitted = (f"Acked left out {len(self._not_applicable)} scenarios that need more than one node.",)
         return (
-            Section("Excluded with --exclude", tuple(dict.fromkeys(self.plan.excluded))),
+            Section("Excluded with --exclude", tuple(dict.fromkeys(self.plan.excluded)), limits_result=True),
             Section("Not applicable to this cluster", omitted),
         )
 
@@ -114,13 +124,7 @@ class Selection:
     def _base_run(self, mode: Mode) -> VerifyRun | None:
         """Return a mode's run without faults. Return None if it is unsupported, unless the user selected it."""
         plan = self.plan
-        fields = {
-            "name": mode.value,
-            "system": plan.system,
-            "mode": mode.value,
-            "nodes": plan.nodes,
-            "backend": plan.backends[0],
-        }
+        fields = self._fields(mode)
         try:
             return VerifyRun(name=mode, test_case=mode, scenario=plan.base_scenario(fields, self.changes))
         except ScenarioError as error:
@@ -156,6 +160,9 @@ class Selection:
             if base_run.skipped:
                 yield test_case
                 continue
+            if scenario_id.name == COMBINATIONS and not planning.why_omitted(base_run.scenario, scenario_id):
+                yield test_case  # `_divided` plans its runs
+                continue
             planned = planning.plan_test_case(
                 base_run.scenario, scenario_id, plan.seed, least_timeout_s=plan.least_timeout_s
             )
@@ -175,6 +182,74 @@ class Selection:
             # No mode has this test case. A lack of elections is not a gap, so it is usually not mentioned.
             elif planned.obstacle is Obstacle.TOO_FEW_NODES or scenario_id.name in plan.named:
                 self._not_applicable[scenario_id.name] = planned.reason
+
+    def _divided(self, whole: VerifyRun, *, in_one_run: bool = False) -> Iterator[VerifyRun]:
+        """Yield the runs of a test case. Only `combinations` has several, whose rounds depend on the backend."""
+        if whole.fault != COMBINATIONS or whole.is_ruled_out:
+            yield whole
+            return
+        plan = self.plan
+        for planned in planning.plan_combinations(
+            whole.scenario, plan.seed, least_timeout_s=plan.least_timeout_s, in_one_run=in_one_run
+        ):
+            name = f"{whole.name}-{planned.title}"
+            scenario = replace(planned.scenario, name=name)
+            yield replace(whole, name=name, scenario=scenario, notes=planned.notes, table=planned.table)
+
+    def _known_bad_runs(self) -> Iterator[VerifyRun]:
+        """Yield a run for each known-bad configuration with a planted bug, unless its scenario is excluded."""
+        plan = self.plan
+        for configuration in plugins.load(System, plan.system).traits.known_bad_configurations:
+            if (
+                plan.with_known_bad
+                and configuration.bug
+                and configuration.fault_scenario not in plan.excluded
+            ):
+                yield self._known_bad_run(configuration)
+
+    def _known_bad_run(self, configuration: KnownBadConfiguration) -> VerifyRun:
+        """Return the run, which is not applicable if the cluster or the user's changes rule it out."""
+        plan = self.plan
+        name = f"known-bad-{configuration.bug}"
+        fields = self._fields(configuration.mode)
+        own_values = {"settings.bug": configuration.bug, "final_power_cut": False}
+        own_changes = [overrides.of_value(name, path, value) for path, value in own_values.items()]
+        try:
+            base_scenario = plan.base_scenario(fields, [*self.changes, *own_changes])
+        except ScenarioError as error:
+            why_not = "; ".join(problem.message for problem in error.problems)
+            scenario = replace(msgspec.convert(fields, Scenario), does_not_apply=why_not)
+        else:
+            scenario_id = FaultScenarioId(configuration.fault_scenario)
+            planned = planning.plan_test_case(
+                base_scenario, scenario_id, plan.seed, least_timeout_s=plan.least_timeout_s
+            )
+            if isinstance(planned, Runnable):
+                scenario = planned.scenario
+            else:
+                scenario = replace(base_scenario, does_not_apply=planned.reason)
+        return VerifyRun(
+            name=name,
+            test_case=name,
+            group=WITH_DEFECT,
+            scenario=scenario,
+            subject=None,
+            optional=True,
+            expects_violation=True,
+            known_bad_for=configuration.fault_scenario,
+            defect=configuration.defect or f"the planted bug {configuration.bug}",
+        )
+
+    def _fields(self, mode: Mode) -> dict[str, Any]:
+        """Return the fields that the plan sets in the scenarios of a mode."""
+        plan = self.plan
+        return {
+            "name": mode.value,
+            "system": plan.system,
+            "mode": mode.value,
+            "nodes": plan.nodes,
+            "backend": plan.backends[0],
+        }
 
     def _apply_changes(self, run: VerifyRun) -> VerifyRun:
         """Apply the user's changes. If they make the scenario invalid, mark the run as skipped."""

@@ -56,7 +56,7 @@ class Verification(ListedRuns[VerifyRun]):
         complete_command: str = "",
     ) -> None:
         self.selection = Selection(plan, changes)
-        runs: Sequence[VerifyRun] = self.selection.runs
+        runs: Sequence[VerifyRun] = [*self.selection.runs, *self.selection.known_bad_runs]
         self._features = tuple(features.switched_on(plan, *(run.scenario for run in runs)))
         self._parts = features.instantiate(VerifyPart, self._features)
         for part in self._parts:
@@ -73,7 +73,7 @@ class Verification(ListedRuns[VerifyRun]):
 
     @property
     def scenarios(self) -> Sequence[Scenario]:
-        """The scenarios to execute. A shard with only protocol runs returns the scenarios that label those."""
+        """The scenarios to execute. A shard without such a test case returns those of its other runs."""
         return [run.scenario for run in self._scenario_runs() or self.runs]
 
     def next(self, left_s: float, busy: Collection[str]) -> VerifyRun | None:
@@ -145,7 +145,7 @@ class Verification(ListedRuns[VerifyRun]):
         return self.outline().conclude(batch, self._parts, self._complete_command)
 
     def _scenario_runs(self) -> list[VerifyRun]:
-        return [run for run in self.runs if not run.protocol]
+        return [run for run in self.runs if not (run.protocol or run.defect)]
 
 
 def _selects_no_failover(plan: Plan) -> bool:

@@ -81,7 +81,8 @@ class VerifyRun(PlannedRun, frozen=True, kw_only=True):
         """Return a key that sorts the runs in the order in which they should start.
 
         1. The scenarios of `_EARLY` start in the order of that list. Any other run that is planned to take more
-           than `_LONG_S` has the same position as the probe.
+           than `_LONG_S` has the same position as the probe, except for those of `combinations`. Together, they
+           could use up the budget.
         2. The remaining runs follow with the longest first, so that they end at about the same time.
         3. The runs that each test a share of the crash points start last, because they may use all that is left
            of the budget.
@@ -94,7 +95,8 @@ class VerifyRun(PlannedRun, frozen=True, kw_only=True):
             return _EARLY.index(self.fault), -with_waits_s
         if fail_fast or self.scenario.crash_point_share:
             return math.inf, planned_s
-        position = _EARLY.index(PROBE) if planned_s > _LONG_S else len(_EARLY)
+        starts_early = planned_s > _LONG_S and not self.scenario.combinations_s
+        position = _EARLY.index(PROBE) if starts_early else len(_EARLY)
         return position, -with_waits_s
 
     @property

@@ -29,6 +29,12 @@ _DEFAULTS = {"unsafe-no-fsync": "false", "election-timeout": 1000, "heartbeat-in
 _RANGES_PER_REQUEST = 50
 """By default, etcd accepts at most 128 operations in a transaction."""
 
+_PADDING_BYTES = 350_000
+"""The size of an entry that only fills the log. On a busy host, a larger one would time out."""
+_PADDINGS_PER_CALL = 40
+_MOST_PADDINGS = 400
+"""This many entries fill two log files. More could fill the disk if the user's settings retain the files."""
+
 
 class EtcdClient:
     """A client of one member. Followers forward writes, so a write's `Reply` does not say which node served it."""
@@ -99,11 +105,12 @@ class _Options(ReleaseOptions, frozen=True):
 
 
 _THRESHOLDS = api.Thresholds(
-    low={"parameters": {"snapshot-count": 100}},
-    middle={"parameters": {"snapshot-count": 1000}},
+    low={"parameters": {"snapshot-count": 100, "max-wals": 1}},
+    middle={"parameters": {"snapshot-count": 1000, "max-wals": 1}},
     high={"parameters": {"snapshot-count": 100_000}},
     # A running member keeps 5,000 more entries, but after a restart its log begins at its last snapshot.
     sends_snapshots=True,
+    truncates_log=True,
 )
 _BACKGROUND_WORK = {
     api.BackgroundWork.CHECKPOINT: r'saved snapshot at index|"saved snapshot( to disk)?"',
@@ -122,7 +129,7 @@ class EtcdSystem(SystemWithBuild, api.ManualFailover, api.Switchover):
     name = "etcd"
     traits = api.Traits(client_class=EtcdClient, deletes=True, thresholds=_THRESHOLDS)
     background_work = _BACKGROUND_WORK
-    background_operations = ("compact", "defragment")
+    background_operations = ("compact", "defragment", "fill_log")
     operations: Mapping[str, Collection[api.Effect] | None] = dict.fromkeys(background_operations, ())
     key_bytes = 1500
     disk_mb = 512  # etcd keeps five log files of 64 MB, and allocates a sixth in advance
@@ -145,6 +152,7 @@ class EtcdSystem(SystemWithBuild, api.ManualFailover, api.Switchover):
         election = server_timeout(self._parameters, "election-timeout", unit_s=0.001, default=1000)
         self.timeouts = (election, api.Timeout("the longest random election timeout", 2 * election.seconds))
         self._formed = False
+        self._paddings = 0
 
     def contract(self) -> api.Contract:
         """Return etcd's guarantees: writes are on the disks of a majority, and reads are linearizable."""
@@ -242,6 +250,18 @@ class EtcdSystem(SystemWithBuild, api.ManualFailover, api.Switchover):
         """Make a member rewrite its database file."""
         await self._ask(node, "maintenance/defragment")
         return "confirmed the defragmentation"
+
+    async def fill_log(self, node: str) -> str:
+        """Add large entries that change no key to the log, because etcd rotates its log only after 64 MB."""
+        if self._paddings >= _MOST_PADDINGS:
+            raise api.OperationFailed(f"Acked adds at most {_MOST_PADDINGS} such entries in a run")
+        await self._ask(node, "kv/range", key=_encoded("padding"))  # fails unless the cluster can commit
+        # The transaction has no condition, so its branch `failure` is logged but never executed.
+        put = {"key": _encoded("padding"), "value": _encoded("x" * _PADDING_BYTES)}
+        for _ in range(_PADDINGS_PER_CALL):
+            self._paddings += 1
+            await self._ask(node, "kv/txn", failure=[{"request_put": put}])
+        return "confirmed the entries"
 
     def client(self, node: str) -> EtcdClient:
         return EtcdClient(self.machines[node], port=self.ports["client"], guarded=self._guarded)

@@ -7,8 +7,9 @@ selects the write concern. The servers create all their files themselves and the
 
 import asyncio
 import contextlib
+import random
 import re
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Annotated, Any
 
 import pymongo
@@ -16,6 +17,7 @@ from bson import Timestamp
 from msgspec import Meta
 from pymongo.errors import NotPrimaryError, PyMongoError, ServerSelectionTimeoutError
 from pymongo.read_concern import ReadConcern
+from pymongo.write_concern import WriteConcern
 
 from harness import api
 from harness.api.servers import (
@@ -42,6 +44,10 @@ _FREEZE_S = 20
 _CLOSE_S = 0.1
 _RECONNECT_S = 75.0
 """A secondary waits up to 65 s for the first answer of its source, and may then avoid that source for 10 s."""
+
+_PADDING_DOCUMENTS = 32
+_PADDING_BYTES = 250_000
+"""`compact` skips a file unless it can reclaim at least 1 MB, which the workload's deletes alone never free."""
 
 _PRESETS = {
     "electionTimeoutMillis": 2000,
@@ -117,6 +123,31 @@ class MongoDBClient:
         with self._translating_errors():
             return await self._driver.acked.command("validate", self._lists.name)
 
+    async def toggle_padding(self, members: int) -> None:
+        """Delete the large documents from the collection of the lists, or insert them if there are none.
+
+        An insert follows only when all `members` have confirmed all earlier writes. The padding therefore cannot
+        push an entry out of the oplog that an absent member still needs.
+        """
+        collection = self._lists.with_options(write_concern=WriteConcern(w=members, wtimeout=1000))
+        with self._translating_errors():
+            # The keys of the lists are strings, which no comparison with a number matches.
+            result = await collection.delete_many({"_id": {"$gte": 0}})
+            if not result.deleted_count:
+                incompressible = random.Random(0).randbytes(_PADDING_BYTES)
+                numbers = range(_PADDING_DOCUMENTS)
+                await self._lists.insert_many(
+                    {"_id": number, "padding": incompressible} for number in numbers
+                )
+
+    async def compact(self) -> int:
+        """Compact the collection of the lists on this member. Return the number of bytes that were freed."""
+        with self._translating_errors():
+            answer = await self._driver.acked.command(
+                "compact", self._lists.name, force=True, freeSpaceTargetMB=1
+            )
+        return int(answer["bytesFreed"])
+
     async def _read(self, keys: Sequence[str], level: str) -> list[list[int]]:
         collection = self._lists.with_options(read_concern=ReadConcern(level))
         with self._translating_errors():
@@ -147,12 +178,14 @@ class MongoDBClient:
 class _Options(ReleaseOptions, frozen=True):
     j: Annotated[bool, Meta(description="whether a write waits until the journal is flushed")] = True
     journal_kb: Annotated[int, Meta(ge=100, description="the size of each file of the journal")] = 8192
+    oplog_mb: Annotated[int, Meta(ge=1, description="the size of the oplog")] = 100
 
 
 _THRESHOLDS = api.Thresholds(
-    low={"journal_kb": 100, "parameters": {"syncdelay": 1}},
+    low={"journal_kb": 100, "oplog_mb": 24, "parameters": {"syncdelay": 1}},
     middle={"journal_kb": 100, "parameters": {"syncdelay": 5}},
     high={"parameters": {"syncdelay": 3600}},
+    truncates_log=True,
 )
 _BACKGROUND_WORK: Mapping[api.BackgroundWork, str | api.Counted] = {
     # The checkpoints of a start or a shutdown have other contexts, and do not count.
@@ -170,7 +203,7 @@ class MongoDBSystem(SystemWithBuild, api.Switchover):
     name = "mongodb"
     traits = api.Traits(client_class=MongoDBClient, deletes=True, thresholds=_THRESHOLDS)
     background_work = _BACKGROUND_WORK
-    background_operations = ("checkpoint",)
+    background_operations = ("toggle_padding", "checkpoint", "compact")
     operations: Mapping[str, Collection[api.Effect] | None] = dict.fromkeys(background_operations, ())
     key_bytes = 900
     disk_mb = 1024  # MongoDB builds no index if less than 500 MB are free
@@ -226,7 +259,7 @@ class MongoDBSystem(SystemWithBuild, api.Switchover):
             "--ipv6",
             "--nounixsocket",
             "--quiet",
-            "--oplogSize=100",
+            f"--oplogSize={self._options.oplog_mb}",
             "--wiredTigerCacheSizeGB=0.25",
             f"--wiredTigerEngineConfigString=log=(file_max={self._options.journal_kb}KB,prealloc=false)",
         ]
@@ -294,6 +327,17 @@ class MongoDBSystem(SystemWithBuild, api.Switchover):
         await self._count_removed_journal_files(node)
         return "confirmed the checkpoint"
 
+    async def toggle_padding(self, node: str) -> str:
+        """Make a primary insert or delete 8 MB of documents, which fill the oplog and leave unused space."""
+        async with self._admin_client(node) as client:
+            await client.toggle_padding(len(self.machines))
+        return "confirmed the write"
+
+    async def compact(self, node: str) -> str:
+        """Make a member return the unused space of the collection's file, with the command `compact`."""
+        async with self._admin_client(node) as client:
+            return f"freed {await client.compact()} bytes"
+
     def client(self, node: str) -> MongoDBClient:
         return MongoDBClient(self.machines[node], port=self.ports["server"], w=self._w, j=self._options.j)
 
@@ -340,12 +384,18 @@ class MongoDBSystem(SystemWithBuild, api.Switchover):
                 await self._ask(node, replSetFreeze=seconds)
 
     async def _ask(self, node: str, **command: Any) -> dict[str, Any]:
+        async with self._admin_client(node) as client:
+            return await client.command(**command)
+
+    @contextlib.asynccontextmanager
+    async def _admin_client(self, node: str) -> AsyncIterator[MongoDBClient]:
+        """Lend the node's administrative client for one request, whose time is limited."""
         if node not in self._admin_clients:
             self._admin_clients[node] = self.client(node)
         client = self._admin_clients[node]
         async with asking(node, api.OperationFailed):
             try:
-                return await client.command(**command)
+                yield client
             except asyncio.CancelledError:
                 # The driver may keep a lock, for which all later calls would wait.
                 if self._admin_clients.get(node) is client:

@@ -72,7 +72,10 @@ class _Options(api.Options, frozen=True, kw_only=True):
     settings: Annotated[Mapping[str, _Value], Meta(description="your own settings, with their defaults")] = {}
     thresholds: Annotated[
         Mapping[str, Any],
-        Meta(description="values of your settings below `low`, `middle` and `high`, and `sends_snapshots`"),
+        Meta(
+            description="values of your settings below `low`, `middle` and `high`, and the flags "
+            "`sends_snapshots` and `truncates_log`"
+        ),
     ] = {}
     background_work: Annotated[
         Mapping[str, str],
@@ -94,6 +97,7 @@ class _Thresholds(api.Options, frozen=True):
     middle: Mapping[str, _Value] = {}
     high: Mapping[str, _Value] = {}
     sends_snapshots: bool = False
+    truncates_log: bool = False
 
 
 class _Guarantees(api.Options, frozen=True):

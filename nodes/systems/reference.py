@@ -256,6 +256,13 @@ class ReferenceSystem(
         known_bad_configurations=(
             KnownBadConfiguration("primary-destroyed", Mode.ASYNC),
             KnownBadConfiguration("primary-isolated", Mode.ASYNC),
+            # This scenario is the shortest one that cuts the power.
+            KnownBadConfiguration(
+                "early-power-cut",
+                Mode.SEMI_SYNC,
+                bug="log-never-flushed",
+                defect="a store that acknowledges before it flushes",
+            ),
         ),
         # The log's segments are preallocated, so only a new one meets a full disk.
         thresholds=api.Thresholds(
@@ -263,6 +270,7 @@ class ReferenceSystem(
             middle={"snapshot_kb": 64, "retain_kb": 16, "segment_kb": 16},
             high={"segment_kb": 16},
             sends_snapshots=True,
+            truncates_log=True,
         ),
         probe_settings={"timeout_ms": 10_000},
         reusable_clients=True,

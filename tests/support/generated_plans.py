@@ -2,15 +2,10 @@
 
 from msgspec.structs import replace
 
-from harness.api.steps import Wait, is_precondition, rewrite, walk
+from harness.api.steps import Wait, rewrite, walk
 from harness.scenario import editing
 from harness.scenario.scenario import Scenario
 from harness.scenario.timed_faults import TimedFault
-
-
-def is_storage_plan(scenario: Scenario) -> bool:
-    """Return whether a generated plan comes from the table of storage faults. No other plan has preconditions."""
-    return any(map(is_precondition, scenario.steps))
 
 
 def waits_of(scenario: Scenario) -> list[Wait]:

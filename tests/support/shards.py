@@ -36,7 +36,7 @@ class Runs:
             skipped = planned.scenario.does_not_apply
             if skipped:
                 return {"verdict": Verdict.INCONCLUSIVE, "skipped": skipped, "applies": False}
-            return self.rule(planned)
+            return LOSS if planned.defect else self.rule(planned)
 
         return RuledRuns(result)
 

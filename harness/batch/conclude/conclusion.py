@@ -5,7 +5,7 @@ A command takes these steps in this order, and no step changes what an earlier o
 1. `relate_runs` notes what the runs mean for each other. It changes no run's verdict.
 2. `conclude_test_case` gives each test case its state.
 3. `conclude_batch` groups the findings, and has `verdict.decide` give the verdict.
-4. The command adds its own fields, and `with_headline` then sums up the result in one line.
+4. The command adds its own fields, such as those of `with_answers`. `with_headline` then sums up the result.
 
 Commands build their own fields with `probes`, `measurements` and the `describe_*` functions. Most private
 functions compute one field of the result for `conclude_batch`. Only `save` writes files.
@@ -35,7 +35,7 @@ from harness.api.configuration import Measurement
 from harness.api.fault_scenario import FaultScenario, Group
 from harness.api.machine import UnexpectedExit, describe_unexpected_exits
 from harness.api.run_state import BackgroundTally
-from harness.batch.conclude import known_bad, verdict
+from harness.batch.conclude import combinations, known_bad, tested, trade_offs, verdict
 from harness.batch.conclude.known_findings import KnownFinding, suggest_entry
 from harness.batch.conclude.missing_flushes import link_losses_to_probes
 from harness.batch.record import batch_directory
@@ -100,7 +100,10 @@ def conclude_batch(
 ) -> BatchResult:
     """Return the result without its headline. `damaged` refers to earlier results that the batch needs."""
     record = batch.record
-    gaps = (*_gaps(batch), *gaps)
+    gaps = (*_gaps(batch), *gaps, *known_bad.gaps(batch, test_cases))
+    # A known-bad configuration with a defect affects the result only through its gap.
+    test_cases = [case for case in test_cases if case.group != known_bad.WITH_DEFECT]
+    batch = replace(batch, runs=tuple(run for run in batch.runs if not run.defect))
     damaged = damaged or bool(batch.damaged or batch.failure or record.shard_gaps)
     decision = verdict.decide(_evidence_of(batch, test_cases, gaps=gaps, damaged=damaged))
     runs_made = sum(run.summary.was_made for run in batch.runs)
@@ -116,6 +119,7 @@ def conclude_batch(
     applicable = [run.summary for run in ordinary_runs if run.summary.applies and run.shows_risk]
     crashed_runs = sum(1 for run in batch.runs if _tolerated_crashes(run))
     known_runs = [run for run in batch.runs if state_of([run], record.known) is TestCaseState.KNOWN]
+    coverages = tuple(combinations.coverage_of(ordinary_runs))
     return BatchResult(
         command=record.command,
         verdict=decision.verdict,
@@ -139,9 +143,34 @@ def conclude_batch(
         warnings=(*_expired_entries(record.known), *_warnings(batch.runs)),
         repairs=tuple(_repairs(batch.runs)),
         background_work=_background_work(run.summary for run in ordinary_runs),
+        combinations=coverages,
         confidence=confidence.by_mode(applicable),
-        sections=(*_adjustments(batch, test_cases), *_omitted_final_cuts(batch.runs)),
+        sections=(
+            *combinations.sections(coverages),
+            *_adjustments(batch, test_cases),
+            *_omitted_final_cuts(batch.runs),
+        ),
         directory=str(batch.directory),
+    )
+
+
+def with_answers(result: ResultT, batch: Batch, test_cases: Sequence[TestCaseResult]) -> ResultT:
+    """Add the result and the cost of each mode, what was tested, and the results of the known-bad configurations.
+
+    `test_cases` includes those of the group `WITH_DEFECT`. Its order becomes that of the modes.
+    """
+    positions = {case.name: position for position, case in enumerate(test_cases)}
+    runs = sorted(
+        (run for run in batch.runs if run.test_case in positions and not run.expects_violation),
+        key=lambda run: (positions[run.test_case], run.summary.name),
+    )
+    by_mode = trade_offs.group_by_mode(runs)
+    return replace(
+        result,
+        modes=tuple(trade_offs.results_of_modes(by_mode, batch.record.known)),
+        trade_offs=tuple(trade_offs.compare(by_mode, test_cases)),
+        tested=tuple(tested.count(runs)),
+        known_bad=tuple(known_bad.results(batch, test_cases)),
     )
 
 
@@ -325,6 +354,7 @@ def describe_shortest(shortest: ShrunkScenario, directory: Path, home: str = "")
         complete=shortest.complete,
         repeated=shortest.repeated,
         repeats=shortest.repeats,
+        rounds=shortest.rounds,
         run=str(run) if (directory / run).is_dir() else None,
     )
 
@@ -555,11 +585,10 @@ def _adjustments(batch: Batch, test_cases: Sequence[TestCaseResult]) -> Iterator
         if run.notes
     ]
     if clusters_and_notes:
-        yield Section(
-            "Timeouts", _merge_notes([(cluster, notes.timeouts) for cluster, notes in clusters_and_notes])
-        )
+        timeouts = _merge_notes([(cluster, notes.timeouts) for cluster, notes in clusters_and_notes])
+        yield Section("Timeouts", timeouts, limits_result=True)
         thresholds = _merge_notes([(cluster, notes.thresholds) for cluster, notes in clusters_and_notes])
-        yield Section("Thresholds", thresholds)
+        yield Section("Thresholds", thresholds, limits_result=True)
         setup = _merge_notes([(cluster, notes.setup) for cluster, notes in clusters_and_notes])
         yield Section("How the scenarios were run", setup, detail=True)
 
@@ -577,7 +606,7 @@ def _omitted_final_cuts(runs: Iterable[JournalEntry]) -> Iterator[Section]:
             f"Acked omitted it in {plural(counts[reason], 'run')}, because {reason}."
             for reason in sorted(counts)
         )
-        yield Section("The final power cut", tuple(lines))
+        yield Section("The final power cut", tuple(lines), limits_result=True)
 
 
 def _merge_notes(clusters_and_notes: Sequence[tuple[str, Sequence[str]]]) -> tuple[str, ...]:
@@ -635,7 +664,7 @@ def _repairs(runs: Iterable[JournalEntry]) -> Iterator[str]:
             names_by_repair[what].append(run.test_case)
     for what, names in names_by_repair.items():
         where = overview.first_names(list(dict.fromkeys(names)))
-        yield f"The adapter repaired a node in {plural(len(names), 'run')} ({where}): {what}"
+        yield f"Acked repaired a node in {plural(len(names), 'run')} ({where}): {what}"
 
 
 def save(result: BatchResult) -> str | None:

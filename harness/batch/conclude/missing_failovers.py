@@ -34,4 +34,4 @@ def find(runs: Sequence[RunSummary], removing: Collection[str], hints: Mapping[s
 def section(reasons: Iterable[tuple[str, str]]) -> Section:
     """Return the section of the report, given pairs of a mode and a reason."""
     lines = tuple(f"{mode}: no failover was tested; {why}" for mode, why in reasons)
-    return Section("Modes without a failover", lines)
+    return Section("Modes without a failover", lines, limits_result=True)

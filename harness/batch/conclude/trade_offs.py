@@ -1,48 +1,102 @@
-"""Compares what the replication modes guarantee and cost, from the test cases of a matrix.
+"""Compares the replication modes of a batch: whether each kept its guarantee, what it costs, and what it lost.
 
-Each value comes from one test case. The scenario `latency` supplies the times, because the latencies in the other
-scenarios depend more on the load of the host than on the mode. The lost writes come from `primary-destroyed` and
-`flush-pending`, without those that only the final power cut lost.
+The scenario `latency` supplies the latencies, because those of the other scenarios depend more on the load of the
+host than on the mode. Two values of lost writes come from `primary-destroyed` and `flush-pending`, without those
+that only the final power cut lost. The worst loss may come from any scenario.
 """
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 
-from harness.record.batch_result import MeasuredValue, TestCaseResult, TestCaseState, TradeOff
+from harness.batch.conclude.known_findings import KnownFinding
+from harness.batch.record.records import JournalEntry, state_of
+from harness.record.batch_result import MeasuredValue, ModeResult, TestCaseResult, TestCaseState, TradeOff
 from harness.report.summary_text import milliseconds
 from harness.scenario.builtin import latency
-from harness.scenario.builtin.fault_scenarios import FLUSH_PENDING, PRIMARY_DESTROYED
+from harness.scenario.builtin.fault_scenarios import FLUSH_PENDING, MEASUREMENTS, PRIMARY_DESTROYED
 from harness.text import plural
 from harness.verdict import Verdict
 
 FEWEST_WRITES = 5
 """The minimum number of attempted writes for which a median latency is reported."""
 
-
-def compare(test_cases: Sequence[TestCaseResult]) -> Iterator[TradeOff]:
-    """Yield the trade-off of each column of the matrix whose guarantee is known."""
-    columns = defaultdict[str, dict[str, TestCaseResult]](dict)
-    for test_case in test_cases:
-        if test_case.row:
-            columns[test_case.column][test_case.row] = test_case
-    for mode, by_scenario in columns.items():
-        if guarantee := _guarantee(by_scenario):
-            timed = by_scenario.get(latency.LATENCY)
-            yield TradeOff(
-                mode=mode,
-                guarantee=guarantee,
-                round_trip_ms=latency.ROUND_TRIP_MS,
-                latency=_latency(timed, latency.HEALTHY),
-                with_slow_replica=_latency(timed, latency.SLOW),
-                with_dead_replica=_latency(timed, latency.DEAD),
-                lost_with_primary=_loss(by_scenario.get(PRIMARY_DESTROYED)),
-                lost_with_power=_loss(by_scenario.get(FLUSH_PENDING)),
-            )
+RunsByMode = Mapping[str, Sequence[JournalEntry]]
 
 
-def _guarantee(by_scenario: Mapping[str, TestCaseResult]) -> str:
-    runs = (test_case.example for test_case in by_scenario.values())
-    return next((run.required_copies for run in runs if run and run.required_copies), "")
+def group_by_mode(runs: Sequence[JournalEntry]) -> RunsByMode:
+    """Group runs under names such as "sync". If there are several systems or backends, the names include them."""
+    clusters = [run for run in runs if not run.protocol]
+    has_several_systems = len({_system(run) for run in clusters} - {""}) > 1
+    has_several_backends = len({run.summary.backend for run in clusters}) > 1
+    by_mode = defaultdict(list)
+    for run in runs:
+        name = run.summary.mode
+        if has_several_systems and _system(run):
+            name = f"{_system(run)} {name}"
+        if has_several_backends:
+            name += f" on {run.summary.backend}"
+        by_mode[name].append(run)
+    return by_mode
+
+
+def results_of_modes(by_mode: RunsByMode, known: Sequence[KnownFinding]) -> Iterator[ModeResult]:
+    """Yield the result of each mode of which a run was made."""
+    for mode, runs in by_mode.items():
+        if made := [run for run in runs if state_of([run], known).ran]:
+            lost = sum(run.summary.lost or 0 for run in runs)
+            has_clusters = not all(run.protocol for run in runs)
+            had_faults = any(not run.protocol and _fault_scenario(run) not in MEASUREMENTS for run in made)
+            only_measured = has_clusters and not had_faults
+            yield ModeResult(mode=mode, state=state_of(made, known), lost=lost, only_measured=only_measured)
+
+
+def compare(by_mode: RunsByMode, test_cases: Sequence[TestCaseResult]) -> Iterator[TradeOff]:
+    """Yield the trade-off of each mode of which a run was checked.
+
+    If a mode ran in the matrix, its other scenarios are ignored, because they may have other settings.
+    """
+    by_name = {case.name: case for case in test_cases}
+    for mode, all_runs in by_mode.items():
+        runs = [run for run in all_runs if not run.protocol]
+        runs = [run for run in runs if _fault_scenario(run)] or runs
+        if not any(run.summary.acknowledged for run in runs):
+            continue
+        by_scenario = {_fault_scenario(run): by_name[run.test_case] for run in runs}
+        timed = by_scenario.get(latency.LATENCY)
+        with_faults = [run for run in runs if _fault_scenario(run) not in MEASUREMENTS]
+        yield TradeOff(
+            mode=mode,
+            guarantee=_guarantee(runs),
+            round_trip_ms=latency.ROUND_TRIP_MS,
+            latency=_latency(timed, latency.HEALTHY),
+            with_slow_replica=_latency(timed, latency.SLOW),
+            with_dead_replica=_latency(timed, latency.DEAD),
+            lost_with_primary=_loss(by_scenario.get(PRIMARY_DESTROYED), runs),
+            lost_with_power=_loss(by_scenario.get(FLUSH_PENDING), runs),
+            worst_loss=_worst_loss(runs, by_name) if with_faults else None,
+            rto=_rto(with_faults),
+        )
+
+
+def _system(run: JournalEntry) -> str:
+    return run.planned_as.system if run.planned_as else run.summary.system
+
+
+def _fault_scenario(run: JournalEntry) -> str | None:
+    """Return the name of the run's scenario if it belongs to the matrix."""
+    return run.planned_as.scenario if run.planned_as and run.planned_as.in_matrix else run.summary.fault
+
+
+def _scenario(run: JournalEntry) -> str:
+    return (
+        run.planned_as.scenario if run.planned_as else run.summary.fault or run.summary.title or run.test_case
+    )
+
+
+def _guarantee(runs: Sequence[JournalEntry]) -> str:
+    """Return the guarantee of the first run. Outside the matrix, all runs must have the same one."""
+    first, *others = dict.fromkeys(run.summary.required_copies for run in runs if run.summary.acknowledged)
+    return first if _fault_scenario(runs[0]) or not others else ""
 
 
 def _latency(test_case: TestCaseResult | None, step: str) -> MeasuredValue | None:
@@ -72,8 +126,8 @@ def _latency(test_case: TestCaseResult | None, step: str) -> MeasuredValue | Non
     return MeasuredValue(text=text, detail=detail, number=median_s, test_case=test_case.name)
 
 
-def _loss(test_case: TestCaseResult | None) -> MeasuredValue | None:
-    """Return the lost writes of all runs. Only a test case that passed can show that nothing was lost."""
+def _loss(test_case: TestCaseResult | None, runs: Sequence[JournalEntry]) -> MeasuredValue | None:
+    """Return the lost writes of all its runs. Only a test case that passed can show that nothing was lost."""
     if test_case is None:
         return None
     totals = test_case.totals
@@ -81,12 +135,64 @@ def _loss(test_case: TestCaseResult | None) -> MeasuredValue | None:
     lost = totals.lost - totals.lost_in_final_cut
     if not (lost or lost_nothing):
         return _without_result(test_case)
+    rpos = (run.summary.rpo_in_steps for run in runs if run.test_case == test_case.name)
     return MeasuredValue(
         text=f"{lost:,} lost" if lost else "none lost",
         detail=f"of {totals.looked_for:,} writes",
         number=lost,
+        rpo=max((rpo for rpo in rpos if rpo and rpo.operations), key=lambda rpo: rpo.seconds, default=None),
         test_case=test_case.name,
     )
+
+
+def _worst_loss(runs: Sequence[JournalEntry], test_cases: Mapping[str, TestCaseResult]) -> MeasuredValue:
+    """Return the loss with the highest RPO. Without a loss, only the test cases that passed count."""
+    if losing := [run for run in runs if run.summary.lost]:
+        worst = max(losing, key=lambda run: run.summary.rpo.seconds if run.summary.rpo else 0.0)
+        return MeasuredValue(
+            text=f"{worst.summary.lost:,} lost",
+            detail=f"in {_scenario(worst)}",
+            number=worst.summary.lost,
+            rpo=worst.summary.rpo,
+            test_case=worst.test_case,
+        )
+    passed = {
+        _scenario(run)
+        for run in runs
+        if run.summary.looked_for and test_cases[run.test_case].state.verdict is Verdict.PASSED
+    }
+    if count := len(passed - MEASUREMENTS):
+        return MeasuredValue(
+            text="none lost", detail=f"in {plural(count, 'scenario')}", number=0, test_case=""
+        )
+    return MeasuredValue(text="not measured", detail="no scenario passed", test_case="")
+
+
+def _rto(runs: Sequence[JournalEntry]) -> MeasuredValue | None:
+    """Return the longest outage of `primary-destroyed`, or else of the runs with a failover, or else of any run.
+
+    In many other scenarios, writes stop for as long as Acked chooses to keep the fault.
+    """
+    checked = [run for run in runs if run.summary.verdict in (Verdict.PASSED, Verdict.FAILED)]
+    destroyed = [run for run in checked if _fault_scenario(run) == PRIMARY_DESTROYED]
+    candidates = destroyed or [run for run in checked if run.summary.failovers] or checked
+    if not candidates:
+        return None
+    run = max(candidates, key=_longest_outage)
+    never_ended, length_s = _longest_outage(run)
+    text = f"{length_s:.1f} s" if length_s else "no outage"
+    return MeasuredValue(
+        text=f"over {text}" if never_ended else text,
+        detail="" if destroyed else f"in {_scenario(run)}",
+        number=None if never_ended else length_s,
+        test_case=run.test_case,
+    )
+
+
+def _longest_outage(run: JournalEntry) -> tuple[bool, float]:
+    """Return whether an outage never ended, and the length of that outage or else the RTO, in seconds."""
+    unended_s = [outage.seconds for outage in run.summary.outages if not outage.ended]
+    return bool(unended_s), max(unended_s, default=run.summary.rto or 0.0)
 
 
 def _without_result(test_case: TestCaseResult) -> MeasuredValue:

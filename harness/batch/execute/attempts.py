@@ -22,7 +22,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from harness import files
+from harness import features, files
 from harness.analysis import problems
 from harness.api.protocol import ProtocolState
 from harness.batch.execute import fork_server, simulation, workers
@@ -233,6 +233,7 @@ def entry_of(planned: PlannedRun, summary: RunSummary, directory: Path, seconds:
         seconds=round(seconds, 3),
         generated=planned.purpose is Purpose.FUZZING,
         protocol=planned.protocol is not None,
+        features=tuple(features.switched_on(planned.scenario)),
         **planned.labels(),
         summary=replace(
             problems.with_starvation(summary, directory),

@@ -3,6 +3,9 @@
 A *finding* is a violation, identified by a *key* that names its root cause. If a simulation can reproduce the
 finding, the shrinker removes both faults and client operations from the scenario. On real machines, the shrinker
 can only remove faults and shorten the run.
+
+A scenario with rounds is instead reduced to the round with the first evidence, and to as few of its predecessors
+as necessary. A round stays whole, because without some of its steps it could exceed the guarantee.
 """
 
 import asyncio
@@ -15,14 +18,15 @@ from typing import Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
+from harness.api.steps import rounds_in
 from harness.batch.execute import shrinker
 from harness.batch.execute.attempts import Attempts
 from harness.batch.plan.suite import PlannedRun, Purpose, RecordingPolicy
 from harness.batch.record import batch_directory, retention
-from harness.batch.record.records import Batch, JournalEntry, ShrunkScenario, failed_causes
+from harness.batch.record.records import Batch, JournalEntry, ShrunkScenario, failed_causes, known_finding_for
 from harness.files import Manifest, Scratch
 from harness.record.result import RootCause
-from harness.scenario import assembly, scenario_file
+from harness.scenario import assembly, editing, scenario_file
 from harness.scenario.scenario import SIMULATOR, Scenario
 from harness.text import plural
 
@@ -34,6 +38,12 @@ REAL_TRIES = 20
 """The maximum number of tries that the shrinker may use on real machines."""
 REPEATS = 5
 """How many times a shrunk scenario is run on real machines, to measure how often it reproduces the finding."""
+
+ROUND_TRIES = (1, 1, 1, 1, 2, 2, 2, 4, 8)
+"""The number of rounds in each try. A violation may need lucky timing, so the shortest scenarios get several."""
+
+_SLOWER = 3
+"""Half of the tries divide the rate by this, so that a node more often returns before the next checkpoint."""
 
 PROGRESS_EVERY_S = 10.0
 """Progress is shown after this long, even if no fault was dropped."""
@@ -52,6 +62,8 @@ class ShrinkRequest(Struct, frozen=True, kw_only=True):
     scenario: Scenario
     suspects: tuple[int, ...] = ()
     """The ids of the injections that the finding's explanation names."""
+    last_round: int = 0
+    """For a scenario with rounds, the one with the first evidence, or else the last one that began."""
 
     def save(self, scenario: Scenario, **more: int | bool) -> None:
         """Save a scenario as the shortest so far. `more` sets other fields of the saved `ShrunkScenario`."""
@@ -74,15 +86,25 @@ class ShrinkRequest(Struct, frozen=True, kw_only=True):
         # The system's temporary directory may be too small for the nodes' disks.
         with Scratch(self.batch) as scratch:
             trials = _Trials(self, executor, scratch, time.monotonic() + limit_s, room=room, note=note)
-            if not await trials.shrink_in_simulation() and not assembly.is_simulator(self.scenario.backend):
+            if self.last_round:
+                await trials.reduce_to_rounds()
+            elif not await trials.shrink_in_simulation() and not assembly.is_simulator(self.scenario.backend):
                 await trials.shrink_with_real_runs()
 
 
 class ShrinkQueue:
-    """The findings that await shrinking. The argument `shrunk` lists the (system, key) pairs to skip."""
+    """The findings that await shrinking. The argument `shrunk` lists the (system, key) pairs to skip.
 
-    def __init__(self, batch: Batch, shrunk: Collection[tuple[str, str]]) -> None:
+    With `only_rounds`, the only finding to be queued is the most severe one of each run with several rounds,
+    among those that the user has not accepted.
+    """
+
+    def __init__(
+        self, batch: Batch, shrunk: Collection[tuple[str, str]], *, only_rounds: bool = False
+    ) -> None:
+        self._only_rounds = only_rounds
         self._directory = batch.directory
+        self._known = batch.record.known
         self._seen = {*shrunk, *((saved.system, saved.key) for saved in batch.shortest if saved.complete)}
         self.requests: list[ShrinkRequest] = []
 
@@ -96,6 +118,8 @@ class ShrinkQueue:
     def add(self, planned: PlannedRun, entry: JournalEntry) -> None:
         """Save the run's scenario for each new finding, and queue that finding."""
         subject = planned.subject or planned.scenario.system
+        causes = failed_causes(entry.summary)
+        unaccepted = [cause for cause in causes if not known_finding_for(entry, cause.key, self._known)]
         for cause in self.new_causes(planned, entry):
             self._seen.add((subject, cause.key))
             request = ShrinkRequest(
@@ -105,9 +129,12 @@ class ShrinkQueue:
                 key=cause.key,
                 scenario=planned.scenario,
                 suspects=cause.injections,
+                last_round=cause.round or max((round_.number for round_ in entry.summary.rounds), default=0),
             )
             request.save(request.scenario)
-            self.requests.append(request)
+            has_several_rounds = request.last_round and len(rounds_in(planned.scenario.steps)) > 1
+            if not self._only_rounds or (has_several_rounds and cause in unaccepted[:1]):
+                self.requests.append(request)
 
 
 class _Trials:
@@ -136,6 +163,26 @@ class _Trials:
         self._run_s = 0.0
         self._cut_short = False
         self._sample_directory = request.batch / batch_directory.shortest_run(request.test_case, request.key)
+
+    async def reduce_to_rounds(self) -> None:
+        """Save the shortest sequence of rounds that ends with `last_round` and shows the finding again, if any."""
+        request = self._request
+        counts = [count for count in ROUND_TRIES if count < request.last_round] or [1] * ROUND_TRIES.count(1)
+        for number, count in enumerate((*counts, request.last_round)):
+            first = request.last_round - count + 1
+            candidate = editing.with_rounds(request.scenario, first, request.last_round)
+            # A simulation would repeat itself with the same seed. With all rounds, that is what is wanted.
+            if number < len(counts):
+                rate = candidate.rate / _SLOWER if number % 2 else candidate.rate
+                candidate = replace(candidate, seed=candidate.seed ^ number, rate=rate)
+            self._note(
+                f"shrinking {request.key}: trying {plural(count, 'round')} up to round {request.last_round}"
+            )
+            reproduced = await self._reproduces(candidate, keep=True)
+            if reproduced:
+                request.save(candidate, complete=True, rounds=count)
+            if reproduced is not False:
+                return
 
     async def shrink_in_simulation(self) -> bool:
         """Try to reproduce the finding in simulation and shrink it there. Return whether it was reproduced."""
@@ -232,7 +279,9 @@ class _Trials:
             entry = await self._executor.make(planned, directory, left_s)
         self._run_s = entry.seconds
         for cause in failed_causes(entry.summary):
-            if cause.key == self._request.key:
+            # Without the later rounds, which repaired a part of the damage, it may show as another violation.
+            is_other_symptom = self._request.last_round and not cause.resembles
+            if cause.key == self._request.key or is_other_symptom:
                 return cause
         if keep:
             retention.discard(Manifest(self._request.batch), self._sample_directory)

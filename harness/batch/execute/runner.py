@@ -69,6 +69,8 @@ class RunnerSettings(Struct, frozen=True, kw_only=True):
     """The fraction of the budget that shrinking may use."""
     shrunk: Collection[tuple[str, str]] = ()
     """The system and the key of each finding that does not need to be shrunk."""
+    shrinks_only_rounds: bool = False
+    """Whether only the scenarios that have rounds are shrunk."""
     pruner: Pruner | None = None
     """Deletes old runs. If it is None, nothing is pruned."""
     fail_fast: bool = False
@@ -101,7 +103,7 @@ class Runner:
         self._journal = Journal(before, record, self._budget)
         self._retries = Retries(executor, self._budget, watcher.note)
         self._setup_errors = SetupErrors()
-        self._findings = ShrinkQueue(before, settings.shrunk)
+        self._findings = ShrinkQueue(before, settings.shrunk, only_rounds=settings.shrinks_only_rounds)
         self._recorded_keys: set[tuple[str, str]] = set()
         """The test case and the key of each problem and tolerated crash for which a run's files were saved."""
         self._failing: set[str] = set()

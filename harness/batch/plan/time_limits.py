@@ -1,8 +1,10 @@
 """Computes how long a run takes, and after which time it counts as hung."""
 
+from functools import partial
+
 from harness import features
 from harness.api.server_failures import START_FACTOR
-from harness.api.steps import MOST_REPETITIONS, Block, Repeat, longest_s, walk
+from harness.api.steps import MOST_REPETITIONS, Block, Repeat, longest_s, rounds_in, walk
 from harness.run.start.readiness import CATCH_UP_S
 from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
@@ -23,12 +25,14 @@ _ACTION_S = 2.0
 
 def least_s(scenario: Scenario) -> float:
     """Return the minimum real time that a run takes."""
-    return 1.0 if assembly.is_simulator(scenario.backend) else scenario.workload_s
+    return 1.0 if assembly.is_simulator(scenario.backend) else scenario.workload_s + scenario.combinations_s
 
 
 def planned_s(scenario: Scenario) -> float:
     """Return for how long the scenario plans to inject faults, if each repeated step uses all of its time."""
-    return scenario.workload_s + features.overtime_s(scenario) + _repeats_s(scenario)
+    return (
+        scenario.workload_s + scenario.combinations_s + features.overtime_s(scenario) + _repeats_s(scenario)
+    )
 
 
 def expected_s(scenario: Scenario) -> float:
@@ -37,6 +41,7 @@ def expected_s(scenario: Scenario) -> float:
         return 0.0
     repeats_s = _USUAL_SHARE_OF_REPEATS * _repeats_s(scenario)
     total_s = _START_AND_END_S + scenario.workload_s + features.overtime_s(scenario) + repeats_s
+    total_s += scenario.combinations_s
     if features.recoveries(scenario):
         total_s += _START_AND_END_S
     return total_s / _SIMULATION_SPEEDUP if assembly.is_simulator(scenario.backend) else total_s
@@ -49,9 +54,11 @@ def limit_s(scenario: Scenario, *, budget_s: float | None = None) -> float:
     the workload share a quarter of that budget instead, so that a hung run leaves time for the other test cases.
     """
     patience_s = assembly.patience_s(scenario)
-    steps_s = longest_s(
-        Block(scenario.steps), wait_s=scenario.recovery_s + patience_s, action_s=_ACTION_S + patience_s
-    )
+    step_s = partial(longest_s, wait_s=scenario.recovery_s + patience_s, action_s=_ACTION_S + patience_s)
+    steps_s = step_s(Block(scenario.steps))
+    if scenario.combinations_s:  # only one round can last beyond this limit
+        rounds_s = [step_s(step) for step in rounds_in(scenario.steps)]
+        steps_s -= max(0.0, sum(rounds_s) - scenario.combinations_s - max(rounds_s, default=0.0))
     extension_s = max(0.0, steps_s - scenario.workload_s) + features.overtime_s(scenario)
     if budget_s is None:
         return scenario.workload_s + extension_s + _timeouts_s(scenario)

@@ -30,6 +30,7 @@ from harness.record.batch_result import TestCaseState
 from harness.record.result import RootCause
 from harness.record.summary import RunSummary
 from harness.scenario.builtin.adjustments import Notes
+from harness.scenario.builtin.combinations.covering import TableSize
 from harness.verdict import Verdict, merge
 
 NIGHTLY = "nightly"
@@ -74,9 +75,13 @@ class RunLabels(Struct, frozen=True, kw_only=True, omit_defaults=True):
     notes: Notes | None = None
     """For a test case of the matrix, what Acked has adjusted."""
     known_bad_for: str = ""
-    """If the run is expected to lose writes, the name of the fault scenario in which its mode is unsafe."""
+    """If the run is expected to lose writes, the fault scenario in which its configuration is unsafe."""
+    defect: str = ""
+    """If that configuration has a planted bug, its description. The run then belongs to no mode."""
     optional: bool = False
     """True if the user did not name the scenario. If the backend can never run it, the batch can still pass."""
+    table: TableSize | None = None
+    """For the scenario `combinations`, what its rounds could cover."""
 
     def labels(self) -> dict[str, Any]:
         """Return the fields of this class, as keyword arguments for another subclass."""
@@ -99,6 +104,8 @@ class JournalEntry(RunLabels, frozen=True, kw_only=True, omit_defaults=True):
     """True if the fuzzer generated the scenario."""
     protocol: bool = False
     """True if the run was a search by the system's protocol simulator."""
+    features: tuple[str, ...] = ()
+    """The names of the optional features that the scenario switched on."""
     reached: tuple[str, ...] = ()
     """The states of fuzzed servers that this run was the first to reach."""
     unreached_states: tuple[ProtocolState, ...] = ()
@@ -207,6 +214,8 @@ class ShrunkScenario(Struct, frozen=True, kw_only=True):
     complete: bool
     repeated: int = 0
     repeats: int = 0
+    rounds: int = 0
+    """The number of rounds, if the scenario was reduced to some of its rounds."""
 
     @property
     def size(self) -> tuple[float, ...]:

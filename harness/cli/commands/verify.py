@@ -151,6 +151,7 @@ def command(
         plan,
         quick=bool(quick),
         time_limit_s=time_limit_s or plan.time_limit_s,
+        with_known_bad=not has_selection,
         with_protocol=not (has_selection or quick),
         any_size=click.get_current_context().get_parameter_source("nodes") is ParameterSource.DEFAULT,
         shrink=batch.shrink is not False,
@@ -200,8 +201,8 @@ def _execute(
         masked_outline = Mask(*suite.scenarios).record(suite.outline())
         bundle = batches.bundle_of(shard, suite, batch, seed=seed, identity=identity, outline=masked_outline)
         suite.keep_only(shard.choose({run.name: run.expected_s for run in suite.runs}))
-    ruled_out = {run.name for run in suite.runs if run.fault and run.is_ruled_out}
-    run_count = len(suite.runs) - len(ruled_out)
+    uncounted = {run.name for run in suite.runs if run.defect or (run.fault and run.is_ruled_out)}
+    run_count = len(suite.runs) - len(uncounted)
     defaults = SuiteDefaults(
         "verify",
         seed,
@@ -209,7 +210,7 @@ def _execute(
         runs=run_count,
         outline=opening_lines,
         matrix={run.test_case: (run.row, run.column) for run in suite.runs if run.row},
-        ruled_out=ruled_out,
+        uncounted=uncounted,
         bundle=bundle,
     )
     return batches.execute(suite, batch, defaults)

@@ -112,8 +112,9 @@ class Advice(VerifyPart):
             return
         one_per_test_case = {run.test_case: run for run in fixable_runs}.values()
         for run in runs:
-            # A scenario file, and a share of a search for crash points, cannot be planned again.
-            if run in one_per_test_case and (not run.fault or run.scenario.crash_point_share):
+            # A scenario file, and one of several runs of a test case, cannot be planned again.
+            is_share = run.scenario.crash_point_share or run.scenario.combinations_s
+            if run in one_per_test_case and (not run.fault or is_share):
                 yield _plan_trial(run, apply_fix(run.scenario, fix))
             elif run in one_per_test_case or run.fault == PROBE:
                 # The duration of a fault depends on the server's timeouts, and a fix may remove a timeout. Keep

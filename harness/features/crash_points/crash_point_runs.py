@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from harness.api.capabilities import CrashPoint
 from harness.batch.record.records import JournalEntry, by_test_case
 from harness.features.crash_points.coverage import count_moments, of_crash_points
-from harness.record.batch_result import Section, TestCaseResult
+from harness.record.batch_result import Section, TestCaseResult, Tested
 from harness.record.summary import RunSummary
 from harness.scenario import assembly
 from harness.scenario.builtin.fault_scenarios import CRASH_POINTS
@@ -72,6 +72,15 @@ class Shares(VerifyPart):
         return replace(draft, result=result, phrases=(*draft.phrases, *phrases))
 
 
+def count_tested(row: Tested, runs: Sequence[JournalEntry]) -> Tested:
+    """Count the recurring moments at which the power was cut. Each test case has its own moments."""
+    tested, recurring = Coverage(by_test_case(runs)).count_recurring()
+    if not recurring:
+        return row
+    meaning = f"{row.meaning} Acked found {recurring:,} such instants that occur repeatedly."
+    return replace(row, meaning=meaning, count=tested, total=recurring)
+
+
 def _divide_into_shares(run: VerifyRun, *, keep_limit: bool) -> list[VerifyRun]:
     """Return a run for each share. A run that cannot search for crash points is returned undivided.
 
@@ -106,12 +115,15 @@ class Coverage:
         }
         self._combined_points = {name: _combine(summaries) for name, summaries in self._runs.items()}
 
-    def phrases(self) -> Iterator[str]:
-        """Yield a phrase for the headline of the batch, if any point has recurred."""
-        recurring_points = (
+    def count_recurring(self) -> tuple[int, int]:
+        """Return how many recurring moments were tested, and how many there are."""
+        return count_moments(
             point for points in self._combined_points.values() for point in points if point.recurs
         )
-        tested, recurring = count_moments(recurring_points)
+
+    def phrases(self) -> Iterator[str]:
+        """Yield a phrase for the headline of the batch, if any point has recurred."""
+        tested, recurring = self.count_recurring()
         if recurring:
             yield f"{CRASH_POINTS} tested {tested} of {recurring} recurring moments"
 
@@ -127,7 +139,7 @@ class Coverage:
     def sections(self) -> tuple[Section, ...]:
         """Return a summary of each test case, and a table of the recurring moments that were not tested.
 
-        If there are several test cases, their summaries are details, and one line gives their total.
+        The summaries of several test cases are details.
         """
         lines = []
         rows: list[tuple[str, ...]] = []
@@ -139,10 +151,7 @@ class Coverage:
             lines.append(line)
         columns = ("test case", "moment", "file", "role", "reason")
         untested = Section("Recurring moments that were not tested", columns=columns, rows=tuple(rows))
-        if len(lines) <= 1:
-            return Section("Crash points", tuple(lines)), untested
-        total = Section("Crash points", tuple(f"Over all modes, {phrase}." for phrase in self.phrases()))
-        return total, Section("Crash points of each mode", tuple(lines), detail=True), untested
+        return Section("Crash points", tuple(lines), detail=len(lines) > 1), untested
 
     def _coverage_text(self, name: str) -> str:
         return of_crash_points(self._combined_points[name]).text

@@ -7,11 +7,11 @@ that coincide with each other or with the expiry of a timeout. There are also th
 - A *lease race* tries to elect a second primary while the first still holds its lease. During a pause in the
   workload, one replica is partitioned from the primary only. It misses no writes and can still win an election.
   A third node then restarts. If that node forgets that it granted the primary's lease, it votes for the replica.
-- For a real database, a plan may begin by isolating the primary, which is the likeliest way to lose writes.
+- For a deployment, a plan may begin by isolating the primary, which is the likeliest way to lose writes.
 - A *chain* is a sequence of faults that wait for events, such as an election.
 
 In the simulator, `Planner.enrich` then adds faults for situations that these plans rarely produce. Real servers
-with majority elections get the plans of the module `rounds` instead.
+get the plans of the module `table_plans` instead, unless their guarantees are unknown.
 
 A plan that never waits is saved in the short form. `Planner.as_steps` translates any other plan into steps.
 
@@ -58,7 +58,7 @@ GAP_S = 2.5
 """The approximate maximum time between two faults whose timing is unrelated."""
 
 ISOLATION = 0.4
-"""The fraction of plans for a real database that begin by isolating the primary."""
+"""The fraction of plans for a deployment that begin by isolating the primary."""
 
 CHAINED = 0.4
 """The fraction of plans that consist of chains, among those with no lease race or initial isolation."""

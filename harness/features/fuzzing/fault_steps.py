@@ -83,8 +83,6 @@ class Timing(Struct, frozen=True, kw_only=True):
     """Whether failover is manual, so that the plan must include promotions."""
     careful: bool = False
     """Whether a manual failover first crashes the primary and always promotes the most advanced replica."""
-    majorities: bool = False
-    """Whether any majority of the nodes can elect a primary and acknowledge writes."""
     degrades: bool = False
     """Whether the primary stops waiting for replicas that do not answer."""
     triggers: tuple[str, ...] = ()

@@ -4,9 +4,10 @@
 
 1. It chooses the mode, the kinds of fault, and the *setup*, which is the nodes, the settings and the workload.
 2. It builds the system to find its `Timing`: its timeouts, and how it replaces a primary. The run and the plan are
-   stretched by `Timing.scale` if the timeouts are long, unless the plan consists of rounds.
-3. It generates the fault plan. Real servers with majority elections normally get one from `Rounds`, and other
-   systems get one from `Planner`. On any real server, some plans come from `storage_plans` instead.
+   stretched by `Timing.scale` if the timeouts are long.
+3. It generates the fault plan. Real servers get rounds from `table_plans`. A simulation gets its plan from
+   `Planner`, and so does a user's deployment, because the table's rules need guarantees that a deployment does not
+   declare.
 
 The fields that the user has set override generated ones, so `FuzzTarget.applied_to` is called again after each
 change. All stages share one random stream, so adding or reordering a draw changes what a seed generates.
@@ -23,29 +24,26 @@ from harness import plugins
 from harness.api.builtin_interfaces import Simulated
 from harness.api.capabilities import TracesFiles
 from harness.api.contract import Failover, Mode
-from harness.api.fault_scenario import sleep
 from harness.api.injection import Effect
 from harness.api.interfaces import ColdStandby, ManualFailover, NodeEvents
-from harness.api.planning import ONE, Setup, SetupConstraints
+from harness.api.planning import Setup, SetupConstraints
 from harness.api.runbook import POWER_CUT
-from harness.api.steps import Background, Block, Inject, Sleep, Step, least_s, rewrite
+from harness.api.steps import Background, Block, Inject, Sleep, Step, rewrite
 from harness.api.system import System
 from harness.errors import SettingError, UsageError
+from harness.features.fuzzing import table_plans
 from harness.features.fuzzing.fault_plans import Planner
 from harness.features.fuzzing.fault_steps import (
     FAILOVER_S,
     FaultGenerator,
     Timing,
     careful_promotion,
-    crashing,
     effects,
     ends_at_s,
     needs,
     possible,
     usual,
 )
-from harness.features.fuzzing.rounds import Rounds
-from harness.features.fuzzing.storage_plans import with_storage_faults
 from harness.randomness import Draws, derive
 from harness.scenario import assembly, editing, scenario_file
 from harness.scenario.assembly import in_fuzzing
@@ -66,18 +64,6 @@ REAL_LOADS = ((2.0, 8, 0.0), (3.0, 16, 0.0), (3.0, 16, 0.0), (4.0, 8, 0.7), (8.0
 """The choices of `pace`, `clients` and `quiet_s` for real servers. They take snapshots only after many writes."""
 REAL_TIMEOUTS_S = (0.3, 1.0, 1.0)
 """The choices of `operation_timeout_s`. Impatient clients send more writes to a primary that is isolated."""
-
-ROUNDS_SHARE = 0.8
-"""A plan of rounds fills only this share of the span, because its waits extend the run."""
-
-BRIEF_PLANS = 0.3
-"""The fraction of plans of rounds that are brief, which means that each fault barely outlasts an election."""
-BRIEF_PACE = 4.0
-BRIEF_CLIENTS = 24
-"""The number of clients in a brief plan. Each has at most one request in progress when the primary fails."""
-
-STORAGE_PLANS = 0.2
-"""The fraction of plans for real servers that are drawn from the table of storage faults and situations."""
 
 KEEP_CLIENTS = 0.4
 """The fraction of scenarios that reuse a client, if possible, after one of its operations ends as `info`."""
@@ -171,20 +157,14 @@ def scenario(seed: int, fuzz_target: FuzzTarget) -> Scenario:
     span_s = round(fuzz_target.span_s * timing.scale * (LONG_FACTOR if long else 1), 3)
     generated = replace(generated, time_limit_s=span_s, final_power_cut=wants_final_cut and timing.final_cut)
     generated = fuzz_target.applied_to(generated)
-    if not simulated and (with_table := _from_storage_table(seed, generated, timing, fuzz_target)):
-        return with_table
-    if timing.majorities and not simulated:
-        with_rounds = _with_rounds(draws, generated, timing, fuzz_target)
-        if with_rounds:
-            return with_rounds
+    if not simulated and assembly.knows_mode(fuzz_target.system):
+        return _from_table(draws, generated, timing, fuzz_target)
     # A real run is costly to start, so its plan fills it. Many careless promotions would make it inconclusive.
     long = long or (timing.careful and not simulated)
     planner = Planner(_generator(draws, generated, timing, fuzz_target, kinds))
     faults = planner.plan(long=long)
     if faults and simulated and not fuzz_target.faults:
         faults = Planner(_generator(draws, generated, timing, fuzz_target)).enrich(faults)
-    if timing.careful and not simulated and not fuzz_target.faults:
-        faults = _erase_at_most_one_disk(faults, generated, timing)
     if faults and (simulated or planner.has_waits):
         # End the run soon after its last fault, because the remaining time would test little.
         last_s = fuzz_target.last_s * timing.scale
@@ -221,75 +201,16 @@ def _without_roles(scenario: Scenario) -> Scenario:
     return replace(scenario, steps=rewrite(scenario.steps, by_count), faults=tuple(faults))
 
 
-def _erase_at_most_one_disk(
-    faults: Sequence[TimedFault], scenario: Scenario, timing: Timing
-) -> tuple[TimedFault, ...]:
-    """Replace each fault that would erase a second disk with a crash.
-
-    A real server can take longer to copy its data than the plan lasts. Further erasures could then destroy every
-    copy, and such a run can neither recover nor be checked.
-    """
-    crashes = crashing(usual(timing.lacking))
-    plan = []
-    erased = False
-    for fault in faults:
-        if Effect.DISK_LOST not in effects(fault.fault):
-            plan.append(fault)
-        elif not erased and fault.target in (*ONE, *scenario.machine_names):
-            plan.append(fault)
-            erased = True
-        elif crashes:
-            plan.append(replace(fault, fault=crashes[0], options={}))
-    return tuple(plan)
-
-
-def _from_storage_table(
-    seed: int, scenario: Scenario, timing: Timing, fuzz_target: FuzzTarget
-) -> Scenario | None:
-    """For some seeds, return the scenario with a plan of storage faults. It has its own faults and duration."""
-    draws = Draws(derive(seed, "storage"))
-    is_constrained = (
-        fuzz_target.faults or "time_limit_s" in fuzz_target.assigned or fuzz_target.span_s != SPAN_S
-    )
-    if is_constrained or not draws.chance(STORAGE_PLANS):
-        return None
+def _from_table(draws: Draws, scenario: Scenario, timing: Timing, fuzz_target: FuzzTarget) -> Scenario:
+    """Return the scenario with rounds from the table of choices."""
+    generator = _generator(draws, scenario, timing, fuzz_target)
     try:
-        planned = with_storage_faults(draws, scenario, timing.lacking)
-    except SettingError:  # the invalid setting is reported when the scenario runs
-        return None
-    return planned and fuzz_target.applied_to(planned)
-
-
-def _with_rounds(
-    draws: Draws, scenario: Scenario, timing: Timing, fuzz_target: FuzzTarget
-) -> Scenario | None:
-    """Return the scenario with a plan of rounds, or None if none of the faults can make a node unavailable."""
-    kinds = usual(fuzz_target.lacking)
-    basic = [kind for kind in kinds if in_fuzzing()[kind].crash or in_fuzzing()[kind].isolating]
-    preferred = fuzz_target.faults or (*basic, *draws.shuffled(kinds)[: draws.below(4)])
-    scenario = fuzz_target.applied_to(replace(scenario, time_limit_s=ROUNDS_SHARE * fuzz_target.span_s))
-    lacking = timing.lacking if scenario.trace_files else (*timing.lacking, TracesFiles.__name__)
-    generator = _generator(
-        draws, scenario, replace(timing, scale=1.0, lacking=lacking), fuzz_target, preferred
-    )
-    if not generator.removing:
-        return None
-    rounds = Rounds(generator, named=bool(fuzz_target.faults))
-    if draws.chance(BRIEF_PLANS):
-        steps = rounds.brief_plan()
-        scenario = replace(
-            scenario,
-            clients=BRIEF_CLIENTS,
-            rate=BRIEF_PACE * fuzz_target.rate,
-            quiet_s=0.0,
-            operation_timeout_s=rounds.wait_s,
-            trace_files=False,  # tracing slows the servers down, and this plan has no crash points
+        planned = table_plans.with_rounds(
+            scenario, generator, named=fuzz_target.faults, longest_timeout_s=max(timing.timeouts_s)
         )
-    else:
-        steps = rounds.plan()
-    steps = editing.simplified((*steps, sleep(fuzz_target.last_s / 4)))
-    scenario = fuzz_target.applied_to(replace(scenario, time_limit_s=round(least_s(Block(steps)), 3)))
-    return replace(scenario, steps=steps)
+    except SettingError:  # the invalid setting is reported when the scenario runs
+        return scenario
+    return fuzz_target.applied_to(planned)
 
 
 def _few_kinds(draws: Draws, mode: Mode, kinds: Sequence[str]) -> Sequence[str]:
@@ -341,8 +262,6 @@ def _timing(scenario: Scenario, fuzz_target: FuzzTarget) -> Timing:
     needed = [need for kind in in_fuzzing() for need in needs(kind).values()]
     interfaces = [need for need in needed if issubclass(need, plugins.Interface)]
     lacking = tuple(interface.__name__ for interface in interfaces if not isinstance(system, interface))
-    elects = contract.holds_elections and contract.mode is Mode.QUORUM
-    majorities = elects and contract.spare > 0 and not contract.copies.quorum_shrinks
     final_cut = POWER_CUT in possible(fuzz_target.lacking) and not isinstance(system, ColdStandby)
     final_cut &= not scenario.workload_options.get("drain")
     # Promoting a stale replica loses writes even in a correct system. If the nodes do not report what they stored,
@@ -351,7 +270,6 @@ def _timing(scenario: Scenario, fuzz_target: FuzzTarget) -> Timing:
         timeouts_s=timeouts_s,
         scale=scale,
         manual=contract.failover.kind is Failover.MANUAL and isinstance(system, ManualFailover),
-        majorities=majorities,
         degrades=contract.copies.degrades,
         triggers=system.triggers if isinstance(system, Simulated) else (),
         careful=not isinstance(system, NodeEvents),

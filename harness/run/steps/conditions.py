@@ -373,11 +373,20 @@ def _has_caught_up(window: _Window) -> bool:
     reports_offsets = window.last_offset() is not None
     return any(
         sample.role is not Role.UNKNOWN
+        and not _is_stale_primary(sample, window)
         and not (was_erased and sample.counts is False)
         and (sample.offset is not None or not reports_offsets)
         and (sample.lag_s or 0) <= window.seconds(sample.at_ns)
         for sample in window.answers
     )
+
+
+def _is_stale_primary(sample: StatusSample, window: _Window) -> bool:
+    """Return whether a node still claims a role that another node has taken over. It then reports no lag."""
+    if sample.role is not Role.PRIMARY:
+        return False
+    rivals = (other for other in window.samples if other.role is Role.PRIMARY and other.node != sample.node)
+    return any(rival.at_ns >= sample.at_ns and rival.epoch >= sample.epoch for rival in rivals)
 
 
 def _rebuilding(window: _Window) -> PreconditionResult:

@@ -6,7 +6,8 @@ sequencer never abandons a fault, and neither does a step that fails. Each step 
 """
 
 import asyncio
-from collections.abc import Callable, Mapping
+import math
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Protocol
 
 from harness.api.conditions import Condition
@@ -19,6 +20,7 @@ from harness.api.steps import (
     Inject,
     Parallel,
     Repeat,
+    Round,
     Sleep,
     Step,
     Steps,
@@ -29,7 +31,7 @@ from harness.api.steps import (
     walk,
 )
 from harness.record.result import PreconditionResult
-from harness.record.step_log import WHOLE, StepOutcome, StepState
+from harness.record.step_log import WHOLE, StepOutcome, StepState, in_surplus_rounds
 from harness.run.steps.nemesis import ActiveFault, Nemesis, Plan
 from harness.scenario import assembly
 from harness.tasks import refuse_stray_cancellation, together
@@ -55,7 +57,8 @@ class Sequencer:
     """Executes `steps` once. `record` receives each outcome.
 
     `ids` maps the number of each step that injects a fault to its key in `plan`. If `plan` lacks that key, the
-    step is skipped.
+    step is skipped. No round begins later than `rounds_s` after the first. At the end of each, `read_back` is
+    awaited with the time at which the round began.
     """
 
     def __init__(
@@ -67,12 +70,18 @@ class Sequencer:
         conditions: Conditions,
         *,
         record: Callable[[StepOutcome], None],
+        read_back: Callable[[int], Awaitable[None]],
+        rounds_s: float = math.inf,
     ) -> None:
         self._steps = steps
         self._plan = plan
         self._nemesis = nemesis
         self._conditions = conditions
-        self._record = record
+        self._on_outcome = record
+        self._read_back = read_back
+        self._rounds_s = rounds_s
+        self._first_round_ns: int | None = None
+        self._outcomes: list[StepOutcome] = []
         self._now_ns = nemesis.clock.now_ns
         self._ids = ids
         self._named: dict[str, ActiveFault] = {}
@@ -102,8 +111,10 @@ class Sequencer:
         why_ended = self._why_ended or "the run ended before the fault was due"
         self._end(why_ended)
         await asyncio.wait(self._tasks)
+        surplus = in_surplus_rounds(self._steps, self._outcomes)
+        surplus_ids = {id_ for number, id_ in self._ids.items() if number in surplus}
         for id_, (step, fault) in self._plan.items():
-            if id_ not in self._latest:
+            if id_ not in self._latest and id_ not in surplus_ids:
                 self._nemesis.record_omission(id_, step, fault, self._why_skipped.get(id_, why_ended))
         if self._error:
             raise self._error
@@ -112,6 +123,10 @@ class Sequencer:
                 task.result()
         state = StepState.UNFINISHED if self._tasks[0].cancelled() else StepState.DONE
         self._record(StepOutcome(number=WHOLE, state=state, from_ns=self._began_ns, until_ns=self._now_ns()))
+
+    def _record(self, outcome: StepOutcome) -> None:
+        self._outcomes.append(outcome)
+        self._on_outcome(outcome)
 
     def _end(self, why: str) -> None:
         """Cancel all steps, including the caller if it is one, and begin to heal all faults."""
@@ -151,6 +166,8 @@ class Sequencer:
                 await self._run_list(steps, number)
             case Repeat():
                 await self._repeat(number, step)
+            case Round():
+                await self._round(number, step)
             case Parallel(steps):
                 await together(self._run(*branch) for branch in numbered(steps, number))
             case Background(steps):
@@ -177,6 +194,19 @@ class Sequencer:
             if step.within_s and self._now_ns() - began_ns >= step.within_s * 1e9:
                 return
             await asyncio.sleep(0)  # a round may consist of steps that never yield to the clients
+
+    async def _round(self, number: str, step: Round) -> None:
+        """Execute a round unless its time has passed. Unlike other compound steps, it has its own outcome."""
+        from_ns = self._now_ns()
+        if self._first_round_ns is None:
+            self._first_round_ns = from_ns
+        if from_ns - self._first_round_ns > self._rounds_s * 1e9:
+            return
+        await self._run_list(step.steps, number)
+        await self._read_back(from_ns)
+        self._record(
+            StepOutcome(number=number, state=StepState.DONE, from_ns=from_ns, until_ns=self._now_ns())
+        )
 
     async def _run_and_record(self, number: str, step: Inject | Heal | Sleep | Wait | Check) -> StepOutcome:
         if isinstance(step, Inject | Heal) and self._acted_ns.get(asyncio.current_task()) == self._now_ns():

@@ -201,6 +201,8 @@ async def _catching_up(run: RunContext, targets: Targets) -> None:
     first_offsets = dict[str, int]()
     while True:
         statuses = await targets.statuses()
+        if not run.simulated:  # a busy server may never answer promptly, but the periodic samples wait for it
+            statuses = {node: status for node, status in targets.sampled() if status} | dict(statuses)
         down = await run.world.down()
         if (primary := primary_of(statuses)) is not None:
             offsets = {node: _offset(statuses, node) for node in run.nodes if node not in down}

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from harness.api.contract import Failover
 from harness.api.fault_scenario import FaultScenario, ScenarioTiming
 from harness.api.interfaces import Switchover
+from harness.api.steps import rounds_in
 from harness.scenario import added_settings, assembly
 from harness.scenario.builtin import probe, timeouts
 from harness.scenario.scenario import RATE, Scenario
@@ -103,6 +104,7 @@ def fit_run(scenario: Scenario, fault_scenario: FaultScenario, timing: ScenarioT
         operation_timeout_s=max(scenario.operation_timeout_s, fault_scenario.operation_timeout_s, patient_s),
         recovery_s=max(scenario.recovery_s, 1.5 * reconnect_s),
         crash_points_s=(scenario.crash_points_s or search_s) if search_s else 0.0,
+        combinations_s=scenario.combinations_s if rounds_in(scenario.steps) else 0.0,
         unflushed_setup=scenario.unflushed_setup or fault_scenario.unflushed_setup,
         disk_log=scenario.disk_log or fault_scenario.disk_log,
     )

@@ -67,7 +67,7 @@ from harness.scenario.builtin.latency import LATENCY
 from harness.scenario.builtin.leaderless import LEADERLESS
 from harness.scenario.builtin.maintenance import MAINTENANCE
 from harness.scenario.builtin.probe import PROBE
-from harness.scenario.builtin.storage import ALL_LOSE_POWER, STORAGE
+from harness.scenario.builtin.storage import ALL_LOSE_POWER, STORAGE, recovery_s
 
 NONE = "none"
 """The baseline, which has no fault."""
@@ -75,6 +75,9 @@ NONE = "none"
 CRASH_POINTS = "crash-points"
 
 DISK_LOG = "disk-log"
+
+COMBINATIONS = "combinations"
+"""The scenario whose steps the package `combinations` generates. `planning` adds them."""
 
 PRIMARY_DESTROYED = "primary-destroyed"
 
@@ -108,6 +111,9 @@ CHECKPOINT_CUTS_S = 15.0
 
 CHECKPOINT_WAIT_S = 5.0
 """How long each of these cuts waits for a checkpoint."""
+
+COMBINATIONS_RATE = 60.0
+"""The runs of `combinations` are long, and at a higher rate they would need much more processor time."""
 
 _ISOLATED = {"shape": "isolated"}
 _PRIMARY_ISOLATED = {"shape": "primary-isolated", "brief": True}
@@ -355,6 +361,9 @@ def _logs_diverge(timing: ScenarioTiming) -> Iterator[Step]:
     yield timing.require(_successor_wrote(after="restart"))
     yield heal("alone")
     yield from _write_to_old_primary(timing, after="alone")
+    if BackgroundWork.LOG_TRUNCATION in timing.certain_work:
+        truncated = Condition(ConditionKind.LOG_TRUNCATED, ("alone",), since="alone")
+        yield timing.require(truncated, recovery_s(timing))
 
 
 def _brief_failovers(timing: ScenarioTiming) -> Iterator[Step]:
@@ -491,7 +500,7 @@ FAULT_SCENARIOS: Mapping[str, FaultScenario] = {
         what="the primary is isolated, a new primary accepts writes and restarts, and the partition heals",
         asks="is a divergent log truncated correctly?",
         steps=_logs_diverge,
-        thresholds=(Level.MIDDLE, Level.HIGH),
+        thresholds=(Level.HIGH,),
         tests_work=BackgroundWork.LOG_TRUNCATION,
         ruled_out=without_successor,
     ),
@@ -526,12 +535,20 @@ FAULT_SCENARIOS: Mapping[str, FaultScenario] = {
     ),
     **ELECTIONS,
     **MAINTENANCE,
+    COMBINATIONS: FaultScenario(
+        group=Group.GENERATED,
+        what="generated rounds combine each fault with different moments, targets, durations and further failures",
+        asks="does the guarantee hold in situations that the other scenarios leave out?",
+        steps=_nothing,
+        most_rate=COMBINATIONS_RATE,
+        thresholds=(),
+    ),
 }
 """The fault scenarios that are available for every system with a primary, by name."""
 
 _WITHOUT_ROLES = (
     PROBE, NONE, "all-lose-power", "early-power-cut", "flush-fails", "disk-fills", "record-damaged", "disk-erased",
-    "partial-writes", CRASH_POINTS, DISK_LOG,
+    "partial-writes", CRASH_POINTS, DISK_LOG, COMBINATIONS,
 )  # fmt: skip
 
 WITHOUT_PRIMARY: Mapping[str, FaultScenario] = {

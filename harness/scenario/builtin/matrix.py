@@ -78,6 +78,8 @@ class Plan(Struct, frozen=True, kw_only=True):
     slow_backend: bool = False
     """Whether the machines are so slow that a quick run is the default, and is reduced further."""
     expect_no_loss: bool = False
+    with_known_bad: bool = False
+    """Whether to add a run for each of the system's known-bad configurations that has a planted bug."""
     with_protocol: bool = False
     """Whether the system's protocol simulator, if it has one, also tests each mode."""
     any_size: bool = False

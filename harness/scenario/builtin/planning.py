@@ -44,6 +44,9 @@ from harness.api.system import System, shortest_timeout_s
 from harness.scenario import assembly
 from harness.scenario.builtin import adjustments, fault_scenarios, leaderless, thresholds, timeouts
 from harness.scenario.builtin.adjustments import Notes
+from harness.scenario.builtin.combinations import runs as combination_runs
+from harness.scenario.builtin.combinations.covering import TableSize
+from harness.scenario.builtin.fault_scenarios import COMBINATIONS
 from harness.scenario.builtin.matrix import FaultScenarioId, seed_of
 from harness.scenario.scenario import AUTO, Scenario
 
@@ -63,6 +66,10 @@ class Runnable(Struct, frozen=True, kw_only=True):
     notes: Notes | None = None
     known_bad_for: str = ""
     """The name of the fault scenario, if the mode is known to lose writes in it."""
+    title: str = ""
+    """Distinguishes the runs of a test case that has several."""
+    table: TableSize | None = None
+    """For `combinations`, what its rounds could cover."""
 
 
 class Obstacle(Enum):
@@ -105,6 +112,8 @@ def plan_test_case(
     """
     if omitted := why_omitted(base_scenario, scenario_id):
         return omitted
+    if scenario_id.name == COMBINATIONS:
+        return plan_combinations(base_scenario, seed, least_timeout_s=least_timeout_s, in_one_run=True)[0]
     fault_scenario = scenario_id.fault_scenario(base_scenario.system)
     scenario = replace(base_scenario, seed=seed_of(seed, scenario_id.title))
     is_known_bad = (
@@ -118,8 +127,40 @@ def plan_test_case(
         )
     scenario, notes = adjustments.fit_timeouts(scenario, scenario_id.name, least_timeout_s)
     scenario = thresholds.choose(scenario, fault_scenario)
-    timing = _timing(scenario, outlast_s)
+    timing = timing_of(scenario, outlast_s)
     scenario = _with_steps(scenario, _steps(scenario_id, scenario, timing), timing)
+    planned = _adjusted(scenario, scenario_id, timing, notes, least_timeout_s=least_timeout_s)
+    return replace(planned, known_bad_for=known_bad_for)
+
+
+def plan_combinations(
+    base_scenario: Scenario, seed: int, *, least_timeout_s: float = 0.0, in_one_run: bool = False
+) -> list[Runnable]:
+    """Return the runs among which `combinations` divides its time. See `plan_test_case` for the arguments."""
+    scenario = replace(base_scenario, seed=seed_of(seed, COMBINATIONS))
+    scenario, notes = adjustments.fit_timeouts(scenario, COMBINATIONS, least_timeout_s)
+    timing = timing_of(scenario)
+    table = combination_runs.table_of(scenario)
+    runs = []
+    for share in combination_runs.divide(scenario, table, timing, in_one_run=in_one_run):
+        with_rounds = _with_steps(share.applied_to(scenario), share.rounds, timing)
+        planned = _adjusted(
+            with_rounds, FaultScenarioId(COMBINATIONS), timing, notes, least_timeout_s=least_timeout_s
+        )
+        runs.append(replace(planned, title=share.title, table=combination_runs.size_of(table)))
+    return runs
+
+
+def _adjusted(
+    scenario: Scenario,
+    scenario_id: FaultScenarioId,
+    timing: ScenarioTiming,
+    notes: Notes,
+    *,
+    least_timeout_s: float,
+) -> Runnable:
+    """Fit the load, the settings and the final power cut to a scenario that has its steps, and extend `notes`."""
+    fault_scenario = scenario_id.fault_scenario(scenario.system)
     scenario = adjustments.fit_run(scenario, fault_scenario, timing)
     scenario, changes = adjustments.fit_settings(scenario, scenario_id.name, fault_scenario)
     changes += thresholds.describe(scenario, scenario_id.name, fault_scenario)
@@ -132,9 +173,7 @@ def plan_test_case(
         final_cut_omitted=why_no_cut,
     )
     description = f"Mode {scenario.mode_name}: {fault_scenario.what} ({fault_scenario.asks})"
-    return Runnable(
-        scenario=replace(scenario, description=description), notes=notes, known_bad_for=known_bad_for
-    )
+    return Runnable(scenario=replace(scenario, description=description), notes=notes)
 
 
 def why_omitted(base_scenario: Scenario, scenario_id: FaultScenarioId) -> Omitted | None:
@@ -154,6 +193,8 @@ def why_omitted(base_scenario: Scenario, scenario_id: FaultScenarioId) -> Omitte
             return Omitted(Obstacle.RULED_OUT, f"it needs {fault_scenario.nodes} database nodes")
         if reason := system.why_unsupported(scenario_id.name):
             return Omitted(Obstacle.ADAPTER, reason)
+        if scenario_id.name == COMBINATIONS:
+            return Omitted(Obstacle.ADAPTER, "the system does not declare which faults its guarantees cover")
     elif has_too_few_nodes:
         return Omitted(Obstacle.TOO_FEW_NODES, f"it needs {fault_scenario.nodes} nodes with data")
     elif reason := fault_scenario.ruled_out(contract):
@@ -169,7 +210,7 @@ def why_omitted(base_scenario: Scenario, scenario_id: FaultScenarioId) -> Omitte
 
 def with_steps(base_scenario: Scenario, steps: Callable[[ScenarioTiming], Iterator[Step]]) -> Scenario:
     """Return `base_scenario` with these steps, timed as in a fault scenario. It keeps its settings and load."""
-    timing = _timing(base_scenario)
+    timing = timing_of(base_scenario)
     return _with_steps(base_scenario, tuple(steps(timing)), timing)
 
 
@@ -226,15 +267,22 @@ def _until_recovered(timing: ScenarioTiming) -> Steps:
 
 
 def _with_verbatim_steps(base_scenario: Scenario, scenario_id: FaultScenarioId, outlast_s: float) -> Scenario:
-    steps = _steps(scenario_id, base_scenario, _timing(base_scenario, outlast_s))
+    steps = _steps(scenario_id, base_scenario, timing_of(base_scenario, outlast_s))
     if not assembly.has_primary(base_scenario.system):
         steps = rewrite(steps, leaderless.by_count)
     description = f"Mode {base_scenario.mode_name} under {scenario_id.title}."
     is_cut_requested = base_scenario.final_power_cut is True
-    return replace(base_scenario, steps=steps, description=description, final_power_cut=is_cut_requested)
+    return replace(
+        base_scenario,
+        steps=steps,
+        description=description,
+        final_power_cut=is_cut_requested,
+        combinations_s=0.0,
+    )
 
 
-def _timing(base_scenario: Scenario, outlast_s: float = 0.0) -> ScenarioTiming:
+def timing_of(base_scenario: Scenario, outlast_s: float = 0.0) -> ScenarioTiming:
+    """Return the timing of a scenario without faults. The steps will last longer than `outlast_s`."""
     system = assembly.system(base_scenario)
     patience_s = assembly.patience_s(base_scenario)
     return ScenarioTiming(

@@ -1,4 +1,4 @@
-"""Defines the table of storage faults and situations, from which the matrix and the fuzzer draw.
+"""Defines the table of storage faults and situations, from which the matrix's scenarios for disks draw.
 
 Healthy replicas hide the storage bugs of one node. If a node ignores a failed flush, another node takes over with
 an intact log, and the damaged log is soon overwritten. Each *situation* therefore makes the cluster depend on the
@@ -154,15 +154,6 @@ class Entry(Struct, frozen=True):
         return self.fault.destroys_copy or self.situation is Situation.REPLICA
 
 
-TABLE = tuple(
-    Entry(fault, situation, continues)
-    for fault in StorageFault
-    for situation in Situation
-    for continues in ((False, True) if fault.fails_requests else (False,))
-)
-"""All entries. `why_not_covered` says which of them apply to a system."""
-
-
 def why_not_covered(entry: Entry, contract: Contract) -> str:
     """Return why the guarantees do not cover an entry, or "" if they do."""
     copies = contract.copies
@@ -177,7 +168,7 @@ def why_not_covered(entry: Entry, contract: Contract) -> str:
         erases_too_much = entry.fault.destroys_copy or not contract.storage.tolerates_erasure
         if entry.situation is Situation.REPLICA and erases_too_much:
             return "the guarantees do not cover the erasure of the other copies"
-    elif entry.needs_second_copy and not (is_manual or _elects_node_with_all_writes(contract)):
+    elif entry.needs_second_copy and not (is_manual or elects_node_with_all_writes(contract)):
         return "the nodes do not choose their primary by a fixed majority"
     if entry.situation is Situation.EVERY_NODE and entry.fault is not StorageFault.TORN_WRITES:
         leaves_no_copy = entry.fault.destroys_copy or copies.resync_invalidates_copy
@@ -197,7 +188,7 @@ def plan(entries: Sequence[Entry], timing: ScenarioTiming) -> Iterator[Step]:
     # A virtual machine needs a minute to boot, and a cluster whose quorum shrinks needs an operator.
     fault = "kill" if timing.slow_backend else POWER_CUT
     target = "primary" if timing.contract.copies.quorum_shrinks else "all"
-    yield timing.prefer(NEXT_WRITE, _recovery_s(timing))
+    yield timing.prefer(NEXT_WRITE, recovery_s(timing))
     yield Inject(fault, target, name="last")
     yield sleep(BRIEF_S)
     yield heal("last")
@@ -212,7 +203,7 @@ def _steps(entry: Entry, timing: ScenarioTiming) -> Iterator[Step]:
         yield from _recover(timing, "affected")
     elif not timing.contract.has_primary:
         yield from _depend_on_peer(entry, timing)
-    elif _elects_node_with_all_writes(timing.contract):
+    elif elects_node_with_all_writes(timing.contract):
         yield from _return_before_intact_nodes(entry, timing)
     elif entry.situation is Situation.PRIMARY:
         yield from _restart_as_primary(entry, timing)
@@ -316,7 +307,7 @@ def _rejoin_and_outlive_primary(entry: Entry, timing: ScenarioTiming) -> Iterato
     yield from _recover(timing, "affected")
     if spares:
         yield _kill("spare", name="lagging")
-        yield timing.require(_LAGGED, _recovery_s(timing))
+        yield timing.require(_LAGGED, recovery_s(timing))
         yield from destroy_primary(timing, heal("lagging"))
         yield from _recover(timing, "affected", "lagging", "destroyed")
     else:
@@ -402,11 +393,11 @@ def _await_election(timing: ScenarioTiming, name: str, seconds: float | None = N
     """Return a wait until, after the heal of `name`, writes resume or its nodes have outlasted all timeouts."""
     seconds = round(seconds or timing.beyond_s, 3)
     ran = Condition(ConditionKind.RAN, (name,), after=name, count=SOME_WRITES, seconds=seconds)
-    return timing.require(ran, _recovery_s(timing))
+    return timing.require(ran, recovery_s(timing))
 
 
 def _recover(timing: ScenarioTiming, *names: str) -> Iterator[Step]:
-    return rejoin(timing, *names, within_s=_recovery_s(timing))
+    return rejoin(timing, *names, within_s=recovery_s(timing))
 
 
 def _can_lag(entry: Entry, timing: ScenarioTiming) -> bool:
@@ -418,13 +409,13 @@ def _can_lag(entry: Entry, timing: ScenarioTiming) -> bool:
     return contract.spare > 0
 
 
-def _elects_node_with_all_writes(contract: Contract) -> bool:
+def elects_node_with_all_writes(contract: Contract) -> bool:
     """Return whether a fixed majority of the nodes replaces the primary with a node that has its writes."""
     replicates = contract.copies.count > 1 and not contract.copies.quorum_shrinks
     return replicates and contract.holds_elections
 
 
-def _recovery_s(timing: ScenarioTiming) -> float:
+def recovery_s(timing: ScenarioTiming) -> float:
     """Return how long to wait for nodes that restart, elect a primary, reconnect and perhaps copy their data."""
     start_s = timing.start_s if timing.real_database or timing.slow_backend else timing.start_s / 4
     # A power cut closes no connection, so a replica notices it only when its own timeout expires.

@@ -6,15 +6,18 @@ from msgspec.structs import replace
 
 from harness.api.background import BackgroundWork, Counted, Level
 from harness.api.fault_scenario import FaultScenario
-from harness.api.system import background_operations
+from harness.api.system import background_operations, has_levels
 from harness.randomness import Draws, derive
 from harness.scenario import added_settings, assembly
 from harness.scenario.scenario import Scenario
 
 
 def choose(scenario: Scenario, fault_scenario: FaultScenario) -> Scenario:
-    """Return the scenario with a level that depends on its seed, unless the user has chosen one."""
-    if scenario.thresholds or not fault_scenario.thresholds:
+    """Return the scenario with a level that depends on its seed, unless the user has chosen one.
+
+    A system whose levels do not differ gets none.
+    """
+    if scenario.thresholds or not (fault_scenario.thresholds and has_levels(assembly.system(scenario))):
         return scenario
     return replace(scenario, thresholds=level_of(scenario.seed, fault_scenario.thresholds))
 
@@ -26,16 +29,19 @@ def level_of(seed: int, levels: Sequence[Level]) -> Level:
 
 def certain_work(scenario: Scenario) -> frozenset[BackgroundWork]:
     """Return the kinds of background work that Acked can both cause and count in a run."""
-    if scenario.thresholds is not Level.LOW:
-        return frozenset()
+    level = scenario.thresholds
     system = assembly.system(scenario)
     thresholds = system.traits.thresholds
+    # A setting that matters at one level may need no value at another, so all of them must be Acked's.
+    if any(added_settings.overridden(scenario, thresholds.at(some_level)) for some_level in Level):
+        return frozenset()
     caused = set()
-    if not added_settings.overridden(scenario, thresholds.low):
-        if thresholds.low:
-            caused.add(BackgroundWork.CHECKPOINT)
-        if thresholds.sends_snapshots:
-            caused.add(BackgroundWork.SNAPSHOT_TRANSFER)
+    if level is Level.LOW and thresholds.low:
+        caused.add(BackgroundWork.CHECKPOINT)
+    if level is Level.LOW and thresholds.sends_snapshots:
+        caused.add(BackgroundWork.SNAPSHOT_TRANSFER)
+    if level is Level.HIGH and thresholds.truncates_log:
+        caused.add(BackgroundWork.LOG_TRUNCATION)
     counted = {kind for kind, message in system.background_work.items() if message is not Counted.NEVER}
     return frozenset(caused & counted)
 
@@ -43,10 +49,8 @@ def certain_work(scenario: Scenario) -> frozenset[BackgroundWork]:
 def describe(scenario: Scenario, name: str, fault_scenario: FaultScenario) -> Iterator[str]:
     """Yield notes on what the scenario's level changes. `name` is the name of the fault scenario."""
     level = scenario.thresholds
-    if level is None:
-        return
     system = assembly.system(scenario)
-    settings = system.traits.thresholds.at(level)
+    settings = system.traits.thresholds.at(level) if level else {}
     if named := added_settings.describe(scenario, settings):
         yield f"Runs with {level} thresholds for background work had {named}."
     if operations := background_operations(system, level):

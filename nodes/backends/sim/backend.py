@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from harness.api.backend import Backend
-from harness.api.capabilities import Trigger
+from harness.api.capabilities import LoggedDisk, TracesFiles, Trigger
 from harness.api.machine import CLIENTS, Cluster, ClusterConfig
 from harness.errors import HarnessError
 from nodes.backends.links import PacketNetwork
@@ -37,6 +37,7 @@ class SimulatedBackend(Backend):
     """Runs simulated machines in one process and in virtual time. The seed determines the whole run."""
 
     simulated = True
+    lacks = (LoggedDisk, TracesFiles)
     needs_environment = True  # a simulation starts no program from which the variables must be hidden
 
     def run_event_loop(self, main: Coroutine[Any, Any, T]) -> T:

@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 
 from harness.api.backend import Backend, Hosts
+from harness.api.capabilities import CrashPoints, FaultyDisk, LoggedDisk, StallsFlushes, TracesFiles
 from harness.api.machine import Cluster, ClusterConfig
 from harness.errors import UsageError
 
@@ -14,6 +15,7 @@ class SshBackend(Backend):
     remote = True
     needs_hosts = True
     mounts_ext4 = True
+    lacks = (CrashPoints, FaultyDisk, LoggedDisk, StallsFlushes, TracesFiles)
 
     def __init__(self, hosts: Hosts | None = None) -> None:
         self._hosts = hosts

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 
 from harness.api.backend import Backend
+from harness.api.capabilities import CrashPoints, LoggedDisk, TracesFiles
 from harness.api.machine import Cluster, ClusterConfig
 from harness.api.planning import DefaultMatrix
 from harness.errors import UsageError
@@ -33,6 +34,7 @@ class VagrantBackend(Backend):
     exclusive = True
     remote = True
     mounts_ext4 = True
+    lacks = (CrashPoints, LoggedDisk, TracesFiles)
 
     @property
     def patience_s(self) -> float:

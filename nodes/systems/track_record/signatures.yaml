@@ -78,7 +78,6 @@ redis-zeros-after-a-power-cut:
   events:
     - faults: [power-cut]
     - log: Bad file format reading the append only file \S+\.incr\.aof
-  unless_log: Can't persist AOF for fsync error
   outage: true
   corrupts: true
   cause: A power cut between an append and its flush can leave zeros at the end of the append-only file, and the server

@@ -59,7 +59,7 @@ def test_a_bug_is_skipped_only_on_machines_that_lack_its_fault() -> None:
 def test_machines_without_crash_points_get_crashes_without_them() -> None:
     virtual = FuzzTarget(backend="vagrant", lacking=("CrashPoints",), faults=("kill",))
     steps = [step for each in draw_scenarios(virtual, 20) for step in each.injections]
-    assert steps and not any(step.options for step in steps)
+    assert steps and not any("at" in step.options for step in steps)
 
 
 def test_a_real_search_for_a_planted_bug_starts_with_the_scenarios_of_the_simulated_search() -> None:

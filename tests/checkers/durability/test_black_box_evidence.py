@@ -138,6 +138,25 @@ def test_a_later_write_to_another_key_dates_the_loss_if_the_system_has_one_log(o
     assert classify_loss(script.run("n2", statuses=statuses)).status == expected
 
 
+@pytest.mark.parametrize("later_fault", ["disk-loss", "bit-rot"])
+@pytest.mark.parametrize(
+    ("shown_by_n3", "is_forbidden"), [([[], [2]], True), ([[], []], False), ([[1], [2]], False)]
+)
+def test_no_fault_explains_a_loss_after_every_node_has_shown_a_later_write_without_it(
+    later_fault, shown_by_n3, is_forbidden
+):
+    script = Script(Mode.QUORUM, reports=False)
+    script.append(1, at=200)
+    script.injection("kill", "n1", at=300, until=400)
+    script.append(2, at=900, key="list-1")
+    for node, shown in zip(NODES, ([[], [2]], [[], [2]], shown_by_n3), strict=True):
+        script.op("peek", ("list-0", "list-1"), at=1_000, node=node, value=shown)
+    script.injection(later_fault, "n2", at=2_000, until=2_100)
+    script.injection(later_fault, "n1", at=3_000, until=3_100)
+    script.final("n1", {"list-0": [], "list-1": [2]})
+    assert (classify_loss(script.run()).status == "forbidden") is is_forbidden
+
+
 @pytest.mark.parametrize("mode", [Mode.ASYNC, Mode.SYNC])
 @pytest.mark.parametrize(("shown", "expected"), [([1], "permitted"), ([], "unproved")])
 def test_a_loss_is_not_permitted_if_the_primary_lacked_the_write_before_the_permitted_cause(

@@ -131,3 +131,29 @@ def test_the_rpo_ends_when_the_primary_stops_serving_and_not_at_a_later_disk_los
     script.injection("disk-loss", "n1", at=9000, until=9900)
     script.final("n2", {"list-0": []})
     assert Durability().check(script.run("n2")).statistics["rpo_seconds"] == pytest.approx(rpo_s)
+
+
+@pytest.mark.parametrize(
+    ("faults", "lag"),
+    [
+        ([("partition", "n1", 50, 9000)], {"seconds": 1.949, "isolated": True}),
+        ([("partition", "n1", 50, 1002)], {"seconds": 0.95, "isolated": True}),
+        (
+            [("slow-disk", "n2", 10, 9000), ("partition", "n1", 50, 9000)],
+            {"seconds": 1.949, "isolated": True},
+        ),
+        ([("slow-disk", "n2", 299, 9000), ("kill", "n3", 49, 9000)], {"seconds": 1.95, "isolated": False}),
+        ([("slow-disk", "n2", 49, 151), ("kill", "n3", 300, 9000)], {"seconds": 1.8, "isolated": False}),
+        ([("slow-disk", "n1", 50, 9000)], None),
+        ([("partition", "n1", 10, 50), ("partition", "n2", 3000, 9000)], None),
+    ],
+)
+def test_the_lag_lasts_until_its_fault_is_healed_or_the_primary_crashes(faults, lag):
+    script = Script(Mode.ASYNC, reports=False)
+    script.append(0, at=100)
+    script.append(1, at=400)
+    for fault, node, at, until in faults:
+        script.injection(fault, node, at=at, until=until)
+    script.injection("power-cut", "n1", at=2000, until=9900)
+    script.final("n2", {"list-0": []})
+    assert Durability().check(script.run("n2")).statistics["rpo_lag"] == lag

@@ -72,6 +72,20 @@ def test_a_write_may_be_lost_in_one_failover_and_return_in_the_next():
     assert outcome(with_hole(), primary="n3", statuses=TWO_FAILOVERS) == "changed-primary"
 
 
+@pytest.mark.parametrize(("node", "expected"), [("n2", "failed"), (None, "changed-primary")])
+def test_a_new_primary_keeps_its_first_write_even_if_no_sample_showed_its_role_before(node, expected):
+    script = Script(Mode.ASYNC, reports=False)
+    script.append(1, at=100)
+    script.injection("kill", "n1", at=1000, until=3000)
+    script.append(2, at=1510, by=node)
+    script.append(3, at=1600, by=node)
+    script.op("peek", ("list-0",), at=4000, node="n1", value=[[1, 3]])
+    answered = [
+        sample for sample in TWO_FAILOVERS if sample.node != "n1" or not ms(1000) < sample.at_ns < ms(3000)
+    ]
+    assert outcome(script, primary="n3", statuses=answered) == expected
+
+
 @pytest.mark.parametrize(("is_down", "expected"), [(True, "failed"), (False, "changed-primary")])
 def test_a_write_may_have_been_retried_on_a_former_primary_unless_that_was_down(is_down, expected):
     script = with_hole(("kill" if is_down else "pause", "n1", 1200, 5000))

@@ -11,6 +11,7 @@ import click
 import pytest
 from msgspec.structs import replace
 
+from harness import features
 from harness.api.checker import ExplanationLine, Uncertainty
 from harness.api.configuration import Copy, MeasuredCopy, Measurement
 from harness.api.contract import Mode
@@ -56,6 +57,7 @@ def conclude(
         fields = {
             "mode": run.scenario.mode,
             "backend": run.scenario.backend,
+            "nodes": plan.nodes,
             "failovers": int(plan.nodes > 1),
         }
         if run.fault == "disk-log":
@@ -66,7 +68,9 @@ def conclude(
             )
             fields["measurement"] = Measurement(copies=copies[: plan.nodes], behaves_as=run.scenario.mode)
         if (changes := last if run is suite.runs[-1] else {}) is not None:
-            entries.append(replace(made, summary=replace(made.summary, **{**fields, **changes})))
+            summary = replace(made.summary, **{**fields, **changes})
+            switched_on = tuple(features.switched_on(run.scenario))
+            entries.append(replace(made, test_case=run.test_case, summary=summary, features=switched_on))
     return suite.conclude(batch(*entries, spent_s=223, **record))
 
 
@@ -76,9 +80,13 @@ def show(result: BatchResult) -> list[str]:
     return out.getvalue().splitlines()
 
 
-def test_a_passing_default_matrix_needs_one_line_per_scenario_and_20_more() -> None:
-    lines = ["the header", *show(conclude(Plan(), {}))]
-    assert len(lines) <= 27 + 20 and max(map(len, lines)) <= 80
+def row_of_restarts(lines: list[str]) -> list[str]:
+    return next(line for line in lines if line.startswith("primary-restarts")).split(maxsplit=1)
+
+
+def test_a_passing_default_matrix_needs_one_line_per_scenario_and_mode_and_30_more() -> None:
+    lines = ["the header", *show(conclude(Plan(excluded=("latency",)), {}))]
+    assert len(lines) <= 28 + len(Mode) + 30 and max(map(len, lines)) <= 80
     assert ["primary-destroyed", "111*", *"00000"] in map(str.split, lines)
     assert re.fullmatch(r"\d+ passed in 3m 43s", lines[-1])
 
@@ -86,9 +94,9 @@ def test_a_passing_default_matrix_needs_one_line_per_scenario_and_20_more() -> N
 @pytest.mark.parametrize(
     ("primary", "replica", "text"),
     [
-        (90, 30, "and 30 for group commit (10%)"),
-        (90, 0, "but group commit was only partly tested"),
-        (0, 0, "but group commit was not tested"),
+        (90, 30, ", or for under 10% of those that arrive during a flush"),
+        (90, 0, ". Writes that arrive during a flush were only partly tested"),
+        (0, 0, ". Writes that arrive during a flush were not tested"),
     ],
 )
 def test_the_miss_rate_of_group_commit_is_stated_separately(primary: int, replica: int, text: str) -> None:
@@ -97,7 +105,7 @@ def test_the_miss_rate_of_group_commit_is_stated_separately(primary: int, replic
     result = conclude(Plan(modes=(Mode.SYNC,)), {})
     probe = replace(result.probes[0], measurement=Measurement(copies=copies, behaves_as=Mode.SYNC))
     output = " ".join(" ".join(show(replace(result, probes=(probe,)))).split())
-    assert f"At least 100 stalls per guarantee (would detect a miss rate above 3%), {text}" in output
+    assert f"could miss a wait that is skipped for under 3% of writes{text}" in output
 
 
 @pytest.mark.parametrize(
@@ -105,7 +113,7 @@ def test_the_miss_rate_of_group_commit_is_stated_separately(primary: int, replic
     [
         (
             10,
-            "19 of 20 writes were always on enough disks. - No replay confirmed or refuted 1 suspect write.",
+            "Acked could not confirm that 1 traced write had enough copies.",
         ),
         (0, "were not measured in quorum-disk-log."),
     ],
@@ -147,7 +155,7 @@ def test_anything_but_a_clean_pass_is_shown(
     last: dict[str, Any] | None, entry: str, words: str, summary: str
 ) -> None:
     lines = show(conclude(TWO, last, allow_skipped=True))
-    assert lines[3].split(maxsplit=1) == ["primary-restarts", entry]
+    assert row_of_restarts(lines) == ["primary-restarts", entry]
     assert words in "\n".join(lines) and lines[-1] == f"{summary} in 3m 43s"
 
 
@@ -206,7 +214,8 @@ def test_a_passing_configuration_fits_40_lines_and_says_what_was_not_tested(tmp_
     lines = ["the header", *show(result := conclude(plan, {}, config))]
     assert len(lines) <= 40 and "Not tested" in lines
     assert all(each in " ".join(map(str.strip, lines)) for each in result.configuration.not_tested)
-    assert show(conclude(plan, {"verdict": Verdict.INCONCLUSIVE}, config))[1].startswith("Writes lost")
+    assert "\nWrites lost" not in "\n".join(lines)
+    assert "\nWrites lost" in "\n".join(show(conclude(plan, {"verdict": Verdict.INCONCLUSIVE}, config)))
 
 
 def test_an_inconclusive_cause_is_printed_once_with_its_error_and_all_its_test_cases() -> None:
@@ -290,7 +299,7 @@ def test_an_unmet_precondition_gets_a_next_step() -> None:
 )
 def test_losses_are_marked_as_the_failure_only_if_they_are(losses: dict[str, Any], text: str) -> None:
     lines = show(conclude(TWO, {"verdict": Verdict.FAILED, **losses}))
-    assert lines[3].split(maxsplit=1) == ["primary-restarts", text]
+    assert row_of_restarts(lines) == ["primary-restarts", text]
 
 
 def test_the_latencies_of_all_modes_are_one_table() -> None:
@@ -302,7 +311,7 @@ def test_the_latencies_of_all_modes_are_one_table() -> None:
         TradeOff(mode=mode, guarantee="", round_trip_ms=100, **values, **unselected) for mode in Mode
     ]
     text = "\n".join(show(replace(result, trade_offs=tuple(trade_offs))))
-    assert text.count("Median latency") == text.count("healthy nodes") == 1
+    assert text.count("median latency") == text.count("Cost and risk") == 1
 
 
 def test_the_notes_on_the_disks_are_a_section_of_the_page() -> None:

@@ -12,6 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness.api.checker import CheckResult
+from harness.api.run_state import Rpo
 from harness.api.system import System, SystemConfig
 from harness.batch.plan.suite import ListedRuns
 from harness.cli import batches, command_line, commands
@@ -20,7 +21,7 @@ from harness.cli.section_output import show_section
 from harness.errors import AckedError, DirectoryError, HarnessError, KilledError, MissingError, UsageError
 from harness.record.batch_result import TestCaseResult, TestCaseState
 from harness.record.recording import Recording
-from harness.record.result import Latency, Rpo, RunResult
+from harness.record.result import Latency, RunResult
 from harness.record.summary import RunSummary
 from harness.report import batch_report, run_page, tables
 from harness.run import lifecycle
@@ -516,10 +517,10 @@ def test_an_override_reaches_every_test_case(monkeypatch: pytest.MonkeyPatch, tm
 def test_a_quick_run_only_counts_the_test_cases_that_it_may_skip(
     monkeypatch: pytest.MonkeyPatch, options: list[str], has_reason: bool
 ) -> None:
-    behave(monkeypatch, {"async-flush-fails": "skipped"})
-    out = acked("verify", "--quick", "--mode=async", *options).out
+    behave(monkeypatch, {"sync-flush-fails": "skipped", "known-bad-log-never-flushed": "lossy"})
+    out = acked("verify", "--quick", "--mode=sync", *options).out
     assert ("kill needs a machine" in out) == has_reason
-    assert ("1 test case cannot run here" in out) != has_reason
+    assert ("1 test case could not run here" in " ".join(out.split())) != has_reason
     assert "kill needs a machine" in Path("runs/latest/report.html").read_text()
 
 

@@ -276,6 +276,7 @@ def test_a_planted_bug_that_is_found_passes_and_ends_its_test_case():
         None,
     )
     assert result["test_cases"][0]["headline"].startswith("the planted bug was found") and result["runs"] < 50
+    assert (result["modes"], [bug["outcome"] for bug in result["known_bad"]]) == ([], ["caught"])
 
 
 def test_the_options_replace_what_the_plan_says():
@@ -345,6 +346,6 @@ def test_the_report_of_fault_scenarios_has_the_matrix_and_summarizes_each_mode()
     page = Path(result["directory"], "report.html").read_text()
     assert 'id="matrix"' in page
     modes = page.partition('id="modes"')[2].partition("</table>")[0]
-    assert "own disk" in modes.partition("whole sync set")[0]
-    assert "whole sync set" in modes
+    assert "own disk" in modes.partition("all nodes")[0]
+    assert "all nodes" in modes
     assert " ms" not in modes, "no scenario of this plan measures a latency"

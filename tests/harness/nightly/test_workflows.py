@@ -120,7 +120,7 @@ def test_a_ready_plan_is_valid(path):
 def test_our_plan_for_vms_runs_the_whole_matrix_and_ends_before_its_budget():
     test_cases = plan.load_plan(ROOT / ".ci/nightly-vms.yaml").test_cases
     matrix = Verification(Plan(fault_scenarios=usual(FAULT_SCENARIOS))).runs
-    assert {run.name for run in matrix} < {
+    assert {run.test_case for run in matrix} < {
         f"{case.scenario.mode}-{case.scenario.name}" for case in test_cases
     }
     assert {(case.fixed_seeds, case.new_seeds) for case in test_cases} == {((), 1)}
@@ -128,7 +128,12 @@ def test_our_plan_for_vms_runs_the_whole_matrix_and_ends_before_its_budget():
 
 def test_our_local_plan_runs_what_virtual_machines_cannot_test_in_every_mode():
     test_cases = [case.test_case for case in plan.load_plan(ROOT / ".ci/nightly-local.yaml").test_cases]
-    assert {case.scenario for case in test_cases} == {"crash-points", "disk-log", "partial-writes"}
+    assert {case.scenario for case in test_cases} == {
+        "crash-points",
+        "disk-log",
+        "partial-writes",
+        "combinations",
+    }
     assert {case.backend for case in test_cases} == {"local"}
     assert {case.mode for case in test_cases} == set(Mode)
 

@@ -15,7 +15,7 @@ from harness.api import sharing
 from harness.api.checker import CheckResult, ExplanationLine, Finding
 from harness.api.contract import Mode, contract_for
 from harness.api.injection import Evidence, Injection
-from harness.api.run_state import RunState
+from harness.api.run_state import Rpo, RunState
 from harness.errors import DamagedError
 from harness.history.history import History, Operation, Outcome
 from harness.record import summary
@@ -29,7 +29,7 @@ from harness.record.batch_result import (
     TestCaseState,
 )
 from harness.record.recording import Recording
-from harness.record.result import Latency, RootCause, Rpo, RunResult
+from harness.record.result import Latency, RootCause, RunResult
 from harness.record.run_directory import RunInfo
 from harness.report import batch_report, junit, overview, run_page, summary_text
 from harness.report import pages as templates

@@ -45,8 +45,8 @@ def conclude(command, runs):
 def test_every_report_adds_up_all_runs(command, capsys):
     result = conclude(command, RUNS)
     sentence = "0 of 1,230 acknowledged writes were lost over 7 failovers."
-    batch_output.show(result, Display(stderr=False), verbose=False)
-    assert sentence in capsys.readouterr().out
+    batch_output.show(result, Display(stderr=False), verbose=True)
+    assert sentence in " ".join(capsys.readouterr().out.split())
     assert sentence in batch_report.render(result, None, ())
     assert sentence in markdown.of_batch(result).decode()
     assert ("3", "1,230", "0 lost", "7") in [row[2:6] for row in tables.all_test_cases(result).rows]
@@ -79,8 +79,12 @@ def test_the_totals_name_unchecked_writes_and_inconclusive_losses():
         "permitted": 2,
         "verdict": Verdict.INCONCLUSIVE,
     }
-    assert overview.describe_totals(conclude("fuzz", [unchecked, losing])) == (
-        "5 of 100 acknowledged writes were lost (2 permitted, 3 inconclusive). "
-        "Acked did not check 50 more, of 150 in all. "
-        "No delete was tested."
+    result = conclude("fuzz", [unchecked, losing])
+    assert (
+        overview.describe_totals(result)
+        == "5 of 100 acknowledged writes were lost (2 permitted, 3 inconclusive)."
     )
+    assert list(overview.limits_of_totals(result)) == [
+        "Acked did not check 50 of 150 acknowledged writes.",
+        "No delete was tested.",
+    ]

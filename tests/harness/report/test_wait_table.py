@@ -37,9 +37,7 @@ def test_a_probe_with_few_stalls_has_its_own_miss_rate():
         copy = MeasuredCopy(copy=Copy.PRIMARY_DISK, nodes=1, guaranteed=1, guarantee="yes", samples=samples)
         probes.append(mock.Mock(title=mode, measurement=mock.Mock(copies=[copy])))
     *_legend, many, few = tables.waits_for(probes).lines
-    assert many.startswith(
-        "sync, hybrid: At least 99 stalls per guarantee (would detect a miss rate above 3%)"
-    )
+    assert many.startswith("sync, hybrid: The probe could miss a wait that is skipped for under 3% of writes")
     assert few.startswith(
-        "async, quorum: At least 7 stalls per guarantee (would detect a miss rate above 35%)"
+        "async, quorum: The probe could miss a wait that is skipped for under 35% of writes"
     )

@@ -99,14 +99,18 @@ def test_a_report_counts_partial_writes_and_names_a_run_that_lacked_them() -> No
         "other": PartialWrites(torn=0, short=None, intended=False),
     }
     runs = [entry(name, state=RunState(partial_writes=writes)).summary for name, writes in counts.items()]
-    *totals, not_torn, not_short = summary_text.disk_notes(runs)
-    assert totals == ["Power cuts tore 3 writes.", "Full disks visibly shortened 1 write."]
+    both, neither, other = runs
+    totals = ["Power cuts tore 3 writes.", "Full disks visibly shortened 1 write."]
+    assert list(summary_text.partial_writes(both)) == totals
+    not_torn, not_short = summary_text.partial_writes(neither, short=True)
     assert not_torn.startswith("No write was torn in neither, so")
     assert not_short.startswith("No short write was seen in neither.")
-    assert summary_text.disk_notes(runs, short=True) == [not_torn, not_short]
+    assert not list(summary_text.partial_writes(other, short=True))
+    assert list(summary_text.missing_torn_writes(runs)) == [not_torn]
+    assert list(summary_text.missing_short_writes(runs)) == [not_short]
 
 
 def test_a_report_says_that_a_backend_tears_no_writes() -> None:
     state = RunState(partial_writes=PartialWrites(torn=None, short=None, intended=False))
-    (sentence,) = summary_text.disk_notes([entry("a", state=state).summary])
+    (sentence,) = summary_text.partial_writes(entry("a", state=state).summary)
     assert "does not tear writes" in sentence

@@ -216,7 +216,8 @@ WRONG: dict[str, tuple[str, list[str]]] = {
             "keep_clients, "
             "ready_s, "
             "recovery_s, log_limit_mb, seed, steps, faults, final_power_cut, unflushed_setup, disk_log, "
-            "trace_files, crash_points_s, crash_point_share, does_not_apply, generated, checkers, expect"
+            "trace_files, crash_points_s, crash_point_share, combinations_s, does_not_apply, generated, "
+            "checkers, expect"
         ],
     ),
     "a name with a slash": (
@@ -440,7 +441,8 @@ WRONG: dict[str, tuple[str, list[str]]] = {
             "disk_mb, auto_da_alloc, config, compose, settings, thresholds, guarantee, workload, time_limit_s, "
             "operation_timeout_s, keep_clients, ready_s, "
             "recovery_s, log_limit_mb, seed, steps, faults, final_power_cut, unflushed_setup, disk_log, "
-            "trace_files, crash_points_s, crash_point_share, does_not_apply, generated, checkers, expect",
+            "trace_files, crash_points_s, crash_point_share, combinations_s, does_not_apply, generated, "
+            "checkers, expect",
             f"s.yaml:2:7: mode: 'asinc' is not known; did you mean 'async'? allowed: {MODES}",
             "s.yaml:3:8: nodes: 0 is not allowed; allowed: a whole number from 1 to 99",
             f"s.yaml:6:6: faults.0.kil: unknown fault; did you mean 'kill'? allowed: {FAULTS}, {STEP}",

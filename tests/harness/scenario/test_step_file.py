@@ -204,7 +204,7 @@ def test_writes_end_a_wait_for_a_running_node_only_if_it_has_a_count(
     assert (wait.until_ns - wait.from_ns < 2e9) == ends_early
 
 
-@pytest.mark.parametrize("condition", ["checkpointed", "snapshot-received"])
+@pytest.mark.parametrize("condition", ["checkpointed", "snapshot-received", "log-truncated"])
 def test_a_condition_on_background_work_needs_an_adapter_that_counts_it(condition: str) -> None:
     text = f"name: x\nmode: async\nnodes: 1\nsteps: [{{wait: {{{condition}: 1}}, else: continue}}]\n"
     scenario_file.parse(text, "s.yaml")

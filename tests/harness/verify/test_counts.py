@@ -22,7 +22,7 @@ from tests.support.fakes.batch import batch, entry
 
 PLANS = (
     Plan(quick=True),
-    Plan(modes=(Mode.SYNC, Mode.HYBRID)),
+    Plan(modes=(Mode.SYNC, Mode.HYBRID), excluded=("combinations",)),  # each test case must have one run
     Plan(modes=(Mode.SEMI_SYNC,), fault_scenarios=("probe", "crash-points", "flush-fails")),
     Plan(modes=(Mode.SYNC,), faults=("kill",), fault_scenarios=("logs-diverge",), backends=("sim", "local")),
 )

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness.api import Mode
-from harness.api.run_state import RunState
+from harness.api.run_state import Rpo, RunState
 from harness.batch.conclude import known_bad, trade_offs
 from harness.batch.conclude.conclusion import conclude_batch, conclude_test_case
 from harness.batch.record.records import JournalEntry
@@ -30,8 +30,15 @@ def planned(*changes: str, mode: Mode = Mode.QUORUM, **fields: Any) -> list[Veri
 
 
 def test_the_matrix_ends_with_the_cut_except_in_measurements_and_scenarios_with_their_own_cuts() -> None:
-    without_cut = {run.fault for run in planned() if not run.scenario.final_power_cut}
-    assert without_cut == {"probe", "crash-points", "disk-log"}
+    without_cut = {
+        (run.fault, run.scenario.disk_log) for run in planned() if not run.scenario.final_power_cut
+    }
+    assert without_cut == {
+        ("probe", False),
+        ("crash-points", False),
+        ("disk-log", True),
+        ("combinations", True),
+    }
 
 
 def test_a_selected_scenario_has_the_cut_and_keeps_it_in_its_file() -> None:
@@ -51,7 +58,7 @@ def test_the_user_can_turn_the_cut_off() -> None:
 
 def test_virtual_machines_lose_power_only_after_clean_shutdowns() -> None:
     with_cut = {run.fault for run in planned(backends=("vagrant",)) if run.scenario.final_power_cut}
-    assert with_cut == {"rolling-restart", "replicas-stopped"}
+    assert with_cut == {"rolling-restart", "replicas-stopped", "combinations"}
 
 
 def test_the_report_says_why_a_plan_or_a_run_omitted_the_cut() -> None:
@@ -69,14 +76,21 @@ def test_the_report_says_why_a_plan_or_a_run_omitted_the_cut() -> None:
 def test_a_loss_in_the_cut_counts_neither_as_known_bad_nor_in_the_comparison_of_modes(
     lost_before: int,
 ) -> None:
-    state = RunState(final_cut_ns=1, lost_before_cut=lost_before)
-    run = entry("bad", lost=9, permitted=9, looked_for=20, required_copies="on a disk", state=state)
-    run = replace(run, known_bad_for="primary-destroyed")
-    marked = known_bad.mark_ineffective(batch(run, entry("safe")))
+    before = Rpo(operations=lost_before, seconds=0.1)
+    state = RunState(final_cut_ns=1, lost_before_cut=lost_before, rpo_before_cut=before)
+    writes = {"acknowledged": 20, "looked_for": 20, "lost": 9, "permitted": 9}
+    run = entry("bad", **writes, rpo=Rpo(operations=9, seconds=1.0), state=state)
+    run = replace(
+        run, known_bad_for="primary-destroyed", summary=replace(run.summary, fault="primary-destroyed")
+    )
+    safe = replace(entry("safe"), summary=replace(entry("safe").summary, fault="primary-destroyed"))
+    marked = known_bad.mark_ineffective(batch(run, safe))
     assert {bool(run.ineffective) for run in marked.runs} == {not lost_before}
     assert known_bad.missed_loss(run) == (not lost_before)
-    (trade_off,) = trade_offs.compare([replace(conclude_test_case("bad", [run]), row="primary-destroyed")])
+    (trade_off,) = trade_offs.compare({"async": [run]}, [conclude_test_case("bad", [run])])
     assert trade_off.lost_with_primary and trade_off.lost_with_primary.number == lost_before
+    assert trade_off.lost_with_primary.rpo == (before if lost_before else None)
+    assert trade_off.worst_loss and trade_off.worst_loss.rpo == run.summary.rpo
 
 
 def failed(name: str, *keys: str, cut_ns: int = 1) -> JournalEntry:

@@ -32,13 +32,14 @@ def planned(plan: Plan) -> tuple[list[str], set[str]]:
 
 @pytest.fixture(autouse=True)
 def _instant_runs(monkeypatch, tmp_path):
-    """Let every run pass at once. A known-bad configuration loses one write."""
+    """Let every run pass at once. A known-bad configuration loses one write, and fails if it has a defect."""
 
     async def make(self, run, directory, left_s, *cues):
         scenario = run.scenario
         lost = int(bool(run.known_bad_for))
         writes = {"acknowledged": 9, "looked_for": 9, "lost": lost, "permitted": lost, "failovers": 1}
-        result = RunResult(name=run.name, verdict=Verdict.PASSED, mode=scenario.mode, seed=1, **writes)
+        verdict = Verdict.FAILED if run.defect else Verdict.PASSED
+        result = RunResult(name=run.name, verdict=verdict, mode=scenario.mode, seed=1, **writes)
         if scenario.does_not_apply:
             result = unchecked_result(scenario, skipped=scenario.does_not_apply)
         return entry_of(run, summarize(result, directory=None), directory, 0.0)
@@ -67,7 +68,8 @@ def test_each_mode_of_the_reference_store_meets_each_kind_of_fault():
 def test_a_quick_run_of_any_system_is_a_part_of_its_complete_matrix(system):
     nodes = 1 if system in ("sqlite", "litestream") else 3
     with sharing.share():
-        complete = Verification(Plan(system=system, nodes=nodes), [of_set("final_power_cut=false")]).runs
+        plan = Plan(system=system, nodes=nodes, excluded=("combinations",))  # its rounds take long to plan
+        complete = Verification(plan, [of_set("final_power_cut=false")]).runs
         quick = Verification(Plan(system=system, nodes=nodes, quick=True)).runs
     assert all(run in complete for run in quick)
     assert "probe" not in {run.fault for run in quick}
@@ -120,6 +122,9 @@ def test_a_merged_quick_run_says_what_it_left_out():
         )
     merged = acked("merge", "shard-1", "shard-2", code=0)
     assert "2 modes (quorum, hybrid)" in merged.text
+    assert (
+        "Caught: a store that acknowledges before it flushes." in merged.text and "24 passed" in merged.text
+    )
     assert "repeat the shards with --no-quick" in merged.text
 
 

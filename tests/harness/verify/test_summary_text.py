@@ -181,7 +181,7 @@ def test_the_rows_are_grouped_and_a_loss_during_maintenance_is_listed_separately
     plan = replace(PLAN, fault_scenarios=("disk-fills", "primary-destroyed", "switchover"))
     result = conclude({"lost": 3, "permitted": 3, "injections": (SWITCHOVER,)}, plan)
     page = batch_report.render(result, None, set())
-    assert re.findall("<h3>([^<]+)", page) == ["Crashes", "Disks", "Maintenance"]
+    assert re.findall("<h3>([^<]+)", page.partition(">Details<")[2]) == ["Crashes", "Disks", "Maintenance"]
     headings = [row[0] for row in tables.all_test_cases(result).rows if not row[1]]
     assert (
         headings == re.findall('scope="rowgroup"[^>]*>([^<]+)', page) == ["CRASHES", "DISKS", "MAINTENANCE"]

@@ -175,14 +175,14 @@ def test_short_and_productive_runs_start_first_and_long_runs_start_in_the_first_
     order = start_order(Plan(system=system, modes=(Mode.ASYNC, Mode.SEMI_SYNC)))
     assert order[:4] == ["primary-restarts", "primary-restarts", "primary-destroyed", "primary-destroyed"]
     assert not {"probe", "crash-points", "all-lose-power", "flush-pending"} & set(order[len(order) // 2 :])
-    assert order.index("crash-points") < order.index("flush-fails")
+    assert order.index("crash-points") < order.index("flush-fails") < order.index("combinations")
     assert order.index("partial-writes") < order.index("primary-paused") < order.index("early-power-cut")
 
 
-def test_fail_fast_starts_the_search_for_crash_points_last() -> None:
+def test_fail_fast_starts_the_search_for_crash_points_after_all_handwritten_scenarios() -> None:
     order = start_order(Plan(modes=(Mode.SYNC,)), fail_fast=True)
     assert order[:2] == ["primary-restarts", "primary-destroyed"]
-    assert order[-1] == "crash-points"
+    assert [name for name in order if name != "combinations"][-1] == "crash-points"
 
 
 @pytest.mark.parametrize(
@@ -198,7 +198,7 @@ def test_a_scenario_that_the_backend_can_never_run_prevents_a_pass_only_if_it_is
     suite = Verification(matrix.select_scenarios(Plan(modes=(Mode.SYNC,), backends=("sim",)), scenarios))
     (search,) = (run for run in suite.runs if run.fault == "crash-points")
     summary = summarize(lifecycle.perform(Recording(tmp_path, search.scenario)), directory=None)
-    others = (entry(run.name) for run in suite.runs if run is not search)
+    others = (replace(entry(run.name), test_case=run.test_case) for run in suite.runs if run is not search)
     result = suite.conclude(batch(entry_of(search, summary, tmp_path, 0.0), *others))
     (not_run,) = (case for case in result.test_cases if case.state is TestCaseState.NOT_RUN)
     assert (not_run.name, not_run.omission, result.verdict) == ("sync-crash-points", omission, verdict)

@@ -282,7 +282,7 @@ def test_an_intended_exit_must_be_a_specific_regular_expression(pattern, message
 OFFERED = [name for name in FAULT_SCENARIOS if name not in ELECTIONS]
 UNSUPPORTED = (
     *("probe", "switchover", "replica-rebuilt", "crash-points", "brief-failovers", "early-power-cut"),
-    *("replica-disk-fails", "partial-writes", "disk-log", "record-damaged", "disk-erased"),
+    *("replica-disk-fails", "partial-writes", "disk-log", "record-damaged", "disk-erased", "combinations"),
 )
 
 

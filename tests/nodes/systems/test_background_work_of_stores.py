@@ -6,7 +6,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from harness.api import BackgroundWork, Inspection, NodeError
+from harness.api import BackgroundWork, Inspection, NodeError, OperationFailed
 from harness.api.system import receive_work
 from harness.scenario import assembly, scenario_file
 from nodes.systems.redis.server import RedisServer
@@ -95,6 +95,19 @@ def test_mongodb_counts_removed_journal_files_but_not_an_erased_disk():
     system._ask = AsyncMock()
     listings = [f"WiredTigerLog.{oldest:010}\nWiredTigerLog.{oldest + 1:010}" for oldest in (3, 3, 6, 1, 2)]
     assert reported_counts(system, listings, lambda _: system.checkpoint("n1")) == [0, 0, 3, 0, 1]
+
+
+def test_etcd_stops_filling_its_log_before_the_disk_is_full_and_adds_nothing_without_a_quorum():
+    system = build("etcd, mode: quorum")
+    system._ask = AsyncMock(side_effect=NodeError("no leader"))
+    with pytest.raises(NodeError):
+        asyncio.run(system.fill_log("n1"))
+    assert [call.args[1] for call in system._ask.call_args_list] == ["kv/range"]
+    system._paddings = 399
+    system._ask = AsyncMock()
+    asyncio.run(system.fill_log("n1"))
+    with pytest.raises(OperationFailed):
+        asyncio.run(system.fill_log("n1"))
 
 
 def test_nats_counts_each_snapshot_once():

@@ -13,6 +13,7 @@ import bson
 import pytest
 
 from harness.api import Mode, NodeError, OperationFailed, Role, SystemConfig
+from nodes.systems import mongodb
 from nodes.systems.mongodb import MongoDBClient, MongoDBSystem
 
 MACHINE = SimpleNamespace(name="n1", address="127.0.0.1")
@@ -121,6 +122,51 @@ def test_a_write_without_an_answer_does_not_fail_and_its_client_can_be_closed():
         async with serving({}) as (_, client, _):
             with pytest.raises(TimeoutError):
                 await asyncio.wait_for(client.append("key", 1), 0.1)
+
+    asyncio.run(main())
+
+
+def client_with_driver(driver):
+    client = object.__new__(MongoDBClient)
+    client._driver = driver
+    return client
+
+
+def test_closing_ends_even_if_the_driver_waits_for_a_lock_forever(monkeypatch):
+    monkeypatch.setattr(mongodb, "ANSWER_S", 0.01)
+    client = client_with_driver(Mock(close=asyncio.Event().wait))
+    asyncio.run(asyncio.wait_for(client.close(), 60))
+
+
+@pytest.mark.parametrize(("is_canceled", "expected"), [(True, TimeoutError), (False, RuntimeError)])
+def test_an_error_of_the_driver_counts_as_a_timeout_only_during_a_cancellation(is_canceled, expected):
+    async def command(*_, **__):
+        try:
+            if is_canceled:
+                await asyncio.Event().wait()
+        finally:
+            raise RuntimeError("Lock is not acquired.")
+
+    async def main():
+        async with asyncio.timeout(0):
+            await client_with_driver(Mock(**{"admin.command": command})).command(hello=1)
+
+    with pytest.raises(expected):
+        asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    ("answer", "inserts"),
+    [({"n": 0}, True), ({"n": 16}, False), ({"n": 0, "writeConcernError": error(64)}, False)],
+)
+def test_padding_is_inserted_only_if_none_exists_and_all_members_are_up_to_date(answer, inserts):
+    async def main():
+        answers = {"delete": {"ok": 1, **answer}, "insert": {"ok": 1, "n": 16}}
+        async with serving(answers) as (_, client, commands):
+            with contextlib.suppress(NodeError):
+                await client.toggle_padding(3)
+        assert [command["writeConcern"]["w"] for command in commands if "delete" in command] == [3]
+        assert any("insert" in command for command in commands) is inserts
 
     asyncio.run(main())
 

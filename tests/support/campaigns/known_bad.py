@@ -150,7 +150,8 @@ def _plan_run(name: str, configuration: KnownBad, plan: Plan, changes: Sequence[
     plan, _ = matrix.fit_to_backends(plan)
     weakness = overrides.of_value(f"the configuration {name}", "settings", configuration.settings)
     no_final_cut = overrides.of_value(f"the configuration {name}", "final_power_cut", False)
-    (test_case,) = Verification(plan, (weakness, no_final_cut, *changes)).runs
+    # Of the runs of `combinations`, one is enough.
+    test_case = Verification(plan, (weakness, no_final_cut, *changes)).runs[0]
     return ProvokedRun(
         name=f"{name}-s{plan.seed}",
         test_case=name,

@@ -65,6 +65,7 @@ STORE = (
     _bug("replicas-stopped", Mode.SYNC, "absent-member-not-awaited", loses=True, failover="manual"),
     _bug("stale-node-returns", Mode.QUORUM, "first-node-back-leads", loses=True),
     _bug("replica-rebuilt", Mode.QUORUM, "half-made-copy-leads", loses=True),
+    _bug("combinations", Mode.QUORUM, "log-never-flushed"),
 )
 
 POSTGRESQL = (

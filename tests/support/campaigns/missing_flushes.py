@@ -156,7 +156,10 @@ def command(*, batch: BatchOptions, names: tuple[str, ...], seed: int) -> int:
 
 
 def _matrix(server: Server, seed: int, changes: Sequence[Override]) -> dict[str, Scenario]:
-    """Return the scenarios of the default matrix by name, in the order of `acked verify --fail-fast`."""
+    """Return the scenarios of the default matrix by name, in the order of `acked verify --fail-fast`.
+
+    Of the runs of `combinations`, only one is returned.
+    """
     plan = matrix.Plan(system=f"{skip_flush.__file__}:{server.adapter}", modes=(server.mode,), seed=seed)
     plan, _ = matrix.fit_to_backends(plan)
     runs = Verification(plan, (*_as_changes(server.settings), *changes)).runs

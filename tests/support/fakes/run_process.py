@@ -90,6 +90,9 @@ if __name__ == "__main__":
         case "failed":
             write(Verdict.FAILED)
             sys.exit(1)
+        case "lossy":
+            write(Verdict.FAILED, forbidden=1)
+            sys.exit(1)
         case "failed-beside-another":
             while not any(DIRECTORY.parent.glob("*/pid")):
                 time.sleep(0.01)

@@ -6,7 +6,7 @@ import itertools
 from collections.abc import AsyncIterator, Iterator, Mapping
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock, patch
+from unittest.mock import AsyncMock, Mock, patch
 
 from harness.api.conditions import Condition
 from harness.api.fault import Fault, World
@@ -107,7 +107,13 @@ class FakeSteps:
             pause_clients=self._pause_clients,
         )
         sequencer = Sequencer(
-            self.steps, injection_ids(self.steps), plan, nemesis, self, record=self.outcomes.append
+            self.steps,
+            injection_ids(self.steps),
+            plan,
+            nemesis,
+            self,
+            record=self.outcomes.append,
+            read_back=AsyncMock(),
         )
         sequencer.start()
         await (sequencer.wait() if end_s is None else asyncio.sleep(end_s))

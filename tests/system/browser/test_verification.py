@@ -11,6 +11,7 @@ import pytest
 from msgspec.structs import replace
 from playwright.sync_api import expect
 
+from harness.api.run_state import Lag, Rpo
 from harness.cli.catalog import RECORDS
 from harness.cli.command_line import main
 from harness.record.batch_result import MeasuredValue, Omission, TestCaseState
@@ -24,6 +25,7 @@ from tests.support.command import acked
 SCHEMAS = Path(__file__).parents[3] / "docs" / "schemas"
 HOSTILE = "</td><img src=x onerror=alert(1)>\"'|\u202e\x1b[2J"
 MODES = ("async", "semi_sync", "semi_sync_memory", "sync", "quorum", "hybrid")
+LOSSES = ("lost_with_primary", "lost_with_power", "worst_loss")
 HAS_RED = r"""[...document.querySelectorAll("main *")].some((element) => {
   const { color, background, borderColor, fill, stroke } = getComputedStyle(element);
   const colors = [color, background, borderColor, fill, stroke].join().matchAll(/\((\d+), (\d+), (\d+)/g);
@@ -67,41 +69,45 @@ def test_the_first_screen_has_the_counts_and_the_finding_even_without_script(dir
         "? 1 inconclusive",
         "✔ 2 passed",
     ]
-    assert page.get_by_text(result.test_cases[0].headline).first.bounding_box()["y"] < 600
+    assert page.get_by_text(result.findings[0].title).first.bounding_box()["y"] < 600
+    page.get_by_text("All test cases", exact=True).first.click()
     assert page.locator("#list th[scope=row]:visible").count() == 4
     assert page.locator("#filter").is_hidden()
-    banner.get_by_role("link", name="doubtful").click()
+    page.locator(".attention.inconclusive > summary").click()
+    page.locator(".attention").get_by_role("link", name="doubtful").click()
     page.wait_for_url("**/test_cases/doubtful/report.html")
 
 
 def full_matrix(result):
     """Return the result with a passing test case for every scenario in every mode, and their trade-offs."""
     test_cases = tuple(
-        replace(result.test_cases[-1], row=name, column=mode)
+        replace(result.test_cases[-1], name=f"{mode}-{name}", row=name, column=mode)
         for name in usual(FAULT_SCENARIOS)
         for mode in MODES
     )
     scenarios = {name: (scenario.what, scenario.asks) for name, scenario in FAULT_SCENARIOS.items()}
     value = MeasuredValue(
-        text="104 ms", detail="30 of 33 answered in 1.0 s", number=0.104, test_case="sync-none"
+        text="104 ms", detail="of 1,234 writes", number=0.104, test_case="sync-flush-pending"
     )
-    measures = ("latency", "with_slow_replica", "with_dead_replica", "lost_with_primary", "lost_with_power")
+    safe = dict.fromkeys(("latency", "with_slow_replica", "with_dead_replica", "rto", *LOSSES), value)
+    rpo = Rpo(operations=193, seconds=0.95, lag=Lag(seconds=1.25, isolated=True))
+    losing = safe | dict.fromkeys(LOSSES, replace(value, text="193 lost", detail="of 1,234 writes", rpo=rpo))
     trade_offs = tuple(
-        replace(result.trade_offs[-1], mode=mode, **dict.fromkeys(measures, value)) for mode in MODES
+        replace(result.trade_offs[-1], mode=mode, **losing if mode in ("async", "semi_sync_memory") else safe)
+        for mode in MODES
     )
     answer = replace(result.answer, fault_scenarios=scenarios)
     return replace(result, test_cases=test_cases, answer=answer, trade_offs=trade_offs, sections=())
 
 
-def test_a_full_matrix_fits_the_first_screen_beside_the_violations(result, visit, audit, tmp_path):
-    result = replace(full_matrix(result), findings=result.findings * 3)
+def test_the_first_two_answers_fit_the_first_screen_despite_many_violations(result, visit, audit, tmp_path):
+    result = replace(full_matrix(result), findings=result.findings * 9)
     (tmp_path / "page.html").write_text(batch_report.render(result, None, ()))
     page = visit(tmp_path / "page.html")
-    page.set_viewport_size({"width": 1280, "height": 800})
     assert page.locator("#matrix td.passed").count() >= 16 * 6
-    assert page.locator(".attention").count() == 3
-    assert page.locator("#modes").count() == 1
-    for part in page.locator(".verdict, #matrix, .attention").all():
+    assert (page.locator(".attention").count(), page.locator(".attention:visible").count()) == (9, 3)
+    assert page.locator("#modes tbody tr").count() == len(MODES)
+    for part in page.locator("#kept, #modes, .notes").all():
         expect(part).to_be_in_viewport(ratio=0.99)
     assert page.locator("details[open]").count() == 0
     audit(page)
@@ -111,10 +117,10 @@ def test_a_pass_opens_with_the_trade_off_and_shows_whole_descriptions(result, vi
     result = replace(full_matrix(result), findings=(), verdict=Verdict.PASSED)
     (tmp_path / "page.html").write_text(batch_report.render(result, None, ()))
     page = visit(tmp_path / "page.html")
-    page.set_viewport_size({"width": 1280, "height": 800})
     for part in page.locator(".verdict, #modes, #chart").all():
         expect(part).to_be_in_viewport(ratio=0.99)
     assert page.locator("#chart rect").count() == 3 * len(MODES)
+    page.get_by_text("Lost writes in each scenario").click()
     descriptions = page.locator("#matrix tbody .description")
     assert descriptions.count() >= 16
     assert descriptions.evaluate_all("cells => cells.every((cell) => cell.scrollWidth <= cell.clientWidth)")
@@ -144,6 +150,7 @@ def test_a_loss_is_red_only_if_it_is_a_violation(forbidden, visit, tmp_path):
 
 def test_test_cases_are_filtered_by_verdict_and_text(directory, visit, audit):
     page = visit(directory / "report.html")
+    page.get_by_text("All test cases", exact=True).first.click()
     shown = page.locator("#list tbody tr:visible th > a")
     headings = page.locator("#list th[scope=rowgroup]:visible")
     expect(headings).to_have_count(2)
@@ -180,6 +187,7 @@ def test_the_batch_page_escapes_hostile_text_and_a_skipped_test_case_has_no_pass
     (tmp_path / "page.html").write_text(batch_report.render(result, None, {HOSTILE}))
     page = visit(tmp_path / "page.html")
     assert page.locator("img").count() == 0
+    page.locator("details").evaluate_all("all => all.forEach((details) => details.open = true)")
     link = page.get_by_role("link", name="See the first attempt").first
     assert unquote(link.get_attribute("href")) == f"{HOSTILE}/report.html"
     assert ["✔" in text for text in page.locator("#list .badge").all_text_contents()] == [True, False]

@@ -45,6 +45,7 @@ BUGS = {
     "all-lose-power": NO_FLUSH,
     "early-power-cut": NO_FLUSH,
     "disk-log": NO_FLUSH,
+    "combinations": NO_FLUSH,
     "crash-points": (
         'Path(directory, "log.new").open',
         'Path(directory, "log").unlink(True) or Path(directory, "log.new").open',
@@ -162,7 +163,7 @@ def test_a_node_that_never_receives_what_it_has_missed_is_reported(partial_reads
 @pytest.mark.needs("disk faults")
 def test_the_correct_server_passes_the_matrix() -> None:
     edit("system.py", "\n    def client(", STATUS)
-    assert roles_in_reports(run(f"{VERIFY} --expect-no-loss --verbose")) == []
+    assert roles_in_reports(run(f"{VERIFY} --expect-no-loss --verbose --set combinations_s=60")) == []
 
 
 @pytest.mark.needs("disk faults")
@@ -173,7 +174,7 @@ def test_the_correct_server_passes_the_matrix() -> None:
 def test_a_scenario_finds_its_bug(name: str) -> None:
     edit("system.py", "\n    def client(", STATUS)
     edit("server.py", *BUGS[name])
-    output = run(f"{VERIFY} --scenario {name} --no-shrink --set recovery_s=8", code=1)
+    output = run(f"{VERIFY} --scenario {name} --no-shrink --set recovery_s=8 --set combinations_s=40", code=1)
     findings = json.loads(Path("runs/latest/batch.json").read_text())["findings"]
     key = "disk-log/lost-in-replay" if name == "disk-log" else "forbidden-loss|copies/ack"
     assert any(re.search(key, json.dumps(finding)) for finding in findings)

@@ -9,12 +9,15 @@ from msgspec.structs import replace
 from harness.api.contract import Mode
 from harness.batch.conclude import trade_offs
 from harness.batch.execute.attempts import entry_of
-from harness.record.batch_result import TestCaseState
+from harness.cli import batch_output
+from harness.cli.display import Display
+from harness.record.batch_result import KnownBadResult, TestCaseState
 from harness.record.recording import Recording
 from harness.record.summary import summarize
 from harness.report import batch_report, markdown
 from harness.run import lifecycle
 from harness.scenario import overrides
+from harness.scenario.builtin.fault_scenarios import UNSENT_S
 from harness.scenario.builtin.matrix import Plan
 from harness.verify.verification import Verification
 from nodes.backends.sim.machine import SimulatedMachine
@@ -32,11 +35,27 @@ def simulate(run, directory):
 
 
 @pytest.fixture(scope="module")
-def result(tmp_path_factory):
-    """The result of a simulated quick run, without the scenarios that the comparison does not use."""
+def suite():
+    """A simulated quick run, without the scenarios that have no column of their own."""
     suite = Verification(Plan(backends=("sim",), quick=True, rate=40.0))
     suite.keep_only([run.name for run in suite.runs if run.fault in MEASURED])
-    return suite.conclude(batch(*(simulate(run, tmp_path_factory.mktemp("run")) for run in suite.runs)))
+    return suite
+
+
+@pytest.fixture(scope="module")
+def runs(suite, tmp_path_factory):
+    return [simulate(run, tmp_path_factory.mktemp("run")) for run in suite.runs]
+
+
+@pytest.fixture(scope="module")
+def result(suite, runs):
+    return suite.conclude(batch(*runs))
+
+
+def compare(runs, test_cases):
+    names = {case.name for case in test_cases}
+    by_mode = trade_offs.group_by_mode([run for run in runs if run.test_case in names])
+    return tuple(trade_offs.compare(by_mode, test_cases))
 
 
 def numbers(result, value):
@@ -69,23 +88,33 @@ def test_the_losses_are_those_of_the_two_scenarios(result):
     assert all(with_power[:2])
 
 
-def test_the_values_follow_the_runs_and_not_the_name_of_the_mode(result):
-    of_async = {case.row: case for case in result.test_cases if case.column == "async"}
-    test_cases = [replace(of_async[case.row], column=case.column) for case in result.test_cases]
-    assert len({replace(trade_off, mode="") for trade_off in trade_offs.compare(test_cases)}) == 1
+def test_the_rpo_of_async_is_about_the_time_for_which_its_primary_was_isolated(result):
+    rpo = result.trade_offs[0].lost_with_primary.rpo
+    assert rpo.lag.isolated and rpo.lag.seconds == pytest.approx(UNSENT_S, abs=0.05)
+    assert 0 < rpo.seconds <= rpo.lag.seconds + 0.01
+    assert not result.trade_offs[1].lost_with_power.rpo.lag.isolated
+    rtos = [case.example.rto for case in result.test_cases if case.row == "primary-destroyed"]
+    assert numbers(result, "rto") == rtos
+
+
+def test_the_values_follow_the_runs_and_not_the_name_of_the_mode(result, runs):
+    of_async = trade_offs.group_by_mode(runs)["async"]
+    (trade_off,) = trade_offs.compare({"sync": of_async}, result.test_cases)
+    assert replace(trade_off, mode="async") == result.trade_offs[0]
 
 
 @pytest.mark.parametrize(
     ("state", "text"), [(TestCaseState.INCONCLUSIVE, "not measured"), (TestCaseState.NOT_RUN, "not run")]
 )
-def test_a_test_case_that_did_not_pass_shows_no_latency_and_no_safety(result, state, text):
-    *_, sync = trade_offs.compare([replace(case, state=state) for case in result.test_cases])
+def test_a_test_case_that_did_not_pass_shows_no_latency_and_no_safety(result, runs, state, text):
+    *_, sync = compare(runs, [replace(case, state=state) for case in result.test_cases])
     assert {getattr(sync, value).text for value in VALUES} == {text}
+    assert sync.worst_loss.text == "not measured"
 
 
-def test_no_latency_is_taken_from_another_scenario(result):
+def test_no_latency_is_taken_from_another_scenario(result, runs):
     others = tuple(case for case in result.test_cases if case.row != "latency")
-    without = replace(result, test_cases=others, trade_offs=tuple(trade_offs.compare(others)))
+    without = replace(result, test_cases=others, trade_offs=compare(runs, others))
     assert {trade_off.latency for trade_off in without.trade_offs} == {None}
     assert "Latency" not in batch_report.render(without, None, ())
 
@@ -94,7 +123,23 @@ def test_the_reports_open_with_the_trade_off(result):
     page = batch_report.render(result, None, ())
     assert page.index('id="modes"') < page.index('id="chart"') < page.index('id="matrix"')
     headings = [line for line in markdown.of_batch(result).decode().splitlines() if line.startswith("###")]
-    assert headings[0] == "### What each mode guarantees and costs"
+    assert headings[0] == "### What does each mode cost, and how much can it lose?"
+
+
+def test_a_quick_run_fits_40_lines(result, capsys):
+    store = KnownBadResult(
+        name="store",
+        what="a store that acknowledges before it flushes",
+        caught=True,
+        outcome="caught",
+        lost=1000,
+        directory=None,
+        has_defect=True,
+    )
+    with_store = replace(result, known_bad=(store, *result.known_bad))
+    batch_output.show(with_store, Display(stderr=False), verbose=False)
+    # The header, the progress and three further scenarios are missing here.
+    assert len(capsys.readouterr().out.splitlines()) + 2 + 2 + 3 <= 40
 
 
 def test_a_mode_that_stops_waiting_for_a_dead_replica_is_shown_as_degraded(tmp_path):
@@ -138,11 +183,11 @@ def test_the_observation_of_a_pause_does_not_lengthen_it(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize(("acknowledged", "text"), [(0, "none in time"), (1, "few in time")])
-def test_writes_that_wait_too_long_for_a_slow_replica_are_not_said_to_stop(result, acknowledged, text):
+def test_writes_that_wait_too_long_for_a_slow_replica_are_not_said_to_stop(result, runs, acknowledged, text):
     (test_case,) = (case for case in result.test_cases if case.name == "sync-latency")
     stretches = tuple(replace(period, acknowledged=acknowledged) for period in test_case.example.stretches)
     example = replace(test_case.example, stretches=stretches)
-    (trade_off,) = trade_offs.compare([replace(test_case, example=example)])
+    (trade_off,) = compare(runs, [replace(test_case, example=example)])
     assert trade_off.with_slow_replica.text == text
 
 

@@ -15,7 +15,7 @@ from harness.cli.display import Display
 from harness.features.advice.server_settings import describe_refusal
 from harness.record.batch_result import LossCause
 from harness.record.result import PreconditionResult
-from harness.report import batch_report, batch_text
+from harness.report import answers, batch_report, batch_text
 from harness.scenario import overrides, scenario_file
 from harness.scenario.builtin import planning
 from harness.scenario.builtin.matrix import Plan
@@ -64,7 +64,10 @@ def verify(
         if fields := outcomes.get(run.fault, PASSED) if run.purpose is Purpose.TEST else trial:
             made = entry(run.name, **{"fault_patterns": PATTERNS.get(run.fault, ())} | fields)
             made = suite.take(
-                run, replace(made, summary=replace(made.summary, fault=run.fault, directory=run.name))
+                run,
+                replace(
+                    made, summary=replace(made.summary, fault=run.fault, directory=run.name, nodes=nodes)
+                ),
             )
             entries.append(made) if run.purpose is Purpose.TEST else trials.append(run)
     return suite.conclude(replace(batch(*entries), directory=directory)), trials
@@ -104,7 +107,7 @@ def test_each_loss_names_its_setting_and_runs_again_with_all_changes(tmp_path):
 )
 def test_only_a_run_that_passed_shows_that_a_fix_helps(tmp_path, trial, line):
     result, _ = verify(tmp_path, {"all-lose-power": LOST}, trial)
-    assert list(batch_text.sections(result, tmp_path))[1].lines[-1].startswith(line)
+    assert next(batch_text.failures(result, tmp_path)).lines[-1].startswith(line)
 
 
 @pytest.mark.parametrize(("pattern", "causes"), [(FaultPattern.POWER_CUT, 1), (FaultPattern.CRASH, 0)])
@@ -172,7 +175,7 @@ def test_terminal_page_and_snippet_have_the_steps_and_the_bare_snippet_erases_no
     result, _ = verify(tmp_path, dict.fromkeys(FAULT_SCENARIOS, LOST), system="redis", config=file_with())
     snippet = result.configuration.snippet.text
     for text in (
-        str(list(batch_text.sections(result, tmp_path))),
+        str(list(batch_text.failures(result, tmp_path))),
         batch_report.render(result, None, ()),
         snippet,
     ):
@@ -332,7 +335,7 @@ def test_a_scenario_that_was_not_checked_does_not_count_as_harmless(tmp_path, ou
 def test_the_cluster_is_printed_and_a_warning_stands_beside_the_verdict(tmp_path):
     config = replace(CONFIG, taken=(ConfigLine("synchronous_standby_names", "barman", "<b>.conf:1"),))
     result, _ = verify(tmp_path, {}, mode=Mode.SEMI_SYNC, config=config)
-    assert "n2 (as barman)" in next(batch_text.sections(result, tmp_path)).lines[1]
+    assert "n2 (as barman)" in next(answers.limits(result)).lines[1]
     verdict = batch_report.render(result, None, ()).partition('class="verdict')[2].partition("</div>")[0]
     assert "&lt;b&gt;.conf:1" in verdict and "WAL archiver" in verdict
 
@@ -388,5 +391,5 @@ def test_the_probe_says_when_the_primary_gave_up_and_runs_again_with_any_fix(tmp
     outcomes = {"probe": probed("kept", Mode.ASYNC), "replicas-down": alone}
     result, trials = verify(tmp_path, outcomes, fault_scenarios=tuple(outcomes))
     assert [run.fault for run in trials] == list(outcomes) and result.probes[0].gave_up_s == 10
-    lines = next(batch_text.sections(result, tmp_path)).lines
+    lines = batch_text.measurements(result.probes).lines
     assert "With all replicas down, the primary gave up waiting after 10.0 s." in lines

@@ -131,7 +131,8 @@ def test_no_chain_is_generated_from_faults_that_take_no_node_away() -> None:
     assert draw_chains(FuzzTarget(faults=("reset", "slow-disk"))) == []
 
 
-def test_a_chain_promotes_the_most_advanced_replica_only_after_a_primary_crash() -> None:
+def test_a_chain_promotes_the_most_advanced_replica_only_after_a_primary_crash(monkeypatch) -> None:
+    monkeypatch.setattr(assembly, "knows_mode", lambda system: False)  # only a deployment gets such chains
     fuzz_target, kills = target.fuzz_target(system="redis"), ("kill", "stop", "power-cut", "disk-loss")
     plans = [planned_faults(each) for each in draw_chains(fuzz_target)]
     assert any(sum(step.fault == "promote" for step in plan) > 1 for plan in plans)

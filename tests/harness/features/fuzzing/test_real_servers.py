@@ -1,7 +1,5 @@
-"""A search of real servers: its faults suit their timeouts, the user's fields stay, and findings are shrunk."""
+"""A search of real servers: its rounds come from the table of choices, and keep the user's fields and faults."""
 
-import math
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -9,25 +7,24 @@ from msgspec.structs import replace
 
 from harness.api import Mode
 from harness.api.contract import Guarantee
-from harness.batch.execute.counterexamples import REPEATS
-from harness.batch.plan.suite import PlannedRun, RecordingPolicy
-from harness.features.fuzzing import fault_plans, scenarios, target
+from harness.api.steps import Sleep, rounds_in, walk
+from harness.errors import UsageError
+from harness.features.fuzzing import scenarios, target
 from harness.features.fuzzing.scenarios import FuzzTarget
-from harness.features.fuzzing.search import Fuzzing
-from harness.report import batch_text
-from harness.scenario import assembly, editing, overrides, scenario_file
+from harness.scenario import assembly, overrides, scenario_file
 from harness.scenario.scenario import Scenario
 from nodes.backends.local.backend import ELSEWHERE
-from tests.support.fakes.fuzz_runs import LOST, RuledRuns, run_suite
-from tests.support.generated_plans import is_storage_plan, planned_faults, waits_of
 
 
 def fuzz_target_with(*assignments: str, **named: Any) -> FuzzTarget:
-    return target.fuzz_target(changes=[overrides.of_set(each) for each in assignments], **named)
+    return target.fuzz_target(changes=[overrides.of_set(text) for text in assignments], **named)
 
 
-def draw_scenarios(*assignments: str, system: str = "redis", seeds: int = 40) -> list[Scenario]:
-    fuzz_target = replace(fuzz_target_with(*assignments, system=system), lacking=tuple(ELSEWHERE))
+def draw_scenarios(
+    *assignments: str, system: str = "redis", seeds: int = 8, lacking: tuple[str, ...] = (), **named: Any
+) -> list[Scenario]:
+    fuzz_target = fuzz_target_with(*assignments, system=system, backend="local", **named)
+    fuzz_target = replace(fuzz_target, lacking=(*ELSEWHERE, *lacking))
     return [scenarios.scenario(seed, fuzz_target) for seed in range(seeds)]
 
 
@@ -45,13 +42,12 @@ def test_generated_scenarios_keep_the_overrides_of_the_user(system: str) -> None
         "time_limit_s=3",
         f"guarantee={Guarantee.NO_LOSS}",
     )
-    for each in draw_scenarios(*sets, system=system):
-        assert (each.settings["failover"], each.clients, each.time_limit_s) == ("automatic", 8, 3)
-        assert each.guarantee is Guarantee.NO_LOSS
-        assert each.injections and all(
-            step.at_s < 3 and step.fault != "promote" for step in planned_faults(each)
-        )
-        assert scenario_file.parse(scenario_file.dump(each), "generated") == each
+    for scenario in draw_scenarios(*sets, system=system):
+        assert (scenario.settings["failover"], scenario.clients, scenario.time_limit_s) == ("automatic", 8, 3)
+        assert scenario.guarantee is Guarantee.NO_LOSS
+        assert scenario.combinations_s == 3
+        assert scenario.injections and all(step.fault != "promote" for step in scenario.injections)
+        assert scenario_file.parse(scenario_file.dump(scenario), "generated") == scenario
 
 
 @pytest.mark.slow
@@ -59,76 +55,60 @@ def test_generated_scenarios_keep_the_overrides_of_the_user(system: str) -> None
 def test_no_generated_setting_of_the_store_contradicts_one_of_the_user(name: str, value: int) -> None:
     fuzz_target = fuzz_target_with(f"settings.{name}={value}", modes=["semi_sync"], nodes=3)
     for seed in range(100):
-        each = scenarios.scenario(seed, fuzz_target)
-        assert each.settings[name] == value and assembly.system(each)
+        scenario = scenarios.scenario(seed, fuzz_target)
+        assert scenario.settings[name] == value and assembly.system(scenario)
 
 
-@pytest.mark.slow
-def test_an_operator_promotes_only_the_most_advanced_replica_of_a_system_without_node_events() -> None:
-    promotions = [step for each in draw_scenarios() for step in each.injections if step.fault == "promote"]
-    assert {(step.target, *step.options) for step in promotions} == {("most-advanced",)}
-    for each in draw_scenarios("time_limit_s=1"):
-        assert scenario_file.parse(scenario_file.dump(each), "generated") == each
-
-
-def test_some_plans_isolate_the_primary_beyond_a_time_out_and_then_fail_over(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(fault_plans, "CHAINED", 0.0)
-    monkeypatch.setattr(fault_plans, "OVERLAPPED", 0.0)
-    plans = [
-        scenario.faults
-        for scenario in draw_scenarios(seeds=80)
-        if scenario.injections[0].options == {"shape": "isolated"}
+def test_an_operator_promotes_only_the_most_advanced_replica() -> None:
+    promotions = [
+        step for scenario in draw_scenarios() for step in scenario.injections if step.fault == "promote"
     ]
-    assert len(plans) >= 4
-    for cut, crash, promotion, *_ in plans:
-        assert (cut.target, crash.target, promotion.fault) == ("primary", "primary", "promote")
-        assert cut.at_s + min(scenarios.TIMEOUTS_S) < crash.at_s < cut.at_s + cut.for_s
+    assert promotions
+    assert {(step.target, *step.options) for step in promotions} <= {("most-advanced",), ("successor",)}
 
 
-def test_faults_last_as_long_as_the_timeouts_of_the_system() -> None:
-    slow = draw_scenarios("settings.failover=automatic", "settings.failover_after_s=14")
-    slow = [scenario for scenario in slow if not is_storage_plan(scenario)]
-    assert {each.time_limit_s for each in slow if not waits_of(each)} == {100}
-    assert {wait.within_s for each in slow for wait in waits_of(each)} == {21}
-    lengths = [step.for_s for each in slow for step in planned_faults(each)]
-    assert max(lengths) > 28 and any(abs(length - 14) <= 0.6 for length in lengths)
+def test_long_faults_outlast_the_timeouts_of_the_system() -> None:
+    slow = draw_scenarios("settings.failover=automatic", "settings.failover_after_s=14", seeds=2)
+    long_rounds = [
+        step for scenario in slow for step in rounds_in(scenario.steps) if step.choices["duration"] == "long"
+    ]
+    assert long_rounds
+    for long_round in long_rounds:
+        assert max(step.seconds for _, step in walk(long_round.steps) if isinstance(step, Sleep)) > 14
 
 
-@pytest.mark.parametrize("repeated", [0, 3])
-def test_a_real_finding_is_shrunk_and_repeated(repeated: int, tmp_path: Path) -> None:
-    """Every run with a fault loses a write, until the shrunk scenario has done so `repeated` times."""
-    repeats, kept = iter([True] * repeated + [False] * (REPEATS - repeated)), []
-
-    def rule(planned: PlannedRun) -> dict[str, Any]:
-        # The first repeat is the first run that is to be kept.
-        kept.append(planned.recording is RecordingPolicy.KEEP)
-        lost = next(repeats) if any(kept) else planned.scenario.injections
-        return LOST if lost else {}
-
-    suite = Fuzzing(replace(target.fuzz_target(system="redis"), lacking=tuple(ELSEWHERE)), first=1, limit=1)
-    (finding,) = run_suite(suite, tmp_path, RuledRuns(rule), shrink=math.inf).findings
-    assert f"recurred in {repeated} of 5 further runs" in batch_text.shrinking(finding.shortest)
-    assert bool(finding.shortest.run) is bool(repeated)
-    shrunk = scenario_file.load(tmp_path / finding.shortest.file)
-    assert (shrunk.system, shrunk.backend, len(shrunk.injections)) == ("redis", "local", 1)
-    assert shrunk.time_limit_s <= editing.spans(shrunk)[0].from_s + 1.001
+@pytest.mark.parametrize(
+    "faults",
+    [("kill", "partition"), ("pause",), ("disk-loss",), ("slow-disk",), ("flush-error",), ("bit-rot",)],
+)
+def test_only_the_named_faults_are_generated(faults: tuple[str, ...]) -> None:
+    generated = draw_scenarios(system="etcd", faults=faults, seeds=2)
+    assert {step.fault for scenario in generated for step in scenario.injections} == set(faults)
+    assert not any(scenario.final_power_cut or scenario.disk_log for scenario in generated)
 
 
-def test_a_plan_of_rounds_is_shrunk_to_the_steps_that_a_finding_needs(tmp_path: Path) -> None:
-    fuzz_target = replace(target.fuzz_target(system="etcd"), lacking=tuple(ELSEWHERE))
-    generated = (scenarios.scenario(seed, fuzz_target) for seed in range(100))
-    seed = next(plan.seed for plan in generated if len(plan.injections) > 20 and not is_storage_plan(plan))
-    faults = scenarios.scenario(seed, fuzz_target).injections
-    needed = next(step for step in faults[8:] if (step.target or "").startswith("all - "))
+def test_a_fault_that_the_guarantees_do_not_cover_is_not_generated() -> None:
+    generated = draw_scenarios("time_limit_s=60", system="postgresql", modes=["semi_sync"], seeds=4)
+    faults = {step.fault for scenario in generated for step in scenario.injections}
+    assert {"flush-error", "disk-loss", "slow-disk"} <= faults
+    assert "bit-rot" not in faults
 
-    def rule(planned: PlannedRun) -> dict[str, Any]:
-        return LOST if needed in planned.scenario.injections else {}
 
-    suite = Fuzzing(fuzz_target, first=seed, limit=1)
-    (finding,) = run_suite(suite, tmp_path, RuledRuns(rule), shrink=math.inf).findings
-    shrunk = scenario_file.load(tmp_path / finding.shortest.file)
-    assert shrunk.injections == tuple(
-        step for step in faults if step == needed or f"${step.name}" in needed.target_parts
-    )
+def test_a_named_fault_that_the_cluster_rules_out_is_refused() -> None:
+    fuzz_target = FuzzTarget(backend="local", modes=(Mode.ASYNC,), nodes=1, faults=("partition",))
+    with pytest.raises(UsageError, match="partition cannot be generated for a cluster of 1 node"):
+        scenarios.scenario(1, fuzz_target)
+
+
+def test_a_host_without_root_gets_no_step_that_needs_it() -> None:
+    lacking = ("PowerControl", "FaultyDisk", "StallsFlushes", "LoggedDisk", "RottingDisk")
+    for scenario in draw_scenarios(system="etcd", lacking=lacking, seeds=4):
+        needs = {need.__name__ for step in scenario.injections for need in assembly.fault(step).needs}
+        assert needs and needs.isdisjoint(lacking) and not scenario.disk_log
+
+
+def test_clients_of_real_servers_write_more_and_some_are_impatient_or_pause() -> None:
+    generated = draw_scenarios(system="etcd", faults=("pause",), seeds=30)
+    assert min(scenario.rate for scenario in generated) >= 2 * scenarios.RATE
+    assert {scenario.operation_timeout_s < 1 for scenario in generated} == {False, True}
+    assert {scenario.quiet_s > 0 for scenario in generated} == {False, True}

@@ -21,7 +21,6 @@ from harness.run.interrupts import Interrupts
 from harness.scenario import scenario_file
 from harness.verdict import Verdict
 from tests.support.fakes.fuzz_runs import ERRORED, INCONCLUSIVE, LOST, RuledRuns, run_suite
-from tests.support.generated_plans import is_storage_plan
 
 FUZZ_TARGET = FuzzTarget(nodes=3, faults=("kill", "partition"))
 SKIPPED = {**INCONCLUSIVE, "skipped": "no such fault"}
@@ -172,15 +171,3 @@ def test_inconclusive_seeds_of_one_check_are_listed_by_their_reasons(tmp_path: P
 def test_the_reference_store_passes_rare_plans(seed):
     request = simulation.SimulationRequest(scenario=scenarios.scenario(seed, FuzzTarget()), limit_s=600)
     assert simulation.simulate(request).summary.verdict is Verdict.PASSED
-
-
-def test_a_plan_for_a_real_database_erases_several_disks_only_on_request():
-    def most_erasures(*faults):
-        target = FuzzTarget(system="postgresql", modes=(Mode.SEMI_SYNC,), backend="local", faults=faults)
-        generated = (scenarios.scenario(seed, target) for seed in range(30))
-        # A plan from the table of storage faults waits for each erased node to catch up.
-        plans = (scenario.injections for scenario in generated if not is_storage_plan(scenario))
-        return max(sum(step.fault == "disk-loss" for step in plan) for plan in plans)
-
-    assert most_erasures() == 1
-    assert most_erasures("disk-loss") > 1

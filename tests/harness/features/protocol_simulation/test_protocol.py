@@ -44,6 +44,8 @@ def _passing_scenarios(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
         if planned.protocol or planned.is_ruled_out:
             return await real(self, planned, directory, left_s, *cues)
         summary = summarize(unchecked_result(planned.scenario), directory=None)
+        if planned.defect:
+            return entry_of(planned, replace(summary, verdict=Verdict.FAILED, lost=1), directory, 0.0)
         return entry_of(planned, replace(summary, verdict=Verdict.PASSED), directory, 0.0)
 
     monkeypatch.chdir(tmp_path)

@@ -47,7 +47,11 @@ class Harmful(Operated):
     operations = {"vacuum": (api.Effect.KILLED,), "refuse": ()}
 
 class KeepsItsLog(ReferenceSystem):
-    traits = replace(ReferenceSystem.traits, thresholds=api.Thresholds(sends_snapshots=True))
+    _thresholds = api.Thresholds(high={"segment_kb": 16}, sends_snapshots=True)
+    traits = replace(ReferenceSystem.traits, thresholds=_thresholds)
+
+class WithoutLevels(ReferenceSystem):
+    traits = replace(ReferenceSystem.traits, thresholds=api.Thresholds())
 """
 
 
@@ -113,6 +117,12 @@ def test_operations_run_unless_the_level_is_high_or_the_service_is_managed(
     assert tally["operation_errors"] == ({"refuse": "no such command"} if operates else {})
 
 
+@pytest.mark.parametrize(("adapter", "is_ignored"), [("WithoutLevels", True), ("KeepsItsLog", False)])
+def test_a_level_without_an_effect_causes_a_warning(directory, adapter, is_ignored):
+    warnings = run(directory, adapter, "low").json["warnings"]
+    assert any("`thresholds` has no effect" in warning for warning in warnings) is is_ignored
+
+
 def test_a_bug_in_an_operation_prevents_a_pass(directory):
     assert "KeyError" in run(directory, "Broken", "low", code=2).json["headline"]
 
@@ -125,7 +135,7 @@ def test_an_operation_with_effects_is_refused(directory):
 def test_every_report_names_the_work_that_was_not_tested(directory):
     terminal = verify(directory, "./mine.py:Operated", "primary-restarts").text
     page = html.unescape(Path(directory, "runs/latest/report.html").read_text())
-    for report in (terminal, page.partition('class="overview"')[0]):
+    for report in (terminal, page.partition('id="cost"')[0]):
         assert "so it was not tested: defragmentations." in report
         assert "so it may be untested: checkpoints." in report
         assert "refuse never succeeded: no such command." in report

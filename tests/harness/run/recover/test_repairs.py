@@ -43,7 +43,7 @@ def test_a_run_with_a_repair_passes_with_a_note(tmp_path, capsys):
 
     of_batch = ListedRuns([planned("a")]).conclude(batch(entry("a", state=result.state)))
     batch_output.show(of_batch, Display(stderr=False), verbose=False)
-    sentence = f"The adapter repaired a node in 1 run (a): {WHAT}"
+    sentence = f"Acked repaired a node in 1 run (a): {WHAT}"
     assert sentence in capsys.readouterr().out
     assert sentence in batch_report.render(of_batch, None, ())
     assert sentence in markdown.of_batch(of_batch).decode()

@@ -135,6 +135,14 @@ def test_every_node_of_a_step_must_catch_up() -> None:
     assert (behind.met, behind.text.partition(" after")[0]) == (False, "n2 did not catch up")
 
 
+@pytest.mark.parametrize("epoch", [0, 1])
+@pytest.mark.parametrize(("later_role", "met"), [(Role.PRIMARY, False), (Role.REPLICA, True)])
+def test_a_former_primary_has_not_caught_up_while_it_claims_its_role(epoch, later_role, met) -> None:
+    successor = [replace(sample, epoch=epoch) for sample in says("n2", Role.PRIMARY, Role.PRIMARY)]
+    caught_up = Condition(ConditionKind.CAUGHT_UP, of=("cut",), since="cut")
+    assert fact(caught_up, *says("n1", Role.PRIMARY, later_role), *successor).met is met
+
+
 def test_a_fault_must_affect_enough_targets() -> None:
     assert (
         fact(Condition(ConditionKind.TOOK_EFFECT, of=("cut",))).met

@@ -55,7 +55,9 @@ class FakeSchedule:
         )
         steps, ids = timed_faults.translate([timed for timed, _ in plan], 99, slow=False)
         self.plan = dict(enumerate((timed.step, fault) for timed, fault in plan))
-        self.sequencer = Sequencer(steps, ids, self.plan, self.nemesis, Mock(), record=Mock())
+        self.sequencer = Sequencer(
+            steps, ids, self.plan, self.nemesis, Mock(), record=Mock(), read_back=Mock()
+        )
 
     async def until(self, condition: Callable[[], bool], reason: str) -> None:
         end = asyncio.get_running_loop().time() + 10

@@ -81,6 +81,7 @@ SWEEP = [
     for failover in FAILOVERS
     for nodes in (3, 5)
     if fault_scenario not in ("crash-points", "disk-log")  # the simulator cannot run them
+    if fault_scenario != "combinations"  # it has its own sweep
     if failover == "automatic" or fault_scenario not in ELECTIONS  # the matrix has no such test cases
     if not FAULT_SCENARIOS[fault_scenario].ruled_out(
         contract_for(mode, node_names(nodes), failover=Failover(failover))
@@ -388,7 +389,7 @@ def test_a_promotion_during_the_recovery_counts_as_a_failover(tmp_path: Path) ->
 
 @pytest.mark.parametrize("mode", ["async", "sync", "quorum"])
 def test_every_fault_scenario_needs_clients_that_write_at_its_first_fault_and_under_it(mode: str) -> None:
-    for fault_scenario in FAULT_SCENARIOS.keys() - {"none", "probe"}:
+    for fault_scenario in FAULT_SCENARIOS.keys() - {"none", "probe", "combinations"}:
         test_case = make_test_case(mode, fault_scenario)
         plan = test_case.injections
         if not plan:

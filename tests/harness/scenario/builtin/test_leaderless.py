@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from harness.features.fuzzing import scenarios, target
-from harness.scenario import scenario_file
+from harness.scenario import overrides, scenario_file
 from harness.scenario.builtin.fault_scenarios import WITHOUT_PRIMARY, usual
 from harness.scenario.builtin.matrix import Plan
 from harness.scenario.yaml_document import ScenarioError
@@ -24,8 +24,8 @@ def system_file(directory: Path, contract: str = "copies: 2, on_disk: true") -> 
 @pytest.mark.parametrize("on_disk", ["true", "false"])
 def test_the_matrix_is_valid(tmp_path, nodes, copies, on_disk):
     system = system_file(tmp_path, f"copies: {copies}, on_disk: {on_disk}")
-    runs = Verification(Plan(system=system, nodes=nodes)).runs
-    assert [run.fault for run in runs] == list(usual(WITHOUT_PRIMARY))
+    runs = Verification(Plan(system=system, nodes=nodes), [overrides.of_set("combinations_s=10")]).runs
+    assert list(dict.fromkeys(run.fault for run in runs)) == list(usual(WITHOUT_PRIMARY))
     for run in runs:
         assert scenario_file.change(run.scenario, ()).workload == "set"
 

@@ -56,7 +56,8 @@ def _example(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def make_test_cases(**plan: Any) -> dict[str, VerifyRun]:
-    return {run.name: run for run in Verification(Plan(**plan)).runs}
+    """Return one run of each test case. Only `combinations` has several."""
+    return {run.test_case: run for run in Verification(Plan(**plan)).runs}
 
 
 def not_applicable(suite: Verification) -> tuple[str, ...]:
@@ -183,7 +184,7 @@ def test_every_fault_begins_after_a_calm_start_and_is_over_before_the_clients_st
 ) -> None:
     runs = make_test_cases(system=system, modes=(Mode.QUORUM,), full=True, time_limit_s=time_limit_s)
     for run in runs.values():
-        if not run.fault:  # the example has no faults
+        if run.fault in (None, "combinations"):  # the example has no faults, and a round heals its own
             continue
         steps = run.scenario.steps
         calm = list(itertools.takewhile(lambda step: isinstance(step, Sleep | Wait), steps))

@@ -15,8 +15,6 @@ from harness.api.steps import (
     Inject,
     Wait,
 )
-from harness.features.fuzzing import scenarios
-from harness.features.fuzzing.scenarios import FuzzTarget
 from harness.history.history import Outcome
 from harness.record.recording import Recording
 from harness.record.result import RunResult
@@ -24,13 +22,12 @@ from harness.run import lifecycle
 from harness.scenario import scenario_file
 from harness.scenario.builtin import planning, storage
 from harness.scenario.builtin.matrix import FaultScenarioId, Plan
-from harness.scenario.builtin.storage import TABLE, Entry, Situation, StorageFault
+from harness.scenario.builtin.storage import Entry, Situation, StorageFault
 from harness.scenario.scenario import RATE, Scenario, node_names
 from harness.verdict import Verdict
 from harness.verify.verification import Verification
 from tests.support.edited_steps import with_waits_of
 from tests.support.effort import sample
-from tests.support.generated_plans import is_storage_plan
 from tests.support.planned import matrix_scenario
 
 QUORUM = contract_for(Mode.QUORUM, node_names(3))
@@ -71,6 +68,12 @@ def test_the_clients_stop_soon_after_writes_have_resumed_but_not_before(tmp_path
     assert 0.6e9 < max(resumed_ns) - min(resumed_ns) < 1.5e9  # simulated time
 
 
+TABLE = [
+    Entry(fault, situation, continues)
+    for fault in StorageFault
+    for situation in Situation
+    for continues in ((False, True) if fault.fails_requests else (False,))
+]
 SWEEP = [
     (entry, mode, failover, nodes)
     for entry in TABLE
@@ -173,29 +176,6 @@ def test_all_nodes_lose_power_under_full_load_unless_the_rate_was_chosen(
         Scenario(name="x", mode=Mode.QUORUM, rate=rate), FaultScenarioId("all-lose-power"), seed=1
     )
     assert (scenario.rate, scenario.clients, scenario.thresholds) == (expected, 32, "middle")
-
-
-def draw_storage_plans(fuzz_target: FuzzTarget) -> list[Scenario]:
-    generated = (scenarios.scenario(seed, fuzz_target) for seed in range(150))
-    return list(filter(is_storage_plan, generated))
-
-
-@pytest.mark.slow
-def test_the_fuzzer_draws_every_covered_fault_from_the_table_for_real_servers() -> None:
-    plans = draw_storage_plans(FuzzTarget(system="etcd", backend="local", modes=(Mode.QUORUM,)))
-    assert {step.fault for plan in plans for step in plan.injections} >= {
-        fault.value for fault in StorageFault
-    }
-    for plan in plans:
-        scenario_file.change(plan, ())
-
-
-@pytest.mark.slow
-def test_the_fuzzer_draws_no_fault_that_is_not_tolerated_or_not_named() -> None:
-    fuzz_target = FuzzTarget(system="postgresql", backend="local", modes=(Mode.SEMI_SYNC,))
-    faults = {step.fault for plan in draw_storage_plans(fuzz_target) for step in plan.injections}
-    assert "flush-error" in faults and "bit-rot" not in faults
-    assert not draw_storage_plans(replace(fuzz_target, faults=("kill",)))
 
 
 def test_no_further_fault_hits_a_cluster_that_has_not_recovered(tmp_path: Path) -> None:

@@ -73,15 +73,15 @@ def test_no_note_says_that_a_value_is_unchanged_if_the_servers_do_not_get_it():
     assert note == "Acked used neither your value nor a threshold for parameters.max_wal_size."
 
 
-def test_logs_diverge_says_that_it_did_not_require_a_truncated_log():
-    assert any("did not require a truncated log" in note for note in plan("logs-diverge").notes.setup)
-
-
 @pytest.mark.parametrize(
     ("name", "kind"),
-    [("majority-restarts", ConditionKind.SNAPSHOT_RECEIVED), ("crash-points", ConditionKind.CHECKPOINTED)],
+    [
+        ("majority-restarts", ConditionKind.SNAPSHOT_RECEIVED),
+        ("crash-points", ConditionKind.CHECKPOINTED),
+        ("logs-diverge", ConditionKind.LOG_TRUNCATED),
+    ],
 )
-@pytest.mark.parametrize("fields", [{}, {"settings": {"snapshot_kb": 999}}, {"thresholds": Level.HIGH}])
+@pytest.mark.parametrize("fields", [{}, {"settings": {"snapshot_kb": 999}}, {"thresholds": Level.MIDDLE}])
 def test_a_scenario_requires_the_work_that_it_tests_or_says_that_it_did_not(name, kind, fields):
     planned = plan(name, **fields)
     is_required = kind in {condition.kind for condition in conditions_in(planned.scenario.steps)}
@@ -95,4 +95,4 @@ def test_a_subclass_of_an_adapter_may_replace_its_operations(tmp_path):
         "from nodes.systems.etcd import EtcdSystem\nclass Mine(EtcdSystem):\n    operations = {'version': ()}\n"
     )
     system = assembly.system(Scenario(name="x", mode=Mode.QUORUM, system=f"{path}:Mine"))
-    assert system.background_operations == ("compact", "defragment")
+    assert system.background_operations == ("compact", "defragment", "fill_log")

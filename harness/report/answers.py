@@ -1,0 +1,273 @@
+"""Answers three of the four questions by which the reports of `acked verify` and `acked nightly` are arranged.
+
+1. Did each mode keep its guarantee? See `verdict` and `verdict_notes`.
+2. What does each mode cost, and how much can it lose? The module `trade_off_text` answers this one.
+3. What was tested? See `tested` and `limits`.
+4. Would Acked have noticed a bug? See `noticed` and `known_bad`.
+
+These texts are for a reader who does not know Acked, so they use none of its own terms without an explanation.
+The result of any other command has an empty field `tested`, and its report gives only the headline.
+"""
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+
+from harness.record.batch_result import (
+    PROTOCOL,
+    BatchResult,
+    Entry,
+    KnownBadResult,
+    Omission,
+    Section,
+    TestCaseResult,
+    TestCaseState,
+    Tested,
+)
+from harness.report import batch_text, overview, tables
+from harness.scenario.assembly import is_simulator
+from harness.scenario.scenario import AS_DEPLOYED
+from harness.text import listed, plural, share_of, upper_first
+from harness.verdict import Verdict
+
+KEPT = "Did each mode keep its guarantee?"
+INTRODUCTION = (
+    "Acked caused faults while clients wrote, and then looked for each write that the database had acknowledged. "
+    "A test case is one scenario of faults in one replication mode."
+)
+TESTED = "What was tested?"
+COMPLETE_MATRIX = (
+    "The complete matrix runs every scenario in every mode, and ends most runs with a power cut of all nodes. "
+    "A protocol simulation tests the replication logic alone."
+)
+NOTICED = "Would Acked have noticed a bug?"
+
+_WITHOUT_VERDICT = {
+    TestCaseState.ERROR: "ended in an error",
+    TestCaseState.INCONCLUSIVE: "{was} inconclusive",
+    TestCaseState.NOT_RUN: "{was} not run",
+}
+
+
+def verdict(result: BatchResult) -> str:
+    """Return one sentence on the guarantees and, if any write was checked, one on the lost writes."""
+    if not result.tested:
+        return f"{result.headline}."
+    if result.verdict is Verdict.PASSED:
+        sentence = _describe_pass(result)
+    elif result.verdict is Verdict.FAILED:
+        sentence = _describe_failure(result)
+    else:
+        sentence = _describe_missing_verdict(result)
+    if result.configuration:
+        sentence = f"with your configuration, {sentence}"
+    return f"{upper_first(sentence)}. {_describe_losses(result)}".strip()
+
+
+def verdict_notes(result: BatchResult) -> Iterator[str]:
+    """Yield the sentences that belong next to the verdict, other than the warnings about a configuration."""
+    runs = overview.examples(result.test_cases)
+    if names := [run.name for run in runs if run.lost and run.only_maintenance]:
+        yield f"Writes were lost although no machine failed, in {overview.first_names(names)}."
+    yield from overview.limits_of_totals(result)
+    yield from batch_text.untested_work(result)
+
+
+def only_simulated(result: BatchResult) -> bool:
+    """Return whether all runs used simulated machines. Beside a matrix, the protocol simulator does not count."""
+    has_matrix = any(case.row for case in result.test_cases)
+    runs = overview.examples(result.test_cases)
+    backends = [run.backend for run in runs if not (has_matrix and PROTOCOL in run.name)]
+    return bool(backends) and all(map(is_simulator, backends))
+
+
+def _describe_pass(result: BatchResult) -> str:
+    states = Counter(case.state for case in result.test_cases)
+    passed = [mode for mode in result.modes if mode.state.verdict is Verdict.PASSED]
+    modes = [mode.mode for mode in passed if not mode.only_measured]
+    if not passed:  # as in a nightly run that only searches for planted bugs
+        sentence = overview.describe_passes(result.test_cases)
+    elif not modes:
+        sentence = "no fault scenario was run, and the measurements showed no violation"
+    else:
+        are_all = len(modes) == len(result.modes) > overview.MOST_NAMED
+        subject = f"all {len(modes)} modes" if are_all else _name_modes(modes)
+        scope = "a quick run" if result.left_out else plural(_count_ran(result), "test case")
+        sentence = f"{subject} kept {_their_guarantees(modes)} in {scope}"
+    if only_simulated(result):
+        sentence += " on simulated machines"
+    if modes and (measured := [mode.mode for mode in passed if mode.only_measured]):
+        sentence += f" (no fault scenario was run in {_list_names(measured)})"
+    if known := states[TestCaseState.KNOWN]:
+        sentence += f", apart from findings that you have accepted in {plural(known, 'test case')}"
+    if not_run := states[TestCaseState.NOT_RUN]:
+        sentence += f", but {plural(not_run, 'test case')} could not run here"
+    if caveats := batch_text.caveats(result):
+        sentence += f", subject to {plural(len(caveats), 'warning')} about the configuration"
+    return sentence
+
+
+def _describe_failure(result: BatchResult) -> str:
+    failing = [case for case in result.test_cases if case.state is TestCaseState.FAILING]
+    modes = [mode.mode for mode in result.modes if mode.state is TestCaseState.FAILING]
+    if not (failing and modes):
+        return "a run showed a violation"
+    if not all(map(overview.only_unexpected, failing)):
+        what = f"broke {_their_guarantees(modes)}"
+    elif all(case.totals.lost for case in failing):
+        what = "lost writes that you expected to survive"
+    else:
+        what = "failed an expectation"
+    sentence = f"{_name_modes(modes)} {what} in {share_of(len(failing), _count_ran(result), 'test case')}"
+    # A mode without a violation has not kept its guarantee if its test cases were cut short.
+    is_complete = not result.gaps and not _without_verdict(result)[TestCaseState.NOT_RUN]
+    with_faults = (mode for mode in result.modes if not mode.only_measured)
+    passing_modes = [
+        mode.mode for mode in with_faults if mode.state in (TestCaseState.PASSING, TestCaseState.FLAKY)
+    ]
+    if passing_modes and is_complete:
+        sentence += f", but {_list_names(passing_modes)} kept {_their_guarantees(passing_modes)}"
+    return sentence
+
+
+def _describe_missing_verdict(result: BatchResult) -> str:
+    counts = _without_verdict(result)
+    reasons = [
+        f"{plural(counts[state], 'test case')} {phrase.format(was='was' if counts[state] == 1 else 'were')}"
+        for state, phrase in _WITHOUT_VERDICT.items()
+        if counts[state]
+    ]
+    reason = listed(reasons) if reasons else next(iter(result.gaps), "no test case passed without a problem")
+    modes = [mode.mode for mode in result.modes if mode.state.verdict is not Verdict.PASSED]
+    has_other_reason = result.gaps or counts[TestCaseState.NOT_RUN]
+    subject = f"the guarantee of {_list_names(modes)}" if modes and not has_other_reason else "the guarantees"
+    violation = "new violation" if result.findings else "violation"
+    return f"Acked found no {violation}, but cannot confirm {subject}, because {reason.rstrip('.')}"
+
+
+def _without_verdict(result: BatchResult) -> Counter[TestCaseState]:
+    """Count the test cases that prevent a pass without having failed."""
+    states = (case.state for case in result.test_cases if not result.excludes(case))
+    return Counter(state for state in states if state in _WITHOUT_VERDICT)
+
+
+def _describe_losses(result: BatchResult) -> str:
+    totals = result.totals
+    writes = plural(totals.looked_for, "acknowledged write")
+    modes = [mode.mode for mode in result.modes if mode.lost]
+    if not totals.lost:
+        return f"Of {writes}, none was lost." if totals.looked_for else ""
+    if len(result.modes) > 1 and modes:
+        sentence = f"Of {writes}, {_list_names(modes)} lost {totals.lost:,}"
+    else:
+        sentence = f"Of {writes}, {totals.lost:,} {'was' if totals.lost == 1 else 'were'} lost"
+    if totals.lost == totals.permitted and not any(map(overview.only_unexpected, result.test_cases)):
+        return f"{sentence}, as {'their guarantees permit' if len(modes) > 1 else 'its guarantee permits'}."
+    return f"{sentence}{overview.loss_statuses(result)}."
+
+
+def _count_ran(result: BatchResult) -> int:
+    return sum(case.state.ran for case in result.test_cases)
+
+
+def _name_modes(modes: Sequence[str]) -> str:
+    if list(modes) == [AS_DEPLOYED]:
+        return "the deployment"
+    return f"the {'mode' if len(modes) == 1 else 'modes'} {_list_names(modes)}"
+
+
+def _list_names(names: Sequence[str]) -> str:
+    return overview.first_names(names) if len(names) > overview.MOST_NAMED else listed(names)
+
+
+def _their_guarantees(modes: Sequence[str]) -> str:
+    return "their guarantees" if len(modes) > 1 else "its guarantee"
+
+
+def tested(result: BatchResult) -> Section:
+    """Return the table of what was tested."""
+    rows = [
+        {
+            "What": upper_first(f"{row.subject}s"),
+            "Count": _count(row),
+            "Meaning": " ".join((row.meaning, *row.limits)),
+        }
+        for row in result.tested
+    ]
+    return tables.table(TESTED, rows)
+
+
+def tested_in_short(result: BatchResult) -> list[str]:
+    """Return the counts of `tested` as lines, without their meanings. Say if nothing known-bad was run."""
+    groups = {
+        "Covered": [_count_with_subject(row) for row in result.tested if row.count],
+        "Not tested": [f"{row.subject}s" for row in result.tested if row.count == 0],
+        "Not counted": [f"{row.subject}s" for row in result.tested if row.count is None],
+    }
+    if result.tested and not result.known_bad:
+        groups["Not tested"].append("known-bad configurations")
+    return [f"{label}: {', '.join(phrases)}" for label, phrases in groups.items() if phrases]
+
+
+def limits(result: BatchResult) -> Iterator[Section]:
+    """Yield the sections on what Acked changed or left out, some of which may be empty."""
+    if config := result.configuration:
+        yield batch_text.configuration(config)
+        yield Section("Not tested", config.not_tested)
+    yield from (section for section in result.sections if section.limits_result)
+    skipped = {case.name: case.headline for case in result.test_cases if _is_allowed_to_skip(case, result)}
+    yield Section("Not run, because this host cannot run them", overview.by_reason(skipped))
+    yield overview.unsupported(result)
+    yield Section("Repairs", result.repairs)
+
+
+def _is_allowed_to_skip(test_case: TestCaseResult, result: BatchResult) -> bool:
+    return result.allow_skipped and test_case.omission is Omission.SKIPPED
+
+
+def _count(row: Tested) -> str | Entry:
+    if row.count is None:
+        return Entry("not counted")
+    text = f"{row.count:,} of {row.total:,}" if row.total else f"{row.count:,}"
+    return text if row.count else Entry(text, detail="not tested")
+
+
+def _count_with_subject(row: Tested) -> str:
+    assert row.count
+    return share_of(row.count, row.total, row.subject) if row.total else plural(row.count, row.subject)
+
+
+def noticed(result: BatchResult) -> str:
+    """Return whether the batch shows that Acked is able to notice a bug, in at most two sentences."""
+    outcomes = [
+        configuration.caught for configuration in result.known_bad if configuration.caught is not None
+    ]
+    method = "To check itself, Acked ran configurations that are known to lose writes"
+    if outcomes and all(outcomes) and len(outcomes) < len(result.known_bad):
+        unchecked = len(result.known_bad) - len(outcomes)
+        return (
+            f"These runs show that only in part. Of {len(result.known_bad)} configurations that are known to lose "
+            f"writes, Acked caught {len(outcomes)} and could not check {unchecked}."
+        )
+    if outcomes and all(outcomes):
+        return f"Yes, if it resembled these cases. {method}, and caught each one."
+    if outcomes:
+        return f"Not always. {method}, and missed {outcomes.count(False)} of {len(outcomes)}."
+    missing = "No configuration that is known to lose writes was tested"
+    if result.findings:
+        return f"Yes, because it found a violation. {missing}."
+    if losing := sum(bool(case.totals.lost) for case in result.test_cases):
+        return f"It noticed lost writes in {plural(losing, 'test case')}. {missing}."
+    return f"These runs do not show that. {missing}."
+
+
+def known_bad(result: BatchResult) -> list[KnownBadResult]:
+    """Return the known-bad configurations, beginning with those that Acked has missed."""
+    return sorted(result.known_bad, key=lambda configuration: configuration.caught is not False)
+
+
+def describe_known_bad(configuration: KnownBadResult) -> str:
+    """Return a line such as "Caught: a store that acknowledges before it flushes. It lost 9 writes"."""
+    text = f"{upper_first(configuration.outcome)}: {configuration.what}"
+    if configuration.lost:
+        return f"{text}. It lost {plural(configuration.lost, 'write')}."
+    return f"{text} ({configuration.why})." if configuration.why else f"{text}."

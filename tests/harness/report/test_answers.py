@@ -1,0 +1,209 @@
+"""The reports of a matrix and of a nightly run answer four questions, and claim only what the runs showed."""
+
+import re
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from harness.api.background import BackgroundWork
+from harness.api.contract import Mode
+from harness.api.run_state import BackgroundTally, Lag, PartialWrites, Rpo, RunState
+from harness.batch.execute.attempts import entry_of
+from harness.cli import batch_output
+from harness.cli.display import Display
+from harness.nightly import outcome
+from harness.record.result import Outage, RunResult
+from harness.record.summary import summarize
+from harness.report import answers, batch_report, markdown, trade_off_text
+from harness.scenario.builtin.matrix import Plan
+from harness.verdict import Verdict
+from harness.verify.verification import Verification
+from tests.support import nightly_records
+from tests.support.fakes.batch import batch
+
+PLAN = Plan(modes=(Mode.ASYNC, Mode.SYNC), fault_scenarios=("primary-destroyed", "primary-restarts"))
+QUESTIONS = [answers.KEPT, trade_off_text.QUESTION, answers.TESTED, answers.NOTICED]
+PASSED = {
+    "verdict": Verdict.PASSED,
+    "acknowledged": 100,
+    "looked_for": 100,
+    "lost": 0,
+    "failovers": 1,
+    "rto": 1.5,
+}
+RPO = Rpo(operations=7, seconds=0.25, lag=Lag(seconds=0.3, isolated=True))
+PERMITTED = "Of 400 acknowledged writes, async lost 7, as its guarantee permits."
+
+
+def conclude(last=PASSED, **record):
+    """Conclude a batch in which `async` loses 7 writes. `last` changes the last run, and None leaves it out."""
+    suite = Verification(PLAN)
+    entries = []
+    for run in suite.runs:
+        fields = {"lost": 7, "permitted": 7, "rpo": RPO} if run.known_bad_for else {}
+        if run is suite.runs[-1]:
+            fields = last
+        if fields is not None:
+            result = RunResult(name=run.name, mode=run.scenario.mode, seed=1, **PASSED | fields)
+            entries.append(entry_of(run, summarize(result), Path("/nonexistent"), 1.0))
+    return suite.conclude(batch(*entries, **record))
+
+
+def visible(report):
+    """Return a page or a Markdown summary without the content of its collapsed parts."""
+    innermost = re.compile(r"<details(?![^>]* open)[^>]*>(?:(?!<details).)*?</details>", re.DOTALL)
+    while innermost.search(report):
+        report = innermost.sub("", report)
+    return report
+
+
+def reports(result):
+    return batch_report.render(result, None, ()), markdown.of_batch(result).decode()
+
+
+@pytest.mark.parametrize(
+    ("last", "record", "sentences"),
+    [
+        ({}, {}, f"The modes async and sync kept their guarantees in 4 test cases. {PERMITTED}"),
+        (
+            {"verdict": Verdict.FAILED, "lost": 2, "forbidden": 2},
+            {},
+            "The mode sync broke its guarantee in 1 of 4 test cases, but async kept its guarantee. "
+            "Of 400 acknowledged writes, async and sync lost 9 (7 permitted, 2 forbidden).",
+        ),
+        (
+            {"verdict": Verdict.FAILED},
+            {"finished": False},
+            f"The mode sync broke its guarantee in 1 of 4 test cases. {PERMITTED}",
+        ),
+        (
+            {"verdict": Verdict.INCONCLUSIVE},
+            {},
+            "Acked found no violation, but cannot confirm the guarantee of sync, "
+            f"because 1 test case was inconclusive. {PERMITTED}",
+        ),
+        (
+            {},
+            {"finished": False},
+            "Acked found no violation, but cannot confirm the guarantees, "
+            f"because the batch has not finished. {PERMITTED}",
+        ),
+        (
+            {"verdict": Verdict.INCONCLUSIVE, "skipped": "no root"},
+            {"allow_skipped": True},
+            "The modes async and sync kept their guarantees in 3 test cases, "
+            f"but 1 test case could not run here. {PERMITTED.replace('400', '300')}",
+        ),
+    ],
+)
+def test_the_verdict_has_two_sentences(last, record, sentences):
+    assert answers.verdict(conclude(last, **record)) == sentences
+
+
+@pytest.mark.parametrize(
+    ("verdict", "sentence"),
+    [
+        (
+            Verdict.PASSED,
+            "The mode sync kept its guarantee in 2 test cases (no fault scenario was run in async).",
+        ),
+        (Verdict.FAILED, "The mode sync broke its guarantee in 1 of 2 test cases."),
+    ],
+)
+def test_a_mode_that_was_only_measured_has_not_kept_its_guarantee(verdict, sentence):
+    with_faults = nightly_records.run("a", **PASSED)
+    with_faults = replace(with_faults, summary=replace(with_faults.summary, verdict=verdict))
+    measured = nightly_records.run("b", **PASSED)
+    measured = replace(measured, summary=replace(measured.summary, mode="async", fault="latency"))
+    nightly_run = nightly_records.nightly_run("n1", with_faults, measured)
+    assert answers.verdict(outcome.conclude(nightly_run, nightly_records.past())).startswith(sentence)
+
+
+def test_a_nightly_report_answers_the_same_questions_and_then_lists_the_changes():
+    first = nightly_records.nightly_run("n1", nightly_records.run("a", **PASSED))
+    second = nightly_records.nightly_run("n2", nightly_records.run("a", "stale", acknowledged=9))
+    result = outcome.conclude(second, nightly_records.past(first))
+    for report, headings in ((conclude(), QUESTIONS), (result, [*QUESTIONS, "Changes since n1"])):
+        page, summary = map(visible, reports(report))
+        assert re.findall("<h2>(.*?)</h2>", page) == [*headings, "Details"]
+        assert re.findall("^### (.*)", summary, re.MULTILINE) == [*headings[1:], "Details"]
+    for report in reports(result):
+        assert "1 new violation appeared and 1 test case had a worse result." in visible(report)
+        assert "a went from passing to failing" in report
+
+
+def test_every_format_gives_the_rpo_with_its_lag_and_the_rto(capsys):
+    result = conclude()
+    for report in map(visible, reports(result)):
+        assert re.search(r"RPO 0.25 s\W+(small>)?7 lost", report)
+        assert "primary isolated for 0.30 s" in report and "1.5 s" in report
+    batch_output.show(result, Display(stderr=False), verbose=False)
+    assert re.search(r"^async +7 +0.25 s +0.30 s +1.5 s$", capsys.readouterr().out, re.MULTILINE)
+
+
+def test_the_worst_loss_is_the_longest_one_of_any_scenario():
+    result = conclude({"verdict": Verdict.FAILED, "lost": 2, "rpo": Rpo(operations=2, seconds=9.0)})
+    _, sync = result.trade_offs
+    assert sync.lost_with_primary.text == "none lost"
+    assert (sync.worst_loss.rpo.seconds, sync.worst_loss.detail) == (9.0, "in primary-restarts")
+
+
+def test_an_outage_that_never_ended_is_not_shown_as_a_recovery():
+    outage = Outage(from_ns=0, seconds=4.0, faults=(), ended=False)
+    runs = [nightly_records.run("a", **PASSED), nightly_records.run("b", **PASSED, outages=(outage,))]
+    (trade_off,) = outcome.conclude(
+        nightly_records.nightly_run("n1", *runs), nightly_records.past()
+    ).trade_offs
+    assert (trade_off.rto.text, trade_off.rto.number) == ("over 4.0 s", None)
+
+
+def test_each_system_and_backend_of_a_nightly_run_has_its_own_row():
+    runs = []
+    for system, backend in (("redis", "local"), ("etcd", "local"), ("etcd", "ssh")):
+        run = nightly_records.run(f"{system}-{backend}", **PASSED, backend=backend)
+        runs.append(
+            replace(run, planned_as=replace(nightly_records.make_test_case(run.test_case), system=system))
+        )
+    result = outcome.conclude(nightly_records.nightly_run("n1", *runs), nightly_records.past())
+    modes = [trade_off.mode for trade_off in result.trade_offs]
+    assert modes == ["redis sync on local", "etcd sync on local", "etcd sync on ssh"]
+
+
+@pytest.mark.parametrize(
+    ("verdict", "torn"), [(Verdict.PASSED, "3"), (Verdict.INCONCLUSIVE, "0 (not tested)")]
+)
+def test_only_conclusive_runs_count_as_tests_and_zeros_are_shown(verdict, torn):
+    state = RunState(partial_writes=PartialWrites(torn=3, short=0, intended=True))
+    result = conclude({"verdict": verdict, "state": state})
+    counts = {subject: str(count) for subject, count, _ in answers.tested(result).rows}
+    assert counts["Torn writes"] == torn
+    assert counts["Short writes"] == counts["Crash points"] == counts["Probes"] == "0 (not tested)"
+    assert "short writes" in answers.tested_in_short(result)[1].partition("Not tested")[2]
+
+
+def test_the_limits_of_a_pass_are_not_collapsed():
+    background = BackgroundTally(
+        counted=(BackgroundWork.CHECKPOINT,), uncounted=(BackgroundWork.LOG_REMOVAL,)
+    )
+    state = RunState(background=background, caveats=("my.conf was ignored",), final_cut_omitted="of a reason")
+    page, summary = map(visible, reports(conclude({"state": state})))
+    banner = page.partition('class="verdict')[2].partition("</div>")[0]
+    for text in ("never happened", "cannot count", "my.conf was ignored", "No delete was tested"):
+        assert text in banner and text in summary.partition("###")[0]
+    assert "because of a reason" in page and "because of a reason" in summary
+
+
+def test_a_known_bad_mode_is_shown_with_its_loss():
+    (line,) = map(answers.describe_known_bad, conclude().known_bad)
+    assert re.fullmatch(r"Caught: the mode async when the primary is destroyed .*\. It lost 7 writes\.", line)
+
+
+@pytest.mark.parametrize("cluster", [{"has_primary": False}, {"nodes": 1}])
+def test_a_system_without_replicas_is_described_without_roles(cluster):
+    run = nightly_records.run(
+        "a", **PASSED | cluster | {"failovers": 0, "lost": 7, "rpo": replace(RPO, lag=None)}
+    )
+    result = outcome.conclude(nightly_records.nightly_run("n1", run), nightly_records.past())
+    texts = (answers.verdict(result), trade_off_text.table(result), answers.tested(result))
+    assert "RPO 0.25 s" in str(texts) and not re.findall("primar|failover|replica", str(texts).lower())

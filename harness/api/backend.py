@@ -113,6 +113,8 @@ class Backend(Plugin):
 
     entry_point_group = "acked.backends"
 
+    runs_on: ClassVar[str] = ""
+    """What the nodes run on, such as "virtual machines". Reports show it beside the backend's name."""
     simulated: ClassVar[bool] = False
     """Whether the seed determines the whole run, in virtual time. Such a backend overrides `run_event_loop`, and
     its cluster implements `HasSimulatedTime`."""

@@ -234,9 +234,9 @@ class StorageRules(Struct, frozen=True, kw_only=True):
 
     def describe(self, *, replicated: bool) -> str:
         """Return a sentence for reports. It mentions erasure only if other nodes have copies."""
-        tolerated_by_fault = {"a damaged record": self.tolerates_damage}
+        tolerated_by_fault = {"corrupted data on a disk": self.tolerates_damage}
         if replicated:
-            tolerated_by_fault["an erased node"] = self.tolerates_erasure
+            tolerated_by_fault["an erased disk"] = self.tolerates_erasure
         covered = " and ".join(fault for fault, tolerated in tolerated_by_fault.items() if tolerated)
         uncovered = " or ".join(fault for fault, tolerated in tolerated_by_fault.items() if not tolerated)
         if not covered:

@@ -24,7 +24,7 @@ from harness.record.batch_result import (
     Tested,
 )
 from harness.report import batch_text, overview, tables
-from harness.scenario.assembly import is_simulator
+from harness.scenario.assembly import is_simulator, runs_on
 from harness.scenario.scenario import AS_DEPLOYED
 from harness.text import listed, plural, share_of, upper_first
 from harness.verdict import Verdict
@@ -68,8 +68,18 @@ def verdict_notes(result: BatchResult) -> Iterator[str]:
     runs = overview.examples(result.test_cases)
     if names := [run.name for run in runs if run.lost and run.only_maintenance]:
         yield f"Writes were lost although no machine failed, in {overview.first_names(names)}."
+    if result.configuration and result.configuration.left_out:
+        yield f"The test servers did not use your values of {', '.join(result.configuration.left_out)}."
     yield from overview.limits_of_totals(result)
     yield from batch_text.untested_work(result)
+
+
+def backends(result: BatchResult) -> Iterator[str]:
+    """Yield a phrase such as "sim backend (simulated machines)" for each backend that was used."""
+    names = dict.fromkeys(run.backend for run in overview.examples(result.test_cases))
+    for name in filter(None, names):
+        machines = runs_on(name)
+        yield f"{name} backend ({machines})" if machines else f"{name} backend"
 
 
 def only_simulated(result: BatchResult) -> bool:
@@ -90,7 +100,7 @@ def _describe_pass(result: BatchResult) -> str:
         sentence = "no fault scenario was run, and the measurements showed no violation"
     else:
         are_all = len(modes) == len(result.modes) > overview.MOST_NAMED
-        subject = f"all {len(modes)} modes" if are_all else _name_modes(modes)
+        subject = _name_all_modes(result) if are_all else _name_modes(modes)
         scope = "a quick run" if result.left_out else plural(_count_ran(result), "test case")
         sentence = f"{subject} kept {_their_guarantees(modes)} in {scope}"
     if only_simulated(result):
@@ -167,6 +177,12 @@ def _describe_losses(result: BatchResult) -> str:
 
 def _count_ran(result: BatchResult) -> int:
     return sum(case.state.ran for case in result.test_cases)
+
+
+def _name_all_modes(result: BatchResult) -> str:
+    """Omit the number if `result.modes` lists a mode once for each of several systems or backends."""
+    count = len({run.mode for run in overview.examples(result.test_cases)})
+    return f"all {count} modes" if count == len(result.modes) else "all modes"
 
 
 def _name_modes(modes: Sequence[str]) -> str:

@@ -102,8 +102,6 @@ def _explanations(result: BatchResult, directory: Path) -> Iterator[Section]:
 def configuration(config: ConfigAnswer, *, with_setup: bool = True) -> Section:
     """Return the section that describes the cluster that Acked built from the user's files."""
     lines = (setup(config), *config.cluster) if with_setup else config.cluster
-    if config.left_out:
-        lines += (f"The test servers did not use your values of {', '.join(config.left_out)}.",)
     return Section("Tested configuration", lines)
 
 

@@ -94,6 +94,11 @@ def is_simulator(backend: str) -> bool:
     return plugins.load_installed(Backend, backend).simulated
 
 
+def runs_on(backend: str) -> str:
+    """Return what a backend runs the nodes on, or "" if it does not say or is not installed."""
+    return plugins.load_installed(Backend, backend).runs_on
+
+
 def is_endpoints(backend: str) -> bool:
     """Return whether a backend runs no programs of Acked's, because the user supplies the servers."""
     return bool(plugins.load_installed(Backend, backend).no_shell)

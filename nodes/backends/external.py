@@ -37,6 +37,7 @@ class ExternalMachine(Machine):
 class ExternalBackend(Backend):
     """The backend for servers that somebody else operates."""
 
+    runs_on = "servers that somebody else operates"
     no_shell = ExternalMachine.no_shell
     exclusive = True
     needs_environment = True  # the clients may take their credentials from it

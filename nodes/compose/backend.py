@@ -81,6 +81,7 @@ class _Inputs(NamedTuple):
 class ComposeBackend(Backend):
     """The containers of your own Compose file, in a private Docker engine."""
 
+    runs_on = "the containers of a Compose file"
     mounts_ext4 = True
     no_shell = ContainerMachine.no_shell
     unsaved_options = ("--url", "URL")

@@ -588,7 +588,7 @@ def _adjustments(batch: Batch, test_cases: Sequence[TestCaseResult]) -> Iterator
         timeouts = _merge_notes([(cluster, notes.timeouts) for cluster, notes in clusters_and_notes])
         yield Section("Timeouts", timeouts, limits_result=True)
         thresholds = _merge_notes([(cluster, notes.thresholds) for cluster, notes in clusters_and_notes])
-        yield Section("Thresholds", thresholds, limits_result=True)
+        yield Section("Settings for background work", thresholds, limits_result=True)
         setup = _merge_notes([(cluster, notes.setup) for cluster, notes in clusters_and_notes])
         yield Section("How the scenarios were run", setup, detail=True)
 

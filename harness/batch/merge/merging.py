@@ -401,7 +401,8 @@ def with_shards(result: ResultT, batch: Batch) -> ResultT:
         "because their secrets are not masked."
     )
     warnings = [_describe_clock(attempt) for attempt in attempts if attempt.clock_error_s]
-    about = f"{result.about}; merged from {len(counts)} of {plural(attempts[0].shard.count, 'shard')}"
+    parts = plural(attempts[0].shard.count, "separately run part")
+    about = f"{result.about}; merged from {len(counts)} of {parts}"
     sections = (*result.sections, Section("Shards", tuple(lines)))
     return replace(result, about=about, sections=sections, warnings=(*warnings, *result.warnings))
 

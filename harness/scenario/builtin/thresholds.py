@@ -66,11 +66,11 @@ def describe_own_settings(scenario: Scenario) -> Iterator[str]:
         return
     settings = assembly.system(scenario).traits.thresholds.at(scenario.thresholds)
     if scenario.config and added_settings.describe(scenario, settings):
-        yield "Acked added settings for more background work. The report lists them."
+        yield 'Acked added settings for more background work. See "How the scenarios were run" in the report.'
     copied_config = scenario.config and replace(scenario.config, left_out={})
     in_effect = added_settings.overridden(replace(scenario, config=copied_config), settings)
     for setting in added_settings.overridden(scenario, settings):
         if setting in in_effect:
             yield f"Acked did not change {setting}, because you have set it."
         else:
-            yield f"Acked used neither your value nor a threshold for {setting}."
+            yield f"Acked neither used your value of {setting} nor changed it for more background work."

@@ -59,6 +59,7 @@ _passed_self_checks: dict[int, list[Check]] = {}
 class LocalBackend(Backend):
     """Real processes on this host. Each machine is a set of Linux namespaces."""
 
+    runs_on = "real processes on one host"
     mounts_ext4 = True
 
     @staticmethod

@@ -36,6 +36,7 @@ class SimulatedTime:
 class SimulatedBackend(Backend):
     """Runs simulated machines in one process and in virtual time. The seed determines the whole run."""
 
+    runs_on = "simulated machines"
     simulated = True
     lacks = (LoggedDisk, TracesFiles)
     needs_environment = True  # a simulation starts no program from which the variables must be hidden

@@ -11,6 +11,7 @@ from harness.errors import UsageError
 class SshBackend(Backend):
     """Runs clusters on the user's hosts over SSH. paramiko is imported only when it is needed."""
 
+    runs_on = "hosts that are reached over SSH"
     exclusive = True
     remote = True
     needs_hosts = True

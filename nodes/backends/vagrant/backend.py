@@ -31,6 +31,7 @@ _EMULATED_WARNING = (
 class VagrantBackend(Backend):
     """Runs clusters on virtual machines."""
 
+    runs_on = "virtual machines"
     exclusive = True
     remote = True
     mounts_ext4 = True

@@ -13,6 +13,7 @@ from harness.batch.execute.attempts import entry_of
 from harness.cli import batch_output
 from harness.cli.display import Display
 from harness.nightly import outcome
+from harness.record.batch_result import ConfigAnswer
 from harness.record.result import Outage, RunResult
 from harness.record.summary import summarize
 from harness.report import answers, batch_report, markdown, trade_off_text
@@ -168,6 +169,34 @@ def test_each_system_and_backend_of_a_nightly_run_has_its_own_row():
     result = outcome.conclude(nightly_records.nightly_run("n1", *runs), nightly_records.past())
     modes = [trade_off.mode for trade_off in result.trade_offs]
     assert modes == ["redis sync on local", "etcd sync on local", "etcd sync on ssh"]
+    assert list(answers.backends(result)) == [
+        "local backend (real processes on one host)",
+        "ssh backend (hosts that are reached over SSH)",
+    ]
+
+
+def test_a_mode_that_ran_on_several_backends_is_not_counted_as_several_modes():
+    backends = ("local", "ssh", "vagrant", "sim")
+    runs = [nightly_records.run(backend, **PASSED, backend=backend) for backend in backends]
+    result = outcome.conclude(nightly_records.nightly_run("n1", *runs), nightly_records.past())
+    assert answers.verdict(result).startswith("All modes kept their guarantees in 4 test cases.")
+
+
+def test_values_that_the_servers_did_not_use_are_named_next_to_the_verdict():
+    configuration = ConfigAnswer(
+        mode="sync",
+        guarantee="on every disk",
+        failover_by="Acked",
+        explanations=(),
+        snippet=None,
+        not_tested=(),
+        settings=(),
+        left_out=("shared_buffers",),
+    )
+    page, summary = reports(replace(conclude(), configuration=configuration))
+    sentence = "The test servers did not use your values of shared_buffers."
+    assert sentence in page.partition('class="verdict')[2].partition("</div>")[0]
+    assert sentence in summary.partition("###")[0]
 
 
 @pytest.mark.parametrize(

@@ -165,9 +165,15 @@ def test_the_repair_command_runs_before_a_restart_and_its_output_is_reported(
 @pytest.mark.parametrize(
     ("field", "summary"),
     [
-        ("", "The guarantee covers a damaged record and an erased node."),
-        ("tolerates_damage: false,", "The guarantee covers an erased node, but not a damaged record."),
-        ("tolerates_erasure: false,", "The guarantee covers a damaged record, but not an erased node."),
+        ("", "The guarantee covers corrupted data on a disk and an erased disk."),
+        (
+            "tolerates_damage: false,",
+            "The guarantee covers an erased disk, but not corrupted data on a disk.",
+        ),
+        (
+            "tolerates_erasure: false,",
+            "The guarantee covers corrupted data on a disk, but not an erased disk.",
+        ),
     ],
 )
 def test_the_contract_says_which_storage_faults_it_tolerates(file: Path, field: str, summary: str) -> None:

@@ -70,7 +70,7 @@ def test_no_note_says_that_a_value_is_unchanged_if_the_servers_do_not_get_it():
     config = Configuration(files=("my.conf",), left_out={"max_wal_size": "my.conf:1"})
     scenario = Scenario(name="x", mode=Mode.ASYNC, system="postgresql", config=config, thresholds=Level.LOW)
     *_, note = thresholds.describe_own_settings(scenario)
-    assert note == "Acked used neither your value nor a threshold for parameters.max_wal_size."
+    assert note.startswith("Acked neither used your value of parameters.max_wal_size")
 
 
 @pytest.mark.parametrize(

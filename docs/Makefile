@@ -7,7 +7,7 @@ RUN := cd .. && $(PYTHON_M)
 
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help install reference schemas planted-bugs known-bad probe-table track-record vm-report black-box grouping
+.PHONY: help install reference schemas probe-table track-record vm-report black-box grouping
 
 help:
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-14s %s\n", $$1, $$2 }' Makefile
@@ -21,14 +21,6 @@ reference: install ## Update the reference of commands, faults, fields and setti
 
 schemas: install ## Update the JSON schemas
 	for file in schemas/*.json; do ../$(PYTHON_M) harness list schemas $$(basename $$file .json) > $$file || exit; done
-
-planted-bugs: install ## Update the table of planted bugs (ARGS="--backend local")
-	$(RUN) tests.support.campaigns.planted_bugs --json $(ARGS) | $(PYTHON_M) tests.support.pages.planted_bugs docs/explanation/planted-bugs.md
-
-# A second call resumes. ARGS="quiet reference" measures only the reference store, and only on an idle host.
-known-bad: install ## Update the table of known-bad configurations (needs root)
-	@../.ci/host test-system
-	$(RUN) tests.support.pages.known_bad docs/explanation/planted-bugs.md runs/known-bad $(ARGS)
 
 # A second call resumes. ARGS="DIRECTORY NAME..." selects the results directory and the systems.
 probe-table: install ## Print the probe's results for all systems (needs root)

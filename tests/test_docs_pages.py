@@ -12,6 +12,7 @@ from harness.scenario import scenario_file, step_file
 from harness.scenario.builtin.fault_scenarios import BUILT_IN
 from harness.scenario.scenario import ROLES
 from tests.support.pages import reference
+from tests.support.pages.marked_parts import replace_part
 
 ROOT = Path(__file__).parents[1]
 PAGES = {path: path.read_text() for path in (*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"))}
@@ -113,3 +114,8 @@ def test_the_written_tables_name_everything_that_the_code_has() -> None:
 def test_the_table_of_steps_has_every_kind() -> None:
     listed = re.findall(r"^\| `\{?(\w+):", PAGES[ROOT / "docs/reference/scenarios.md"], re.MULTILINE)
     assert set(step_file.KINDS) <= set(listed)
+
+
+def test_a_generated_part_replaces_only_its_own_section_of_a_page() -> None:
+    page = "# Title\n<!-- first -->\nold\n<!-- end -->\nbetween\n<!-- second -->\nother\n<!-- end -->\n"
+    assert replace_part(page, "first", "new\n") == page.replace("\nold\n", "\n\nnew\n\n")

@@ -42,6 +42,7 @@ jobs:
         if: ${{ !cancelled() }}
         with:
           name: ${{ matrix.target }}-${{ github.run_attempt }}
+          retention-days: 30
           path: | # `latest` is a symbolic link, which would be uploaded as a second copy
             runs
             !runs/**/latest

@@ -67,6 +67,7 @@ jobs:
         uses: actions/upload-artifact@v7
         with:
           name: shard-${{ matrix.shard }}.${{ github.run_attempt }}
+          retention-days: 7
           path: shard/shard-*.zip
       - name: Collect the runs that did not pass
         if: always() && env.ACKED_UPLOAD_LOGS == 'true'
@@ -81,6 +82,7 @@ jobs:
         uses: actions/upload-artifact@v7
         with:
           name: logs-${{ matrix.shard }}.${{ github.run_attempt }}
+          retention-days: 30
           path: logs.tar.gz
 
   merge:
@@ -132,6 +134,7 @@ jobs:
         uses: actions/upload-artifact@v7
         with:
           name: report-${{ env.RUN_NAME }}.${{ github.run_attempt }}
+          retention-days: 7
           path: |
             nightly/index.html
             nightly/*/report.html

@@ -1,6 +1,7 @@
 # An example plan for virtual machines. It runs as it is; add your own system under `systems`.
 # The test cases that do not fit into the budget are deferred to later nightly runs.
-budget: 1h
+# With one shard, it fits into the free runner minutes of a private repository on GitHub.
+budget: 40m
 run_limit: 15m
 keep: {size: 300M}
 matrix:

@@ -6,7 +6,6 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -27,8 +26,6 @@ from tests.support.campaigns.planted_bugs import (
     SelfTestPlan,
 )
 from tests.support.fakes.fuzz_runs import ERRORED, INCONCLUSIVE, LOST, RuledRuns, run_suite
-from tests.support.pages import planted_bugs
-from tests.support.pages.marked_parts import replace_part
 
 pytestmark = pytest.mark.slow
 
@@ -226,45 +223,3 @@ def test_a_search_ends_when_its_runs_have_used_its_time_even_across_a_resume(tmp
         CORRECT: 7,
     }
     assert result.bugs[1].state is TestCaseState.FAILING
-
-
-def test_the_selftest_table_lists_found_missed_and_skipped_bugs(tmp_path: Path) -> None:
-    result = selftest(tmp_path, stores(one_bug_shows), shrink=math.inf)
-    waiting = replace(result.bugs[1], name="three", needs="flaky")
-    lines = planted_bugs.table(replace(result, bugs=(waiting, *result.bugs))).splitlines()
-    assert lines[2:5] == [
-        f"| durability | {ONE} (3) |",
-        f"| **not found** | {result.bugs[1].name} (10) |",
-        "| requires `flaky` | three |",
-    ]
-    assert lines[6:] == [
-        "Fuzzing found 1 of 2 bugs. The backend lacked the faults for 1 more.",
-        "The result for the canary was *passed* in 6 of 6 runs.",
-        "The result for the correct store was *passed* in 5 of 5 runs.",
-    ]
-    flaky = replace(result.test_cases[-1], state=TestCaseState.FLAKY, alike=1)
-    assert "*passed*, with a retry in 1 of 5 runs" in planted_bugs.table(replace(result, test_cases=(flaky,)))
-
-
-def test_the_selftest_table_replaces_only_its_own_section_of_a_page() -> None:
-    text = "# Bugs\n<!-- sim -->\nold\n<!-- end -->\nbetween\n<!-- local -->\n<!-- end -->\nafter\n"
-    once = replace_part(text, "sim", "S\n")
-    twice = replace_part(replace_part(once, "local", "other\n"), "local", "L\n")
-    assert "old" not in twice and "other" not in twice
-    assert twice.split("between")[0].count("S\n") == 1
-    assert twice.split("between")[1].count("L\n") == 1
-    assert twice.startswith("# Bugs\n") and twice.endswith("<!-- end -->\nafter\n")
-    assert replace_part(twice, "ssh", "R\n") == f"{twice}<!-- ssh -->\n\nR\n\n<!-- end -->\n"
-
-
-def test_only_a_complete_result_is_written_into_the_page(tmp_path: Path) -> None:
-    page, result = tmp_path / "planted-bugs.md", selftest(tmp_path / "batch", stores(both_bugs_show))
-    page.write_text("good\n")
-    for printed in (replace(result, interrupted=True), replace(result, gaps=("full",)), {"error": "no bug"}):
-        with pytest.raises(SystemExit, match="left as it was"):
-            planted_bugs.write(page, msgspec.json.encode(printed))
-    assert page.read_text() == "good\n"
-    for printed in (result, result, replace(result, backend="local")):
-        planted_bugs.write(page, msgspec.json.encode(printed))
-    assert page.read_text().count(f" {ONE} (") == 2
-    assert "<!-- make planted-bugs: local -->" in page.read_text()

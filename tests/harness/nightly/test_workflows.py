@@ -117,6 +117,14 @@ def test_a_ready_plan_is_valid(path):
     assert plan.load_plan(path).test_cases
 
 
+@pytest.mark.parametrize("path", [READY / "github.yml", *OURS.parent.iterdir()], ids=lambda path: path.name)
+def test_each_upload_limits_its_retention(path):
+    jobs = yaml.safe_load(path.read_text())["jobs"].values()
+    steps = [step for job in jobs for step in job["steps"]]
+    uploads = [step for step in steps if step.get("uses", "").startswith("actions/upload-artifact")]
+    assert [step for step in uploads if "retention-days" not in step["with"]] == []
+
+
 def test_our_plan_for_vms_runs_the_whole_matrix_and_ends_before_its_budget():
     test_cases = plan.load_plan(ROOT / ".ci/nightly-vms.yaml").test_cases
     matrix = Verification(Plan(fault_scenarios=usual(FAULT_SCENARIOS))).runs

@@ -4,7 +4,6 @@ import json
 from pathlib import Path
 from typing import Any
 
-import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -36,7 +35,6 @@ from tests.support.effort import size
 from tests.support.fakes.batch import batch, entry
 from tests.support.fakes.fuzz_runs import outcome
 from tests.support.nightly_records import make_test_case
-from tests.support.pages import known_bad
 
 PASSED, INCONCLUSIVE, ERROR, FAILED = Verdict
 ROOT = Path(__file__).parents[3]
@@ -51,14 +49,14 @@ def test_every_scenario_of_every_system_has_a_known_bad_configuration_that_the_n
     assert "containers-recreated" in offered and "containers-recreated" in system_tests
     offered.remove("containers-recreated")
     unfailing = {fault_scenarios.NONE, fault_scenarios.LATENCY}  # they do not try to find a violation
-    known_bad_configurations = [each for system in known_bad.SYSTEMS for each in BY_SYSTEM[system]]
+    known_bad_configurations = [each for system in BY_SYSTEM for each in BY_SYSTEM[system]]
     assert {each.fault_scenario for each in known_bad_configurations} == offered - unfailing
     assert {each.fault_scenario for each in STORE} == fault_scenarios.of_system("reference").keys() - {
         *unfailing
     }
 
 
-@pytest.mark.parametrize("system", known_bad.SYSTEMS)
+@pytest.mark.parametrize("system", BY_SYSTEM)
 def test_each_system_accepts_its_known_bad_configurations_and_their_scenarios_apply(system: str) -> None:
     assert {run.skipped for run in KnownBadRuns(Plan(system=system)).runs} == {None}
 
@@ -115,20 +113,6 @@ def test_a_known_bad_configuration_must_be_caught_in_every_run(
 def test_a_choice_without_a_known_bad_configuration_is_refused(plan: Plan) -> None:
     with pytest.raises(UsageError, match="has no known-bad configuration"):
         KnownBadRuns(plan)
-
-
-def test_the_page_shows_a_pass_mark_and_nothing_of_an_unfinished_batch(tmp_path: Path) -> None:
-    result = conclude("primary-destroyed", (FAILED, 3), (PASSED, 0))
-    for host, saved in (("quiet", result), ("busy", replace(result, interrupted=True))):
-        (tmp_path / f"reference-{host}").mkdir()
-        (tmp_path / f"reference-{host}/batch.json").write_bytes(msgspec.json.encode(saved))
-    (page := tmp_path / "page.md").touch()
-    known_bad.measure(tmp_path, ["quiet", "reference"])
-    known_bad.write(page, tmp_path)
-    assert (
-        "| `primary-destroyed` | reference: `async` | 1 of 2, 1 **missed** | not measured |"
-        in page.read_text()
-    )
 
 
 def verify(fault_scenario: str, verdict: Verdict, **fields: Any) -> VerifyResult:

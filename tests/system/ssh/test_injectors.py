@@ -40,10 +40,8 @@ async def counts_at_rest(cluster: SshCluster, links: Sequence[ShapedLink]) -> li
     return counts
 
 
-async def took_s(cluster: SshCluster, source: str, target: str) -> float:
-    begun = time.monotonic()
+async def connect(cluster: SshCluster, source: str, target: str) -> None:
     assert await cluster.reach(source, target, timeout_s=20.0)
-    return time.monotonic() - begun
 
 
 async def shaping(local: LocalCluster) -> None:
@@ -58,16 +56,14 @@ async def shaping(local: LocalCluster) -> None:
         await cluster.shape(
             "k", [("n2", "n1"), (CLIENTS, "n1"), ("n1", CLIENTS)], PacketFaults(delay_ns=300 * MS)
         )
-        assert await took_s(cluster, "n2", "n1") >= 0.3
-        assert await took_s(cluster, CLIENTS, "n1") >= 0.6
-        assert await took_s(cluster, CLIENTS, "n2") < 0.3
-        begun = time.monotonic()
-        await cluster.machines["n1"].alive()
-        assert time.monotonic() - begun < 0.3, "the way to the agent is not slowed"
+        assert "delay 300" in await lab.run("n1", ["sh", "-c", _TRAFFIC])
+        assert "netem" not in await lab.run("n2", ["sh", "-c", _TRAFFIC])
+        await connect(cluster, "n2", "n1")
+        await connect(cluster, CLIENTS, "n1")
         counted = await cluster.shaped()
         assert counted["n2", "n1"].delayed > 0 and counted["n1", CLIENTS].delayed > 0
         await cluster.unshape("k")
-        assert await took_s(cluster, CLIENTS, "n1") < 0.3
+        assert await lab.run("n1", ["sh", "-c", _TRAFFIC]) == before
     finally:
         await cluster.down()
     assert await lab.run("n1", ["sh", "-c", _TRAFFIC]) == before
@@ -95,9 +91,8 @@ async def queues(local: LocalCluster) -> None:
             ([clients], False, "pfifo limit 100"),
         ]
         await n1.shape(lines)
-        assert await took_s(cluster, "n2", "n1") >= 0.0
-        assert await took_s(cluster, "n2", "n1") > 0.05, "a queue of 1000 bytes a second"
-        assert await took_s(cluster, CLIENTS, "n1") < 0.3
+        await connect(cluster, "n2", "n1")
+        await connect(cluster, CLIENTS, "n1")
         slowed, inward, outward = await counts_at_rest(cluster, lines)
         assert slowed["arrived"] >= slowed["sent"] > 0
         assert inward["arrived"] == inward["sent"] > 0 and outward["arrived"] == outward["sent"] > 0

@@ -23,9 +23,10 @@ from harness.record.batch_result import (
     TestCaseState,
     Tested,
 )
+from harness.record.summary import RunSummary
 from harness.report import batch_text, overview, tables
 from harness.scenario.assembly import is_simulator, runs_on
-from harness.scenario.scenario import AS_DEPLOYED
+from harness.scenario.scenario import AS_DEPLOYED, DEFAULT_SYSTEM
 from harness.text import listed, plural, share_of, upper_first
 from harness.verdict import Verdict
 
@@ -68,10 +69,20 @@ def verdict_notes(result: BatchResult) -> Iterator[str]:
     runs = overview.examples(result.test_cases)
     if names := [run.name for run in runs if run.lost and run.only_maintenance]:
         yield f"Writes were lost although no machine failed, in {overview.first_names(names)}."
+    losing = [case for case in result.test_cases if case.totals.lost]
+    if any(map(overview.only_unexpected, losing)) and result.totals.lost == result.totals.permitted:
+        yield "The guarantee of the mode permits these losses, but the test expects that no write is lost."
     if result.configuration and result.configuration.left_out:
         yield f"The test servers did not use your values of {', '.join(result.configuration.left_out)}."
     yield from overview.limits_of_totals(result)
     yield from batch_text.untested_work(result)
+
+
+def system_name(run: RunSummary) -> str:
+    """Return the name and the version of a run's system, for the heading of a page."""
+    if run.system == DEFAULT_SYSTEM:
+        return "the reference store (Acked's built-in example database)"
+    return f"{run.system} {run.version}"
 
 
 def backends(result: BatchResult) -> Iterator[str]:
@@ -182,7 +193,7 @@ def _count_ran(result: BatchResult) -> int:
 def _name_all_modes(result: BatchResult) -> str:
     """Omit the number if `result.modes` lists a mode once for each of several systems or backends."""
     count = len({run.mode for run in overview.examples(result.test_cases)})
-    return f"all {count} modes" if count == len(result.modes) else "all modes"
+    return f"all {count} modes" if count == len(result.modes) else "all tested modes"
 
 
 def _name_modes(modes: Sequence[str]) -> str:
@@ -268,12 +279,13 @@ def noticed(result: BatchResult) -> str:
         return f"Yes, if it resembled these cases. {method}, and caught each one."
     if outcomes:
         return f"Not always. {method}, and missed {outcomes.count(False)} of {len(outcomes)}."
-    missing = "No configuration that is known to lose writes was tested"
+    missing = "did not check itself, for example with a planted bug"
     if result.findings:
-        return f"Yes, because it found a violation. {missing}."
+        return f"Yes, if it resembled the failure above. Acked {missing}."
     if losing := sum(bool(case.totals.lost) for case in result.test_cases):
-        return f"It noticed lost writes in {plural(losing, 'test case')}. {missing}."
-    return f"These runs do not show that. {missing}."
+        noticed_losses = f"Acked noticed lost writes in {plural(losing, 'test case')}"
+        return f"These runs show that only in part. {noticed_losses}, but {missing}."
+    return f"These runs do not show that. Acked {missing}."
 
 
 def known_bad(result: BatchResult) -> list[KnownBadResult]:

@@ -161,7 +161,10 @@ def _notes(result: BatchResult) -> Iterator[str]:
     has_replicas = any(run.has_replicas for run in overview.examples(result.test_cases) if run.acknowledged)
     if any(trade_off.worst_loss for trade_off in trade_offs):
         rpo = "The RPO (recovery point objective) is the time span of the lost writes."
-        longer = "If a mode permits losses, a longer isolation or lag can lose more than these runs did."
+        longer = (
+            "It grows with the isolation or the lag. "
+            "A mode that permits losses can lose more than it did here, even if it lost nothing."
+        )
         yield f"{rpo} {longer}" if has_replicas else rpo
     if any(trade_off.rto for trade_off in trade_offs):
         yield (
@@ -169,8 +172,10 @@ def _notes(result: BatchResult) -> Iterator[str]:
             "If writes need the failed node, it includes the wait until Acked restored that node."
         )
     if any(trade_off.lost_with_primary for trade_off in trade_offs):
-        yield "A destroyed primary loses its power and disk. An RTO without a scenario is from that fault."
+        yield "A destroyed primary loses its power and disk. The RTO followed that fault, unless it names another."
     if len(trade_offs) > 1 and any(trade_off.lost_with_power for trade_off in trade_offs):
         yield "Only as many replicas lose power as a mode waits for, or all if it waits for none."
     if any(trade_off.latency for trade_off in trade_offs):
         yield "A latency is the median of the writes, with a delay added between the nodes."
+    else:
+        yield "These runs did not measure the latency."

@@ -109,7 +109,7 @@ def conclude_batch(
     runs_made = sum(run.summary.was_made for run in batch.runs)
     about = f"{plural(runs_made, 'run')} in {clock(record.spent_s)}"
     if record.budget_s:
-        about += f" of {clock(record.budget_s)}"
+        about += f" (time limit {clock(record.budget_s)})"
     if record.starts > 1:
         about += f", resumed {plural(record.starts - 1, 'time')}"
     if record.shard:

@@ -99,7 +99,7 @@ def _combinations(runs: Sequence[JournalEntry]) -> Tested:
     coverages = list(combinations.coverage_of(runs))
     return Tested(
         subject="combination",
-        meaning="Two circumstances, such as a fault and its moment, were tested together.",
+        meaning="A generated scenario paired two circumstances, such as a power cut and an election.",
         count=sum(coverage.covered_pairs for coverage in coverages),
         total=sum(coverage.possible_pairs for coverage in coverages) or None,
     )

@@ -7,6 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness.api.background import BackgroundWork
+from harness.api.checker import CheckResult
 from harness.api.contract import Mode
 from harness.api.run_state import BackgroundTally, Lag, PartialWrites, Rpo, RunState
 from harness.batch.execute.attempts import entry_of
@@ -14,7 +15,7 @@ from harness.cli import batch_output
 from harness.cli.display import Display
 from harness.nightly import outcome
 from harness.record.batch_result import ConfigAnswer
-from harness.record.result import Outage, RunResult
+from harness.record.result import EXPECTATIONS, Outage, RunResult
 from harness.record.summary import summarize
 from harness.report import answers, batch_report, markdown, trade_off_text
 from harness.scenario.builtin.matrix import Plan
@@ -179,7 +180,16 @@ def test_a_mode_that_ran_on_several_backends_is_not_counted_as_several_modes():
     backends = ("local", "ssh", "vagrant", "sim")
     runs = [nightly_records.run(backend, **PASSED, backend=backend) for backend in backends]
     result = outcome.conclude(nightly_records.nightly_run("n1", *runs), nightly_records.past())
-    assert answers.verdict(result).startswith("All modes kept their guarantees in 4 test cases.")
+    assert answers.verdict(result).startswith("All tested modes kept their guarantees in 4 test cases.")
+
+
+@pytest.mark.parametrize("permitted", [2, 1])
+def test_a_failure_that_only_expected_no_loss_says_that_the_mode_permits_it(permitted):
+    checks = (CheckResult(checker=EXPECTATIONS, verdict=Verdict.FAILED, summary="2 writes were lost"),)
+    runs = [nightly_records.run("a", "expected", lost=2, permitted=permitted, checks=checks)]
+    result = outcome.conclude(nightly_records.nightly_run("n1", *runs), nightly_records.past())
+    notes = " ".join(answers.verdict_notes(result))
+    assert ("The guarantee of the mode permits these losses" in notes) is (permitted == 2)
 
 
 def test_values_that_the_servers_did_not_use_are_named_next_to_the_verdict():

@@ -313,8 +313,7 @@ def _flush_pending(timing: ScenarioTiming) -> Iterator[Step]:
     """
     waits = timing.contract.copies.count > 1
     has_spares = waits and timing.contract.spare
-    # The reference store gets a shorter flush delay, because its client times out within 1 s.
-    delay_s = PENDING_MS / 1000 if timing.real_database else BRIEF_S
+    delay_s = _pending_delay_s(timing)
     write_s = 5 * PENDING_MS / 1000  # SQLite can need five flushes for each acknowledgment
     yield timing.require(NEXT_WRITE)
     if has_spares:
@@ -335,6 +334,17 @@ def _flush_pending(timing: ScenarioTiming) -> Iterator[Step]:
     yield sleep(2 * MOMENT_S)
     yield from destroy_primary(timing, heal("lag", "off") if has_spares else heal("off"))
     yield took_effect("off")
+
+
+def _pending_delay_s(timing: ScenarioTiming) -> float:
+    """Return the delay of each flush in `flush-pending`.
+
+    On ext4, even a write to the page cache can wait for several delayed flushes. On fast machines, the reference
+    store has a short lease. If a replica waits for longer, the primary steps down and acknowledges nothing.
+    """
+    if timing.real_database:
+        return PENDING_MS / 1000
+    return BRIEF_S if timing.slow_backend else BRIEF_S / 2
 
 
 def _primary_paused(timing: ScenarioTiming) -> Iterator[Step]:

@@ -87,7 +87,7 @@ def system_name(run: RunSummary) -> str:
 
 def backends(result: BatchResult) -> Iterator[str]:
     """Yield a phrase such as "sim backend (simulated machines)" for each backend that was used."""
-    names = dict.fromkeys(run.backend for run in overview.examples(result.test_cases))
+    names = dict.fromkeys(run.backend for run in overview.examples(result.test_cases) if run.was_made)
     for name in filter(None, names):
         machines = runs_on(name)
         yield f"{name} backend ({machines})" if machines else f"{name} backend"
@@ -96,9 +96,15 @@ def backends(result: BatchResult) -> Iterator[str]:
 def only_simulated(result: BatchResult) -> bool:
     """Return whether all runs used simulated machines. Beside a matrix, the protocol simulator does not count."""
     has_matrix = any(case.row for case in result.test_cases)
-    runs = overview.examples(result.test_cases)
-    backends = [run.backend for run in runs if not (has_matrix and PROTOCOL in run.name)]
-    return bool(backends) and all(map(is_simulator, backends))
+    runs = [run for run in overview.examples(_without_planted_bugs(result)) if run.was_made]
+    names = [run.backend for run in runs if not (has_matrix and PROTOCOL in run.name)]
+    return bool(names) and all(map(is_simulator, names))
+
+
+def _without_planted_bugs(result: BatchResult) -> list[TestCaseResult]:
+    """Return the test cases of the modes. Those of a nightly run also include its searches for planted bugs."""
+    planted = {configuration.name for configuration in result.known_bad if configuration.has_defect}
+    return [case for case in result.test_cases if case.name not in planted]
 
 
 def _describe_pass(result: BatchResult) -> str:
@@ -128,12 +134,15 @@ def _describe_pass(result: BatchResult) -> str:
 
 
 def _describe_failure(result: BatchResult) -> str:
-    failing = [case for case in result.test_cases if case.state is TestCaseState.FAILING]
+    failing = [case for case in _without_planted_bugs(result) if case.state is TestCaseState.FAILING]
     modes = [mode.mode for mode in result.modes if mode.state is TestCaseState.FAILING]
     if not (failing and modes):
         return "a run showed a violation"
-    if not all(map(overview.only_unexpected, failing)):
+    only_unexpected = [case for case in failing if overview.only_unexpected(case)]
+    if not only_unexpected or (len(modes) == 1 and len(only_unexpected) < len(failing)):
         what = f"broke {_their_guarantees(modes)}"
+    elif len(only_unexpected) < len(failing):
+        what = "broke a guarantee or failed an expectation"
     elif all(case.totals.lost for case in failing):
         what = "lost writes that you expected to survive"
     else:
@@ -187,12 +196,12 @@ def _describe_losses(result: BatchResult) -> str:
 
 
 def _count_ran(result: BatchResult) -> int:
-    return sum(case.state.ran for case in result.test_cases)
+    return sum(case.state.ran for case in _without_planted_bugs(result))
 
 
 def _name_all_modes(result: BatchResult) -> str:
     """Omit the number if `result.modes` lists a mode once for each of several systems or backends."""
-    count = len({run.mode for run in overview.examples(result.test_cases)})
+    count = len({run.mode for run in overview.examples(_without_planted_bugs(result))})
     return f"all {count} modes" if count == len(result.modes) else "all tested modes"
 
 

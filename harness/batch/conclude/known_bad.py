@@ -92,7 +92,10 @@ def _result(test_case: TestCaseResult, runs: Sequence[JournalEntry]) -> KnownBad
         directory=test_case.example.directory if test_case.example else None,
         has_defect=test_case.group == WITH_DEFECT or any(run.expects_violation for run in runs),
     )
-    if caught_runs := [run for run in runs if _is_caught(run)]:
+    caught_runs = [run for run in runs if _is_caught(run)]
+    if caught_runs and any(map(missed_loss, runs)):
+        return replace(result, caught=False, outcome=f"caught in only {len(caught_runs)} of {len(runs)} runs")
+    if caught_runs:
         example = max(caught_runs, key=_rank_as_example).summary
         outcome = "caught on retry" if example.first_attempt else "caught"
         lost = example.lost_in_steps or 0

@@ -53,17 +53,19 @@ def results_of_modes(by_mode: RunsByMode, known: Sequence[KnownFinding]) -> Iter
 def compare(by_mode: RunsByMode, test_cases: Sequence[TestCaseResult]) -> Iterator[TradeOff]:
     """Yield the trade-off of each mode of which a run was checked.
 
-    If a mode ran in the matrix, its other scenarios are ignored, because they may have other settings.
+    If a mode ran in the matrix, its other scenarios count only for the worst loss, because they may have other
+    settings.
     """
     by_name = {case.name: case for case in test_cases}
     for mode, all_runs in by_mode.items():
-        runs = [run for run in all_runs if not run.protocol]
-        runs = [run for run in runs if _fault_scenario(run)] or runs
+        clusters = [run for run in all_runs if not run.protocol]
+        runs = [run for run in clusters if _fault_scenario(run)] or clusters
         if not any(run.summary.acknowledged for run in runs):
             continue
         by_scenario = {_fault_scenario(run): by_name[run.test_case] for run in runs}
         timed = by_scenario.get(latency.LATENCY)
         with_faults = [run for run in runs if _fault_scenario(run) not in MEASUREMENTS]
+        had_faults = any(_fault_scenario(run) not in MEASUREMENTS for run in clusters)
         yield TradeOff(
             mode=mode,
             guarantee=_guarantee(runs),
@@ -73,7 +75,7 @@ def compare(by_mode: RunsByMode, test_cases: Sequence[TestCaseResult]) -> Iterat
             with_dead_replica=_latency(timed, latency.DEAD),
             lost_with_primary=_loss(by_scenario.get(PRIMARY_DESTROYED), runs),
             lost_with_power=_loss(by_scenario.get(FLUSH_PENDING), runs),
-            worst_loss=_worst_loss(runs, by_name) if with_faults else None,
+            worst_loss=_worst_loss(clusters, by_name) if had_faults else None,
             rto=_rto(with_faults),
         )
 
@@ -146,7 +148,10 @@ def _loss(test_case: TestCaseResult | None, runs: Sequence[JournalEntry]) -> Mea
 
 
 def _worst_loss(runs: Sequence[JournalEntry], test_cases: Mapping[str, TestCaseResult]) -> MeasuredValue:
-    """Return the loss with the highest RPO. Without a loss, only the test cases that passed count."""
+    """Return the loss with the highest RPO.
+
+    Without a loss, only the test cases that passed count, and a failed run with unchecked writes makes it unknown.
+    """
     if losing := [run for run in runs if run.summary.lost]:
         worst = max(losing, key=lambda run: run.summary.rpo.seconds if run.summary.rpo else 0.0)
         return MeasuredValue(
@@ -156,6 +161,10 @@ def _worst_loss(runs: Sequence[JournalEntry], test_cases: Mapping[str, TestCaseR
             rpo=worst.summary.rpo,
             test_case=worst.test_case,
         )
+    for run in runs:
+        if run.summary.verdict is Verdict.FAILED and run.summary.looked_for < run.summary.acknowledged:
+            detail = f"writes were not checked in {_scenario(run)}"
+            return MeasuredValue(text="unknown", detail=detail, test_case=run.test_case)
     passed = {
         _scenario(run)
         for run in runs

@@ -52,6 +52,14 @@ def conclude(last=PASSED, **record):
     return suite.conclude(batch(*entries, **record))
 
 
+def conclude_nightly(*runs):
+    return outcome.conclude(nightly_records.nightly_run("n1", *runs), nightly_records.past())
+
+
+def with_summary(run, **fields):
+    return replace(run, summary=replace(run.summary, **fields))
+
+
 def visible(report):
     """Return a page or a Markdown summary without the content of its collapsed parts."""
     innermost = re.compile(r"<details(?![^>]* open)[^>]*>(?:(?!<details).)*?</details>", re.DOTALL)
@@ -167,7 +175,7 @@ def test_each_system_and_backend_of_a_nightly_run_has_its_own_row():
         runs.append(
             replace(run, planned_as=replace(nightly_records.make_test_case(run.test_case), system=system))
         )
-    result = outcome.conclude(nightly_records.nightly_run("n1", *runs), nightly_records.past())
+    result = conclude_nightly(*runs)
     modes = [trade_off.mode for trade_off in result.trade_offs]
     assert modes == ["redis sync on local", "etcd sync on local", "etcd sync on ssh"]
     assert list(answers.backends(result)) == [
@@ -179,7 +187,7 @@ def test_each_system_and_backend_of_a_nightly_run_has_its_own_row():
 def test_a_mode_that_ran_on_several_backends_is_not_counted_as_several_modes():
     backends = ("local", "ssh", "vagrant", "sim")
     runs = [nightly_records.run(backend, **PASSED, backend=backend) for backend in backends]
-    result = outcome.conclude(nightly_records.nightly_run("n1", *runs), nightly_records.past())
+    result = conclude_nightly(*runs)
     assert answers.verdict(result).startswith("All tested modes kept their guarantees in 4 test cases.")
 
 
@@ -187,7 +195,7 @@ def test_a_mode_that_ran_on_several_backends_is_not_counted_as_several_modes():
 def test_a_failure_that_only_expected_no_loss_says_that_the_mode_permits_it(permitted):
     checks = (CheckResult(checker=EXPECTATIONS, verdict=Verdict.FAILED, summary="2 writes were lost"),)
     runs = [nightly_records.run("a", "expected", lost=2, permitted=permitted, checks=checks)]
-    result = outcome.conclude(nightly_records.nightly_run("n1", *runs), nightly_records.past())
+    result = conclude_nightly(*runs)
     notes = " ".join(answers.verdict_notes(result))
     assert ("The guarantee of the mode permits these losses" in notes) is (permitted == 2)
 
@@ -246,3 +254,45 @@ def test_a_system_without_replicas_is_described_without_roles(cluster):
     result = outcome.conclude(nightly_records.nightly_run("n1", run), nightly_records.past())
     texts = (answers.verdict(result), trade_off_text.table(result), answers.tested(result))
     assert "RPO 0.25 s" in str(texts) and not re.findall("primar|failover|replica", str(texts).lower())
+
+
+def test_the_worst_loss_includes_the_scenarios_outside_the_matrix():
+    in_matrix = nightly_records.run("a", **PASSED)
+    in_matrix = replace(in_matrix, planned_as=replace(nightly_records.make_test_case("a"), in_matrix=True))
+    other = nightly_records.run("b", "lost", acknowledged=9, looked_for=9, lost=7, rpo=RPO)
+    (trade_off,) = conclude_nightly(in_matrix, other).trade_offs
+    assert trade_off.worst_loss.rpo == RPO
+
+
+def test_the_rpo_is_unknown_if_a_failed_run_could_not_check_its_writes():
+    unreadable = nightly_records.run("b", "unreadable", acknowledged=100)
+    (trade_off,) = conclude_nightly(nightly_records.run("a", **PASSED), unreadable).trade_offs
+    assert trade_off.worst_loss.text == "unknown"
+    assert "RPO" not in trade_off_text.in_a_sentence(trade_off)
+
+
+def test_a_mode_that_only_failed_an_expectation_is_not_said_to_have_broken_its_guarantee():
+    checks = (CheckResult(checker=EXPECTATIONS, verdict=Verdict.FAILED, summary="2 writes were lost"),)
+    expecting = with_summary(nightly_records.run("a", "expected", checks=checks), mode="async")
+    result = conclude_nightly(expecting, nightly_records.run("b", "lost"))
+    assert "broke a guarantee or failed an expectation in 2 of 2 test cases" in answers.verdict(result)
+
+
+def test_a_planted_bug_is_no_test_case_of_a_mode():
+    planted = replace(nightly_records.run("bug", "lost", backend="local"), expects_violation=True)
+    result = conclude_nightly(nightly_records.run("a", **PASSED, backend="sim"), planted)
+    assert answers.verdict(result).startswith("The mode sync kept its guarantee in 1 test case on simulated")
+
+
+def test_a_backend_whose_runs_were_all_skipped_was_not_used():
+    skipped = nightly_records.run("b", verdict=Verdict.INCONCLUSIVE, skipped="no root", backend="local")
+    result = conclude_nightly(nightly_records.run("a", **PASSED, backend="sim"), skipped)
+    assert answers.only_simulated(result)
+    assert list(answers.backends(result)) == ["sim backend (simulated machines)"]
+
+
+def test_a_known_bad_mode_that_some_seeds_missed_is_not_called_caught():
+    runs = [nightly_records.run("a", seed=seed, **PASSED | {"lost": lost}) for seed, lost in ((1, 3), (2, 0))]
+    result = conclude_nightly(*(replace(run, known_bad_for="primary-destroyed") for run in runs))
+    assert answers.noticed(result).startswith("Not always.")
+    assert [configuration.outcome for configuration in result.known_bad] == ["caught in only 1 of 2 runs"]

@@ -415,7 +415,7 @@ def test_every_fault_scenario_needs_clients_that_write_at_its_first_fault_and_un
     [
         ("primary-destroyed", "shape: primary-isolated"),
         ("replicas-down", ""),
-        ("flush-pending", "delay: 300 ms"),
+        ("flush-pending", "delay: 150 ms"),
     ],
 )
 def test_a_fault_is_described_in_plain_words(tmp_path: Path, fault_scenario: str, detail: str) -> None:

@@ -27,5 +27,10 @@ async def finish_command(machine: Machine, command: asyncio.Task[CommandResult])
 
 async def a_cancelled_command_ends(machine: Machine, prefix: Sequence[str] = ()) -> None:
     await cancel_and_wait(await begin_command(machine, prefix))
+    if prefix:
+        # Once `su` is gone, the processes of its session count as a daemon until the kernel has ended them.
+        async with asyncio.timeout(60):
+            while await machine.alive():
+                await asyncio.sleep(0.01)
     assert not await machine.alive()
     assert (await machine.run(["flock", f"{machine.directory}/lock", "true"])).returncode == 0

@@ -38,8 +38,12 @@ def test_verify_names_the_setting_finds_a_fix_and_touches_no_configured_path(tmp
     named.chmod(0o777)
     done = verify(tmp_path, system, FILES[system].format(named))
     assert done.returncode == 1, done.stderr
-    (explanation,) = json.loads(done.stdout)["configuration"]["explanations"]
-    assert [cause["setting"] for cause in explanation["causes"]] == [setting]
+    result = json.loads(done.stdout)
+    (explanation,) = result["configuration"]["explanations"]
+    # A power cut can leave zeros in Redis's file, so that a replica must replace the primary. Asynchronous
+    # replication is then a second cause, which has no setting.
+    expected = [setting, ""] if result["failovers"] else [setting]
+    assert [cause["setting"] for cause in explanation["causes"]] == expected
     assert explanation["trial"].startswith("0 of ")
     assert not list(named.iterdir()) and (tmp_path / "runs/latest/fix.conf").is_file()
     kept = b"".join(path.read_bytes() for path in (tmp_path / "runs").rglob("*") if path.is_file())

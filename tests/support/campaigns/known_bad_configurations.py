@@ -33,7 +33,8 @@ def _bug(fault_scenario: str, mode: Mode, bug: str, *, loses: bool = False, **se
 
 STORE = (
     _bug("probe", Mode.SEMI_SYNC, "log-never-flushed"),
-    _bug("primary-restarts", Mode.QUORUM, "log-not-replayed"),
+    # With a shorter log, the restarted node would receive a snapshot, which repairs the effect of the bug.
+    _bug("primary-restarts", Mode.QUORUM, "log-not-replayed", retain_kb=1024),
     _bug("all-lose-power", Mode.QUORUM, "log-never-flushed", loses=True),
     _bug("all-lose-power", Mode.QUORUM, "flush-skipped-at-rotation"),
     _bug("early-power-cut", Mode.QUORUM, "votes-not-flushed"),

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 
 from harness.api import CommandResult, Machine
 from harness.tasks import cancel_and_wait
+from tests.support.backends.local_cluster import until
 
 _LOOP = "while echo > ~/beat; ! rm ~/finish; do sleep 0.01; done"
 
@@ -29,8 +30,10 @@ async def a_cancelled_command_ends(machine: Machine, prefix: Sequence[str] = ())
     await cancel_and_wait(await begin_command(machine, prefix))
     if prefix:
         # Once `su` is gone, the processes of its session count as a daemon until the kernel has ended them.
-        async with asyncio.timeout(60):
-            while await machine.alive():
-                await asyncio.sleep(0.01)
+        await until(lambda: _has_no_process(machine), "the end of the killed processes")
     assert not await machine.alive()
     assert (await machine.run(["flock", f"{machine.directory}/lock", "true"])).returncode == 0
+
+
+async def _has_no_process(machine: Machine) -> bool:
+    return not await machine.alive()

@@ -58,14 +58,14 @@ def compare(by_mode: RunsByMode, test_cases: Sequence[TestCaseResult]) -> Iterat
     """
     by_name = {case.name: case for case in test_cases}
     for mode, all_runs in by_mode.items():
-        clusters = [run for run in all_runs if not run.protocol]
-        runs = [run for run in clusters if _fault_scenario(run)] or clusters
+        cluster_runs = [run for run in all_runs if not run.protocol]
+        runs = [run for run in cluster_runs if _fault_scenario(run)] or cluster_runs
         if not any(run.summary.acknowledged for run in runs):
             continue
         by_scenario = {_fault_scenario(run): by_name[run.test_case] for run in runs}
         timed = by_scenario.get(latency.LATENCY)
         with_faults = [run for run in runs if _fault_scenario(run) not in MEASUREMENTS]
-        had_faults = any(_fault_scenario(run) not in MEASUREMENTS for run in clusters)
+        had_faults = any(_fault_scenario(run) not in MEASUREMENTS for run in cluster_runs)
         yield TradeOff(
             mode=mode,
             guarantee=_guarantee(runs),
@@ -75,7 +75,7 @@ def compare(by_mode: RunsByMode, test_cases: Sequence[TestCaseResult]) -> Iterat
             with_dead_replica=_latency(timed, latency.DEAD),
             lost_with_primary=_loss(by_scenario.get(PRIMARY_DESTROYED), runs),
             lost_with_power=_loss(by_scenario.get(FLUSH_PENDING), runs),
-            worst_loss=_worst_loss(clusters, by_name) if had_faults else None,
+            worst_loss=_worst_loss(cluster_runs, by_name) if had_faults else None,
             rto=_rto(with_faults),
         )
 

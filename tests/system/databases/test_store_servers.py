@@ -45,7 +45,8 @@ async def call(system, node, method, *args):
 
 async def shows(system, node, elements):
     async def condition():
-        with contextlib.suppress(OperationFailed):
+        # Sentinel closes the connections of a replica's clients when it tells the replica about the new primary.
+        with contextlib.suppress(OperationFailed, ConnectionError):
             return (await call(system, node, "peek", ["key", "other"])).value == [elements, []]
 
     await until(f"{elements} on {node}", condition, timeout_s=60)

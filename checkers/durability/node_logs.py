@@ -8,7 +8,8 @@ power failure, which the node may mistake for a torn write at the end of its log
 
 A node may reject its disk as corrupt only if a fault damaged the disk. If something outside the test may have
 damaged the disk, a rejection makes the result inconclusive. That is possible on a real machine if other programs
-can write to the disk, or if the node's process exited unexpectedly.
+can write to the disk, or if the node's process exited unexpectedly. An exit after an injected disk error does
+not count, because the fault explains it.
 
 `Truncation` checks that a rejoining node truncates only entries that its new primary lacks. A wrong truncation
 rarely loses a write, because the node soon fetches the entry again. It is still a violation, because a crash of
@@ -31,7 +32,7 @@ from checkers.evidence.arrays import Mask
 from checkers.evidence.epochs import Lineage
 from checkers.evidence.facts import RunFacts, facts_of
 from checkers.evidence.missing_copies import DISK_ERROR
-from checkers.evidence.restarts import exits_ns, restarts_of
+from checkers.evidence.restarts import restarts_of
 from checkers.evidence.text import at, names, with_explanation, with_suspects, write_lines
 from harness.api.checker import (
     Applied,
@@ -60,6 +61,7 @@ from harness.api.checker import (
     violation,
 )
 from harness.api.injection import UNRELIABLE_DISK
+from harness.api.runbook import stopped_on_broken_disk
 from harness.text import plural
 
 _KIND_AFTER_EFFECT = {Effect.BIT_FLIPPED: "after-a-flipped-bit", Effect.DISK_FAILED: DISK_ERROR}
@@ -132,7 +134,6 @@ class _DurableLog:
         self._injections = [injection for injection in facts.injections if node in injection.targets]
         self._sealed = facts.state.sealed or not facts.external_kills_possible
         """Whether only the nodes and the faults can have written to the disks."""
-        self._unexpected_exits_ns = exits_ns(facts, node) if facts.external_kills_possible else []
         self._identity: str | None = None
         """The identity of the disk at the node's last start. It changes when the disk is replaced."""
         self._ranges: list[tuple[int, int, int, int]] = []
@@ -183,7 +184,7 @@ class _DurableLog:
             sentence=f"At {at(event.at_ns)} {self._node} could not use its own files: {event.reason}.",
             possible_causes=(f"copies/ack/{kind}",) if kind else (),
         )
-        undamaged = self._sealed and all(at_ns > event.at_ns for at_ns in self._unexpected_exits_ns)
+        undamaged = self._sealed and not self._may_have_been_killed_externally(event.at_ns)
         return Finding(
             verdict=Verdict.FAILED if undamaged else Verdict.INCONCLUSIVE,
             title=diagnosis.title,
@@ -191,6 +192,14 @@ class _DurableLog:
             diagnosis=self._with_explanation(
                 diagnosis, event.at_ns, f"rejects its disk: {event.reason}", kind
             ),
+        )
+
+    def _may_have_been_killed_externally(self, by_ns: int) -> bool:
+        return self._facts.external_kills_possible and any(
+            server_exit.node == self._node
+            and server_exit.at_ns <= by_ns
+            and not stopped_on_broken_disk(server_exit, self._injections)
+            for server_exit in self._facts.state.unexpected_exits
         )
 
     def _diagnose_missing_entries(self, started: Started) -> Diagnosis:

@@ -12,7 +12,8 @@ from collections.abc import Collection, Iterable, Sequence
 
 from harness.api.contract import Contract, Failover
 from harness.api.events import Elected, NodeEvent, Stored
-from harness.api.injection import UNRELIABLE_DISK, Effect, Injection
+from harness.api.injection import DAMAGE, UNRELIABLE_DISK, Effect, Injection
+from harness.api.machine import UnexpectedExit
 
 INSTRUCTIONS = (
     "wait until the time allowed for recovery has passed",
@@ -76,6 +77,13 @@ def affected_nodes(injections: Iterable[Injection], effects: Iterable[Effect]) -
     """Return the targets of all faults that had one of these effects."""
     with_effect = (injection for injection in injections if injection.has_effect(*effects))
     return tuple(sorted({node for injection in with_effect for node in injection.targets}))
+
+
+def stopped_on_broken_disk(server_exit: UnexpectedExit, injections: Iterable[Injection]) -> bool:
+    """Return whether a server stopped by itself after Acked had damaged its disk or made the disk fail."""
+    earlier = (injection for injection in injections if injection.from_ns <= server_exit.at_ns)
+    broken_disks = affected_nodes(earlier, (Effect.DISK_FAILED, *DAMAGE))
+    return server_exit.node in broken_disks and (server_exit.status or 0) >= 0
 
 
 def erasures(injections: Iterable[Injection], node: str) -> list[int]:

@@ -1,6 +1,5 @@
 """The summaries of runs that `--json` prints. `acked list schemas` publishes their schemas."""
 
-from collections.abc import Sequence
 from pathlib import Path
 from typing import Self
 
@@ -8,9 +7,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness.api.checker import CheckResult
-from harness.api.injection import DAMAGE, Effect, Injection, only_maintenance
-from harness.api.machine import UnexpectedExit
-from harness.api.runbook import affected_nodes
+from harness.api.injection import Effect, only_maintenance
+from harness.api.runbook import stopped_on_broken_disk
 from harness.record.result import (
     Resemblance,
     RunOutcome,
@@ -133,7 +131,7 @@ def summarize(result: RunResult, *, directory: Path | None = None) -> RunSummary
     unexpected_exits = tuple(
         server_exit
         for server_exit in result.state.unexpected_exits
-        if not _is_refusal(server_exit, result.injections)
+        if not stopped_on_broken_disk(server_exit, result.injections)
     )
     repairs = tuple(repair for repair in result.state.repairs if not repair.expected)
     abridged = replace(
@@ -154,13 +152,6 @@ def summarize(result: RunResult, *, directory: Path | None = None) -> RunSummary
         headline=result.headline,
         **outcome,
     )
-
-
-def _is_refusal(server_exit: UnexpectedExit, injections: Sequence[Injection]) -> bool:
-    """Return whether a server stopped by itself after Acked had damaged its disk or made the disk fail."""
-    earlier = (injection for injection in injections if injection.from_ns <= server_exit.at_ns)
-    broken_disks = affected_nodes(earlier, (Effect.DISK_FAILED, *DAMAGE))
-    return server_exit.node in broken_disks and (server_exit.status or 0) >= 0
 
 
 class CommandFailure(Struct, frozen=True, kw_only=True):

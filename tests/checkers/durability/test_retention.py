@@ -148,6 +148,28 @@ def test_an_earlier_unexpected_exit_of_the_node_makes_refusing_its_disk_inconclu
     )
 
 
+@pytest.mark.parametrize(
+    ("failed_node", "at_ms", "status", "verdict"),
+    [
+        ("n2", 700, 74, Verdict.FAILED),
+        ("n2", 700, -9, Verdict.INCONCLUSIVE),
+        ("n2", 500, 74, Verdict.INCONCLUSIVE),
+        ("n1", 700, 74, Verdict.INCONCLUSIVE),
+    ],
+)
+def test_an_exit_that_a_flush_error_explains_does_not_excuse_refusing_the_disk(
+    failed_node, at_ms, status, verdict
+):
+    server_exit = UnexpectedExit(node="n2", process="store", at_ns=ms(at_ms), status=status)
+    result = refusing(
+        ("flush-error", failed_node),
+        external_kills_possible=True,
+        sealed=True,
+        unexpected_exits=(server_exit,),
+    )
+    assert result.verdict is verdict
+
+
 def test_a_node_that_refuses_a_sound_disk_is_a_violation():
     for result in (refusing(), refusing(("bit-rot", "n1"), ("power-cut", "n2"))):
         (finding,) = result.findings

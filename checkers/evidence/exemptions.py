@@ -22,6 +22,7 @@ class Rule(enum.Enum):
     NO_FENCING = "The contract or the faults of this run permit two primaries at the same time."
     RESTORED_WRITE = "A failover was permitted to drop the write, and a later one may have restored it."
     NO_SHARED_ORDER = "Unless reads are linearizable, only the elements of one list have a guaranteed order."
+    SEVERAL_WRITERS = "Different nodes acknowledged the writes, and one of them was not the primary."
     REBUILDING = "The node may have been loading or rebuilding its data."
     UNRELIABLE_DISK = "A disk had faked flushes before a power cut, or had a fault that is not tolerated."
     ISOLATION_LEVEL = "The isolation level allows this anomaly."

@@ -21,6 +21,8 @@ a later status sample shows its promotion.
 - Two writes within such a period entered one log, so every node must show them in the same order.
 - The same holds if only the second write is within such a period, and the node remained the primary until the
   final reads. The final list is then the list to which that write was appended.
+- Neither holds if the contract has `several_writers`, and a node that was not the primary acknowledged one of
+  the two writes.
 - A read from the sole primary must show the writes that the node acknowledged in the same period.
 
 Notation
@@ -108,6 +110,8 @@ class ReadGuarantees:
         """Decide about a read that shows `second` without `first`, or before it, although `first` precedes it."""
         if first.key != second.key or first.key not in self._facts.ledger.lists:
             return Rule.NO_SHARED_ORDER
+        if self._had_separate_writers(first, second):
+            return Rule.SEVERAL_WRITERS
         may_be_pending = read.f == "peek" and self._facts.contract.reads.peek_shows_pending_writes
         if not self._facts.primary_may_change or (self._shows_only_what_survives and not may_be_pending):
             return None
@@ -133,6 +137,15 @@ class ReadGuarantees:
         if write.node is None or read.f != "get":
             return bool(promoted_later)
         return write.node in promoted_later - {read.node}
+
+    def _had_separate_writers(self, first: SurvivingWrite, second: SurvivingWrite) -> bool:
+        """Return whether two nodes accepted the writes independently, rather than before and after a failover."""
+        if not self._facts.contract.reads.several_writers or first.node == second.node:
+            return False
+        return any(
+            write.node and not self._may_have_been_primary(write.node, write.call_ns, write.return_ns)
+            for write in (first, second)
+        )
 
     def _had_unreliable_disk(self, by_ns: int) -> bool:
         """Return whether any node's data may have been wrong by then. Replication can spread wrong data."""

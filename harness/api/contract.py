@@ -192,6 +192,9 @@ class ReadRules(Struct, frozen=True, kw_only=True):
     peek_shows_pending_writes: bool = False
     """The operation `peek`, which reads one node's local state, may return a pending write, even one that later
     fails. Other read operations are not affected."""
+    several_writers: bool = False
+    """Nodes other than the primary may accept writes without forwarding them, as in circular replication. The
+    writes that different nodes acknowledged may then have a different order on each node."""
     apply_delay_s: float = 0.0
     """How many seconds a replica may deliberately wait before it applies a write, as with PostgreSQL's
     `recovery_min_apply_delay`."""

@@ -248,7 +248,8 @@ class ComposeSystem(DeployedSystem, api.ClientRouting, api.Diagnostics, api.Main
             api.Mode.ASYNC, self._options.nodes or self.config.nodes, failover=self._options.failover
         )
         contract = contract.with_storage(intact_after_disk_errors=False)
-        return replace(contract.with_reads(stale_reads=True), guarantee="never lost")
+        contract = contract.with_reads(stale_reads=True, several_writers=True)
+        return replace(contract, guarantee="never lost")
 
     def choose_checkers(self, guarantee: Guarantee | None) -> Sequence[str]:
         of_reads = ("dirty-read",) if guarantee is Guarantee.READS_LAST else ()

@@ -116,6 +116,28 @@ def test_a_primary_may_lose_a_write_in_a_restart_that_a_promoted_replica_has_kep
     )
 
 
+@pytest.mark.parametrize(
+    ("several_writers", "writers", "primary", "statuses", "expected"),
+    [
+        (True, ("n2", "n1"), "n1", ONE_PRIMARY, "several-writers"),
+        (True, ("n1", "n2"), "n1", ONE_PRIMARY, "several-writers"),
+        (True, ("n2", "n2"), "n1", ONE_PRIMARY, "failed"),
+        (True, ("n1", "n2"), "n2", FAILOVER, "failed"),
+        (False, ("n2", "n1"), "n1", ONE_PRIMARY, "failed"),
+    ],
+)
+def test_nodes_that_accept_writes_at_the_same_time_may_order_them_differently(
+    several_writers, writers, primary, statuses, expected
+):
+    script = Script(Mode.ASYNC, reports=False)
+    script.contract = script.contract.with_reads(several_writers=several_writers)
+    script.append(1, at=100, by="n1")
+    script.append(2, at=1100, by=writers[0])
+    script.append(3, at=2100, by=writers[1])
+    script.op("peek", ("list-0",), at=4000, node="n3", value=[[1, 3]])
+    assert outcome(script, primary=primary, statuses=statuses) == expected
+
+
 def test_nothing_is_concluded_without_the_roles_of_the_nodes():
     assert outcome(with_hole(), statuses=()) == "changed-primary"
 

@@ -30,7 +30,8 @@ def verify(system: str, scenario: str, *options: str, code: int) -> str:
 
 
 def test_garage_keeps_its_writes_if_a_minority_is_destroyed() -> None:
-    verify(GARAGE, "minority-destroyed", code=0)
+    # The final power cut would reproduce the known issue `garage-metadata-unflushed` on the replaced node.
+    verify(GARAGE, "minority-destroyed", "--set=final_power_cut=false", code=0)
 
 
 def test_garage_loses_writes_in_a_power_cut_with_sqlite() -> None:

@@ -541,6 +541,8 @@ STORAGE: Mapping[str, FaultScenario] = {
         Entry(StorageFault.ERASED_DISK, Situation.REPLICA),
         what="the disk of an up-to-date node is erased, and the node returns before the intact ones",
         asks="does an empty log replace an intact one?",
+        # A node that has recently saved a snapshot may be unable to discard its log, which would hide the problem.
+        thresholds=(Level.MIDDLE, Level.HIGH),
     ),
 }
 """The scenarios that consist of entries of the table, by name."""

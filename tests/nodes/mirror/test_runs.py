@@ -56,28 +56,36 @@ def test_the_matrix_finds_a_planted_bug(tmp_path: Path, bug: str) -> None:
     assert (run["verdict"], run["forbidden"] > 0) == ("failed", True), run
 
 
+MISSED_BY_FUZZING = "inconsistent-side-promoted"
+"""This bug needs a crash of the primary within one round trip of a failed flush on the secondary."""
+
 FAILOVER_BEFORE_THE_REPAIR = """
 name: failover-before-the-repair
 system: mirror
 mode: semi_sync_memory
 steps:
   - wait: {acknowledged: 50}
-  # Without a delay, the secondary is resynchronized before the next fault.
-  - {flaky: {delay_ms: 60}, target: all, as: delay}
-  - {flush-error: {}, target: replica, as: failed}
-  - {kill: {}, target: primary, as: old}
-  - {power-cut: {}, target: $failed, as: cut}
-  - heal: delay
-  - heal: failed
-  - heal: cut
-  - {wait: {successor: old}, within_s: 10, else: continue}
-  - heal: old
-  - sleep: 2
+  # Only one write is at risk, and the primary may be killed before it acknowledges that write.
+  - repeat: {times: 5}
+    steps:
+      # Without a delay, the secondary is resynchronized before the next fault.
+      - {flaky: {delay_ms: 60}, target: all, as: delay}
+      - {flush-error: {}, target: replica, as: failed}
+      - {wait: next-write, within_s: 0.1, else: continue}
+      - {kill: {}, target: primary, as: old}
+      - {power-cut: {}, target: $failed, as: cut}
+      - heal: delay
+      - heal: failed
+      - heal: cut
+      - {wait: {successor: old}, within_s: 5, else: continue}
+      - heal: old
+      - wait: {acknowledged: 20, after: old}
+      - wait: {caught-up: all}
 """
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("bug", [None, "inconsistent-side-promoted"])
+@pytest.mark.parametrize("bug", [None, MISSED_BY_FUZZING])
 def test_a_secondary_must_not_take_over_after_a_failed_flush(tmp_path: Path, bug: str | None) -> None:
     (tmp_path / "scenario.yaml").write_text(FAILOVER_BEFORE_THE_REPAIR)
     options = [f"--set=settings.bug={bug}"] if bug else []
@@ -86,7 +94,7 @@ def test_a_secondary_must_not_take_over_after_a_failed_flush(tmp_path: Path, bug
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("bug", [bug for bug in BUGS if bug not in BY_THE_MATRIX])
+@pytest.mark.parametrize("bug", [bug for bug in BUGS if bug not in (*BY_THE_MATRIX, MISSED_BY_FUZZING)])
 def test_fuzzing_finds_a_planted_bug(tmp_path: Path, bug: str) -> None:
     options = ("--system=mirror", f"--bug={bug}", "--no-shrink", "--seeds=3", "--time=1800", "--json")
     argv = [

@@ -172,3 +172,4 @@
   checker: liveness
   tries: 5
   new: true
+  open: It was reproduced in 2 of 18 runs.

@@ -6,10 +6,10 @@ them, or if its disk was replaced, was damaged, or faked its flushes. A single f
 damage, because the node should detect it and refuse to start. The exception is a flipped bit combined with a
 power failure, which the node may mistake for a torn write at the end of its log.
 
-A node may reject its disk as corrupt only if a fault damaged the disk. If something outside the test may have
-damaged the disk, a rejection makes the result inconclusive. That is possible on a real machine if other programs
-can write to the disk, or if the node's process exited unexpectedly. An exit after an injected disk error does
-not count, because the fault explains it.
+A node may reject its disk as corrupt only if a fault damaged the disk, or after a disk error if the contract
+lacks `intact_after_disk_errors`. If something outside the test may have damaged the disk, a rejection makes the
+result inconclusive. That is possible on a real machine if other programs can write to the disk, or if the node's
+process exited unexpectedly. An exit after an injected disk error does not count, unless a signal caused it.
 
 `Truncation` checks that a rejoining node truncates only entries that its new primary lacks. A wrong truncation
 rarely loses a write, because the node soon fetches the entry again. It is still a violation, because a crash of
@@ -158,7 +158,7 @@ class _DurableLog:
                 self._ranges.clear()
             case Damaged(at_ns=at_ns):
                 self.restarts += 1
-                if not self._faults_with(at_ns, UNRELIABLE_DISK):
+                if not self._may_reject_disk(at_ns):
                     yield self._refusal(event)
 
     def _check_restart(self, started: Started) -> Iterator[Finding]:
@@ -193,6 +193,12 @@ class _DurableLog:
                 diagnosis, event.at_ns, f"rejects its disk: {event.reason}", kind
             ),
         )
+
+    def _may_reject_disk(self, at_ns: int) -> bool:
+        if self._faults_with(at_ns, UNRELIABLE_DISK):
+            return True
+        must_stay_intact = self._facts.contract.storage.intact_after_disk_errors
+        return not must_stay_intact and bool(self._faults_with(at_ns, (Effect.DISK_FAILED,)))
 
     def _may_have_been_killed_externally(self, by_ns: int) -> bool:
         return self._facts.external_kills_possible and any(

@@ -161,11 +161,25 @@ class AnomalousReads:
             return None
         if tuple(values) == final[: len(values)]:
             return None
+        # Compare only the values that were acknowledged before the read began.
+        writes = self._surviving.before(key, read.call_ns)
+        disorder = self._compare_order(key, values, read, {write.value for write in writes})
+        if disorder is None or disorder.rule is not Rule.SEVERAL_WRITERS:
+            return disorder
+        # The writes of each single node still have one order.
+        for node in dict.fromkeys(write.node for write in writes if write.node):
+            own_values = {write.value for write in writes if write.node == node}
+            own_disorder = self._compare_order(key, values, read, own_values)
+            if own_disorder and own_disorder.rule is None:
+                return own_disorder
+        return disorder
+
+    def _compare_order(
+        self, key: str, values: Sequence[int], read: Operation, acknowledged: Container[int]
+    ) -> OrderViolation | None:
+        """Return None if a read shows a prefix of the `acknowledged` values in their final order."""
         writes = self._surviving.of(key).by_value
-        # Compare only the values that were acknowledged before the read began. The read must show a prefix of
-        # them, in the order of the final list.
-        acknowledged = {write.value for write in self._surviving.before(key, read.call_ns)}
-        final_order = [value for value in final if value in acknowledged]
+        final_order = [value for value in self._final[key] if value in acknowledged]
         read_order = [value for value in dict.fromkeys(values) if value in acknowledged]
         if read_order == final_order[: len(read_order)]:
             return None

@@ -170,6 +170,15 @@ def test_an_exit_that_a_flush_error_explains_does_not_excuse_refusing_the_disk(
     assert result.verdict is verdict
 
 
+@pytest.mark.parametrize(("intact", "verdict"), [(True, Verdict.FAILED), (False, Verdict.PASSED)])
+def test_a_contract_may_let_a_node_refuse_its_disk_after_a_flush_error(intact, verdict):
+    script = explanation(9)
+    script.contract = script.contract.with_storage(intact_after_disk_errors=intact)
+    script.injection("flush-error", "n2", at=600, until=610)
+    script.events.append(Damaged(node="n2", at_ns=ms(900), reason="entry 4 is missing"))
+    assert run_checker(script).verdict is verdict
+
+
 def test_a_node_that_refuses_a_sound_disk_is_a_violation():
     for result in (refusing(), refusing(("bit-rot", "n1"), ("power-cut", "n2"))):
         (finding,) = result.findings

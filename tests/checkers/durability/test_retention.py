@@ -157,7 +157,7 @@ def test_an_earlier_unexpected_exit_of_the_node_makes_refusing_its_disk_inconclu
         ("n1", 700, 74, Verdict.INCONCLUSIVE),
     ],
 )
-def test_an_exit_that_a_flush_error_explains_does_not_excuse_refusing_the_disk(
+def test_refusing_the_disk_is_a_violation_after_an_exit_that_a_flush_error_explains(
     failed_node, at_ms, status, verdict
 ):
     server_exit = UnexpectedExit(node="n2", process="store", at_ns=ms(at_ms), status=status)

@@ -51,7 +51,9 @@ def test_the_voters_crash_while_their_votes_are_on_the_way_to_the_winner(tmp_pat
     # In about one attempt in four, the candidate does not win, so one seed is not enough.
     for seed in (1, 2, 3):
         named, events = simulate(tmp_path / str(seed), "voter-crashes", nodes, seed)
-        old, voters, winner = named["old-1"], named["voters-1"], named["winner-1"]
+        old = named["old-1"]
+        voters = named["voters-1"]
+        winner = named["winner-1"]
         assert len({*old.targets, *voters.targets, *winner.targets}) == nodes
         assert old.until_ns < voters.healing_ns < winner.healing_ns
         election = [event for event in events if isinstance(event, Elected)][1]

@@ -28,6 +28,9 @@ DEFAULT_WORKLOAD = "append"
 SIMULATOR = "sim"
 HOSTS_BACKEND = "ssh"
 
+MOST_COMBINATIONS_S = 3600
+"""A scenario's file lists every round that might begin in this time, and the size of a file is limited."""
+
 ROLES_BY_COUNT = ("next", "others", "minority", "majority", "all")
 """The roles that also exist in a system without a primary."""
 
@@ -168,7 +171,7 @@ class Scenario(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """after `time_limit_s`, keep cutting the power at untested crash points for at most this long"""
     crash_point_share: Annotated[int, Range(least=0, most=CRASH_POINT_SHARES)] = 0
     """1 to 4 selects the quarter of the crash points that this run tests within `crash_points_s`"""
-    combinations_s: Annotated[float, Range(least=0, most=86_400)] = 0.0
+    combinations_s: Annotated[float, Range(least=0, most=MOST_COMBINATIONS_S)] = 0.0
     """no `round` begins later than this after the first; 0 means no limit. In the matrix, this sets the time limit
     of `combinations`"""
     does_not_apply: str = ""

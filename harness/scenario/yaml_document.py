@@ -1,8 +1,8 @@
 """Parses YAML into nodes that know their line and column, for use in error messages.
 
 A file must contain one document, without tags. Scalars follow the core schema of YAML 1.2, so `yes`, `on` and
-`1:30` are text. Aliases are allowed. The file's size, its depth and its number of nodes after alias expansion are
-limited, so that it cannot exhaust memory (the "billion laughs" attack).
+`1:30` are text. Aliases are allowed. The file's size, its depth and the number of nodes that its aliases stand for
+are limited, so that it cannot exhaust memory (the "billion laughs" attack).
 """
 
 import re
@@ -64,8 +64,9 @@ def hint(wrong: str, allowed: Iterable[str]) -> str:
     return f"{suggest(wrong, names) or ';'} allowed: {', '.join(names)}"
 
 
-MAX_SIZE_BYTES = 250_000
-MAX_NODES = 10_000
+MAX_SIZE_BYTES = 4_000_000
+"""Acked must be able to read the scenarios that it generates. An hour of rounds takes about a megabyte."""
+MAX_ALIASED_NODES = 10_000
 MAX_DEPTH = 20
 
 _EXCERPT = 50
@@ -179,13 +180,14 @@ def of_value(value: Any, where: str, key_where: str = "") -> YamlNode:
 
 @dataclass(slots=True, kw_only=True)
 class _Composer:
-    """Builds nodes from the parser's events, and enforces the limits on depth and on the number of nodes."""
+    """Builds nodes from the parser's events, and enforces the limits on depth and on aliases."""
 
     source: str
     lines: bool
     problems: list[Problem] = field(default_factory=list)
     anchors: dict[str, tuple[YamlNode, int]] = field(default_factory=dict)
     nodes: int = 0
+    aliased_nodes: int = 0
 
     def where(self, mark: Any) -> str:
         if mark is None or not self.lines:
@@ -210,7 +212,7 @@ class _Composer:
         where = self.where(event.start_mark)
         if isinstance(event, yaml.AliasEvent):
             return self.alias(event)
-        self.count(1, event)
+        self.nodes += 1
         if depth > MAX_DEPTH:
             raise self.refusal(event, f"nested more than {MAX_DEPTH} levels deep")
         before = self.nodes
@@ -256,13 +258,11 @@ class _Composer:
         if known is None:
             raise self.refusal(event, f"*{event.anchor} does not refer to a complete, earlier anchor")
         node, size = known
-        self.count(size, event)
+        self.nodes += size
+        self.aliased_nodes += size
+        if self.aliased_nodes > MAX_ALIASED_NODES:
+            raise self.refusal(event, f"the aliases stand for more than {MAX_ALIASED_NODES:,} values")
         return node
-
-    def count(self, nodes: int, event: yaml.Event) -> None:
-        self.nodes += nodes
-        if self.nodes > MAX_NODES:
-            raise self.refusal(event, f"more than {MAX_NODES:,} values once aliases are expanded")
 
     def refusal(self, event: yaml.Event, message: str) -> ScenarioError:
         self.problem(event.start_mark, message)

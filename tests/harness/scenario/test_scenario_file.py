@@ -462,7 +462,7 @@ def test_each_invalid_scenario_gets_its_exact_messages(text: str, messages: list
 def test_billion_laughs_are_refused() -> None:
     lines = ["a0: &a0 [x, x, x, x, x, x, x, x, x, x]"]
     lines += [f"a{i}: &a{i} [{', '.join([f'*a{i - 1}'] * 10)}]" for i in range(1, 9)]
-    with pytest.raises(ScenarioError, match="more than 10,000 values once aliases are expanded"):
+    with pytest.raises(ScenarioError, match="the aliases stand for more than 10,000 values"):
         scenario_file.parse("\n".join(lines), "s.yaml")
 
 
@@ -472,8 +472,8 @@ def test_deep_nesting_is_refused() -> None:
 
 
 def test_a_large_file_is_refused() -> None:
-    with pytest.raises(ScenarioError, match="300,009 bytes; at most 250,000 are read"):
-        scenario_file.parse("name: x #" + "x" * 300_000, "s.yaml")
+    with pytest.raises(ScenarioError, match="5,000,009 bytes; at most 4,000,000 are read"):
+        scenario_file.parse("name: x #" + "x" * 5_000_000, "s.yaml")
 
 
 def test_aliases_stand_for_their_values() -> None:

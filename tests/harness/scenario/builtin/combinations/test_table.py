@@ -1,6 +1,7 @@
 """The table of choices stays within the guarantee, and its rounds cover pairs before triples."""
 
 import itertools
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -9,13 +10,14 @@ from msgspec.structs import replace
 from harness.api import Mode
 from harness.api.background import Level
 from harness.api.steps import Heal, Inject, Round, Sleep, rounds_in, walk
+from harness.nightly.plan import load_plan
 from harness.randomness import Draws
-from harness.scenario import scenario_file
+from harness.scenario import scenario_file, yaml_document
 from harness.scenario.builtin import planning
 from harness.scenario.builtin.combinations import rounds, runs
 from harness.scenario.builtin.combinations.covering import Covering
 from harness.scenario.builtin.combinations.table import Harm, Past, Sequel, Target
-from harness.scenario.scenario import Scenario
+from harness.scenario.scenario import MOST_COMBINATIONS_S, Scenario
 
 
 def base(mode: Mode = Mode.SEMI_SYNC, **fields: Any) -> Scenario:
@@ -138,6 +140,18 @@ def test_the_runs_share_the_time_limit(scenario: Scenario, limits_s: list[int]) 
     assert [run.scenario.combinations_s for run in planned] == limits_s
     assert len({run.title for run in planned}) == len(planned)
     assert any(run.scenario.disk_log for run in planned) is (scenario.backend == "local")
+
+
+@pytest.mark.parametrize("cluster", ["backend: vagrant", "systems: postgresql"])
+def test_the_file_of_a_nightly_run_can_be_read_back(tmp_path: Path, cluster: str) -> None:
+    entry = f"{{scenarios: combinations, modes: sync, {cluster}}}"
+    (tmp_path / "plan.yaml").write_text(f"budget: 1h\nmatrix: [{entry}]\n")
+    (test_case,) = load_plan(tmp_path / "plan.yaml").test_cases
+    scenario = test_case.scenario
+    text = scenario_file.dump(scenario)
+    assert scenario_file.parse(text, "s.yaml").steps == scenario.steps
+    bytes_per_s = len(text) / scenario.combinations_s
+    assert bytes_per_s * MOST_COMBINATIONS_S < yaml_document.MAX_SIZE_BYTES
 
 
 def test_a_run_with_a_disk_log_neither_promotes_nor_destroys_and_the_others_end_with_a_power_cut() -> None:

@@ -1,3 +1,5 @@
+import importlib
+import re
 import sys
 from importlib import metadata
 from pathlib import Path
@@ -5,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from harness import plugins
-from harness.errors import PluginError, UsageError
+from harness.errors import AckedError, PluginError, UsageError
 
 
 def test_installed_plugins_are_listed_and_loaded() -> None:
@@ -54,6 +56,44 @@ def test_a_plugin_is_loaded_from_a_file_and_load_errors_name_the_file(
             plugins.lookup("acked.systems", "./bad.py:Mine")
     with pytest.raises(UsageError, match=r"add the name of the system class, as in \./mine.py:Mine"):
         plugins.lookup("acked.systems", "./mine.py")
+
+
+FORMER_USES = {
+    "api.Traits(snapshot_settings={})": "Thresholds(low=...)",
+    "api.Traits(crash_settings={})": "Thresholds(middle=...)",
+    "api.Traits(long_log_settings={})": "Thresholds(high=...)",
+    "api.Traits().snapshot_settings": "Thresholds(low=...)",
+    "structs.replace(api.Traits(), crash_settings={})": "Thresholds(middle=...)",
+    "FaultScenario(what='', asks='', steps=iter, small_files=True)": "thresholds=(Level.MIDDLE,)",
+    "FaultScenario(what='', asks='', steps=iter, long_logs=True)": "thresholds=(Level.HIGH,)",
+    "api.contract_for(api.Mode.SYNC, ('n1', 'n2')).storage.summary": "describe(replicated=...)",
+    "import nodes.systems.mirror.system": "nodes.mirror.adapter",
+    "import nodes.systems.compose.system": "nodes.compose",
+    "import nodes.backends.compose.backend": "nodes.compose",
+}
+IMPORTS = """
+from msgspec import structs
+from harness import api
+from harness.api.fault_scenario import FaultScenario, Level
+"""
+
+
+@pytest.mark.parametrize(("statement", "new_form"), FORMER_USES.items())
+def test_a_plugin_that_uses_a_removed_name_is_shown_the_new_form(
+    statement: str, new_form: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "former.py").write_text(IMPORTS + statement)
+    with pytest.raises(AckedError, match=re.escape(new_form)):
+        plugins.lookup("acked.systems", f"{tmp_path}/former.py:Mine")
+
+    installed = metadata.EntryPoint(name="former", value="former:Mine", group="acked.systems")
+    monkeypatch.setattr(plugins, "points", lambda _: metadata.EntryPoints((installed,)))
+    monkeypatch.syspath_prepend(tmp_path)
+    with pytest.raises(UsageError, match=re.escape(new_form)):
+        plugins.lookup("acked.systems", "former")
+
+    with pytest.raises(UsageError, match=re.escape(new_form)), plugins.translate_errors("a constructor"):
+        importlib.import_module("former")
 
 
 def test_a_plugin_file_imports_its_helpers_without_shadowing_libraries(tmp_path: Path) -> None:

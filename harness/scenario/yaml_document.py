@@ -1,7 +1,7 @@
 """Parses YAML into nodes that know their line and column, for use in error messages.
 
 A file must contain one document, without tags. Scalars follow the core schema of YAML 1.2, so `yes`, `on` and
-`1:30` are text. Aliases are allowed. The file's size, its depth and the number of nodes that its aliases stand for
+`1:30` are text. Aliases are allowed. The file's size, its depth, and the nodes and text that its aliases stand for
 are limited, so that it cannot exhaust memory (the "billion laughs" attack).
 """
 
@@ -37,9 +37,13 @@ class Problem(Struct, frozen=True):
 
 
 class ScenarioError(UsageError):
-    """A document has errors. `problems` lists all of them, with the secrets in the `document` masked."""
+    """A document has errors. `problems` lists up to `MAX_PROBLEMS`, with the secrets in the `document` masked."""
 
     def __init__(self, problems: Sequence[Problem], document: object = None) -> None:
+        if len(problems) > MAX_PROBLEMS:
+            listed = problems[: MAX_PROBLEMS - 1]
+            message = f"{len(problems) - len(listed):,} further errors are not shown, beginning here"
+            problems = [*listed, Problem(problems[len(listed)].where, "", message)]
         mask = Mask(document)
         problems = [
             structs.replace(problem, where=mask.text(problem.where), message=mask.text(problem.message))
@@ -67,7 +71,9 @@ def hint(wrong: str, allowed: Iterable[str]) -> str:
 MAX_SIZE_BYTES = 4_000_000
 """Acked must be able to read the scenarios that it generates. An hour of rounds takes about a megabyte."""
 MAX_ALIASED_NODES = 10_000
+MAX_ALIASED_CHARACTERS = 4_000_000
 MAX_DEPTH = 20
+MAX_PROBLEMS = 100
 
 _EXCERPT = 50
 """A syntax error shows at most this many characters on each side of the caret."""
@@ -185,9 +191,9 @@ class _Composer:
     source: str
     lines: bool
     problems: list[Problem] = field(default_factory=list)
-    anchors: dict[str, tuple[YamlNode, int]] = field(default_factory=dict)
-    nodes: int = 0
+    anchors: dict[str, YamlNode] = field(default_factory=dict)
     aliased_nodes: int = 0
+    aliased_characters: int = 0
 
     def where(self, mark: Any) -> str:
         if mark is None or not self.lines:
@@ -211,11 +217,8 @@ class _Composer:
     def node(self, events: Iterator[yaml.Event], event: yaml.Event, *, depth: int) -> YamlNode:
         where = self.where(event.start_mark)
         if isinstance(event, yaml.AliasEvent):
-            return self.alias(event)
-        self.nodes += 1
-        if depth > MAX_DEPTH:
-            raise self.refusal(event, f"nested more than {MAX_DEPTH} levels deep")
-        before = self.nodes
+            return self.alias(event, depth=depth)
+        self.check_depth(event, depth)
         match event:
             case yaml.ScalarEvent():
                 node = YamlNode(_resolve(event.value) if event.implicit[0] else event.value, where)
@@ -227,7 +230,7 @@ class _Composer:
             if event.tag not in (None, "!"):
                 self.problem(event.start_mark, f"the tag {event.tag} is not allowed; tags are not used here")
             if event.anchor is not None:
-                self.anchors[event.anchor] = (node, self.nodes - before + 1)
+                self.anchors[event.anchor] = node
         return node
 
     def items(self, events: Iterator[yaml.Event], *, depth: int) -> Iterator[YamlNode]:
@@ -253,16 +256,36 @@ class _Composer:
             entries[name] = replace(node, key_where=key.where)
         return entries
 
-    def alias(self, event: yaml.AliasEvent) -> YamlNode:
-        known = self.anchors.get(event.anchor or "")
-        if known is None:
+    def alias(self, event: yaml.AliasEvent, *, depth: int) -> YamlNode:
+        node = self.anchors.get(event.anchor or "")
+        if node is None:
             raise self.refusal(event, f"*{event.anchor} does not refer to a complete, earlier anchor")
-        node, size = known
-        self.nodes += size
-        self.aliased_nodes += size
+        self.count_aliased(event, node.value, depth=depth)
+        return node
+
+    def count_aliased(self, event: yaml.AliasEvent, value: Any, *, depth: int) -> None:
+        """Add a value that an alias stands for, and all that it contains, to the totals. Raises ScenarioError."""
+        self.check_depth(event, depth)
+        self.aliased_nodes += 1
         if self.aliased_nodes > MAX_ALIASED_NODES:
             raise self.refusal(event, f"the aliases stand for more than {MAX_ALIASED_NODES:,} values")
-        return node
+        match value:
+            case str():
+                self.aliased_characters += len(value)
+                if self.aliased_characters > MAX_ALIASED_CHARACTERS:
+                    message = f"the aliases stand for more than {MAX_ALIASED_CHARACTERS:,} characters"
+                    raise self.refusal(event, message)
+            case list():
+                for node in value:
+                    self.count_aliased(event, node.value, depth=depth + 1)
+            case dict():
+                for key, node in value.items():
+                    self.count_aliased(event, key, depth=depth + 1)
+                    self.count_aliased(event, node.value, depth=depth + 1)
+
+    def check_depth(self, event: yaml.Event, depth: int) -> None:
+        if depth > MAX_DEPTH:
+            raise self.refusal(event, f"nested more than {MAX_DEPTH} levels deep")
 
     def refusal(self, event: yaml.Event, message: str) -> ScenarioError:
         self.problem(event.start_mark, message)

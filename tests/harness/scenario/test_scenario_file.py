@@ -471,6 +471,27 @@ def test_deep_nesting_is_refused() -> None:
         scenario_file.parse("settings: " + "[" * 100 + "]" * 100, "s.yaml")
 
 
+@pytest.mark.parametrize("anchored", ["TEXT", "[TEXT]", "{? TEXT : 1}"])
+def test_aliases_cannot_multiply_a_long_text(anchored: str) -> None:
+    value = anchored.replace("TEXT", "x" * 5_000)
+    with pytest.raises(ScenarioError, match="the aliases stand for more than 4,000,000 characters"):
+        scenario_file.parse(f"name: &a {value}\ndescription: [{'*a,' * 1_000}]", "s.yaml")
+
+
+def test_aliases_cannot_exceed_the_limit_on_nesting() -> None:
+    inner = "[" * 15 + "]" * 15
+    outer = "[" * 15 + "*a" + "]" * 15
+    with pytest.raises(ScenarioError, match=r"s\.yaml:2:29: nested more than 20 levels deep"):
+        scenario_file.parse(f"name: &a {inner}\ndescription: {outer}", "s.yaml")
+
+
+def test_errors_beyond_the_first_hundred_are_counted() -> None:
+    with pytest.raises(ScenarioError) as caught:
+        scenario_file.parse("name: x\n" * 301, "s.yaml")
+    assert len(caught.value.problems) == 100
+    assert str(caught.value.problems[-1]) == "s.yaml:101:1: 201 further errors are not shown, beginning here"
+
+
 def test_a_large_file_is_refused() -> None:
     with pytest.raises(ScenarioError, match="5,000,009 bytes; at most 4,000,000 are read"):
         scenario_file.parse("name: x #" + "x" * 5_000_000, "s.yaml")

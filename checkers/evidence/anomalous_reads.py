@@ -166,12 +166,11 @@ class AnomalousReads:
         disorder = self._compare_order(key, values, read, {write.value for write in writes})
         if disorder is None or disorder.rule is not Rule.SEVERAL_WRITERS:
             return disorder
-        # The writes of each single node still have one order.
-        for node in dict.fromkeys(write.node for write in writes if write.node):
-            own_values = {write.value for write in writes if write.node == node}
-            own_disorder = self._compare_order(key, values, read, own_values)
-            if own_disorder and own_disorder.rule is None:
-                return own_disorder
+        # The permitted difference may hide a forbidden one.
+        for group in self._facts.derived(ReadGuarantees).ordered_groups(writes):
+            group_disorder = self._compare_order(key, values, read, {write.value for write in group})
+            if group_disorder and group_disorder.rule is None:
+                return group_disorder
         return disorder
 
     def _compare_order(

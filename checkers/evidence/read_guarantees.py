@@ -121,6 +121,12 @@ class ReadGuarantees:
             return Rule.REBUILDING
         return None if self._entered_one_log(first, second) else Rule.CHANGED_PRIMARY
 
+    def ordered_groups(self, writes: Sequence[SurvivingWrite]) -> Iterator[list[SurvivingWrite]]:
+        """Yield the writes that have one order despite `several_writers`: each node's, and the primaries'."""
+        for node in dict.fromkeys(write.node for write in writes if write.node):
+            yield [write for write in writes if write.node == node]
+        yield [write for write in writes if write.node and not self._bypassed_primary(write)]
+
     def _rule_for_dropped_write(self, read: Operation, write: SurvivingWrite) -> Rule | None:
         was_dropped = self._surviving.dropped(write, read.epoch) or self._perhaps_restored(read, write)
         return Rule.RESTORED_WRITE if was_dropped else None
@@ -142,10 +148,13 @@ class ReadGuarantees:
         """Return whether two nodes accepted the writes independently, rather than before and after a failover."""
         if not self._facts.contract.reads.several_writers or first.node == second.node:
             return False
-        return any(
-            write.node and not self._may_have_been_primary(write.node, write.call_ns, write.return_ns)
-            for write in (first, second)
-        )
+        return self._bypassed_primary(first) or self._bypassed_primary(second)
+
+    def _bypassed_primary(self, write: SurvivingWrite) -> bool:
+        """Return whether the records show that a node other than the primary acknowledged a write."""
+        if not write.node:
+            return False
+        return not self._may_have_been_primary(write.node, write.call_ns, write.return_ns)
 
     def _had_unreliable_disk(self, by_ns: int) -> bool:
         """Return whether any node's data may have been wrong by then. Replication can spread wrong data."""

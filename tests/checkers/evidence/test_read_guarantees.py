@@ -148,6 +148,16 @@ def test_a_permitted_order_does_not_hide_a_hole_among_the_writes_of_one_node(sho
     assert outcome(script, [Durability]) == expected
 
 
+@pytest.mark.parametrize(("shown", "expected"), [([2, 3], "several-writers"), ([3], "failed")])
+def test_a_permitted_order_does_not_hide_a_hole_among_the_writes_of_successive_primaries(shown, expected):
+    script = Script(Mode.ASYNC, reports=False)
+    script.contract = script.contract.with_reads(several_writers=True)
+    for value, node in enumerate(("n3", "n1", "n2"), 1):
+        script.append(value, at=1000 * value - 900, by=node)
+    script.op("peek", ("list-0",), at=4000, node="n3", value=[shown])
+    assert outcome(script, [Durability], primary="n2", statuses=FAILOVER) == expected
+
+
 def test_nothing_is_concluded_without_the_roles_of_the_nodes():
     assert outcome(with_hole(), statuses=()) == "changed-primary"
 

@@ -107,7 +107,11 @@ def conclude_batch(
     damaged = damaged or bool(batch.damaged or batch.failure or record.shard_gaps)
     decision = verdict.decide(_evidence_of(batch, test_cases, gaps=gaps, damaged=damaged))
     runs_made = sum(run.summary.was_made for run in batch.runs)
-    about = f"{plural(runs_made, 'run')} in {clock(record.spent_s)}"
+    shard_count = len({attempt.shard for attempt in record.shards})
+    elapsed = clock(record.spent_s)
+    if shard_count > 1:
+        elapsed = f"{shard_count} shards, of which the longest took {elapsed}"
+    about = f"{plural(runs_made, 'run')} in {elapsed}"
     if record.budget_s:
         about += f" (time limit {clock(record.budget_s)})"
     if record.starts > 1:

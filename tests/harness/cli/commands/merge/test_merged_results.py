@@ -41,6 +41,8 @@ def test_four_shards_of_the_simulated_matrix_give_the_result_of_one_machine():
     run_shards(*command)
     merged_code, merged = merge()
     assert merged_code == code == 0
+    assert "in 4 shards, of which the longest took" in merged["about"]
+    assert "shard" not in whole["about"]
     assert comparable(merged["test_cases"]) == comparable(whole["test_cases"])
     for field in (
         "verdict",

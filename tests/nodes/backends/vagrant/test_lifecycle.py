@@ -143,12 +143,20 @@ def test_the_logs_of_temporary_machines_outlast_an_error(host, monkeypatch):
     assert not lifecycle.working_directory().exists()
 
 
-def test_the_readme_lists_the_packages_that_building_the_box_needs():
+def packages_in(script: Path, array: str) -> set[str]:
+    """Return the packages in a shell array of PROGRAM=PACKAGE pairs."""
+    pairs = script.read_text().partition(f"{array}=(")[2].partition(")")[0]
+    return {pair.partition("=")[2] for pair in pairs.split()}
+
+
+def test_the_readme_lists_the_packages_that_the_machines_and_their_box_need():
     project = Path(lifecycle.PROJECT)
-    programs = (project / "box/build").read_text().partition("PROGRAMS=(")[2].partition(")")[0]
-    listed = (project / "README.md").read_text().partition("apt-get install ")[2].partition("\n")[0]
-    needed = {pair.partition("=")[2] for pair in programs.split()}
-    assert set(listed.split()) == {*needed, "debian-archive-keyring"}
+    readme = (project / "README.md").read_text().replace("\\\n", "")
+    listed = readme.partition("apt-get install ")[2].partition("\n")[0]
+    for_box = packages_in(project / "box/build", "PROGRAMS")
+    for_machines = packages_in(project.parent / ".ci/host", "PROGRAMS_FOR_VMS")
+    others = {"vagrant", "vagrant-libvirt", "debian-archive-keyring"}
+    assert set(listed.split()) == for_box | for_machines | others
 
 
 def test_the_machines_of_another_vagrantfile_are_ignored(host):

@@ -231,7 +231,7 @@ def withhold() -> Iterator[None]:
 @contextlib.contextmanager
 def reveal() -> Iterator[None]:
     """Restore the withheld variables during a block, which must not let the event loop run."""
-    restored = _withheld.keys() - os.environ.keys()
+    restored = {name for name in _withheld if name not in os.environ}
     os.environ.update({name: _withheld[name] for name in restored})
     try:
         yield

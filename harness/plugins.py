@@ -321,7 +321,24 @@ def _misfit(cls: type, name: str, model: Callable[..., object]) -> str | None:
     return f"must define `{name}` as `{decorator}{spell_method(model)}`, or use another name"
 
 
+_mistakes_by_layout: dict[tuple[type, frozenset[tuple[str, type]]], str | None] = {}
+"""The results of `_mistake_in_names`, by the instance's class and the names and types of its attributes."""
+
+
 def _mistake_in_attributes(instance: Plugin) -> str | None:
+    # Planning a matrix creates hundreds of similar instances, and comparing their names takes most of that time.
+    attribute_types = frozenset((name, type(value)) for name, value in vars(instance).items())
+    layout = (type(instance), attribute_types)
+    if layout not in _mistakes_by_layout:
+        _mistakes_by_layout[layout] = _mistake_in_names(instance)
+    if mistake := _mistakes_by_layout[layout]:
+        return mistake
+    if missing := [name for name in _members(type(instance)).attributes if not hasattr(instance, name)]:
+        return f"lacks required members: {', '.join(missing)}"
+    return None
+
+
+def _mistake_in_names(instance: Plugin) -> str | None:
     methods, attributes, namespaces = _members(type(instance))
     members = {*methods, *attributes}
     given = dict(item for scope in (*reversed(namespaces), vars(instance)) for item in _public(scope).items())
@@ -344,8 +361,6 @@ def _mistake_in_attributes(instance: Plugin) -> str | None:
             return mistake
         if mistake := _find_ignored(type(instance), {name: given[name]}):
             return mistake
-    if missing := [name for name in attributes if not hasattr(instance, name)]:
-        return f"lacks required members: {', '.join(missing)}"
     return None
 
 

@@ -211,6 +211,20 @@ def test_other_plugins_are_validated_against_their_base_class(
         plugins.make(base, f"{tmp_path}/mine.py:Mine", {})
 
 
+def test_a_valid_instance_does_not_hide_a_mistake_in_the_next_one(tmp_path: Path) -> None:
+    (tmp_path / "mine.py").write_text(
+        f"from {plugins.load(Fault, 'kill').__module__} import Kill\n"
+        "class Mine(Kill):\n"
+        "    def __init__(self, attributes):\n"
+        "        super().__init__({})\n"
+        "        vars(self).update(attributes)\n"
+    )
+    name = f"{tmp_path}/mine.py:Mine"
+    plugins.make(Fault, name, {"evidence": print})
+    with pytest.raises(UsageError, match="hides the method `evidence`"):
+        plugins.make(Fault, name, {"evidence": 1})
+
+
 @pytest.mark.parametrize("method", ["run", "put", "get", "exists", "flush", "start", "alive", "terminate"])
 def test_a_machine_that_lacks_a_method_is_refused(method: str) -> None:
     members = {name: None for name in dir(Machine) if not name.startswith("_") and name != method}

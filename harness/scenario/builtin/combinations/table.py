@@ -170,7 +170,9 @@ class Table:
         """All combinations that the rules allow."""
         faults = [fault for fault in self.faults if fault.name in self.injectable]
         crossed = itertools.product(faults, self.moments, Target, Duration, Past, Sequel, [None])
-        allowed = [row for row in map(Combination._make, crossed) if all(rule(row, self) for rule in _RULES)]
+        allowed = list(map(Combination._make, crossed))
+        for rule in _RULES:
+            allowed = [row for row in allowed if rule(row, self)]
         return [
             Combination._make((*row[:-1], level))
             for level in self.levels

@@ -156,6 +156,13 @@ def _same_start_everywhere() -> None:
         os.environ.pop(name, None)
 
 
+@pytest.fixture(scope="session", autouse=True)
+def _no_test_of_kvm() -> None:
+    """Keep plans for virtual machines from booting QEMU, and from depending on the host's KVM."""
+    if not os.environ.get("ACKED_VM"):
+        os.environ["ACKED_EMULATE"] = "1"
+
+
 class Outcomes:
     """Lists the tests that were reached, and prints one line for each reason of a skip."""
 

@@ -1,5 +1,6 @@
 """Which faults and bugs a search uses on real machines."""
 
+import pytest
 from msgspec.structs import replace
 
 from harness.features.fuzzing.scenarios import FuzzTarget
@@ -15,6 +16,7 @@ def draw_scenarios(fuzz_target: FuzzTarget, seeds: int) -> list[Scenario]:
     return [planned.scenario for planned in new_search(fuzz_target, first=1, limit=seeds)]
 
 
+@pytest.mark.slow
 def test_a_search_on_real_machines_draws_only_the_faults_that_they_support() -> None:
     early = replace(LOCAL, faults=("power-cut", "reset"))
     assert {step.fault for each in draw_scenarios(early, 20) for step in each.injections} == {"power-cut"}

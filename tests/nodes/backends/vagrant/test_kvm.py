@@ -36,6 +36,7 @@ def test_a_kvm_is_used_where_emulation_fails() -> None:
 
 
 def test_without_the_device_processors_are_emulated(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("ACKED_EMULATE", raising=False)
     monkeypatch.setattr("os.access", lambda *_: False)
     found = probe.__wrapped__()
     assert not found.usable

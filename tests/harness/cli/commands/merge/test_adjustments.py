@@ -31,6 +31,7 @@ def adjustments(result):
     ("default_matrix", "changes", "expected"),
     [(SLOW, {}, "because these machines are slow"), (None, LONG_TIMEOUT, SHORTENED)],
 )
+@pytest.mark.slow
 def test_all_commands_report_the_same_adjustments(runs, monkeypatch, default_matrix, changes, expected):
     monkeypatch.setattr(Backend, "default_matrix", lambda _: default_matrix)
     entry = {"scenarios": SCENARIOS, "modes": "semi_sync", "backend": "sim", "set": changes}

@@ -143,6 +143,7 @@ def test_the_runs_share_the_time_limit(scenario: Scenario, limits_s: list[int]) 
 
 
 @pytest.mark.parametrize("cluster", ["backend: vagrant", "systems: postgresql"])
+@pytest.mark.slow
 def test_the_file_of_a_nightly_run_can_be_read_back(tmp_path: Path, cluster: str) -> None:
     entry = f"{{scenarios: combinations, modes: sync, {cluster}}}"
     (tmp_path / "plan.yaml").write_text(f"budget: 1h\nmatrix: [{entry}]\n")

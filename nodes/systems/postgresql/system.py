@@ -142,10 +142,14 @@ class PostgresServer(PostgresNode, BackedUpServer):
     async def clone(self, primary: Machine) -> None:
         await super().clone(primary)
         # If a commit was waiting for a standby during the backup, it stays invisible on the clone until another
-        # transaction ends on the primary. Run an empty transaction to make it visible.
+        # transaction ends on the primary. Run a transaction that changes no data to make it visible. It writes a
+        # message to the WAL, because its commit would otherwise be asynchronous, and the clone could reach the
+        # primary's flushed offset without it.
         conninfo = self._conninfo("postgres", primary)
         source = AdminPool(primary.name, lambda: PostgresClient(conninfo), psycopg.Error)
-        await source.execute("SELECT set_config('synchronous_commit', 'local', false), txid_current()")
+        await source.execute(
+            "SELECT set_config('synchronous_commit', 'local', false), pg_logical_emit_message(true, 'acked', '')"
+        )
         await source.close()
 
     async def position(self) -> int:

@@ -46,10 +46,14 @@ async def joined(system, node, role, elements):
     async def condition():
         await asyncio.sleep(0.1)
         try:
-            status, read = await system.status(node), await call(system, "peek", ["key"], node=node)
+            status = await system.status(node)
+            # Until the node has caught up, the adapter may kill it for a rebuild, which would interrupt a read.
+            if (status.role, status.counts) != (role, True):
+                return False
+            read = await call(system, "peek", ["key"], node=node)
         except (NodeError, OperationFailed):
             return False
-        return (status.role, status.counts, read.value) == (role, True, [elements])
+        return read.value == [elements]
 
     await until(condition, f"{node} as {role} with {elements}", deadline_s=120)
 
@@ -76,6 +80,35 @@ async def failover_waits_for_the_node_with_the_write_and_fences_a_paused_primary
         await n1.resume()
         await joined(system, "n1", Role.REPLICA, [1, 2])
         assert not unexpected_exits
+
+
+async def rebuild_while_a_commit_waits(cluster):
+    n2 = cluster.machines["n2"]
+    # The long delay keeps PostgreSQL from flushing an asynchronous commit by itself.
+    async with running(PostgresSystem, cluster, parameters={"wal_writer_delay": "10s"}) as system:
+        await call(system, "append", "key", 1)
+        await n2.wipe()
+        waiting_commit = asyncio.create_task(call(system, "append", "key", 2))
+        await system._servers["n1"].admin.wait_for(
+            "the commit to wait", "SELECT count(*) = 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
+        )
+        await system.start(n2)
+        await waiting_commit
+
+        async def has_caught_up():
+            primary = await system.status("n1")
+            try:
+                replica = await system.status("n2")
+            except NodeError:  # it may not accept connections yet
+                return False
+            return replica.applied == primary.applied
+
+        await until(has_caught_up, "equal offsets", deadline_s=120)
+        assert (await call(system, "peek", ["key"], node="n2")).value == [[1, 2]]
+
+
+def test_a_rebuilt_replica_at_the_offset_of_the_primary_shows_a_commit_that_was_waiting(tmp_path):
+    on_cluster(rebuild_while_a_commit_waits, tmp_path, machines=2, timeout_s=400)
 
 
 async def restore_clone_and_promote(system, cluster):

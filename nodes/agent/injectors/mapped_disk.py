@@ -95,7 +95,10 @@ class MappedDisk:
         self.directory.mkdir(parents=True, exist_ok=True)
         self._end_all_faults()
         self._map_healthy()
-        make_ext4(mapper.PATH, zeroed=False)
+        # If the first write of a block fails, ext4 in Linux 6.1 shows the block's old content in the file.
+        # That content must not come from an earlier run, because the server would take it for its own data.
+        call("blkdiscard", "--zeroout", str(mapper.PATH))
+        make_ext4(mapper.PATH)
 
     def mount_script(self) -> str:
         self._map_healthy()

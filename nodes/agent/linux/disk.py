@@ -124,7 +124,7 @@ class Ext4Disk:
         with self.image.open("xb") as image:
             image.truncate(self._size_bytes)
         try:
-            make_ext4(self.image, zeroed=True)
+            make_ext4(self.image)
         except RuntimeError as error:
             raise HarnessError(str(error)) from error
 
@@ -247,9 +247,9 @@ class DirectoryDisk:
         raise NodeError(f"{self.directory} is a plain directory, so its blocks cannot be changed")
 
 
-def make_ext4(device: Path, *, zeroed: bool) -> None:
-    """Create a file system; raises RuntimeError. The journal is cleared, unless the device is `zeroed` already."""
-    options = f"lazy_itable_init=1,lazy_journal_init={int(zeroed)},nodiscard"
+def make_ext4(device: Path) -> None:
+    """Create a file system on a device that contains only zeros; raises RuntimeError."""
+    options = "lazy_itable_init=1,lazy_journal_init=1,nodiscard"
     call(find("mkfs.ext4"), "-q", "-F", "-b", "4096", "-m", "0", "-E", options, str(device))
 
 

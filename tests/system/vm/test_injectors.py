@@ -143,6 +143,19 @@ def test_a_blank_disk_has_another_identity(machine: VagrantMachine, runner: asyn
     assert say("ls") == ""
 
 
+def test_a_failed_write_exposes_no_data_from_before_a_wipe(
+    machine: VagrantMachine, runner: asyncio.Runner, say: Say
+) -> None:
+    say("yes | head -c 200M >old; sync old")
+    runner.run(machine.wipe())
+    say(f"fallocate --length 1M log; {write('a', block=0)}; sync .")
+    runner.run(machine.break_disk("k", DiskFault.FLUSH_ERROR))
+    assert "Input/output error" in say(write("b", block=1))
+    runner.run(machine.heal_disk("k"))
+    runner.run(machine.repair_disk())
+    assert durable(say, blocks=2) == "a\0"
+
+
 def test_a_power_cut_keeps_only_flushed_data(
     cluster: VagrantCluster, machine: VagrantMachine, runner: asyncio.Runner, say: Say
 ) -> None:

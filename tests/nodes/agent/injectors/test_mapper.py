@@ -77,7 +77,7 @@ def test_the_journal_is_found_although_a_power_cut_left_a_bitmap_with_a_wrong_ch
     image = tmp_path / "disk.img"
     with image.open("wb") as file:
         file.truncate(32 << 20)
-    make_ext4(image, zeroed=True)
+    make_ext4(image)
     intact = mapper.journal(str(image))
     call("debugfs", "-w", "-R", "set_bg 0 block_bitmap_csum 1", str(image))
     assert mapper.journal(str(image)) == intact

@@ -1,0 +1,182 @@
+"""The files that users have from the releases 0.7 and 0.8 keep working.
+
+`release_0_7/` and `release_0_8/` each have a plan with its scenarios and accepted findings, and two scenarios that
+`acked verify --print` wrote, with a relative path for the configuration. Their `results.tar.xz` has the following
+results of that release, without pages:
+
+nightly/               three nightly runs of plan.yaml, of which 2 and 3 were merged from two shards each
+shards-3/              the bundles of the nightly run 3
+recorded/              a run of accepted.yaml
+recorded-with-config/  a run of printed-with-config.yaml, of which the archive of 0.7 has only the scenario
+
+The archive of 0.8 also has these results. The largest runs of `verify/` and `fuzz/` were deleted.
+
+verify/, fuzz/         batches of simulated runs
+verify-shards/         the bundles of `acked verify` with accepted.yaml and healthy.yaml
+verify-local/          a batch with one run of real processes and the disk log
+nightly-local/         a nightly run of local.yaml, which has an open finding on real processes
+nightly-postgresql/    a nightly run of databases.yaml, in which 0.8 permitted the losses of postgresql.conf
+"""
+
+import json
+import shutil
+import tarfile
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from harness.batch.record import batch_directory
+from harness.cli import batches
+from harness.history import json_lines
+from harness.nightly import history_cache
+from harness.nightly.plan import load_plan
+from harness.record.recording import Recording
+from harness.record.result import RunResult
+from harness.scenario import scenario_file
+from tests.support.command import acked
+from tests.support.shards import Runs, code_and_result, states
+
+KEY = "durability/forbidden-loss/primary-disk-lost"
+OPEN_SEED = 1062083914
+"""The new seed with which `failing.yaml` failed in the nightly run 1. The plan has no fixed seed for that file."""
+
+only_0_8 = pytest.mark.parametrize("_release", ["release_0_8"], indirect=True)
+
+
+@pytest.fixture(autouse=True, params=["release_0_7", "release_0_8"])
+def _release(request, tmp_path, monkeypatch):
+    files = Path(__file__).with_name(request.param)
+    monkeypatch.chdir(shutil.copytree(files, tmp_path, dirs_exist_ok=True))
+    with tarfile.open("results.tar.xz") as archive:
+        for member in archive:
+            if member.isfile():
+                Path(member.name).parent.mkdir(parents=True, exist_ok=True)
+                Path(member.name).write_bytes(archive.extractfile(member).read())
+
+
+@pytest.mark.parametrize("has_cache", [True, False])
+def test_the_history_is_read_with_its_open_failure(has_cache):
+    if not has_cache:
+        Path("nightly", history_cache.FILE).unlink()
+    history = history_cache.recall_combined(Path("nightly"), load_plan(Path("plan.yaml")))
+    assert (history.nightly_runs, history.damaged) == (("1", "2", "3"), ())
+    ((identity, finding),) = history.unresolved().items()
+    assert (identity, finding.seed, finding.since) == (("failing.reference.async.sim", KEY), OPEN_SEED, "1")
+
+
+@pytest.mark.slow
+def test_the_history_continues_and_the_accepted_finding_still_matches():
+    code, result = code_and_result("nightly", "plan.yaml", "--name", "4", "--no-shrink")
+    assert (code, result["previous"], result["gaps"]) == (1, "3", [])
+    assert states(result) == {"failing": "failing", "accepted": "known", "healthy": "passing"}
+    assert {(finding["key"], finding["since"]) for finding in result["findings"]} == {(KEY, "1")}
+    assert [entry["state"] for entry in result["known"]] == ["still occurs"]
+
+
+@pytest.mark.slow
+def test_a_shard_repeats_the_open_seed_and_the_merge_closes_the_finding(monkeypatch):
+    runs = Runs()
+    monkeypatch.setattr(batches, "Attempts", runs.executor)
+    acked("nightly", "plan.yaml", "--name=4", "--shard=1/1", "--history=nightly", "--results=shard", code=0)
+    assert f"failing.reference.async.sim-s{OPEN_SEED}" in runs.made
+    code, result = code_and_result("merge", "shard")
+    assert code == 0
+    assert "finding gone" in [change["kind"] for change in result["changes"]]
+
+
+def test_the_bundles_are_merged_again():
+    code, result = code_and_result("merge", "shards-3")
+    assert (code, result["previous"], result["gaps"]) == (1, "2", [])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("pattern", "code"),
+    [
+        ("printed.yaml", 0),
+        ("recorded", 1),
+        ("recorded/scenario.yaml", 1),
+        ("nightly/3/failed/*.yaml", 1),
+        ("nightly/1/shortest/*[0-9a-f].yaml", 1),
+    ],
+)
+def test_a_scenario_runs_with_its_verdict(pattern, code):
+    (path,) = Path().glob(pattern)
+    acked("run", path, code=code)
+
+
+def test_a_recorded_run_and_a_nightly_run_are_checked_again():
+    assert "was lost" in acked("check", "recorded", code=1).text
+    acked("check", "nightly/2", code=1)
+
+
+def test_scenarios_with_a_configuration_are_read():
+    printed = scenario_file.load(Path("printed-with-config.yaml"))
+    recorded = Recording(Path("recorded-with-config"), trust=None).scenario
+    for config in (printed.config, recorded.config):
+        settings = [(line.name, line.value) for line in config.taken]
+        assert settings == [("appendonly", "yes"), ("appendfsync", "always")]
+    # Release 0.8 recorded the absolute path that the file had at the time.
+    moved = replace(recorded.config, files=tuple(Path(name).name for name in recorded.config.files))
+    assert scenario_file.describe_changes(moved, recorded.system, Path()) == ""
+
+
+@only_0_8
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("name", "code", "runs"),
+    [
+        ("verify", 0, 4),
+        ("verify-local", 0, 1),
+        ("fuzz", 1, 5),
+        ("nightly/1", 1, 3),
+        ("nightly/3", 1, 4),
+        ("nightly-local/1", 1, 1),
+        ("nightly-postgresql/1", 0, 1),
+    ],
+)
+def test_a_batch_opens_whole_with_its_verdict(name, code, runs):
+    batch = batch_directory.read(Path(name))
+    assert (len(batch.runs), batch.damaged) == (runs, ())
+    recorded = json.loads(Path(name, "batch.json").read_text())
+    assert recorded["headline"] in acked("check", name, "--json", code=code).json["headline"]
+    assert Path(name, "report.html").is_file()
+
+
+@only_0_8
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("pattern", "verdict", "lost"),
+    [
+        ("recorded-with-config", "passed", 0),
+        ("verify/test_cases/async-primary-destroyed", "passed", 24),
+        ("verify/test_cases/quorum-primary-destroyed", "passed", 0),
+        ("verify-local/test_cases/sync-all-lose-power", "passed", 0),
+        ("nightly-local/1/test_cases/*/", "failed", 1),
+        ("nightly-postgresql/1/test_cases/*/", "passed", 28),
+    ],
+)
+def test_a_run_opens_whole_and_is_checked_again_with_its_verdict(pattern, verdict, lost):
+    (directory,) = Path().glob(pattern)
+    recorded = json_lines.read_record(directory / "results.json", RunResult)
+    assert recorded.verdict == verdict
+    checked = acked("check", directory, "--trust", "--json").json
+    assert (checked["verdict"], checked["lost"]) == (verdict, lost)
+    assert {check.checker for check in recorded.checks} <= {check["checker"] for check in checked["checks"]}
+    assert (directory / "report.html").is_file()
+
+
+@only_0_8
+def test_the_bundles_of_verify_are_merged_with_their_accepted_finding():
+    code, result = code_and_result("merge", "verify-shards")
+    assert (code, result["gaps"]) == (0, [])
+    assert sorted(states(result).values()) == ["known", "passing"]
+
+
+@only_0_8
+def test_the_history_of_real_processes_is_read_with_its_open_failure():
+    history = history_cache.recall_combined(Path("nightly-local"), load_plan(Path("local.yaml")))
+    assert (history.nightly_runs, history.damaged) == (("1",), ())
+    ((identity, finding),) = history.unresolved().items()
+    assert (identity, finding.seed) == (("failing.reference.async.local", KEY), 407661597)

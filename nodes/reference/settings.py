@@ -80,6 +80,7 @@ class NodeSettings:
     snapshot_bytes: int = 8 << 20
     retain_bytes: int = 2 << 20
     segment_bytes: int = 4 << 20
+    preallocate_bytes: int = 0
     batch_bytes: int = 256 << 10
     window_bytes: int = 2 << 20
     part_bytes: int = 256 << 10
@@ -178,6 +179,7 @@ NUMBERS = {
     "snapshot_kb": "the size of the log that triggers a snapshot",
     "retain_kb": "how much log a node keeps for lagging replicas after a snapshot",
     "segment_kb": "the size of each file of the log",
+    "preallocate_kb": "how much of each file of the log is allocated in advance; 0: all of it",
     "batch_bytes": "how much log one message may carry",
     "window_bytes": "how much unconfirmed log may be in flight to a replica",
     "part_bytes": "how much of a snapshot one message may carry",

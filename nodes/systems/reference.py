@@ -180,6 +180,7 @@ _RANGES = {
     "snapshot_kb": (1, 1 << 20),
     "retain_kb": (0, 1 << 20),
     "segment_kb": (4, 1 << 20),
+    "preallocate_kb": (0, 1 << 20),
     "batch_bytes": (1, 1 << 20),
     "window_bytes": (1, 1 << 30),
     "part_bytes": (1, 1 << 20),

@@ -400,3 +400,28 @@ def tear(end: tuple[Path, int], safe: tuple[Path, int], count: int) -> None:
     start = max(used - count, safe[1] if path == safe[0] else 16)
     data = path.read_bytes()
     path.write_bytes(data[:start] + bytes(len(data) - start))
+
+
+class Filling(HostFiles):
+    """Files that cannot grow beyond `limit` bytes. A write that crosses the limit is shortened, and then fails."""
+
+    limit = 2000
+
+    def write(self, descriptor: int, data: bytes, offset: int) -> None:
+        super().write(descriptor, data[: self.limit - offset], offset)
+        if offset + len(data) > self.limit:
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+
+def test_a_log_that_outgrows_its_preallocated_part_recovers_from_a_short_write(tmp_path: Path) -> None:
+    wal = Wal(tmp_path / "log", files=Filling(), segment_bytes=SEGMENT, preallocate_bytes=1024)
+    assert segments(tmp_path)[0].stat().st_size == 1024
+    durably(wal, frames(1, 20))
+    with pytest.raises(OSError, match=os.strerror(errno.ENOSPC)):
+        wal.write(frames(21, 1, size=1500))
+    wal.close()
+    again = opened(tmp_path)
+    assert again.recovered.last == 20 and again.recovered.torn_bytes
+    durably(again, frames(21, 2))
+    again.close()
+    assert opened(tmp_path).recovered.last == 22

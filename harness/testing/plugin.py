@@ -29,6 +29,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     add("--acked-nodes-file", metavar="FILE", type=Path, help="The hosts for --acked-backend=ssh.")
     add("--acked-seed", metavar="N", type=int, help="Override the seed.")
     add(
+        "--acked-allow-skipped",
+        action="store_true",
+        help="Skip a test that the backend cannot run, instead of failing it.",
+    )
+    add(
         "--acked-results",
         metavar="DIRECTORY",
         type=Path,
@@ -75,6 +80,7 @@ def acked(request: pytest.FixtureRequest) -> Iterator["Acked"]:
         marked=marked,
         forced={name: value for name, value in forced.items() if value is not None},
         options=host_options,
+        allow_skipped=option.acked_allow_skipped,
     )
     request.node.stash[_ACKED] = fixture
     yield fixture

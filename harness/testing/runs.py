@@ -15,7 +15,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any
+from typing import Any, NoReturn
 
 import msgspec
 import pytest
@@ -92,8 +92,11 @@ class FaultPlan(list[dict[str, Any]]):
 class _Child:
     """The process of one run. `directory` is known once the process has ended with a result."""
 
-    def __init__(self, scenario: Scenario, options: Sequence[str], *, steered: bool) -> None:
+    def __init__(
+        self, scenario: Scenario, options: Sequence[str], *, steered: bool, allow_skipped: bool
+    ) -> None:
         self.scenario = scenario
+        self._allow_skipped = allow_skipped
         self.directory: Path | None = None
         self.channel, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         self._scratch = Scratch()
@@ -134,14 +137,24 @@ class _Child:
             raise
 
     def result(self) -> FinishedRun:
-        """Wait for the run. Skip the test if the run was skipped, and fail it if the run has no result."""
+        """Wait for the run. Fail the test if the run has no result, or was not performed although it applies."""
         self.wait()
         if self.directory is None:
             pytest.fail(self._message or f"acked run ended with {self._process.returncode}", pytrace=False)
         result = json_lines.read_record(self.directory / run_directory.RESULTS_FILE, RunResult)
-        if result.skipped:
+        if result.skipped and not result.applies:
             pytest.skip(result.skipped)
+        if result.skipped:
+            self.end_untested(result.skipped)
         return FinishedRun(**msgspec.structs.asdict(result), directory=self.directory)
+
+    def end_untested(self, reason: str) -> NoReturn:
+        """Fail the test because its faults cannot be injected here, or skip it if the user has allowed that."""
+        reason = escape_invisible(reason)
+        if self._allow_skipped:
+            pytest.skip(reason)
+        advice = "Use a backend that can run this test, or add --acked-allow-skipped to skip it."
+        pytest.fail(f"not run: {reason}\n{advice}", pytrace=False)
 
 
 class LiveCluster:
@@ -171,7 +184,7 @@ class LiveCluster:
     def inject(self, fault: str, target: str | None = None, **options: Any) -> Injection:
         """Inject a fault, and return once it is in effect. It lasts until `heal` or `finish` is called.
 
-        Skips the test if the backend does not support the fault, and fails the test if the injection fails.
+        Fails the test if the backend does not support the fault, or if the injection fails.
         """
         if timing := sorted(options.keys() & {"at_s", "for_s"}):
             pytest.fail(f"inject() takes no {timing[0]}: call wait() and heal() instead")
@@ -199,7 +212,7 @@ class LiveCluster:
             run = self.finish()
             if run.shows_problem():  # a skip must not hide it
                 run.assert_passed()
-            pytest.skip(str(reply.lacking))
+            self._child.end_untested(str(reply.lacking))
         if reply.injection.error:
             pytest.fail(escape_invisible(f"{reply.injection.fault}: {reply.injection.error}"))
         self._injections.append(reply.injection)
@@ -229,6 +242,8 @@ class Acked:
     """Scenario fields from pytest's command line. They override all other fields."""
     options: Sequence[str]
     """Further options of `acked run`."""
+    allow_skipped: bool = False
+    """Whether a test is skipped, instead of failing, if the backend cannot run it."""
     discarded: list[FinishedRun] = field(default_factory=list)
     """The runs of generated plans that tested nothing, for example because no fault took effect."""
     _children: list[_Child] = field(default_factory=list)
@@ -296,7 +311,7 @@ class Acked:
 
     def _spawn(self, scenario: Scenario, *, steered: bool) -> _Child:
         options = ("--results", str(self.results), *self.options)
-        self._children.append(_Child(scenario, options, steered=steered))
+        self._children.append(_Child(scenario, options, steered=steered, allow_skipped=self.allow_skipped))
         return self._children[-1]
 
     def _scenario(self, file: str | Path | None, fields: Mapping[str, Any]) -> Scenario:

@@ -114,7 +114,7 @@ def suite(tmp_path_factory: pytest.TempPathFactory) -> Path:
     done = run_suite(
         directory, SUITE, "--junitxml=junit.xml", "-o", "junit_logging=system-out", "--html=all.html"
     )
-    assert "4 failed, 2 passed, 1 skipped in" in done.stdout, done.stdout + done.stderr
+    assert "5 failed, 2 passed in" in done.stdout, done.stdout + done.stderr
     (directory / "output").write_text(done.stdout)
     return directory
 
@@ -201,11 +201,28 @@ def test_a_cluster_finishes_if_pytest_is_killed(tmp_path: Path) -> None:
         ("mistake", "<failure.*qorum.*quorum"),
         ("raises", "<failure.*'kil'.*kill"),
         ("no_hosts", "<failure.*--node"),
-        ("unsupported", "<skipped.*can identify the server"),
+        ("unsupported", "(?s)<failure.*can identify the server.*--acked-allow-skipped"),
     ],
 )
 def test_a_test_that_cannot_run_says_why(suite: Path, name: str, message: str) -> None:
     assert re.search(message, case(suite, name))
+
+
+UNSUPPORTED = """
+def test_scenario(acked):
+    acked.run(mode="async", backend="sim", steps=[{"failover-command": {"command": ["echo"]}}])
+
+def test_cluster(acked):
+    acked.start(mode="async", backend="sim").inject("failover-command", "n1", command=["echo"])
+"""
+
+
+@pytest.mark.parametrize(
+    ("options", "code", "summary"), [((), 1, "2 failed in"), (("--acked-allow-skipped",), 0, "2 skipped in")]
+)
+def test_a_fault_that_the_backend_lacks_is_skipped_only_on_request(tmp_path, options, code, summary):
+    done = run_suite(tmp_path, UNSUPPORTED, *options)
+    assert done.returncode == code and summary in done.stdout, done.stdout
 
 
 @pytest.mark.needs("machines")

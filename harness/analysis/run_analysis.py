@@ -48,6 +48,7 @@ from harness.analysis import (
     recognition,
     rounds,
     servers,
+    stated_mode,
     statistics,
     step_outcomes,
 )
@@ -129,6 +130,7 @@ def analyze(recording: Recording, *, limits: Limits | None = None, live: bool = 
             )
             for feature in recording.features:
                 result = feature.amend(result, run)
+            result = stated_mode.with_advice(result, scenario)
             return own_causes.add_own_causes(result, recording)
 
 
@@ -190,7 +192,8 @@ def build_recorded_run(recording: Recording, state: RunState, limits: Limits) ->
         # Ignore the log positions (epoch and offset) in replies, because only complete node events show in which
         # epoch an entry was written. A new primary may acknowledge an entry from an older epoch.
         history = without_positions(history)
-    contract = recording.system.contract().under(recording.injections)
+    contract = stated_mode.contract_to_check(scenario, recording.system.contract())
+    contract = contract.under(recording.injections)
     may_have_other_servers = assembly.is_endpoints(scenario.backend) or assembly.is_deployment(
         scenario.system
     )
@@ -293,8 +296,10 @@ def _run_checks(run: RecordedRun, recording: Recording, *, killed: bool) -> RunR
         checks.append(_run_check(server_failures.CHECK, check_servers, run))
     for feature in recording.features:
         checks += feature.checks(run)
-    if scenario.expect:
-        check_expected = partial(check_expectations, scenario.expect, results=tuple(checks))
+    if scenario.stated_mode:
+        checks.append(stated_mode.check(scenario, recording.system.contract()))
+    if expect := stated_mode.expectations(scenario, recording.system.contract()):
+        check_expected = partial(check_expectations, expect, results=tuple(checks))
         checks.append(_run_check("expectations", check_expected, run))
     # If the system cannot meet a precondition, a run that would pass is not applicable, and gets no final cut.
     why = next((precondition.text for precondition in precondition_results if not precondition.applies), "")

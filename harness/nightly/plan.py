@@ -308,6 +308,7 @@ _SYSTEM_KEYS: Readers = {
     "settings": fields.mapping,
     "source": fields.text,
     "config": None,
+    "mode": None,
 }
 _ATTRIBUTES = {
     "size": "size_bytes",
@@ -399,7 +400,7 @@ class _FuzzingSource(NamedTuple):
             system=base_scenario.system,
             backend=base_scenario.backend,
             changes=[change for change in changes if change.path[0] not in target_fields],
-            modes=[base_scenario.mode] if "mode" in overridden_fields else [],
+            modes=[base_scenario.stated_mode or base_scenario.mode] if "mode" in overridden_fields else [],
             faults=self.faults,
             nodes=base_scenario.nodes if "nodes" in overridden_fields else None,
             bug=self.bug,
@@ -428,6 +429,8 @@ class _System(NamedTuple):
     name: str = ""
     changes: tuple[Override, ...] = ()
     commit: str = ""
+    modes: Sequence[YamlNode] = ()
+    """If not empty, the system's own mode, which replaces the modes of the entry."""
 
 
 def _read_table(node: YamlNode, readers: Readers, validator: Validator) -> dict[str, Any]:
@@ -522,7 +525,7 @@ def _combinations(
         for system, available in zip(systems, available_by_system, strict=True):
             if _belongs_to_another_system(source, available):
                 continue
-            mode_nodes = _modes(
+            mode_nodes = system.modes or _modes(
                 entry, source, (*entry_changes, *system.changes, *final_changes), validator.base
             )
             is_latency = isinstance(source, _MatrixSource) and source.scenario_id.name == LATENCY
@@ -618,8 +621,8 @@ def _belongs_to_another_system(source: _Source, available: _AvailableScenarios) 
 
 def _modes(entry: YamlNode, source: _Source, changes: Sequence[Override], base: Path) -> Sequence[YamlNode]:
     """Return the modes that an entry lists. A fault scenario runs in all supported modes if nothing sets one."""
-    has_config = any("config" in node.keys for node in (entry, entry["set"], *entry["systems"].elements))
     assigned_fields = [key.partition(".")[0] for key in entry["set"].keys]
+    has_config = any(change.path[0] == "config" for change in changes)
     has_mode = has_config or "mode" in (*assigned_fields, *scenario_file.implied_fields(assigned_fields))
     if entry["modes"].elements or has_mode or not isinstance(source, _MatrixSource):
         return entry["modes"].elements
@@ -724,7 +727,8 @@ def _read_system(node: YamlNode, validator: Validator) -> _System:
         commit = run_directory.checkout_commit(validator.base / values["source"])
         if not commit:
             validator.reject(node["source"], f"`git status` finds no commit in {node['source']}")
-    return _System(values.get("name", ""), changes, commit)
+    modes = [node["mode"]] if "mode" in node.keys else []
+    return _System(values.get("name", ""), changes, commit, modes)
 
 
 def _config_changes(table: YamlNode, validator: Validator) -> tuple[Override, ...]:

@@ -5,6 +5,7 @@ Each piece of advice is a label and a text, which all report formats show in the
 
 from collections.abc import Iterator, Sequence
 
+from harness.analysis import stated_mode
 from harness.analysis.problems import problems_of
 from harness.record.batch_result import BatchResult, Section
 from harness.record.result import EXPECTATIONS, RootCause, RunOutcome
@@ -83,6 +84,8 @@ def _investigate(cause: RootCause, run: RunSummary) -> str:
     """Return how to find the cause. Suggest a bug report only if nothing in the scenario can be the cause."""
     if any(risk.is_cause for risk in run.risky_settings):
         return "Your settings explain the failure. Change them and repeat the run, or accept the finding."
+    if cause.checker == stated_mode.NAME:
+        return "Restore the settings that make the server wait for those copies, or state the weaker mode."
     if cause.checker == EXPECTATIONS:
         return (
             "The scenario's `expect` or --expect-no-loss may demand more than the mode guarantees. "

@@ -366,7 +366,7 @@ class RunContext:
             seed=self.scenario.seed,
             log_limit_mb=self.scenario.log_limit_mb,
             disk_mb=assembly.disk_mb(self.scenario, self.system),
-            auto_da_alloc=self.scenario.auto_da_alloc,
+            auto_da_alloc=self.scenario.uses_auto_da_alloc,
             needs=needs,
             ports=self.system.ports,
             on_port_conflict=self._on_port_conflict,

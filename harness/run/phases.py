@@ -135,7 +135,7 @@ async def up(run: RunContext) -> None:
     if warning := backend.warning:
         run.warn(warning)
     if backend.mounts_ext4 and capabilities.is_supported(PowerControl, run.cluster, run.system):
-        run.state.auto_da_alloc = run.scenario.auto_da_alloc
+        run.state.auto_da_alloc = run.scenario.uses_auto_da_alloc
 
 
 async def start(run: RunContext) -> None:

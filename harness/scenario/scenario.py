@@ -73,6 +73,9 @@ def numbered_replicas(nodes: int) -> tuple[str, ...]:
 FINAL_CUT = Inject(POWER_CUT, "all")
 """The step that is injected if a scenario sets `final_power_cut`."""
 
+NO_LOSS: Mapping[str, Any] = {"loss": "none"}
+"""The entry of `expect` that forbids every loss."""
+
 AUTO: Final = "auto"
 FinalPowerCut = bool | Literal["auto"]
 
@@ -107,7 +110,10 @@ class Scenario(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     system: str = DEFAULT_SYSTEM
     """a system's name, or `./mine.yaml` or `./mine.py:MySystem`, relative to the scenario file"""
     mode: Mode
-    """when the system acknowledges a write; leave it out with `config` or `compose`"""
+    """when the system acknowledges a write. With `config`, it is optional, and permits the losses of that mode.
+    Leave it out with `compose`"""
+    stated_mode: Mode | None = None
+    """With `config`, the value that the user has given to `mode`, which then holds the mode of the files."""
     nodes: Annotated[int, Meta(ge=1, le=MOST_NODES)] = 3
     """how many nodes, called n1, n2, …"""
     backend: str = DEFAULT_BACKEND
@@ -116,8 +122,9 @@ class Scenario(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """the IP version that the nodes use: 4 or 6"""
     disk_mb: Annotated[int | None, Range(least=32, most=8192)] = None
     """the size of each machine's disk; the default is the system's choice, or 256"""
-    auto_da_alloc: bool = False
-    """choose the disk model in which ext4 writes a replaced or truncated file early, as it does by default"""
+    auto_da_alloc: bool | None = None
+    """whether ext4 writes a replaced or truncated file early, as it does by default. If you leave this out, it is
+    true only with `config` or `compose`"""
     config: Configuration | None = None
     """your server's own configuration file, or a list of them"""
     compose: Compose | None = None
@@ -196,7 +203,17 @@ class Scenario(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     @property
     def mode_name(self) -> str:
         """The mode as results show it. Acked does not know the replication mode of a user's deployment."""
-        return AS_DEPLOYED if self.compose else self.mode.value
+        return AS_DEPLOYED if self.compose else (self.stated_mode or self.mode).value
+
+    @property
+    def forbids_losses_of_config(self) -> bool:
+        """Whether the scenario tests a configuration whose operator has not stated a mode that permits losses."""
+        return self.config is not None and self.stated_mode is None
+
+    @property
+    def uses_auto_da_alloc(self) -> bool:
+        """Whether ext4 disks get that mount option. An operator's servers run with ext4's defaults."""
+        return bool(self.supplied) if self.auto_da_alloc is None else self.auto_da_alloc
 
     @property
     def supplied(self) -> object | None:

@@ -13,7 +13,8 @@ rejected. The nodes only locate the error: an invalid option is reported at its 
 has it, and any other error at `named`.
 
 Two fields let users test their own setup. `config` names a server's configuration files, from which the mode is
-derived. `compose` describes a *deployment* of containers, and implies the system and the backend.
+derived. Such a scenario forbids every loss, unless it also states a `mode` (see `analysis.stated_mode`).
+`compose` describes a *deployment* of containers, and implies the system and the backend.
 
 `dump` writes a copy of the configuration's settings next to the names of its files. Parsing reads the files again,
 and uses a copy only if the caller passes it as a `Configuration`, which no text can contain. A command thus reads
@@ -47,6 +48,7 @@ from harness.scenario.overrides import Override
 from harness.scenario.scenario import (
     DEFAULT_SYSTEM,
     DEFAULT_WORKLOAD,
+    NO_LOSS,
     WORKLOAD_FIELDS,
     CheckerSpec,
     Scenario,
@@ -58,7 +60,7 @@ Content = str | Mapping[str, Any] | YamlNode
 """The text of a scenario file, its fields, or its `document`."""
 
 _TOP_LEVEL: Readers = {
-    **fields.readers_of(Scenario, without=(*WORKLOAD_FIELDS, "workload_options")),
+    **fields.readers_of(Scenario, without=(*WORKLOAD_FIELDS, "workload_options", "stated_mode")),
     "workload": None,  # a name or a mapping
 }
 _WORKLOAD: Readers = {
@@ -119,14 +121,13 @@ def build(
     if validator.valid("system", "mode", "nodes", "config", COMPOSE, "settings", "seed"):
         system = validator.plugin(partial(assembly.system, scenario), root["system"], root["settings"], root)
     if system is not None and scenario.config is not None:
-        mode = system.contract().mode
-        if "mode" in root.keys and mode is not scenario.mode:
-            message = f"{scenario.config.label} implies {mode}, not {scenario.mode}: remove the field `mode`"
-            validator.reject(root["mode"], message)
-        scenario = replace(scenario, mode=mode)
+        stated_mode = scenario.mode if "mode" in root.keys else None
+        scenario = replace(scenario, mode=system.contract().mode, stated_mode=stated_mode)
     if validator.valid("workload"):
         node = root["workload"]
         workload = validator.plugin(partial(assembly.workload, scenario, system), node, node, also=_WORKLOAD)
+    if scenario.forbids_losses_of_config and workload is not None and _counts_losses(workload):
+        scenario = replace(scenario, expect={**NO_LOSS, **scenario.expect})
     scenario = step_file.read(root, validator, scenario, system)
     if validator.valid("steps", "faults"):
         _check_expectations(scenario, root["expect"], validator)
@@ -135,6 +136,11 @@ def build(
     validator.finish()
     assert system is not None and workload is not None, "a failed build always records an error"
     return scenario, system, workload
+
+
+def _counts_losses(workload: Workload) -> bool:
+    """Return False for a workload that leaves the search for lost writes to checkers of its own."""
+    return workload.checkers is None or "durability" in workload.checkers
 
 
 def saved_config(root: YamlNode) -> Configuration | None:
@@ -168,9 +174,9 @@ def describe_changes(saved: Configuration, system: str, base: Path) -> str:
 def dump(scenario: Scenario, *, with_copy: bool = True) -> str:
     """Return the scenario as the text of a file that `parse` reads back as an equal scenario.
 
-    Without `with_copy`, a configuration is written as the names of its files, and the mode is left to them.
+    Without `with_copy`, a configuration is written as the names of its files.
     """
-    values = plain(scenario, mode=with_copy)
+    values = plain(scenario)
     if scenario.config and with_copy:
         values["config"] = msgspec.to_builtins(scenario.config)
     elif scenario.config:
@@ -207,8 +213,8 @@ def _compact(value: Any) -> Any:
 def plain(scenario: Scenario, *, mode: bool = True) -> dict[str, Any]:
     """Return the fields of a scenario as they are written in a file, except that `config` keeps its type.
 
-    If the scenario has a server configuration (`config`), parsing can derive the mode. The field `mode` is then
-    written only if the argument `mode` is true and a running server has reported its settings.
+    What parsing derives from a server configuration (`config`) is left out, so the field `mode` is then the stated
+    one. If the argument `mode` is false, that is left out too.
     """
     workload = {"name": scenario.workload, "clients": scenario.clients, "rate": scenario.rate}
     if scenario.quiet_s:
@@ -224,10 +230,13 @@ def plain(scenario: Scenario, *, mode: bool = True) -> dict[str, Any]:
         "combinations_s": scenario.combinations_s or None,
         "checkers": [{spec.name: spec.options} if spec.options else spec.name for spec in scenario.checkers],
     }
-    # `answers` holds the settings that a server has reported. It is empty until a server has run with `config`.
-    if scenario.config and not (mode and scenario.config.answers):
-        values["mode"] = None
-    return {name: values[name] for name in _TOP_LEVEL if _is_set(values[name])}
+    if scenario.config:
+        values["mode"] = values["stated_mode"] if mode else None
+    if scenario.forbids_losses_of_config:
+        values["expect"] = dict(item for item in values["expect"].items() if item not in NO_LOSS.items())
+    # `auto_da_alloc: false` differs from leaving the field out.
+    chosen = () if scenario.auto_da_alloc is None else ("auto_da_alloc",)
+    return {name: values[name] for name in _TOP_LEVEL if name in chosen or _is_set(values[name])}
 
 
 def _is_set(value: object) -> bool:
@@ -380,7 +389,7 @@ def _read_config(system: str, validator: Validator, node: YamlNode) -> Configura
             return node.value
         if isinstance(node.value, dict):
             saved = msgspec.convert(node.plain(), Configuration)
-            # The field `mode` was derived from these answers. They apply until a server has been asked again.
+            # The mode is derived from these answers. They apply until a server has been asked again.
             config = reader.read_config(_named_files(saved, validator.home(node)))
             config = replace(config, answers=saved.answers)
         else:

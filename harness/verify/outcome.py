@@ -37,7 +37,7 @@ class VerifyResult(BatchResult, frozen=True, kw_only=True):
     expect_no_loss: bool
     failovers: int
     without_failover: Mapping[str, str]
-    """Maps each mode that had no failover to the reason. With `expect_no_loss`, such a mode prevents a pass."""
+    """Maps each mode that had no failover to the reason. With `--expect-no-loss`, that prevents a pass."""
 
 
 class VerifyOutline(Struct, frozen=True, kw_only=True):
@@ -49,6 +49,9 @@ class VerifyOutline(Struct, frozen=True, kw_only=True):
     """The group and the number of runs of every test case."""
     seed: int
     expect_no_loss: bool
+    """Whether the user has given `--expect-no-loss`."""
+    forbids_losses: bool = False
+    """Whether the scenario of every run forbids all losses, for any reason."""
     named: tuple[str, ...]
     """The fault scenarios and examples that the user has named. Each must run in at least one mode."""
     excluded: tuple[str, ...] = ()
@@ -98,7 +101,7 @@ class VerifyOutline(Struct, frozen=True, kw_only=True):
         no_failover_section = missing_failovers.section(without_failover.items())
         gaps = [gap for part in parts for gap in part.gaps()]
         gaps += (*self._gaps(batch, test_cases), *unrepeatable(batch.runs))
-        # If no loss is expected, a mode without a failover is a gap. Otherwise it is only listed in a section.
+        # With `--expect-no-loss`, a mode without a failover is a gap. Otherwise it is only listed in a section.
         if self.expect_no_loss:
             gaps += no_failover_section.lines
             no_failover_section = replace(no_failover_section, lines=())
@@ -115,7 +118,7 @@ class VerifyOutline(Struct, frozen=True, kw_only=True):
         result = VerifyResult(
             **asdict(replace(draft.result, sections=(no_failover_section, *draft.result.sections))),
             seed=self.seed,
-            expect_no_loss=self.expect_no_loss,
+            expect_no_loss=self.expect_no_loss or self.forbids_losses,
             failovers=sum(summary.failovers for summary in summaries),
             without_failover=without_failover,
         )
@@ -131,7 +134,7 @@ class VerifyOutline(Struct, frozen=True, kw_only=True):
     ) -> BatchResult:
         """Add what `acked verify` reports beside the verdict, such as the comparison of the modes."""
         about = f"{result.about}, seed {self.seed}"
-        if self.expect_no_loss:
+        if self.expect_no_loss or self.forbids_losses:
             about += ", every loss counts as a violation"
         return replace(
             result,

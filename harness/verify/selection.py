@@ -27,7 +27,7 @@ from harness.scenario.builtin.fault_scenarios import COMBINATIONS
 from harness.scenario.builtin.matrix import FaultScenarioId, Plan
 from harness.scenario.builtin.planning import Obstacle, Runnable
 from harness.scenario.overrides import Override
-from harness.scenario.scenario import Scenario
+from harness.scenario.scenario import NO_LOSS, Scenario
 from harness.scenario.yaml_document import ScenarioError
 from harness.verify.verify_run import VerifyRun
 
@@ -125,8 +125,9 @@ class Selection:
         """Return a mode's run without faults. Return None if it is unsupported, unless the user selected it."""
         plan = self.plan
         fields = self._fields(mode)
+        stated = {name: value for name, value in fields.items() if name != "mode" or not plan.mode_is_derived}
         try:
-            return VerifyRun(name=mode, test_case=mode, scenario=plan.base_scenario(fields, self.changes))
+            return VerifyRun(name=mode, test_case=mode, scenario=plan.base_scenario(stated, self.changes))
         except ScenarioError as error:
             rejection = error
         self._rejections.append(rejection)
@@ -329,7 +330,9 @@ def _on_backend(backend: str, test_case: VerifyRun, plan: Plan) -> VerifyRun:
     if len(plan.backends) > 1:
         name += f"-{backend}"
         column = column and f"{column} on {backend}"
-    expect = {"loss": "none"} if plan.expect_no_loss else test_case.scenario.expect
+    expect = test_case.scenario.expect
+    if plan.expect_no_loss:
+        expect = {**expect, **NO_LOSS}
     scenario = replace(test_case.scenario, name=name, backend=backend, expect=expect)
     return replace(
         test_case, name=name, test_case=name, title=test_case.name, column=column, scenario=scenario

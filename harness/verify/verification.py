@@ -130,6 +130,7 @@ class Verification(ListedRuns[VerifyRun]):
             planned=self.planned,
             seed=plan.seed,
             expect_no_loss=plan.expect_no_loss,
+            forbids_losses=bool(runs) and all(run.scenario.forbids_losses_of_config for run in runs),
             named=plan.named,
             excluded=tuple(dict.fromkeys(plan.excluded)),
             needs_failover=needs_failover,

@@ -78,6 +78,7 @@ class _DeploymentRecord(Struct, frozen=True):
 @click.command(help=__doc__)
 @click.argument("paths", metavar="SCENARIO...", type=options.PATH, nargs=-1, required=True)
 @click.option("--seed", type=options.SEED, help="Override the scenario's seed.")
+@click.option("--mode", metavar="MODE", help="Override the scenario's mode.")
 @options.repeat
 @click.option("--times", type=options.COUNT, default=1, help="Number of runs, all with the same seed.")
 @options.config
@@ -94,6 +95,7 @@ def command(
     batch: BatchOptions,
     paths: Sequence[Path],
     seed: int | None,
+    mode: str | None,
     repeat: int,
     times: int,
     trust: bool,
@@ -102,7 +104,7 @@ def command(
 ) -> int:
     if batch.hosts and not batch.backends:
         batch = batch._replace(backends=(scenario.HOSTS_BACKEND,))
-    changes = batch.all_changes()
+    changes = [*batch.all_changes(), *overrides.of_options(mode=mode)]
     if seed is not None:
         changes.append(overrides.of_option("--seed", "seed", seed))
     # There are three cases. A schedule (the saved faults of one run of the protocol simulator) is replayed as a

@@ -219,7 +219,7 @@ async def _run_checks(
         directory=directory,
         ip=scenario.ip,
         disk_mb=assembly.disk_mb(scenario, system),
-        auto_da_alloc=scenario.auto_da_alloc,
+        auto_da_alloc=scenario.uses_auto_da_alloc,
         ports=system.ports,
         on_port_conflict=alarms.put_nowait,
         on_unexpected_exit=alarms.put_nowait,

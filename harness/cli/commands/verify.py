@@ -130,7 +130,7 @@ def command(
         faults=tuple(dict.fromkeys(faults)),
         backends=batch.backends or (default_backend,),
         modes=tuple(dict.fromkeys(map(Mode, modes))),
-        scenarios=tuple(map(scenario_file.load, scenarios)),
+        scenarios=tuple(_load(path, batch, modes) for path in scenarios),
         **plan_fields,
     )
     requested = matrix.select_scenarios(requested, (PROBE, *scenario_names) if probe else scenario_names)
@@ -166,13 +166,13 @@ def command(
             )
             plan = replace(plan, scenarios=tuple(from_files))
         # `configured` is a scenario with the user's own configuration or deployment, if any. It determines
-        # the default mode. With a configuration, any lost write fails a test case.
+        # the default mode.
         if configured:
             tested_modes = requested.modes or (configured.mode,)
             plan = replace(
                 plan,
                 modes=tested_modes if plan.has_fault_scenarios else (),
-                expect_no_loss=bool(configured.config),
+                mode_is_derived=not requested.modes,
             )
         suite = Verification(
             plan,
@@ -214,6 +214,14 @@ def _execute(
         bundle=bundle,
     )
     return batches.execute(suite, batch, defaults)
+
+
+def _load(path: Path, batch: BatchOptions, modes: Sequence[str]) -> Scenario:
+    """Read a scenario file. With `--config`, the file needs no mode, and a single `--mode` is the stated one."""
+    if not any(change.path[0] == "config" for change in batch.changes):
+        return scenario_file.load(path)
+    stated = overrides.of_options(mode=modes[0]) if len(modes) == 1 else []
+    return scenario_file.load(path, [*batch.changes, *overrides.of_options(system=batch.system), *stated])
 
 
 def _with_reported_settings(from_file: Scenario, batch: BatchOptions, backend: str) -> Scenario:

@@ -140,6 +140,11 @@ def fit(fuzz_target: FuzzTarget, named_faults: Collection[str] = ()) -> FuzzTarg
 
 def _scenario_for_each_mode(target_modes: Sequence[Mode], changes: Sequence[Override]) -> list[Scenario]:
     """Return a valid scenario for each of the modes. If there are none, use every supported mode."""
+    if any(change.path[0] == "config" for change in changes):
+        if len(target_modes) > 1:
+            raise UsageError("--mode: a configuration has only one mode, so state at most one")
+        if not target_modes:
+            return [scenario_file.parse({"name": "fuzz"}, "fuzz", changes)]
     valid_scenarios = []
     refusals = []
     for mode in target_modes or Mode:

@@ -78,6 +78,8 @@ class Plan(Struct, frozen=True, kw_only=True):
     slow_backend: bool = False
     """Whether the machines are so slow that a quick run is the default, and is reduced further."""
     expect_no_loss: bool = False
+    mode_is_derived: bool = False
+    """Whether `modes` has the mode that the user's configuration implies, instead of one that the user stated."""
     with_known_bad: bool = False
     """Whether to add a run for each of the system's known-bad configurations that has a planted bug."""
     with_protocol: bool = False

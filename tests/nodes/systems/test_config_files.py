@@ -258,11 +258,6 @@ def test_a_saved_copy_needs_the_file_no_more():
     assert scenario_file.parse(text, "", [saved]) == made
 
 
-def test_a_file_does_not_weaken_the_mode_that_a_scenario_states():
-    with pytest.raises(UsageError, match="implies async, not semi_sync"):
-        scenario("postgresql", "", "mode: semi_sync")
-
-
 def test_a_plan_has_one_row_for_a_file_beside_it():
     Path("plans").mkdir()
     Path("plans/my.conf").write_text(f"{NAMES} = 'a'")

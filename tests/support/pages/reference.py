@@ -140,6 +140,8 @@ def _scenario_fields() -> Iterator[OptionField]:
         if isinstance(field, ast.AnnAssign) and isinstance(following, ast.Expr)
     }
     for field in msgspec.structs.fields(Scenario):
+        if field.name == "stated_mode":  # a file has it in the field `mode`
+            continue
         name = _IN_YAML.get(field.name, field.name)
         default = None if field.default is msgspec.NODEFAULT else field.default
         yield OptionField(name, default, field.required, meanings[field.name])

@@ -1,7 +1,9 @@
 """A PostgreSQL client that distinguishes definite failures from unknown outcomes.
 
 Each statement is sent once, in autocommit mode unless `begin` was called. It has definitely failed if there was no
-connection, or if the server rolled it back. After any other error the outcome is unknown.
+connection, or if the server rolled it back. After any other error the outcome is unknown. That includes every
+error that ends the session, whatever its SQLSTATE. For example, if the file system has become read-only, a commit
+whose WAL is already written can end in a PANIC with the code for "insufficient privilege".
 
 The client calls libpq directly instead of using psycopg's cursors. When the client times out, a cursor cancels
 the statement on the server. A commit would then stop waiting for its standby, which changes the behavior under
@@ -46,7 +48,9 @@ class PostgresConnection:
         except TimeoutError:
             await self._opened.cancel_safe()
             await self._collect(results)
-        self._raise_first_error(results)
+        self._raise_error_that_ended_session(results)
+        if errors := self._errors(results):
+            raise errors[0]
         return self._rows(results[0])
 
     def close(self) -> None:
@@ -71,16 +75,21 @@ class PostgresConnection:
                     self._libpq.consume_input()
                 except psycopg.Error:
                     # The server may have sent a reason before it disconnected.
-                    self._raise_first_error(results)
+                    self._raise_error_that_ended_session(results)
                     raise
             if (result := self._libpq.get_result()) is None:
                 return
             results.append(result)
 
-    def _raise_first_error(self, results: Sequence[PGresult]) -> None:
-        for result in results:
-            if result.status == ExecStatus.FATAL_ERROR:
-                raise psycopg.errors.error_from_result(result, self._types.encoding)
+    def _raise_error_that_ended_session(self, results: Sequence[PGresult]) -> None:
+        """Such an error outranks an earlier one, because the rollback after that one may have failed."""
+        for error in self._errors(results):
+            if not _is_statement_error(error):
+                raise error
+
+    def _errors(self, results: Sequence[PGresult]) -> list[psycopg.Error]:
+        failed = (result for result in results if result.status == ExecStatus.FATAL_ERROR)
+        return [psycopg.errors.error_from_result(result, self._types.encoding) for result in failed]
 
     def _rows(self, result: PGresult) -> Rows:
         if not result.ntuples:
@@ -231,9 +240,19 @@ class PostgresClient:
 
 def definite_failure(error: BaseException) -> OperationFailed | None:
     """Return an OperationFailed if the error proves that the statement did not commit, and otherwise None."""
+    if not _is_statement_error(error):
+        return None
     message = str(error).partition("\n")[0]
     if isinstance(error, psycopg.errors.UndefinedTable):
         return DoesNotExist(message)
     if isinstance(error, _CONFLICTS):
         return Conflict(message)
     return OperationFailed(message) if isinstance(error, _ROLLED_BACK) else None
+
+
+def _is_statement_error(error: BaseException) -> bool:
+    """Return whether the server reported the severity ERROR, which aborts the transaction but not the session."""
+    if not isinstance(error, psycopg.Error):
+        return False
+    # `severity` may be translated, but a proxy may send only that field.
+    return (error.diag.severity_nonlocalized or error.diag.severity) == "ERROR"

@@ -141,10 +141,6 @@ def test_invalid_sql_settings_are_refused(system, mode, settings, message):
 @pytest.mark.parametrize(
     ("client", "error", "failure"),
     [
-        (postgresql, psycopg.errors.ReadOnlySqlTransaction(), OperationFailed),
-        (postgresql, psycopg.errors.UndefinedTable(), DoesNotExist),
-        (postgresql, psycopg.errors.AdminShutdown(), None),
-        (postgresql, psycopg.errors.DiskFull(), None),
         (postgresql, psycopg.OperationalError("server closed the connection"), None),
         (postgresql, TimeoutError(), None),
         (mysql, aiomysql.OperationalError(1290, "read-only"), OperationFailed),

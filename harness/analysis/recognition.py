@@ -11,13 +11,13 @@ that was acknowledged at 8 s. An etcd that never flushes does not log the error,
 
 import re
 from collections.abc import Iterator, Sequence
-from typing import NamedTuple
+from typing import NamedTuple, assert_never
 
 from msgspec.structs import replace
 
 from harness.analysis import log_quotes, servers
 from harness.api import server_failures
-from harness.api.checker import RecordedRun, Uncertainty
+from harness.api.checker import Operation, RecordedRun, Uncertainty
 from harness.api.runbook import POWER_CUT, PROMOTE
 from harness.record.recording import Recording
 from harness.record.result import LogQuote, Resemblance, RootCause, ranges
@@ -49,15 +49,18 @@ class _Event(NamedTuple):
 
 
 def add_resemblances(
-    causes: Sequence[RootCause], run: RecordedRun, recording: Recording
+    causes: Sequence[RootCause], run: RecordedRun, recording: Recording, *, replayed_cut_ns: int | None = None
 ) -> tuple[RootCause, ...]:
-    """Return the causes, with `RootCause.resembles` set to the first known issue that each of them matches."""
+    """Return the causes, with `RootCause.resembles` set to the first known issue that each of them matches.
+
+    `replayed_cut_ns` is the time of a power cut of all nodes that was tested after the run, and showed the causes.
+    """
     if not any(map(_needs_explanation, causes)):  # reading the signatures takes as long as all checkers
         return tuple(causes)
     for name, signature in known_issues.signatures().items():
         if not _is_affected(recording, signature):
             continue
-        for events in _find_events(signature, run, recording):
+        for events in _find_events(signature, run, recording, replayed_cut_ns):
             quote = next(event.quote for event in events if event.quote)
             resemblance = Resemblance(
                 known_issue=name,
@@ -82,7 +85,8 @@ def _is_affected(recording: Recording, signature: Signature) -> bool:
     """Return whether the run tested the system of a signature, without a setting that is a likelier cause."""
     # An adapter that derives from another, as Valkey's does from that of Redis, inherits its known issues.
     names = (recording.system.name, *(vars(base).get("name") for base in type(recording.system).__mro__))
-    if signature.system not in names or not recording.state:
+    has_system = any(isinstance(name, str) and re.fullmatch(signature.system, name) for name in names)
+    if not has_system or not recording.state:
         return False
     values = {setting.name: setting.value for setting in recording.state.settings}
     return all(
@@ -91,13 +95,22 @@ def _is_affected(recording: Recording, signature: Signature) -> bool:
     )
 
 
-def _find_events(signature: Signature, run: RecordedRun, recording: Recording) -> Iterator[Sequence[_Event]]:
+def _find_events(
+    signature: Signature, run: RecordedRun, recording: Recording, replayed_cut_ns: int | None
+) -> Iterator[Sequence[_Event]]:
     """Yield each sequence of events that matches the signature, the earliest first."""
     if signature.unless_log and log_quotes.matching(signature.unless_log, recording):
         return
     timeline = sorted(_events_of(signature, run, recording), key=lambda event: event.at_ns)
+    if replayed_cut_ns is not None:
+        timeline = [event for event in timeline if event.at_ns <= replayed_cut_ns]
+        timeline += (_Event(replayed_cut_ns, node, fault=POWER_CUT) for node in run.contract.nodes)
     for index, event in enumerate(timeline):
-        if _matches(event, signature.events[0]) and (events := _follow(signature.events, timeline[index:])):
+        if not _matches(event, signature.events[0]):
+            continue
+        events = _follow(signature.events, timeline[index:])
+        lines = " ".join(matched.quote.text for matched in events if matched.quote)
+        if events and re.search(signature.lines, lines):
             yield events
 
 
@@ -140,10 +153,11 @@ def _explains(signature: Signature, events: Sequence[_Event], cause: RootCause, 
     """Return whether a cause is a symptom of the issue, and did not appear before the issue's faults."""
     if not (_needs_explanation(cause) and _is_symptom(signature, cause)):
         return False
-    if not all(_can_lose(signature, events, at_ns) for at_ns in _return_times(cause.lost, run)):
+    if not all(_can_lose(signature, events, write) for write in _completed(cause.lost, run)):
         return False
     last_fault_ns = max(event.at_ns for event in events if event.fault)
-    times_ns = (cause.lost_ns, *(line.at_ns for line in cause.lines), *_return_times(cause.operations, run))
+    returns_ns = (op.return_ns for op in _completed(cause.operations, run))
+    times_ns = (cause.lost_ns, *(line.at_ns for line in cause.lines), *returns_ns)
     # A cause without any time concerns the end of the run.
     return max(filter(None, times_ns), default=last_fault_ns) >= last_fault_ns
 
@@ -157,15 +171,27 @@ def _is_symptom(signature: Signature, cause: RootCause) -> bool:
         return signature.corrupts
     if cause.checker == "liveness" or cause.uncertainty in (Uncertainty.TIMEOUT, Uncertainty.NO_FINAL_STATE):
         return signature.outage
+    if signature.loses == "waiting writes":  # they are too few to explain a finding that does not name them
+        return bool(cause.lost)
     return signature.loses != "nothing" and (cause.checker in _SIGNS_OF_LOSS or bool(cause.lost))
 
 
-def _can_lose(signature: Signature, events: Sequence[_Event], acknowledged_ns: int) -> bool:
-    if signature.loses == "later writes":
-        return acknowledged_ns >= events[0].at_ns
-    return signature.loses == "earlier writes" and acknowledged_ns <= events[-1].at_ns
+def _can_lose(signature: Signature, events: Sequence[_Event], write: Operation) -> bool:
+    assert write.return_ns is not None
+    match signature.loses:
+        case "nothing":
+            return False
+        case "later writes":
+            return write.return_ns >= events[0].at_ns
+        case "earlier writes":
+            return write.return_ns <= events[-1].at_ns
+        case "waiting writes":
+            logged_ns = next(event.at_ns for event in events if event.quote)
+            return write.call_ns <= logged_ns <= write.return_ns
+        case _:
+            assert_never(signature.loses)
 
 
-def _return_times(ids: str, run: RecordedRun) -> list[int]:
+def _completed(ids: str, run: RecordedRun) -> list[Operation]:
     wanted = {id_ for part in ranges(ids) for id_ in part}
-    return [op.return_ns for op in run.history if op.id in wanted and op.return_ns is not None]
+    return [op for op in run.history if op.id in wanted and op.return_ns is not None]

@@ -55,7 +55,8 @@ class DiskLogRecord(RecordPart):
                 rpo=None,
             )
         if causes and self.log and self.log.replays:
-            return self._explain_replay(result, len(self.log.replays), run.limits)
+            result = self._explain_replay(result, len(self.log.replays), run.limits)
+            return self._explain_by_earlier_events(result, run, self.log.replays[-1].at_ns)
         return result
 
     def tables(self, result: RunResult) -> Mapping[str, Sequence[object]]:
@@ -75,6 +76,16 @@ class DiskLogRecord(RecordPart):
             _, number, _, node, name = path.relative_to(directory).parts
             links[f"{node}/{name} of replay {number}"] = path.relative_to(directory)
         return links
+
+    def _explain_by_earlier_events(self, result: RunResult, run: RecordedRun, cut_ns: int) -> RunResult:
+        """Add the known issues that the run's events, followed by the replayed power cut, can cause."""
+
+        def with_known_issue(cause: RootCause) -> RootCause:
+            if cause.checker != CHECK:
+                return cause
+            return recognition.add_resemblances([cause], run, self.recording, replayed_cut_ns=cut_ns)[0]
+
+        return replace(result, causes=tuple(map(with_known_issue, result.causes)))
 
     def _explain_replay(self, result: RunResult, number: int, limits: Limits) -> RunResult:
         """Add the known issues and the fault patterns of the last replay, which alone can have findings."""

@@ -53,10 +53,13 @@ class Signature(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """An entry of `signatures.yaml`: how to recognize a known issue, and what to tell the user about it."""
 
     system: str
+    """A regular expression for the name of the system."""
     settings: Mapping[str, str] = {}
     """A regular expression for the value of each setting. With another value, that setting is a likelier cause."""
     events: tuple[SignatureEvent, ...]
     """What must have happened, in order. There must be at least one fault and one line of a log."""
+    lines: str = ""
+    """A regular expression for the lines of the `events`, joined by spaces, which can compare them."""
     unless_log: str = ""
     """A regular expression for a line that shows another cause."""
     outage: bool = False
@@ -65,8 +68,9 @@ class Signature(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A regular expression for the messages of the crashes that the issue can cause."""
     corrupts: bool = False
     """Whether the issue can leave corrupt files."""
-    loses: Literal["nothing", "later writes", "earlier writes"] = "nothing"
-    """Which writes the issue can lose: those acknowledged after the first event, or before the last one."""
+    loses: Literal["nothing", "later writes", "earlier writes", "waiting writes"] = "nothing"
+    """Which writes the issue can lose: those acknowledged after the first event, those acknowledged before the
+    last one, or those that were in progress when the first line was logged."""
     cause: str
     fix: str
 

@@ -35,6 +35,38 @@ mysql-log-trusted-after-a-failed-flush:
   fix: After a disk error, power-cycle the machine before MySQL starts again, instead of restarting only the process.
     `acked run 13i-mysql-rebooted-after-a-failed-flush` tests this.
 
+27a-postgresql-standby-confirms-after-a-failed-flush:
+  system: postgresql|patroni
+  settings: {fsync: "on", synchronous_commit: on|remote_apply}
+  events:
+    - log: 'PANIC: +could not f(data)?sync file "[0-9A-F]{24}": Input/output error'
+    - log: WAL receiver process .* was terminated by signal 6
+    - log: database system was interrupted while in recovery
+    - faults: [power-cut]
+  loses: waiting writes
+  cause: After a failed flush, a standby restarted, read its WAL from the page cache, and confirmed a waiting commit that
+    was not on its disk.
+  fix: Set restart_after_crash = off, and after a disk error, power-cycle the machine before PostgreSQL starts again.
+    Do not let a supervisor such as systemd or Patroni restart it first.
+    `acked run 27b-postgresql-rebooted-after-a-failed-flush` tests this.
+
+postgresql-segment-trusted-after-a-failed-flush:
+  system: postgresql|patroni
+  settings: {fsync: "on", synchronous_commit: on|remote_apply}
+  events:
+    - log: 'PANIC: +could not f(data)?sync file "[0-9A-F]{24}": Input/output error'
+    - log: WAL receiver process .* was terminated by signal 6
+    - log: started streaming WAL from primary
+    - faults: [power-cut]
+  # Streaming resumed in another segment. Acked's segments have 1 MB, so the file ...0C begins at 0/C00000.
+  lines: 'file "\w{16}0*([1-9A-F]\w*)".* from primary at \w+/(?!0*\1[0]{5} )'
+  loses: later writes
+  cause: After the last flush of a WAL segment had failed, a standby read that segment from the page cache and never wrote
+    it again, so a power cut left a gap on the disk and removed all later commits.
+  fix: Set restart_after_crash = off, and after a disk error, power-cycle the machine before PostgreSQL starts again.
+    Do not let a supervisor such as systemd or Patroni restart it first.
+    `acked run 27b-postgresql-rebooted-after-a-failed-flush` tests this.
+
 zookeeper-continues-after-a-failed-flush:
   system: zookeeper
   settings: {forceSync: "yes"}

@@ -35,8 +35,8 @@ LOSS = RootCause(verdict=Verdict.FAILED, checker="durability", key="durability/l
 OUTAGE = replace(LOSS, verdict=Verdict.INCONCLUSIVE, checker="liveness", lost="")
 
 
-def recognize(directory, events, cause=LOSS, system="etcd", settings=None):
-    """Return the issue of a cause. The events follow each other from 10 s, and write N is acknowledged at N s."""
+def recognize(directory, events, cause=LOSS, system="etcd", settings=None, *, replayed_cut_ns=None):
+    """Return the issue of a cause. The events follow each other from 10 s. Write N lasts from N - 4 s to N s."""
     injections = []
     for at_s, event in enumerate(events, 10):
         node, text = event.split(" ", 1)
@@ -49,7 +49,10 @@ def recognize(directory, events, cause=LOSS, system="etcd", settings=None):
             fault = Injection(id=at_s, fault=text, targets=(node,), from_ns=at_s * SECOND_NS, injected=shown)
             injections.append(replace(fault, injected_ns=fault.from_ns + 3 * SECOND_NS // 2))
     writes = [
-        Operation(id=at_s, process=0, f="append", call_ns=0, return_ns=at_s * SECOND_NS) for at_s in range(20)
+        Operation(
+            id=at_s, process=0, f="append", call_ns=max(0, at_s - 4) * SECOND_NS, return_ns=at_s * SECOND_NS
+        )
+        for at_s in range(20)
     ]
     history = History.of(writes, origin=Origin(utc="2026-01-31T10:00:00.000Z", monotonic_ns=0))
     values = settings or {"unsafe-no-fsync": "false"}
@@ -58,8 +61,10 @@ def recognize(directory, events, cause=LOSS, system="etcd", settings=None):
     recording = SimpleNamespace(
         directory=directory, history=history, state=state, mask=Mask(), system=adapter
     )
-    run = SimpleNamespace(history=history, injections=injections)
-    (result,) = recognition.add_resemblances([cause], run, recording)
+    run = SimpleNamespace(
+        history=history, injections=injections, contract=SimpleNamespace(nodes=("n1", "n2"))
+    )
+    (result,) = recognition.add_resemblances([cause], run, recording, replayed_cut_ns=replayed_cut_ns)
     assert replace(result, resembles=None) == cause
     return result.resembles and result.resembles.known_issue
 
@@ -136,6 +141,51 @@ def test_a_line_precedes_a_promotion_until_that_has_ended(tmp_path, meanwhile, m
     )
     settings = known_issues.signatures()[name].settings
     assert (recognize(tmp_path, events, replace(LOSS, lost="5"), "mariadb", settings) == name) is matches
+
+
+PANIC = 'n2 [80] PANIC:  could not fdatasync file "00000001000000000000000C": Input/output error'
+RECEIVER = "n2 [56] LOG:  WAL receiver process (PID 80) was terminated by signal 6: Aborted"
+RECOVERY = (
+    "n2 [85] LOG:  database system was interrupted while in recovery at log time 2027-01-05 15:50:20 GMT"
+)
+STREAMING = "n2 [88] LOG:  started streaming WAL from primary at 0/C00000 on timeline 1"
+NEXT_SEGMENT = STREAMING.replace("0/C", "0/D")
+STANDBY_CUT = "n2 power-cut"
+STANDBY = {
+    "events": (PANIC, RECEIVER, RECOVERY, STREAMING, STANDBY_CUT),
+    "cause": replace(LOSS, lost="13"),
+    "system": "postgresql",
+    "settings": {"fsync": "on", "synchronous_commit": "on"},
+}
+WAITING = "27a-postgresql-standby-confirms-after-a-failed-flush"
+
+
+@pytest.mark.parametrize(
+    ("difference", "name"),
+    [
+        ({}, WAITING),
+        ({"system": "patroni"}, WAITING),
+        ({"events": (PANIC, RECEIVER, RECOVERY), "replayed_cut_ns": 13 * SECOND_NS}, WAITING),
+        ({"events": (PANIC, RECEIVER, RECOVERY)}, None),
+        ({"replayed_cut_ns": 11 * SECOND_NS}, None),
+        ({"events": (PANIC, RECEIVER, STANDBY_CUT, RECOVERY, NEXT_SEGMENT, STANDBY_CUT)}, None),
+        ({"events": (PANIC, RECEIVER.replace("WAL receiver", "server"), RECOVERY, STANDBY_CUT)}, None),
+        ({"settings": {"fsync": "on", "synchronous_commit": "remote_write"}}, None),
+        ({"system": "postgresql-fork"}, None),
+        ({"cause": replace(LOSS, lost="9,13")}, None),
+        ({"cause": replace(LOSS, lost="13-15")}, None),
+        ({"cause": stale_read(15)}, None),
+        (
+            {
+                "events": (PANIC, RECEIVER, RECOVERY, NEXT_SEGMENT, STANDBY_CUT),
+                "cause": replace(LOSS, lost="13-15"),
+            },
+            "postgresql-segment-trusted-after-a-failed-flush",
+        ),
+    ],
+)
+def test_a_standby_loses_only_waiting_commits_unless_it_skips_the_failed_segment(tmp_path, difference, name):
+    assert recognize(tmp_path, **STANDBY | difference) == name
 
 
 def test_each_signature_is_complete_and_documented():

@@ -255,3 +255,23 @@
   source: https://jepsen.io/analyses/postgresql-12.3
   verdict: passed
   loses: false
+
+27a-postgresql-standby-confirms-after-a-failed-flush:
+  setting: synchronous_commit=on, one standby
+  fault: a flush of the standby's WAL fails, the standby restarts by itself, and both nodes lose power before it is
+    promoted
+  documented: A commit waits until the synchronous standby has flushed it to durable storage.
+  source: https://www.postgresql.org/docs/15/runtime-config-wal.html#GUC-SYNCHRONOUS-COMMIT
+  verdict: failed
+  loses: true
+  checker: durability
+  tries: 5
+  new: true
+
+27b-postgresql-rebooted-after-a-failed-flush:
+  setting: synchronous_commit=on, one standby, restart_after_crash=off
+  fault: as in 27a, but the standby's machine is power-cycled before the server restarts
+  documented: A commit waits until the synchronous standby has flushed it to durable storage.
+  source: https://www.postgresql.org/docs/15/runtime-config-wal.html#GUC-SYNCHRONOUS-COMMIT
+  verdict: passed
+  loses: false

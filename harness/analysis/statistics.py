@@ -3,10 +3,14 @@
 A *gap* is the time between two consecutive acknowledgements, or between the last one and the end of the clients. A
 gap is an *outage* in either of two cases:
 
-- It is *long* (see `OUTAGE_NS` and `OUTAGE_GAPS`), and either a write was waiting during it, or it began within
-  `OUTAGE_NS` of an injection and ended with an acknowledgement.
+- It is *long* (see `OUTAGE_NS` and `OUTAGE_GAPS`), and either the clients were waiting during it, or it began
+  within `OUTAGE_NS` of an injection and ended with an acknowledgement.
 - It lasted at least `OUTAGE_NS`, a fault was active, and `OUTAGE_WRITES` or more writes that were invoked in it
   were never acknowledged.
+
+The clients were waiting if a write was, or if they *hung*: their latest call, even a read, did not return for a
+long time, and no other call began. Clients that pause on purpose have no such call. A call that never returned was
+pending until the clients were stopped.
 
 The recovery time (`rto`) is the length of the longest outage since the first fault. A *stretch* has the statistics
 of the writes during one named injection. Clients have process ids from 0 upward, and the harness has negative
@@ -22,7 +26,7 @@ from msgspec import Struct
 from harness.api.injection import Injection
 from harness.api.run_state import RunState
 from harness.api.workload import Workload, is_delete
-from harness.history.history import History, Outcome
+from harness.history.history import History, Operation, Outcome
 from harness.record.result import P99_WRITES, InjectionStatistics, Latency, Outage
 
 if TYPE_CHECKING:
@@ -56,7 +60,7 @@ class Statistics(Struct, frozen=True, kw_only=True):
 def measure(
     history: History, workload: Workload, injections: Sequence[Injection], state: RunState | None = None
 ) -> Statistics:
-    """Compute the statistics in one pass over the history, using 17 bytes of memory per write."""
+    """Compute the statistics in one pass over the history, using 25 bytes of memory per write."""
     import numpy as np
 
     counts = dict.fromkeys(Outcome, 0)
@@ -67,15 +71,14 @@ def measure(
     harness_returns = array("q")
     unanswered = array("q")
     degraded = array("b")
-    clients_stopped_ns = 0
+    activity = _ClientActivity()
     deletes = 0
     # The harness sends its own writes to detect recovery. Ignore those that follow a forced promotion,
     # which is an injection with `compared` set.
     helped_ns = min((injection.from_ns for injection in injections if injection.compared), default=None)
     for operation in history:
         is_client = operation.process >= 0
-        if is_client:
-            clients_stopped_ns = max(clients_stopped_ns, operation.return_ns or operation.call_ns)
+        activity.add(operation)
         elements = workload.writes(operation)
         if not elements:
             continue
@@ -105,11 +108,17 @@ def measure(
             latency=_latency(returns_ns[answered] - calls_ns[answered]),
         )
 
-    def waited(begin_ns: int, by_ns: int) -> bool:
-        """Return whether a write was invoked by `by_ns` and was still unacknowledged after `begin_ns`."""
+    clients_stopped_ns = activity.stopped_ns(state, harness_returns)
+    hangs = activity.hangs(clients_stopped_ns)
+
+    def waited(begin_ns: int, end_ns: int, least_ns: int) -> bool:
+        """Return whether the clients waited for a write, or hung, for `least_ns` of a gap."""
+        by_ns = end_ns - least_ns
         unanswered_ns = np.asarray(unanswered)
         slow = (calls_ns <= by_ns) & (returns_ns > begin_ns)
-        return bool(slow.any() or ((unanswered_ns >= begin_ns) & (unanswered_ns <= by_ns)).any())
+        refused = (unanswered_ns >= begin_ns) & (unanswered_ns <= by_ns)
+        hung_ns = (min(until_ns, end_ns) - max(from_ns, begin_ns) for from_ns, until_ns in hangs)
+        return bool(slow.any() or refused.any()) or max(hung_ns, default=0) >= least_ns
 
     acks_ns = np.sort(np.concatenate((returns_ns, np.asarray(harness_returns))))
     faults = [
@@ -127,6 +136,51 @@ def measure(
         rto=_rto(outages, faults),
         outages=outages,
     )
+
+
+class _ClientActivity:
+    """When the clients made calls of any kind, and which of the calls were slow."""
+
+    def __init__(self) -> None:
+        self._calls = array("q")
+        self._slow: list[tuple[int, int | None]] = []
+        """The invocation and the return of each call that took at least `OUTAGE_NS` or never returned."""
+        self._last_client_ns = 0
+        self._last_ns = 0
+
+    def add(self, operation: Operation) -> None:
+        """Note an operation of a client or of the harness."""
+        end_ns = operation.return_ns or operation.call_ns
+        self._last_ns = max(self._last_ns, end_ns)
+        if operation.process < 0:
+            return
+        self._last_client_ns = max(self._last_client_ns, end_ns)
+        self._calls.append(operation.call_ns)
+        if operation.return_ns is None or end_ns - operation.call_ns >= OUTAGE_NS:
+            self._slow.append((operation.call_ns, operation.return_ns))
+
+    def stopped_ns(self, state: RunState | None, harness_returns_ns: Sequence[int]) -> int:
+        """Return when the last call of a client returned or was abandoned."""
+        if all(return_ns is not None for _, return_ns in self._slow):
+            return self._last_client_ns
+        if state is not None and state.stopped_ns is not None:
+            return max(self._last_client_ns, state.stopped_ns)
+        # The harness tests recovery only after it has stopped the clients.
+        later_ns = (at_ns for at_ns in harness_returns_ns if at_ns > self._last_client_ns)
+        return min(later_ns, default=self._last_ns)
+
+    def hangs(self, stopped_ns: int) -> list[tuple[int, int]]:
+        """Return the periods of at least `OUTAGE_NS` in which a call was pending and no later one had begun."""
+        import numpy as np
+
+        calls_ns = np.append(np.sort(np.asarray(self._calls)), stopped_ns)
+        periods = []
+        for call_ns, return_ns in self._slow:
+            next_call_ns = int(calls_ns[np.searchsorted(calls_ns[:-1], call_ns, side="right")])
+            until_ns = min(next_call_ns, return_ns or stopped_ns)
+            if until_ns - call_ns >= OUTAGE_NS:
+                periods.append((call_ns, until_ns))
+        return periods
 
 
 def _spans(injections: Sequence[Injection], state: RunState | None) -> Iterator[tuple[str, int, int]]:
@@ -155,13 +209,13 @@ def _outages(
     unanswered_ns: "NDArray[np.int64]",
     clients_stopped_ns: int,
     faults: Sequence[Injection],
-    waited: Callable[[int, int], bool],
+    waited: Callable[[int, int, int], bool],
 ) -> Iterator[Outage]:
     """Yield the long gaps between acknowledgements, and the gap after the last acknowledgement.
 
     `clients_stopped_ns` is the time at which the clients stopped. `unanswered_ns` contains the sorted invocation
     times of the unacknowledged writes. A gap that did not start with a fault may be just a pause in the workload,
-    so it counts only if a write was pending during the gap.
+    so it counts only if the clients `waited` during the gap.
     """
     import numpy as np
 
@@ -180,7 +234,7 @@ def _outages(
         begun = (fault for fault in faults if fault.from_ns < end_ns)
         active = [fault for fault in begun if fault.until_ns is None or fault.until_ns > begin_ns]
         injected_ns = [fault.from_ns for fault in active if abs(fault.from_ns - begin_ns) <= OUTAGE_NS]
-        stalled = long[index] and ((injected_ns and ended) or waited(begin_ns, end_ns - shortest_ns))
+        stalled = long[index] and ((injected_ns and ended) or waited(begin_ns, end_ns, shortest_ns))
         if stalled or (refused[index] and active):
             from_ns = max(injected_ns, default=begin_ns)
             # A fault cannot have caused a gap that was already long when the fault began.

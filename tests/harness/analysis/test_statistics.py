@@ -9,7 +9,9 @@ from msgspec.structs import replace
 
 from harness.analysis.statistics import Statistics, measure
 from harness.api.injection import Evidence, Injection, idle
+from harness.api.run_state import RunState
 from harness.history.history import History, Operation, Outcome
+from harness.history.reader import read_recorded
 from harness.report import summary_text
 from tests.support.fakes.store import Appends
 
@@ -148,6 +150,41 @@ def test_an_outage_counts_if_every_client_hangs_in_its_last_call() -> None:
     calls = [*every(10, 0, 500), *every(10, 900, 1500)]
     assert statistics([*calls, write(1505, 7500)], hiccup, kill).rto == pytest.approx(6.01)
     assert statistics([*calls, write(1505, 7500, outcome=Outcome.INFO)], hiccup, kill).rto is None
+
+
+def test_clients_whose_last_writes_never_returned_show_the_outage_of_a_recorded_run() -> None:
+    """The primary was destroyed, and the driver of each client ignored the timeout of its call."""
+    history = read_recorded(Path(__file__).with_name("hung_clients.jsonl"))
+    for state in (None, RunState(stopped_ns=32_000 * MS)):
+        measured = measure(history, Appends(), [fault(24_230, 33_000)], state)  # type: ignore[arg-type]
+        assert measured.rto == pytest.approx(9.56, abs=0.01)
+        assert measured.outages[-1].faults == ("kill of n1",)
+
+
+@pytest.mark.parametrize("call", [write(1505, None), read(1505)], ids=["write", "read"])
+@pytest.mark.parametrize("returned_ms", [None, 5900])
+def test_clients_that_hang_show_an_outage_that_began_long_after_the_fault(
+    call: Operation, returned_ms: int | None
+) -> None:
+    hung = replace(call, outcome=Outcome.INFO, return_ns=returned_ms and returned_ms * MS)
+    calls = [*every(10, 0, 1500), hung]
+    assert statistics([*calls, write(5999, 6000, process=-1)], fault(500, 5000)).rto == pytest.approx(4.5)
+    (endless,) = statistics([*calls, replace(read(6000), process=-1)], fault(500, 5000)).outages
+    assert not endless.ended
+
+
+def test_a_pause_is_not_an_outage_because_an_earlier_call_never_returned() -> None:
+    calls = [write(1000, None, outcome=Outcome.INFO), *every(10, 0, 2000), *every(10, 5000, 6000)]
+    assert statistics(calls, fault(100, 9000)).outages == ()
+
+
+def test_a_period_of_reads_is_not_an_outage_because_one_of_them_hung() -> None:
+    hung = replace(read(2010), return_ns=4900 * MS)
+    reads = [read(at_ms) for at_ms in range(2020, 5000, 20)]
+    assert (
+        statistics([*every(10, 0, 2000), hung, *reads, *every(10, 5000, 6000)], fault(100, 9000)).outages
+        == ()
+    )
 
 
 def test_refused_writes_show_an_outage_of_a_slow_workload() -> None:

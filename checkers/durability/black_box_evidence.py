@@ -14,7 +14,8 @@ things:
    Reads give a horizon too, if every node has shown a later write without the lost one. Even damage after that
    time cannot explain the loss.
 2. Which nodes had to have it? A *holder set* is a smallest set of nodes that satisfies the guarantee and that the
-   write could reach. A correct system stored the write on at least one of these sets, but it is unknown on which.
+   write could reach. If copies must be on disk, it has no node whose flushes were stalled throughout the write.
+   A correct system stored the write on at least one of these sets, but it is unknown on which.
 3. What happened to these copies before the horizon? A fault may have destroyed them, or an operator may have
    promoted a node that had none.
 
@@ -80,6 +81,8 @@ class WriteTrace(Struct, frozen=True, kw_only=True):
     degraded: bool
     """The primary was running with too few replicas, so only its own copy was guaranteed."""
     acknowledged: bool = True
+    unflushed: Nodes = frozenset()
+    """The nodes that cannot have flushed the write by `existed_ns`."""
 
     @classmethod
     def of(cls, write: LedgerRow, contract: Contract) -> "WriteTrace":
@@ -106,6 +109,7 @@ class BlackBoxLoss:
         self.existed_ns = trace.existed_ns
         self.degraded = trace.degraded
         self.write = trace.write
+        self._unflushed = trace.unflushed
         following = facts.next_surviving(trace.write.key, trace.existed_ns)
         self.successor = (following.node or facts.only_server) if following else facts.final_primary
         self.successor_ns = following.end_ns if following else FOREVER
@@ -137,7 +141,12 @@ class BlackBoxLoss:
             self.contract.copies.degrades_silently and self.existed_ns >= self.facts.first_disruption_ns
         )
         alone = self.degraded or silently_degraded or self.may_be_sole_member
-        return holder_sets(self.facts, self.origin, self.call_ns, self.existed_ns, degraded=alone)
+        reachable = holder_sets(self.facts, self.origin, self.call_ns, self.existed_ns, degraded=alone)
+        if self.contract.copies.replica_storage is Medium.MEMORY:
+            return reachable
+        flushed = tuple(pair for pair in reachable if self._unflushed.isdisjoint(pair[1]))
+        # If stalls rule out every set, `revisions.copies_were_missing` forbids the loss and gives that reason.
+        return flushed or reachable
 
     def destroyed(self, primary: str | None, until_ns: int | None = None) -> Nodes:
         """Return the nodes whose guaranteed copy a fault may have destroyed by `until_ns` (default: the horizon).

@@ -123,6 +123,7 @@ REVISIONS: Rules[Review] = {
     revisions.switchover_may_lose: Permit.SWITCHOVER_SUFFIX,
     revisions.switchover_must_not_lose: ViolationKind.AT_SWITCHOVER,
     revisions.copies_were_missing: ViolationKind.TOO_FEW_COPIES,
+    revisions.unreported_copy_required: ViolationKind.COPY_REMAINED,
     revisions.successor_had_flushed_write: ViolationKind.WINNER_HELD,
     revisions.successor_had_shown_write: ViolationKind.WINNER_HELD,
     revisions.successor_may_have_truncated: LossStatus.UNPROVED,
@@ -190,11 +191,11 @@ class LossClassifier:
         """Yield the classification of each row before its revision."""
         facts = self._facts
         ledger = self._facts.ledger
-        traced = count_copies(facts).traced
+        counted = count_copies(facts)
         by_epoch: dict[int, list[int]] = defaultdict(list)
         untraced: list[int] = []
         for row in rows:
-            if facts.reports and traced[row]:
+            if facts.reports and counted.traced[row]:
                 by_epoch[int(ledger.epoch[row])].append(row)
             else:
                 untraced.append(row)
@@ -206,7 +207,8 @@ class LossClassifier:
                     yield self._review_reported(ReportedLoss(facts, write, copies))
         review = self._review_black_box if facts.contract.has_primary else self._review_leaderless
         for write in map(ledger.write, untraced):
-            yield review(WriteTrace.of(write, facts.contract))
+            trace = WriteTrace.of(write, facts.contract)
+            yield review(replace(trace, unflushed=counted.holders(write.row).unflushed))
 
     def _review_leaderless(self, trace: WriteTrace) -> Review:
         facts = self._facts

@@ -6,6 +6,7 @@ node events, in which each node reports what it has stored:
 - A copy counts if its node reported it before the acknowledgement, even if a fault then destroyed the copy.
 - An unreported copy did not exist, provided that none of the node's events are missing. A process emits events in
   order, so none are missing if Acked received an event that the process emitted after the acknowledgement.
+- A node had no copy if it restarted without the write, although no fault or election could have removed it.
 - A node had no copy if it was down, paused or isolated from the write's invocation until its acknowledgement.
 - A node had no copy on disk if its flushes were stalled for that whole time, whatever it reports. The same
   is true if the only flushes that could finish covered data from before the write's invocation.

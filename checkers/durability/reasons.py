@@ -77,6 +77,7 @@ TEMPLATES = {
     "switchover-may-lose": "the primary handed over to {nodes}, which lacked the write",
     "switchover-must-not-lose": "the primary handed over to {nodes}, which lacked the write; no node had failed",
     "copies-were-missing": "the write was acknowledged before it could be {required}",
+    "unreported-copy-required": "the write had to be {required}, and no fault destroyed a copy on {nodes}",
     "successor-had-flushed-write": "at {time} {node} had flushed its log up to {number}, including the write",
     "successor-had-shown-write": "at {time} a read from {node} had shown the write, and {node} did not crash",
     "successor-may-have-truncated": "{node} had the write at {time}, but an unseen primary may have truncated it",

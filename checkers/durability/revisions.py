@@ -30,7 +30,7 @@ from checkers.evidence.fault_effects import FOREVER, active_injections
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.primaries import Terms
 from checkers.evidence.restarts import exits_ns
-from harness.api.checker import Effect, Guarantee, Injection, Permit
+from harness.api.checker import Cause, Effect, Elected, Guarantee, Injection, Medium, Permit
 from harness.api.injection import DAMAGE
 
 _AFTER_A_FAILOVER = (Permit.FAILOVER_SUFFIX, Permit.OPERATOR_PROMOTED_NON_HOLDER)
@@ -67,6 +67,16 @@ class Review(Struct, frozen=True, kw_only=True):
         causes = tuple(dict.fromkeys((switchover.id, *classification.injections)))
         classification = replace(classification, injections=causes)
         return replace(review, classification=classification, switchover=switchover, lost_ns=lost_ns)
+
+    @property
+    def had_too_few_copies(self) -> bool:
+        """Whether the write was certainly acknowledged with fewer copies than its contract required."""
+        return bool(count_copies(self.facts).too_few[self.trace.write.row])
+
+    @property
+    def may_be_unread(self) -> bool:
+        """Whether the write may not be lost at all, because the final reads left out a node."""
+        return self.classification.rule == "holder-may-be-unread"
 
     def status_of(self, evidence: BlackBoxLoss) -> LossStatus | None:
         """Return the status that the black-box rules would give to the loss if this were the evidence."""
@@ -181,13 +191,46 @@ def switchover_must_not_lose(review: Review) -> Match | None:
 
 
 def copies_were_missing(review: Review) -> Match | None:
-    """No black-box rule forbids the loss, but the checker `copies` proves that the write had too few copies.
+    """No rule so far forbids the loss, but the checker `copies` proves that the write had too few copies.
 
     Example: In `async`, n1 acknowledges a write while its flushes are stalled, and then loses its disk.
     """
-    if _unrefuted_loss(review) and count_copies(review.facts).too_few[review.trace.write.row]:
-        return Match()
-    return None
+    if review.classification.status is LossStatus.FORBIDDEN or review.may_be_unread:
+        return None
+    return Match() if review.had_too_few_copies else None
+
+
+def unreported_copy_required(review: Review) -> Match | None:
+    """The reported copies were destroyed, but the guarantee required another one, which no fault destroyed.
+
+    Example: In `semi_sync`, only n1 reports the write, and loses its disk. n2 is killed before it reports
+    anything, and n3 is elected. Either n2 had no copy, or the election ignored it.
+    """
+    facts = review.facts
+    write = review.trace.write
+    classification = review.classification
+    copies = count_copies(facts)
+    if review.black_box or classification.permit not in ABOUT_COPIES or not copies.unproved[write.row]:
+        return None
+    election = classification.election
+    if election is None or election.cause is Cause.OPERATOR or _follows_earlier_election(review, election):
+        return None
+    if facts.nodes_with_faked_flushes(since_ns=write.call_ns):
+        return None
+    holders = copies.holders(write.row)
+    in_memory = facts.contract.copies.replica_storage is Medium.MEMORY
+    elected_ns = election.at_ns + facts.clock_error_ns
+    explained = {
+        destruction.node
+        for destruction in facts.destructions
+        if destruction.until_ns >= write.call_ns and destruction.from_ns <= elected_ns
+        if destruction.disk or in_memory
+    }
+    if election.gave_up_on:
+        explained.add(election.gave_up_on)
+    if holders.only_among(explained).perhaps_enough(facts.contract):
+        return None
+    return Match(nodes=holders.unknown - explained)
 
 
 def successor_had_flushed_write(review: Review) -> Match | None:
@@ -246,11 +289,12 @@ def undeclared_fault(review: Review) -> Match | None:
 
 
 def scenario_guarantee(review: Review) -> Match | None:
-    """The scenario forbids this loss whatever the mode permits.
+    """The scenario forbids this loss, although the mode may permit it.
 
     Example: `acked verify --expect-no-loss` finds a write that `async` lost at a failover.
     """
-    if review.classification.rule == "holder-may-be-unread":  # the write may not be lost at all
+    mode_forbids = review.trace.acknowledged and review.classification.status is LossStatus.FORBIDDEN
+    if mode_forbids or review.may_be_unread:
         return None
     guarantee = review.facts.guarantee
     applies = guarantee is Guarantee.READS_LAST or (guarantee and review.trace.acknowledged)
@@ -263,14 +307,22 @@ def _unrefuted_loss(review: Review) -> BlackBoxLoss | None:
     return review.black_box if review.trace.acknowledged and not is_forbidden else None
 
 
+def _follows_earlier_election(review: Review, election: Elected) -> bool:
+    """Return whether an earlier election had dropped the write, so that a silent node may have truncated it."""
+    write = review.trace.write
+    assert write.epoch is not None and write.offset is not None, "an election dropped the write's entry"
+    return any(
+        other.at_ns < election.at_ns for other in review.facts.lineage.drops(write.epoch, write.offset)
+    )
+
+
 def _succession(review: Review) -> Succession | None:
     loss = _unrefuted_loss(review)
     return Succession.of(loss) if loss else None
 
 
 def _storage_fault(review: Review, effects: tuple[Effect, ...]) -> Match | None:
-    classification = review.classification
-    if classification.status is LossStatus.PERMITTED or classification.cause is ViolationKind.TOO_FEW_COPIES:
+    if review.classification.status is LossStatus.PERMITTED or review.had_too_few_copies:
         return None
     if not review.facts.contract.has_primary:
         return None

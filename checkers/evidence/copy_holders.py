@@ -21,7 +21,8 @@ Invariants
 - A copy is on disk if its node reported that before the acknowledgement, unless its flushes were stalled for the
   whole write. A disk that fakes its flushes counts as storing every write, because the node cannot tell.
 - An unreported copy is absent only with evidence. Either the same process emitted an event after the
-  acknowledgement, so that none is missing, or the write could not reach the node. Otherwise the copy is unknown.
+  acknowledgement, so that none is missing, or the write could not reach the node, or the node restarted without
+  it (see `recovered_logs`). Otherwise the copy is unknown.
 - `Reachability` may include too many nodes, but never too few. A node is excluded only by faults that evidently
   lasted from the write's invocation until its acknowledgement.
 - A write had *too few* copies only if the guarantee fails even when all unknown copies are counted. If the result
@@ -50,18 +51,19 @@ contrast:
 
 - If n2 reports its flush at 1.004 s, the write has enough copies.
 - If n2 emits no event after 1.003 s, the report of a flush may be missing. Its copy is unknown, and the write is
-  unproved.
+  unproved. If n2 then loses power and restarts without the write, the copy is absent again.
 - Without node events, the copies of n1 and n2 are unknown, and the only holder set is {n1, n2}.
 
 """
 
 from bisect import bisect_right
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping, Sequence, Set
 from functools import cache, partial
 from itertools import combinations, product
 
 import numpy as np
 from msgspec import Struct
+from msgspec.structs import replace
 
 from checkers.evidence.arrays import Ints, Mask
 from checkers.evidence.facts import RunFacts
@@ -69,6 +71,7 @@ from checkers.evidence.fault_effects import proven_interval, sole_member_interva
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.node_events import NEVER
 from checkers.evidence.primaries import Terms
+from checkers.evidence.recovered_logs import missing_after_restart
 from harness.api.checker import CLIENTS, Contract, Effect, Link, Medium, Mode, Role
 
 Nodes = frozenset[str]
@@ -235,6 +238,10 @@ class Holders(Struct, frozen=True, kw_only=True):
         """Return whether the guarantee is satisfied if every `unknown` node had the write."""
         primaries = contract.nodes if self.primary is None else (self.primary,)
         return any(self._satisfies(contract, primary, self.unknown) for primary in primaries)
+
+    def only_among(self, nodes: Set[str]) -> "Holders":
+        """Return the holders on the assumption that no `unknown` node outside `nodes` had the write."""
+        return replace(self, unknown=self.unknown.intersection(nodes))
 
     def _satisfies(self, contract: Contract, primary: str, assumed: frozenset[str]) -> bool:
         disk = self.disk | (assumed - self.unflushed)
@@ -406,6 +413,8 @@ def _copy_states(facts: RunFacts, rows: Ints, node: str, traced: Mask, reached: 
         if lying_disk.node == node:
             on_disk |= (call_ns <= lying_disk.until_ns) & (return_ns >= lying_disk.from_ns)
     unknown = (facts.event_index.silent_since(node, return_ns) | ~traced) & ~on_disk & reached
+    unreported = unknown & traced
+    unknown[unreported] = ~missing_after_restart(facts, rows[unreported], node)
     state: Ints = _DISK * on_disk + _MEMORY * (in_memory | on_disk) + _UNKNOWN * unknown
     state += _UNFLUSHED * (unflushed & ~on_disk)
     return state

@@ -30,8 +30,10 @@ class NodeEventIndex:
         self._positions: dict[tuple[str, Medium, int], array[int]] = defaultdict(lambda: array("q"))
         self.truncations: dict[str, list[tuple[int, Truncated]]] = defaultdict(list)
         """The truncations of each node, each with its position."""
+        self.starts: dict[str, list[Started]] = defaultdict(list)
+        """The starts of each node's process."""
         self._times: dict[str, list[int]] = defaultdict(list)
-        self._starts: dict[str, list[int]] = defaultdict(list)
+        self._start_indexes: dict[str, list[int]] = defaultdict(list)
         self._degraded: dict[tuple[str, int], list[Degraded]] = defaultdict(list)
         for position, event in enumerate(events):
             times = self._times[event.node]
@@ -40,7 +42,8 @@ class NodeEventIndex:
                 self._stored[event.node, event.medium, event.epoch].append(event)
                 self._positions[event.node, event.medium, event.epoch].append(position)
             elif isinstance(event, Started):
-                self._starts[event.node].append(len(times) - 1)
+                self.starts[event.node].append(event)
+                self._start_indexes[event.node].append(len(times) - 1)
             elif isinstance(event, Truncated):
                 self.truncations[event.node].append((position, event))
             elif isinstance(event, Degraded):
@@ -104,6 +107,6 @@ class NodeEventIndex:
         at_ns = np.array(self._times.get(node, ()), dtype=np.int64)
         # Events may be missing before each start of a process, and after the last event.
         gap_before = np.zeros(len(at_ns) + 1, dtype=np.bool_)
-        gap_before[[*self._starts.get(node, ()), -1]] = True
+        gap_before[[*self._start_indexes.get(node, ()), -1]] = True
         silent: Mask = gap_before[np.searchsorted(at_ns, times_ns, side="right")]
         return silent

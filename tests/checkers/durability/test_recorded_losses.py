@@ -1,7 +1,8 @@
 """The losses in recorded runs keep their status, permit and rule.
 
 `recorded_losses.tar.xz` contains run directories without their logs and reports. The runs named `sim-SEED` are
-simulated (`tests.support.campaigns.black_box.scenario`), and the others reproduce known issues of real databases.
+simulated (`tests.support.campaigns.black_box.scenario`). In `reference-early-confirmation`, real processes with
+the bug `ack-before-replica-flush` ran `flush-pending`. The others reproduce known issues of real databases.
 The saved scenarios omit their waits, which no classification depends on.
 `recorded_losses.json` has the number of lost writes by run, view and classification.
 """

@@ -503,6 +503,11 @@ def copies_were_missing():
     return take_over(change_last_fault(script, injected=(stalled,)), "n2")
 
 
+@example
+def unreported_copy_required():
+    return elect(reported(Mode.SEMI_SYNC, "disk-loss n1", "kill n2"), "n3")
+
+
 def replaced_by_n2(script, epoch, **fields):
     """Return the run, in which n1 loses its disk, and n2 takes over in this epoch without the value 1."""
     script.injection("disk-loss", "n1", at=300)

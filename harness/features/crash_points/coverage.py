@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Sequence
 
 from harness.api.capabilities import SETUP, STARTING, CrashPoint, Point
+from harness.api.run_state import RunState
 from harness.record.recording import RecordPart
 from harness.record.result import PreconditionResult
 
@@ -15,7 +16,12 @@ class CrashPointRecord(RecordPart):
     def preconditions(self) -> Sequence[PreconditionResult]:
         """Return the coverage of the search, unless the run saved no state."""
         state = self.recording.state
-        return [of_crash_points(state.crash_points)] if state else []
+        return [of_crash_points(state.crash_points, ended_early=has_ended_early(state))] if state else []
+
+
+def has_ended_early(state: RunState) -> bool:
+    """Return whether an interrupt or an error ended a run, so that its list of crash points may be incomplete."""
+    return state.interrupted or state.error is not None
 
 
 def count_moments(points: Iterable[CrashPoint]) -> tuple[int, int]:
@@ -24,7 +30,7 @@ def count_moments(points: Iterable[CrashPoint]) -> tuple[int, int]:
     return sum(tested), len(tested)
 
 
-def of_crash_points(points: Sequence[CrashPoint]) -> PreconditionResult:
+def of_crash_points(points: Sequence[CrashPoint], *, ended_early: bool = False) -> PreconditionResult:
     """Return whether a search has cut the power at a crash point of a server that had finished starting.
 
     A crash point is a file operation of a server (see `search`). Its role is `SETUP` or
@@ -40,7 +46,9 @@ def of_crash_points(points: Sequence[CrashPoint]) -> PreconditionResult:
     tested, others = count_moments(point for point in after_setup if not point.recurs)
     if others:
         text += f", and at {tested} of {others} that did not recur"
-    if not points:
+    if not points and ended_early:
+        text = "the run ended before it had found a crash point"
+    elif not points:
         text = "the servers made no traceable file operation on their disks"
     elif not met:
         text += ", and never after a server had started"
@@ -51,4 +59,4 @@ def of_crash_points(points: Sequence[CrashPoint]) -> PreconditionResult:
         text += (
             "; no running server created, renamed or deleted a file, so snapshots were probably not tested"
         )
-    return PreconditionResult(that="crash-points", met=met, text=text, applies=bool(points))
+    return PreconditionResult(that="crash-points", met=met, text=text, applies=bool(points) or ended_early)

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from harness.api.capabilities import CrashPoint
 from harness.batch.record.records import JournalEntry, by_test_case
-from harness.features.crash_points.coverage import count_moments, of_crash_points
+from harness.features.crash_points.coverage import count_moments, has_ended_early, of_crash_points
 from harness.record.batch_result import Section, TestCaseResult, Tested
 from harness.record.summary import RunSummary
 from harness.scenario import assembly
@@ -154,7 +154,8 @@ class Coverage:
         return Section("Crash points", tuple(lines), detail=len(lines) > 1), untested
 
     def _coverage_text(self, name: str) -> str:
-        return of_crash_points(self._combined_points[name]).text
+        ended_early = all(has_ended_early(run.state) for run in self._runs[name])
+        return of_crash_points(self._combined_points[name], ended_early=ended_early).text
 
     def _untested(self, name: str) -> Mapping[str, Sequence[tuple[str, ...]]]:
         """Return the recurring moments of a test case that were not tested, grouped by the reason."""

@@ -3,6 +3,7 @@
 import math
 from collections.abc import Sequence
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
@@ -11,7 +12,7 @@ from harness.api import Mode
 from harness.api.capabilities import CrashPoint, Point
 from harness.api.run_state import RunState
 from harness.batch.record.records import JournalEntry
-from harness.features.crash_points.coverage import of_crash_points
+from harness.features.crash_points.coverage import CrashPointRecord, of_crash_points
 from harness.scenario import overrides
 from harness.scenario.builtin import matrix
 from harness.verdict import Verdict
@@ -102,3 +103,20 @@ def test_a_power_cut_in_an_inconclusive_run_is_not_a_test(tmp_path: Path) -> Non
 
 def test_the_test_case_does_not_pass_if_a_share_did_not_run(tmp_path: Path) -> None:
     assert conclude(tmp_path, share(1, [flush("log", 9, Point.FLUSH)])).verdict is Verdict.INCONCLUSIVE
+
+
+@pytest.mark.parametrize("state", [RunState(interrupted=True), RunState(error="n1 did not start")])
+def test_a_run_that_ended_early_says_nothing_about_the_operations_of_the_servers(
+    tmp_path: Path, state: RunState
+) -> None:
+    (fact,) = CrashPointRecord(Mock(state=state)).preconditions()
+    assert (fact.text, fact.met, fact.applies) == (
+        "the run ended before it had found a crash point",
+        False,
+        True,
+    )
+    run = entry(f"{TEST_CASE}-1", Verdict.INCONCLUSIVE, state=state, preconditions=(fact,))
+    result = conclude(tmp_path, replace(run, test_case=TEST_CASE))
+    (section,) = (section for section in result.sections if section.title == "Crash points")
+    assert section.lines == (f"{TEST_CASE}: {fact.text}.",)
+    assert "no traceable file operation" in CrashPointRecord(Mock(state=RunState())).preconditions()[0].text

@@ -31,6 +31,7 @@ from harness.api.copies import Copy
 from harness.api.suspects import find_suspects
 from harness.features.disk_log.planning import Planner, acknowledged_ns, holders_at
 from harness.features.disk_log.record import CHECK, DiskLog, Replay, replay_directory
+from harness.features.disk_log.roles import find_other_primary
 from harness.record.disk_log import DiskLogTally
 from harness.scenario import assembly
 from harness.scenario.scenario import CheckerSpec
@@ -51,14 +52,21 @@ def check(run: RecordedRun, log: DiskLog | None, replayed: Sequence[RecordedRun]
     for number, (replay, record) in enumerate(zip(log.replays, replayed, strict=True), 1):
         replay_check = _ReplayCheck(run, log, planner, number, record)
         findings += replay_check.findings()
+        if replay_check.other_primary:
+            continue
         lost_count += len(replay_check.missing)
         forbidden.update(write.id for write in replay_check.forbidden)
         if replay_check.recovered:
             recovered_count += 1
-            tested.update(shortage.write for shortage in planner.shortages if shortage.is_tested_by(replay))
+            tested |= planner.tested_by([replay])
     if not findings and not (log.complete and log.replays):
         why = "no instant could be replayed" if log.complete else "the run ended before its last replay"
         findings.append(inconclusive_finding(why, uncertainty=Uncertainty.UNTESTED))
+    if not findings and (skipped := set(log.replayable) - tested):
+        title = f"Acked could not finish the replays that would test {plural(len(skipped), 'suspect write')}"
+        findings.append(
+            inconclusive_finding(title, label="unreplayed-writes", uncertainty=Uncertainty.TIMEOUT)
+        )
     suspects = {shortage.write for shortage in planner.shortages}
     measured = {write.id for write in planner.searched if planner.is_measured}
     tally = DiskLogTally(
@@ -110,10 +118,22 @@ class _ReplayCheck:
                 self._problems.append(finding)
         is_permitted = partial(planner.permits_loss, self._replay, record)
         self.forbidden = [write for write in self.missing.values() if not is_permitted(write)]
+        self.other_primary = find_other_primary(
+            run, record, self._replay.at_ns, has_lost_writes=bool(self.missing)
+        )
 
     def findings(self) -> Iterator[Finding]:
         """Yield the violations of the replay, or the reason why it confirms nothing."""
         state = self._record.state
+        if self.other_primary:
+            title = (
+                f"{self._name} started {self.other_primary} as the primary, which it was not at that instant"
+            )
+            advice = "Keep the primary's name in an attribute of the adapter, or use a `ReplicaGroup`."
+            yield inconclusive_finding(
+                title, self._where, advice, label="other-roles", uncertainty=Uncertainty.UNTESTED
+            )
+            return
         if self._shows_later_writes():
             title = (
                 f"{self._name} returned later writes, so the system keeps data outside of its nodes' disks"
@@ -128,6 +148,8 @@ class _ReplayCheck:
                 yield _as_wrong_data(self._in_replay(finding))
             elif finding.verdict is not Verdict.PASSED:
                 yield self._in_replay(finding)
+        for observer, error in state.failed_observers.items():
+            yield self._in_replay(inconclusive_finding(error, label=observer))
         if earlier := [write for write in self.forbidden if write.call_ns <= self._replay.at_ns]:
             yield self._loss(earlier)
         elif self.forbidden:

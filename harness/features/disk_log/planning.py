@@ -136,11 +136,24 @@ class Planner:
         earlier = (write for write in reversed(self.writes.values()) if acknowledged_ns(write) <= at_ns)
         return next(map(self._acknowledger, earlier), None)
 
-    def replays(self, draws: Draws, can_restore: Callable[[int], bool]) -> Iterator[Replay]:
-        """Yield the most suspect instants, and then one random instant, or two if the copies were not measured.
+    def replayable(self, can_restore: Callable[[int], bool]) -> list[Shortage]:
+        """Return the shortages that a replay of their first instant would test.
 
         `can_restore` tells whether the adapter can return to an instant. Each replay may change its answers.
         """
+        return [
+            shortage
+            for shortage in self.shortages
+            if can_restore(shortage.from_ns)
+            and (not shortage.holders or self._can_withhold(shortage.holders, shortage.from_ns))
+        ]
+
+    def tested_by(self, replays: Collection[Replay]) -> set[int]:
+        """Return the suspect writes that these replays test."""
+        return {shortage.write for shortage in self.shortages if any(map(shortage.is_tested_by, replays))}
+
+    def worst_replays(self, can_restore: Callable[[int], bool]) -> Iterator[Replay]:
+        """Yield the replays of the most suspect instants."""
         groups = defaultdict[tuple[bool, tuple[str, ...]], list[Shortage]](list)
         for shortage in self.shortages:
             if can_restore(shortage.from_ns):
@@ -149,6 +162,23 @@ class Planner:
         for _, replay in worst[: MOST_REPLAYS - 1]:
             if can_restore(replay.at_ns):
                 yield replay
+
+    def further_replay(self, done: Collection[Replay], can_restore: Callable[[int], bool]) -> Replay | None:
+        """Return the replay that tests the most suspect writes that those in `done` have not tested, if any."""
+        tested = self.tested_by(done)
+        by_holders = defaultdict[tuple[str, ...], list[Shortage]](list)
+        for shortage in self.replayable(can_restore):
+            if shortage.write not in tested:
+                by_holders[shortage.holders].append(shortage)
+        counts = {
+            Replay(at_ns=at_ns, withheld=holders): count
+            for holders, shortages in by_holders.items()
+            for at_ns, count in _count_overlaps(shortages).items()
+        }
+        return max(counts, key=counts.__getitem__, default=None)
+
+    def random_replays(self, draws: Draws, can_restore: Callable[[int], bool]) -> Iterator[Replay]:
+        """Yield the replay of one random instant, or of two if the copies were not measured."""
         for _ in range(1 if self.is_measured else 2):
             if writes := [write for write in self._in_period if can_restore(acknowledged_ns(write))]:
                 yield self._random_replay(draws.choice(writes), draws)
@@ -238,15 +268,14 @@ class Planner:
         Those that never end are counted only if there are no others, because compression also causes them.
         """
         ending = [shortage for shortage in shortages if shortage.until_ns < self.until_ns]
-        starts_ns = sorted(shortage.from_ns for shortage in ending or shortages)
-        ends_ns = sorted(shortage.until_ns for shortage in ending or shortages)
+        overlaps = _count_overlaps(ending or shortages)
         holders = shortages[0].holders
 
         def priority(at_ns: int) -> tuple[bool, int]:
             is_decisive = not holders or self._can_withhold(holders, at_ns)
-            return is_decisive, bisect_right(starts_ns, at_ns) - bisect_right(ends_ns, at_ns)
+            return is_decisive, overlaps[at_ns]
 
-        at_ns = max(dict.fromkeys(starts_ns), key=priority)
+        at_ns = max(overlaps, key=priority)
         withheld = holders if self._can_withhold(holders, at_ns) else ()
         return priority(at_ns), Replay(at_ns=at_ns, withheld=withheld)
 
@@ -257,3 +286,10 @@ class Planner:
         withheld = (self._acknowledger(write) or draws.choice(contract.nodes),)
         is_spare = self._can_withhold(withheld, at_ns) and can_acknowledge(contract, withheld)
         return Replay(at_ns=at_ns, withheld=withheld if is_spare else ())
+
+
+def _count_overlaps(shortages: Sequence[Shortage]) -> dict[int, int]:
+    """Return how many shortages include each instant at which one of them begins, in time order."""
+    starts_ns = sorted(shortage.from_ns for shortage in shortages)
+    ends_ns = sorted(shortage.until_ns for shortage in shortages)
+    return {at_ns: bisect_right(starts_ns, at_ns) - bisect_right(ends_ns, at_ns) for at_ns in starts_ns}

@@ -34,6 +34,8 @@ class DiskLog(Struct, frozen=True, kw_only=True):
     """The logs of all nodes are complete up to this time."""
     copies: Mapping[int, tuple[Copy, ...]]
     """The durable copies of each write that was searched for, by the id of its operation."""
+    replayable: tuple[int, ...] = ()
+    """The suspect writes that a replay could test. The run does not pass unless replays have tested them all."""
     replays: tuple[Replay, ...] = ()
     complete: bool = False
     """False if the run ended before all replays."""

@@ -14,7 +14,8 @@ up to the instant. It cuts the power of all nodes, rebuilds their disks, and the
 
 The adapter must start each node in the role that the node had at the instant. Otherwise it could make a stale node
 the primary, and cause a loss itself. A `ReplicaGroup` can return to earlier roles. Any other adapter cannot, so an
-instant is replayed only if the roles that the adapter knew then are still the current ones.
+instant is replayed only if the roles that the adapter knew then are still the current ones. An adapter
+may keep its roles where Acked cannot see them, so `roles` also compares those of each replay with the record.
 """
 
 import asyncio
@@ -22,7 +23,7 @@ import contextlib
 import itertools
 from bisect import bisect_right
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from operator import attrgetter, itemgetter
 from typing import cast
@@ -59,7 +60,7 @@ from harness.run.start.readiness import PAUSE_S, write_until_acknowledged
 from harness.run.steps.nemesis import ActiveFault
 from harness.run.workload.session import harness_session
 from harness.scenario import assembly
-from harness.tasks import together
+from harness.tasks import Deadline, together
 from harness.text import listed
 
 _TEST_WRITES = 20
@@ -142,28 +143,51 @@ class DiskLogRun(RunPart):
         roles = self._roles_at(at_ns)
         return roles is not None and (isinstance(roles, GroupRoles) or roles == _adapter_roles(self.run))
 
+    def _choose_replays(
+        self, planner: planning.Planner, done: Sequence[Replay]
+    ) -> Iterator[tuple[Replay, float]]:
+        """Yield each replay, and how long its nodes may take to recover without the withheld ones.
+
+        The caller adds each replay to `done` as it has taken place. Suspect writes that the first replays have
+        not tested get at least one more replay, and as many as fit into the time that the run's limit reserves.
+        """
+        recovery_s = self.run.scenario.recovery_s
+        deadline = Deadline((planning.MOST_REPLAYS - 1) * recovery_s)
+        for replay in planner.worst_replays(self._can_restore):
+            yield replay, recovery_s
+        while further := planner.further_replay(done, self._can_restore):
+            yield further, 2 * recovery_s
+            if deadline.passed:
+                break
+        draws = Draws(derive(self.run.scenario.seed, "replays"))
+        for replay in planner.random_replays(draws, self._can_restore):
+            yield replay, recovery_s
+
     async def _search_and_replay(self) -> None:
         """Search the disk logs, and replay the chosen instants until one does not pass. Save each result."""
         run = self.run
         original = build_recorded_run(run.recording, run.state, Limits())
         log = await _search_disk_logs(run, original, self._elements)
-        files.write_json(run.directory / DISK_LOG_FILE, log)
         planner = planning.Planner(original, log)
-        draws = Draws(derive(run.scenario.seed, "replays"))
-        for number, replay in enumerate(planner.replays(draws, self._can_restore), 1):
+        replayable = {shortage.write for shortage in planner.replayable(self._can_restore)}
+        log = replace(log, replayable=tuple(sorted(replayable)))
+        files.write_json(run.directory / DISK_LOG_FILE, log)
+        done: list[Replay] = []
+        for number, (replay, wait_s) in enumerate(self._choose_replays(planner, done), 1):
             replayer = _Replayer(run, original, planner, replay, number)
             context = replayer.context
             with lifecycle.continue_after_errors(context):
-                await lifecycle.record(context, partial(replayer.execute, self._roles_at(replay.at_ns)))
+                execute = partial(replayer.execute, self._roles_at(replay.at_ns), wait_s)
+                await lifecycle.record(context, execute)
             files.write_json(context.directory / run_state.STATE_FILE, context.state)
             run.state.error = run.state.error or context.state.error
             if context.state.error or run.aborted.is_set() or run.interrupts.stop.is_set():
                 run.state.interrupted = run.interrupts.stop.is_set()
                 return
-            log = replace(log, replays=(*log.replays, replayer.replay))
-            result = await asyncio.to_thread(
-                check_replays, original, run.recording, replace(log, complete=True)
-            )
+            done.append(replayer.replay)
+            log = replace(log, replays=tuple(done))
+            so_far = replace(log, replayable=(), complete=True)
+            result = await asyncio.to_thread(check_replays, original, run.recording, so_far)
             files.write_json(run.directory / DISK_LOG_FILE, log)
             if result.verdict is not Verdict.PASSED:  # keep the disks of this instant as evidence
                 at_ns = run.clock.origin.monotonic_ns + replay.at_ns
@@ -225,7 +249,7 @@ class _Replayer:
         receive_repairs(run.system, self.context.record_repair)
         inspections.watch_clones(self.context)
 
-    async def execute(self, roles: object) -> None:
+    async def execute(self, roles: object, wait_s: float) -> None:
         """Execute the phases of the replay. `roles` are those that the adapter knew at its instant."""
         context = self.context
         self._copy_history()
@@ -233,7 +257,7 @@ class _Replayer:
         context.nemesis = phases.new_nemesis(context)
         context.state.started_ns = context.clock.now_ns()
         try:
-            await unless(context.interrupts.stop.wait(), self._restart_on_earlier_disks(roles))
+            await unless(context.interrupts.stop.wait(), self._restart_on_earlier_disks(roles, wait_s))
         finally:
             context.state.stopped_ns = context.clock.now_ns()
             await phases.heal(context)
@@ -274,7 +298,7 @@ class _Replayer:
             if fault.from_ns <= self.replay.at_ns and fault.has_effect(Effect.DISK_FAILED, *DAMAGE):
                 self.context.injections.record(replace(fault, id=self.context.next_injection_id(), healed=()))
 
-    async def _restart_on_earlier_disks(self, roles: object) -> None:
+    async def _restart_on_earlier_disks(self, roles: object, wait_s: float) -> None:
         """Cut all power, restore the disks and the roles of the instant, and start the nodes not withheld."""
         context = self.context
         withheld = self.replay.withheld
@@ -292,14 +316,14 @@ class _Replayer:
             await together(self._inject("disk-loss", name) for name in withheld)
             return
         try:
-            async with asyncio.timeout(context.scenario.recovery_s):
-                await self._recover_without_withheld()
+            async with asyncio.timeout(wait_s):
+                await self._recover_without_withheld(wait_s)
         except (NodeError, TimeoutError):
             self._run.warn(f"in a replay, the other nodes did not recover until {listed(withheld)} returned")
             if not self.has_promoted:
                 self.replay = replace(self.replay, withheld=())
 
-    async def _recover_without_withheld(self) -> None:
+    async def _recover_without_withheld(self, wait_s: float) -> None:
         """Wait until the other nodes have a primary and, if they are enough for that, acknowledge a write."""
         context = self.context
         contract = context.system.contract()
@@ -319,9 +343,7 @@ class _Replayer:
             await asyncio.sleep(PAUSE_S)
         if planning.can_acknowledge(contract, self.replay.withheld):
             async with harness_session(context) as session:
-                await write_until_acknowledged(
-                    context, session, context.first_writes, context.scenario.recovery_s, nodes=nodes
-                )
+                await write_until_acknowledged(context, session, context.first_writes, wait_s, nodes=nodes)
 
     async def _inject(self, fault: str, node: str) -> ActiveFault:
         assert self.context.nemesis, "the replay has begun"

@@ -6,7 +6,17 @@ import pytest
 from msgspec.structs import replace
 
 from harness.analysis.grouping import group_findings
-from harness.api.checker import CheckResult, Failover, Guarantee, History, Mode, RecordedRun, Verdict
+from harness.api.checker import (
+    CheckResult,
+    Failover,
+    Guarantee,
+    History,
+    Mode,
+    RecordedRun,
+    Role,
+    StatusSample,
+    Verdict,
+)
 from harness.api.copies import Copy, CopyLoss
 from harness.api.interfaces import Inspection
 from harness.features.disk_log import checking
@@ -40,21 +50,30 @@ def log_of(*copies: Copy) -> DiskLog:
     return DiskLog(until_ns=ms(STOPPED), copies={0: copies, 1: ()}, complete=True)
 
 
-def plan(run: RecordedRun, log: DiskLog) -> list[Replay]:
-    return list(Planner(run, log).replays(Draws(1), lambda at_ns: True))
+def plan(run: RecordedRun, log: DiskLog, *, can_restore: bool = True) -> list[Replay]:
+    planner = Planner(run, log)
+    return [
+        *planner.worst_replays(lambda _: can_restore),
+        *planner.random_replays(Draws(1), lambda _: can_restore),
+    ]
+
+
+def replay_of(run: RecordedRun, elements: list[int], primary: str | None = "n2", **state: Any) -> RecordedRun:
+    """Return a replay in which `primary` has returned these elements."""
+    script = Script(contract=run.contract, reports=False)
+    script.append(1, at=100, by=run.history.operations[0].node)
+    if primary:
+        script.final(primary, {"list-0": elements})
+    return script.run(
+        primary, first_primary="n1", recovered=bool(primary), guarantee=Guarantee.NO_LOSS, **state
+    )
 
 
 def check(
     run: RecordedRun, log: DiskLog, elements: list[int], primary: str | None = "n2", **state: Any
 ) -> CheckResult:
-    """Check the first replay, in which `primary` has returned these elements."""
-    script = Script(contract=run.contract, reports=False)
-    script.append(1, at=100, by=run.history.operations[0].node)
-    if primary:
-        script.final(primary, {"list-0": elements})
-    replayed = script.run(
-        primary, first_primary="n1", recovered=bool(primary), guarantee=Guarantee.NO_LOSS, **state
-    )
+    """Check the first replay."""
+    replayed = replay_of(run, elements, primary, **state)
     return checking.check(run, replace(log, replays=tuple(plan(run, log)[:1])), [replayed])
 
 
@@ -97,7 +116,8 @@ def test_nothing_is_replayed_after_a_fault_that_the_contract_does_not_cover() ->
 
 
 def test_nothing_is_replayed_unless_the_adapter_can_return_to_the_instant() -> None:
-    assert list(Planner(original(), LATE).replays(Draws(1), lambda at_ns: False)) == []
+    assert plan(original(), LATE, can_restore=False) == []
+    assert not Planner(original(), LATE).replayable(lambda _: False)
 
 
 def test_a_copy_that_acked_destroyed_makes_no_write_suspect() -> None:
@@ -220,3 +240,85 @@ def test_a_loss_names_the_last_event_before_the_first_suspect_write(
     later = Script().injection("kill", "n2", at=500, until=600)
     run = replace(run, injections=(*run.injections, replace(later, id=9)))
     assert check(run, LATE, []).findings[0].diagnosis.sentence.endswith(onset)
+
+
+def test_a_suspect_write_that_a_replay_could_have_tested_is_inconclusive() -> None:
+    run = original()
+    assert [shortage.write for shortage in Planner(run, LATE).replayable(lambda _: True)] == [0]
+    log = replace(LATE, replayable=(0,))
+    assert check(run, log, [1]).verdict is Verdict.PASSED
+    # The other nodes did not recover without n1, so the replay withheld no node.
+    log = replace(log, replays=(Replay(at_ns=ms(ACKNOWLEDGED)),))
+    (finding,) = checking.check(run, log, [replay_of(run, [1])]).findings
+    assert (finding.verdict, finding.label) == (Verdict.INCONCLUSIVE, "unreplayed-writes")
+    assert checking.check(run, log, [replay_of(run, [])]).verdict is Verdict.FAILED
+
+
+def test_a_write_whose_node_cannot_be_withheld_is_not_replayable() -> None:
+    assert not Planner(original(Mode.QUORUM, "disk-loss"), LATE).replayable(lambda _: True)
+
+
+def test_further_replays_test_every_suspect_write_and_begin_with_the_most() -> None:
+    script = Script(Mode.QUORUM, reports=False)
+    times = [100, 200, 300, 400, 500, 505]
+    for element, at in enumerate(times):
+        script.append(element, at=at)
+    script.final("n1", {"list-0": list(range(len(times)))})
+    run = script.run()
+    run.state.stopped_ns = run.stopped_ns
+    copies = {id_: (copy("n1", at + 0.5), copy("n2", at + 20)) for id_, at in enumerate(times)}
+    planner = Planner(run, DiskLog(until_ns=ms(STOPPED), copies=copies))
+    done: list[Replay] = []
+    while replay := planner.further_replay(done, lambda _: True):
+        done.append(replay)
+    assert done == [Replay(at_ns=ms(at), withheld=("n1",)) for at in (506, 101, 201, 301, 401)]
+
+
+@pytest.mark.parametrize("elements", [[], [1]])
+def test_a_replay_with_a_primary_that_nobody_promoted_is_inconclusive(elements: list[int]) -> None:
+    run = original(Mode.SEMI_SYNC, failover=Failover.MANUAL)
+    result = check(run, LATE, elements, primary="n3")
+    assert [finding.label for finding in result.findings] == ["other-roles"]
+    assert "started n3 as the primary" in result.findings[0].title
+    assert "lost 0 writes" in result.summary
+
+
+@pytest.mark.parametrize(
+    ("in_replay", "at", "verdict"),
+    [(True, 2000, Verdict.FAILED), (False, 50, Verdict.FAILED), (False, 500, Verdict.INCONCLUSIVE)],
+)
+def test_only_a_promotion_before_the_instant_or_in_the_replay_explains_another_primary(
+    in_replay: bool, at: int, verdict: Verdict
+) -> None:
+    run = original(Mode.SEMI_SYNC, failover=Failover.MANUAL)
+    replayed = replay_of(run, [], "n3")
+    injections = (Script().injection("promote", "n3", at=at, until=at + 1),)
+    if in_replay:
+        replayed = replace(replayed, injections=injections)
+    else:
+        run = replace(run, injections=injections)
+    log = replace(LATE, replays=tuple(plan(run, LATE)[:1]))
+    assert checking.check(run, log, [replayed]).verdict is verdict
+
+
+@pytest.mark.parametrize(
+    ("mode", "recorded_role", "first_role", "verdict"),
+    [
+        (Mode.SEMI_SYNC, Role.REPLICA, Role.PRIMARY, Verdict.INCONCLUSIVE),
+        (Mode.SEMI_SYNC, Role.REPLICA, Role.REPLICA, Verdict.FAILED),
+        (Mode.SEMI_SYNC, Role.PRIMARY, Role.PRIMARY, Verdict.FAILED),
+        (Mode.QUORUM, Role.REPLICA, Role.PRIMARY, Verdict.FAILED),
+    ],
+)
+def test_a_primary_that_the_system_has_chosen_must_have_the_writes(
+    mode: Mode, recorded_role: Role, first_role: Role, verdict: Verdict
+) -> None:
+    def sample(at: int, node: str, role: Role) -> StatusSample:
+        return StatusSample(at_ns=ms(at), node=node, role=role)
+
+    run = original(mode, failover=Failover.AUTOMATIC)
+    run = replace(run, statuses=(sample(10, "n2", recorded_role), sample(50, "n1", Role.PRIMARY)))
+    statuses = (sample(2000, "n2", first_role), sample(2100, "n2", Role.PRIMARY))
+    replayed = replace(replay_of(run, []), statuses=statuses)
+    log = replace(LATE, replays=tuple(plan(run, LATE)[:1]))
+    assert checking.check(run, log, [replayed]).verdict is verdict

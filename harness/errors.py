@@ -17,6 +17,10 @@ class NodeError(AckedError):
     """A node's machine or database server failed. The message names the node and the location of its log."""
 
 
+class UnsupportedCheck(NodeError):
+    """A node's files can never be checked in this kind of deployment. The message says why."""
+
+
 class DirectoryError(AckedError):
     """A run's directory cannot be written. Free some space or choose another directory."""
 

@@ -5,7 +5,8 @@ no client wrote, and writes that were duplicated, partly applied or reordered. E
 one kind of `_WrongValue`, and `_diagnosis` explains all values of a kind together. Counters are checked only by
 their sums, in `_impossible_counters`.
 
-`Integrity` reports corrupt files, even if every read was correct. The module `corruption` has its rules.
+`Integrity` reports corrupt files, even if every read was correct. The module `corruption` has its rules. A check
+of the files that did not finish makes it inconclusive.
 
 `facts.ledger` is a table with a row for each value written to a key, and the rows of one operation are adjacent. A
 row is `covered` if its key was read from the primary at the end of the run, and `present` if that read showed the
@@ -47,8 +48,10 @@ from harness.api.checker import (
     Operation,
     Outcome,
     RecordedRun,
+    Uncertainty,
     Verdict,
     decisive,
+    inconclusive_finding,
     not_applicable,
     result_of,
     violation,
@@ -351,14 +354,27 @@ class Integrity(Checker):
     name = "integrity"
 
     def fits(self, run: RecordedRun) -> bool:
-        return bool(run.state.inspections or run.state.unchecked_files or corruption.all_evidence(run))
+        state = run.state
+        has_check = state.inspections or state.unchecked_files or state.unfinished_inspections
+        return bool(has_check or corruption.all_evidence(run))
 
     def check(self, run: RecordedRun) -> CheckResult:
+        unfinished = [
+            inconclusive_finding(
+                f"the check of the files of {whose} did not finish: {why}",
+                label="unfinished-check",
+                uncertainty=Uncertainty.TIMEOUT,
+            )
+            for whose, why in sorted(run.state.unfinished_inspections.items())
+        ]
         if findings := corruption.evaluate(run):
             nodes = names({evidence.node for evidence in corruption.all_evidence(run)})
             are_permitted = all(finding.verdict is Verdict.PASSED for finding in findings)
             kind = "permitted corruption" if are_permitted else "corruption"
-            return result_of(self.name, f"{kind} on {nodes}", findings)
+            summary = "; ".join((f"{kind} on {nodes}", *(finding.title for finding in unfinished[:1])))
+            return result_of(self.name, summary, (*findings, *unfinished))
+        if unfinished:
+            return result_of(self.name, unfinished[0].title, unfinished)
         if not run.state.inspections:
             return not_applicable(self.name, "the system has not checked its files")
         tools = names(dict.fromkeys(inspection.by for inspection in run.state.inspections.values()))

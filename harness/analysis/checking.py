@@ -98,9 +98,11 @@ def run_checkers(
         results.append(
             inconclusive_result(CHOICE, "no checker applies to this run", uncertainty=Uncertainty.UNTESTED)
         )
-    # No choice of checkers may hide corruption. If it is permitted, it does not count as a check that applied.
+    # No choice of checkers may hide corruption or an unfinished check. Neither counts as a check that applied.
     integrity = CheckerSpec(name="integrity")
-    if integrity.name not in (*usual, *wanted) and _shows_corruption(run):
+    if integrity.name not in (*usual, *wanted) and (
+        _shows_corruption(run) or run.state.unfinished_inspections
+    ):
         results.append(run_catching_errors(integrity.name, partial(_check_run, integrity, run, chosen=True)))
     return tuple(results)
 

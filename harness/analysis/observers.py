@@ -6,20 +6,26 @@ one fails, the checkers may miss a violation, so the run cannot pass.
 
 from collections.abc import Mapping
 
-from harness.api.checker import CheckResult, Diagnosis, Finding, result_of
+from harness.api.checker import CheckResult, Diagnosis, Finding, Uncertainty, result_of
 from harness.verdict import Verdict
 
 NAME = "observers"
+
+LOG_LIMIT = "log-limit"
+"""The name under which a run records that a log, or a file of node events, has reached its size limit."""
 
 
 def report_failures(failures: Mapping[str, str]) -> CheckResult:
     """Return an inconclusive result. `failures` maps the name of each failed observer to its first error."""
     findings = []
     for observer, error in failures.items():
-        diagnosis = Diagnosis(
-            clause=observer,
-            title=error,
-            sentence="This part of Acked did not work, so the checks may have missed a violation.",
+        sentence = "This part of Acked did not work, so the checks may have missed a violation."
+        uncertainty = Uncertainty.UNEXPLAINED
+        if observer == LOG_LIMIT:
+            sentence = "The checks may have missed a violation. Raise the limit with `--set log_limit_mb=N`."
+            uncertainty = Uncertainty.UNTESTED
+        diagnosis = Diagnosis(clause=observer, title=error, sentence=sentence)
+        findings.append(
+            Finding(verdict=Verdict.INCONCLUSIVE, title=error, diagnosis=diagnosis, uncertainty=uncertainty)
         )
-        findings.append(Finding(verdict=Verdict.INCONCLUSIVE, title=error, diagnosis=diagnosis))
     return result_of(NAME, "; ".join(failures.values()), findings)

@@ -36,7 +36,15 @@ from harness.api.options import HARMLESS, Options, PortOptions
 from harness.api.replica_group import Demotable, ReplicaGroup, ReplicatedServer
 from harness.api.system import NodeStatus, Role, System, SystemConfig, Timeout, Traits, wait_for_roles
 from harness.api.workload import COUNTER
-from harness.errors import DoesNotExist, MissingError, NodeError, OperationFailed, SettingError, UsageError
+from harness.errors import (
+    DoesNotExist,
+    MissingError,
+    NodeError,
+    OperationFailed,
+    SettingError,
+    UnsupportedCheck,
+    UsageError,
+)
 from harness.history.history import Reply
 from harness.tasks import together
 
@@ -92,6 +100,7 @@ __all__ = [
     "Thresholds",
     "Timeout",
     "Traits",
+    "UnsupportedCheck",
     "UsageError",
     "UserDirectories",
     "Visibility",

@@ -154,6 +154,10 @@ class ClusterConfig(Struct, frozen=True, kw_only=True):
     """Receives the arrival times of the output that is written to logs. Not simulated."""
     on_log_line: Callable[[str, str], None] = lambda node, line: None
     """Receives a machine's name and each line that its processes write to their logs."""
+    on_log_full: Callable[[str], None] = lambda name: None
+    """Receives the name of a log that has reached `log_limit_mb`, so that some output is missing from it."""
+    on_log_error: Callable[[str, Exception], None] = lambda message, error: None
+    """Receives a message and its cause if a server's output cannot be recorded for another reason."""
     on_clock: OnClock | None = None
     """Receives periodic samples from machines that have their own clocks."""
 

@@ -186,7 +186,9 @@ class RunState(Struct, kw_only=True):
     erased_corruption: tuple[Corruption, ...] = ()
     """What the same tool found on nodes that Acked was about to rebuild."""
     unchecked_files: Mapping[str, str] = {}
-    """Why the tool could not check files. A key says whose files, as in "n1" or "n1 before its rebuild"."""
+    """Why the tool had no way to check files. A key says whose files, as in "n1" or "n1 before its rebuild"."""
+    unfinished_inspections: Mapping[str, str] = {}
+    """The last error of each check that was possible, but did not finish. The keys are as in `unchecked_files`."""
     unsettled: str | None = None
     """Why the reads at the end of the run may not show the final state."""
     left_out: Mapping[int, str] = {}

@@ -70,11 +70,17 @@ class EvidenceRecorder:
     """Records each node's lines and clock samples between `start` and `close`.
 
     `take` and `take_clock` are callbacks for the cluster and never raise. The first write error is stored in
-    `error`. `warn` is called when a file is nearly full, and again when it is full. `cut` lists the nodes whose
-    files are full.
+    `error`. `warn` is called when a file is nearly full, and `on_full` receives its name when it is full. `cut`
+    lists the nodes whose files are full.
     """
 
-    def __init__(self, *, limit_mb: int = LOG_LIMIT_MB, warn: Callable[[str], None] = lambda _: None) -> None:
+    def __init__(
+        self,
+        *,
+        limit_mb: int = LOG_LIMIT_MB,
+        warn: Callable[[str], None] = lambda _: None,
+        on_full: Callable[[str], None] = lambda _: None,
+    ) -> None:
         self.error: DirectoryError | None = None
         self.cut: set[str] = set()
         self._files: dict[str, LineFile] = {}
@@ -82,6 +88,7 @@ class EvidenceRecorder:
         self._sizes: dict[str, int] = {}
         self._limit_mb = limit_mb
         self._warn = warn
+        self._on_full = on_full
         self._spool: Spool | None = None
         self._directory = Path()
         self._origin_ns = 0
@@ -135,10 +142,7 @@ class EvidenceRecorder:
         after = before + size
         self._sizes[node] = after
         if after > limit:
-            self._warn(
-                f"the node events of {node} have reached their limit of {self._limit_mb} MB (log_limit_mb), so "
-                "the whole run is checked without node events"
-            )
+            self._on_full(f"{DIRECTORY}/{node}.jsonl")
         elif before < NEAR * limit <= after:
             self._warn(f"the node events of {node} have reached {NEAR:.0%} of the {self._limit_mb} MB limit")
         return after <= limit

@@ -335,9 +335,9 @@ class RunOutcome(Struct, frozen=True, kw_only=True):
 
     @property
     def unchecked_files(self) -> list[str]:
-        """A line for each check of a node's files that could not run."""
+        """A line for each check of a node's files that was impossible."""
         reasons = sorted(self.state.unchecked_files.items())
-        return [f"the files of {whose} could not be checked: {why}" for whose, why in reasons]
+        return [f"the files of {whose} were not tested for corruption: {why}" for whose, why in reasons]
 
 
 class RunResult(RunOutcome, frozen=True, kw_only=True):

@@ -23,12 +23,13 @@ import socket
 import traceback
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, Protocol, TypeVar
 
 from msgspec.structs import replace
 
 from harness import features, files
+from harness.analysis.observers import LOG_LIMIT
 from harness.api import Cluster
 from harness.api.capabilities import RottingDisk, TracesFiles
 from harness.api.conditions import EVENTS
@@ -133,7 +134,9 @@ class RunContext:
         self.state = RunState()
         self.features = features.attach(RunPart, self.scenario, self)
         # Records the node events, which are the nodes' own reports of what they did.
-        self.evidence = EvidenceRecorder(limit_mb=self.scenario.log_limit_mb, warn=self.warn)
+        self.evidence = EvidenceRecorder(
+            limit_mb=self.scenario.log_limit_mb, warn=self.warn, on_full=self._on_log_full
+        )
 
         self.started = asyncio.Event()
         """Set when the clients start."""
@@ -300,9 +303,7 @@ class RunContext:
         if name in self.state.failed_observers:
             return
         reason = str(error) if isinstance(error, AckedError) else f"{type(error).__name__}: {error}"
-        text = self.mask.text(f"{message}: {reason}")
-        self.state.failed_observers = {**self.state.failed_observers, name: text}
-        self.hooks.on_warning(text)
+        self._record_failed_observer(name, f"{message}: {reason}")
         self.save_traceback(error)
 
     @contextlib.asynccontextmanager
@@ -375,6 +376,8 @@ class RunContext:
             on_action=self._on_action,
             on_log_time=self._on_log_time,
             on_log_line=self._on_log_line,
+            on_log_full=self._on_log_full,
+            on_log_error=partial(self.fail_observer, "logs"),
             on_clock=self.evidence.take_clock,
         )
 
@@ -404,6 +407,16 @@ class RunContext:
 
     def _on_log_line(self, node: str, line: str) -> None:
         self.background.take_line(node, line)
+
+    def _on_log_full(self, name: str) -> None:
+        if LOG_LIMIT not in self.state.failed_observers:
+            limit_mb = self.scenario.log_limit_mb
+            self._record_failed_observer(LOG_LIMIT, f"{name} is truncated, because it reached {limit_mb} MB")
+
+    def _record_failed_observer(self, name: str, message: str) -> None:
+        text = self.mask.text(message)
+        self.state.failed_observers = {**self.state.failed_observers, name: text}
+        self.hooks.on_warning(text)
 
     def _on_log_time(self, log_time: LogTime) -> None:
         at_ns = log_time.at_ns - self.clock.origin.monotonic_ns

@@ -158,7 +158,7 @@ class Scenario(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     recovery_s: Annotated[float, Range(above=0, most=3600)] = RECOVERY_S
     """how long the system may take to acknowledge writes again after the last fault is healed"""
     log_limit_mb: Annotated[int, Range(least=1, most=1 << 20)] = LOG_LIMIT_MB
-    """the maximum size of each log file, and of the events that each node records"""
+    """the maximum size of each log and of each node's events; a run that reaches it cannot pass"""
     seed: Annotated[int, Range(least=0, most=2**63 - 1)] = 0
     """the seed of all random choices"""
     steps: Steps = ()

@@ -113,6 +113,8 @@ class LogStream:
         self._next_log_time_ns = 0
         self.on_write: Callable[[int, int], None] | None = None
         """Receives the arrival time of some output, and the offset in the log at which it begins."""
+        self.on_full: Callable[[], None] = lambda: None
+        self.on_error: Callable[[OSError], None] = lambda error: None
 
     @property
     def lines(self) -> list[str]:
@@ -158,7 +160,7 @@ class LogStream:
             self.on_write(at_ns, os.fstat(self._log).st_size)
 
     def _write(self, block: bytes) -> None:
-        """Append to the log. If that fails, warn once and discard all further output."""
+        """Append to the log. If that fails, report it once and discard all further output."""
         if self._log is None or not block:
             return
         limit = self._limit_mb << 20
@@ -168,7 +170,7 @@ class LogStream:
             if size + len(block) > limit:
                 os.write(self._log, f"\n{LOG_CUT}: it has reached {limit_text}\n".encode())
                 self._close()
-                self._warn(f"the log is truncated at {limit_text}")
+                self.on_full()
                 return
             if size < _WARN_AT * limit <= size + len(block):
                 self._warn(f"the log has reached {_WARN_AT:.0%} of {limit_text}")
@@ -176,10 +178,10 @@ class LogStream:
                 block = block[os.write(self._log, block) :]
         except OSError as error:
             self._close()
-            self._warn("the log cannot be written, so further output is discarded", exception=error)
+            self.on_error(error)
 
-    def _warn(self, text: str, **context: object) -> None:
-        asyncio.get_running_loop().call_exception_handler({"message": f"{self._path}: {text}", **context})
+    def _warn(self, text: str) -> None:
+        asyncio.get_running_loop().call_exception_handler({"message": f"{self._path}: {text}"})
 
     def _close(self) -> None:
         if self._log is not None:
@@ -197,7 +199,7 @@ def open_log(
     except OSError as error:
         raise DirectoryError(f"cannot open a log: {error}") from error
     if os.fstat(fd).st_size > 0:
-        with suppress(OSError):  # if the disk is full, `LogStream` warns when its own write fails
+        with suppress(OSError):  # if the disk is full, `LogStream` reports its own failed write
             os.write(fd, f"--- {path.stem} started again, {datetime.now(UTC):%F %T} UTC\n".encode())
     return LogStream(os.dup(fd), path, limit_mb, recorder, on_line), LogStream(fd, path, limit_mb)
 
@@ -290,6 +292,8 @@ class ProcessTable:
         streams = open_log(log, recorder=recorder, on_line=on_line, limit_mb=config.log_limit_mb)
         for stream in streams:
             stream.on_write = partial(self._report_log_time, config, self._log(name))
+            stream.on_full = partial(config.on_log_full, self._log(name))
+            stream.on_error = partial(config.on_log_error, f"{self._log(name)} could not be written")
         record = partial(config.on_action, self.machine)
         process = ProcessHandle(name, len(self._processes), supervisor, streams, record)
         self._processes.append(process)

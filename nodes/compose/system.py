@@ -442,7 +442,7 @@ class ComposeSystem(DeployedSystem, api.ClientRouting, api.Diagnostics, api.Main
         ]
 
     async def inspect(self, node: str) -> None:
-        raise api.NodeError("Acked installs and runs no checking tool in your own deployment")
+        raise api.UnsupportedCheck("Acked installs and runs no checking tool in your own deployment")
 
     async def require_all_nodes(self) -> None:
         for name in self._options.others or ():

@@ -210,6 +210,8 @@ class EtcdSystem(SystemWithBuild, api.ManualFailover, api.Switchover):
 
     async def inspect(self, node: str) -> api.Inspection:
         """Compare a member's revision and the hash of its keys with those of its peers."""
+        if len(self.machines) == 1:
+            raise api.UnsupportedCheck("a single member has no peer to be compared with")
         # A member with a wrong revision also compacts at other revisions, so its hash is often not comparable.
         if difference := await self._revision_difference(node):
             return api.Inspection(by="a comparison of revisions", damage=(difference,))

@@ -170,7 +170,7 @@ class ManagedSystem(api.System, api.ManagedService, api.Diagnostics):
         return str(await self._ask(self._dialect.version))
 
     async def inspect(self, node: str) -> None:
-        raise api.NodeError("Acked installs and runs no checking tool in a managed service")
+        raise api.UnsupportedCheck("Acked installs and runs no checking tool in a managed service")
 
     def client(self, node: str) -> SqlClient:
         return self._dialect.connect(self._url, self._table)

@@ -68,7 +68,9 @@ async def _read_set(run: RunContext, workload: SetWorkload) -> None:
     run.history_file.drain()
     with run.phase("read"):
         run.mark_inconclusive(*await run.with_grace(SetReader(run, workload).read()))
-        await run.with_grace(together(inspect_at_end(run, node) for node in _tested_nodes(run)))
+        absent = {absence.node for absence in run.state.absences}
+        checks = (inspect_at_end(run, node, is_readable=node not in absent) for node in _tested_nodes(run))
+        await run.with_grace(together(checks))
         await run.with_grace(_after_reads(run))
 
 
@@ -147,7 +149,7 @@ async def _examine(run: RunContext, keys: tuple[str, ...], node: str, *, client_
     state = run.state
     if node in looping_nodes(run):
         if not isinstance(system, ColdStandby):
-            await inspect_at_end(run, node)
+            await inspect_at_end(run, node, is_readable=False)
         return f"{node} could not be read, because its server keeps exiting"
     try:
         if isinstance(system, ColdStandby) and state.final_primary not in (None, node):
@@ -157,7 +159,7 @@ async def _examine(run: RunContext, keys: tuple[str, ...], node: str, *, client_
         failure = f"{node} could not be read: {error}"
     # The files of a cold standby need not be consistent until it has been opened.
     if state.final_primary or not isinstance(system, ColdStandby):
-        await inspect_at_end(run, node)
+        await inspect_at_end(run, node, is_readable=failure is None)
     return failure
 
 

@@ -1,7 +1,8 @@
 """Has the database's own tool check the files of a node, at the end of a run and before the node is rebuilt.
 
-The results are recorded in `run.state`, and the checker `integrity` evaluates them. A check that cannot run does
-not change the verdict. Reports show the reason as a note.
+The results are recorded in `run.state`, and the checker `integrity` evaluates them. A check that fails is *due* if
+it was possible and its result could change the verdict. It is then repeated with more time, and makes the run
+inconclusive if it still does not finish. Any other check that fails is reported as not tested.
 
 - `inspect_at_end` checks a node after its final reads.
 - `examine_before_rebuild` checks a node whose data is about to be replaced, because the rebuild would erase any
@@ -12,23 +13,32 @@ The other functions collect more evidence from the machines. `fetch_log_files` c
 """
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from harness import files
-from harness.api import Effect, Machine, NodeError, ReplicaGroup
+from harness.api import Effect, Machine, NodeError, ReplicaGroup, UnsupportedCheck
 from harness.api.capabilities import CrashPoint
+from harness.api.injection import UNRELIABLE_DISK, Injection
 from harness.api.interfaces import ColdStandby, Corruption, Diagnostics, Inspection
 from harness.api.machine import LOG_CUT
+from harness.api.server_failures import AbsenceKind
 from harness.record.run_directory import LOGS
 from harness.run.context import RunContext
-from harness.tasks import together
+from harness.run.monitors.status import ask
+from harness.tasks import Deadline, together
 
 CHECK_S = 30.0
-"""How long the check of one node may take."""
+"""How long the first attempt to check a node may take. A later attempt may take twice as long."""
+
+_REPEAT_S = 10.0
+"""A check that fails quickly is repeated for this long, because the server or its peers may be busy."""
+
+_PAUSE_S = 1.0
 
 DAMAGE_LINES = 10
 """The number of output lines to keep when a check finds damage."""
@@ -37,21 +47,38 @@ _BREAKS_READS = (Effect.MEMORY_LOST, Effect.DISK_LOST, Effect.DISK_FAILED)
 """While a fault with one of these effects is active on a node, a report of damage there is not trusted."""
 
 
-async def inspect_at_end(run: RunContext, node: str) -> None:
-    """Check the files of a node after its final reads."""
+class _OutOfTime(NodeError):
+    """A check has reached Acked's time limit."""
+
+
+class _Failure(NamedTuple):
+    """A check that gave no result."""
+
+    why: str
+    is_due: bool
+
+
+async def inspect_at_end(run: RunContext, node: str, *, is_readable: bool) -> None:
+    """Check the files of a node after its final reads. `is_readable` is false if those reads have failed."""
     state = run.state
     earlier = state.inspections.get(node)
     if earlier and earlier.damage:  # the final reads are being repeated
         return
-    try:
-        inspection = await _inspect(run, node)
-    except NodeError as error:
-        _note_unchecked(run, node, error)
-        return
-    # An earlier round of final reads may have noted that the check could not run.
-    state.unchecked_files = {name: why for name, why in state.unchecked_files.items() if name != node}
-    if inspection:
-        state.inspections = dict(sorted({**state.inspections, node: inspection}.items()))
+
+    async def is_due(_: NodeError) -> bool:
+        # Other checks report a server that does not work. One that was only silent may have answered since.
+        kinds = {absence.kind for absence in state.absences if absence.node == node}
+        return is_readable and bool(state.recovered) and kinds <= {AbsenceKind.SILENT}
+
+    result = await _inspect_until_finished(run, node, is_due)
+    # This result replaces that of an earlier round of final reads.
+    state.inspections = {name: check for name, check in state.inspections.items() if name != node}
+    state.unchecked_files = _without(state.unchecked_files, node)
+    state.unfinished_inspections = _without(state.unfinished_inspections, node)
+    if isinstance(result, _Failure):
+        _record_failure(run, node, result)
+    elif result:
+        state.inspections = dict(sorted({**state.inspections, node: result}.items()))
 
 
 def watch_clones(run: RunContext) -> None:
@@ -67,16 +94,14 @@ async def examine_before_rebuild(run: RunContext, node: str, *, refused: bool) -
     await keep_log_files(run, [node])
     if isinstance(run.system, ColdStandby):  # the copy is not consistent until it has been opened
         return
-    try:
-        inspection = await _inspect(run, node)
-    except NodeError as error:
-        # Most failovers rebuild a healthy node, and most checks need a running server.
-        if refused or any(server_exit.node == node for server_exit in state.unexpected_exits):
-            _note_unchecked(run, node, error, when=" before its rebuild")
-        return
-    if inspection and inspection.damage:
-        corruption = Corruption(node=node, at_ns=at_ns, by=inspection.by, lines=inspection.damage)
-        state.erased_corruption += (corruption,)
+    result = await _inspect_until_finished(run, node, partial(_is_due_before_rebuild, run, node, at_ns))
+    if isinstance(result, _Failure):
+        # Most failovers rebuild a healthy node whose server is down, which is not worth a note.
+        has_exited = any(server_exit.node == node for server_exit in state.unexpected_exits)
+        if result.is_due or refused or has_exited:
+            _record_failure(run, f"{node} before its rebuild", result)
+    elif result and result.damage:
+        state.erased_corruption += (Corruption(node=node, at_ns=at_ns, by=result.by, lines=result.damage),)
 
 
 async def keep_log_files(run: RunContext, nodes: Iterable[str]) -> None:
@@ -92,8 +117,7 @@ async def fetch_log_files(run: RunContext, machine: Machine, suffix: str = "") -
     for path in paths:
         copy = run.directory / LOGS / machine.name / f"{Path(path).name}{suffix}"
         try:
-            if await machine.exists(path):
-                await machine.get(path, files.claim(copy))
+            await _fetch(machine, path, copy)
         except NodeError as error:
             run.fail_observer("logs", f"{path} of {machine.name} was not fetched", error)
             missing = copy.with_name(f"{copy.name}.missing")
@@ -118,24 +142,68 @@ async def list_crash_points(run: RunContext) -> tuple[CrashPoint, ...]:
     return tuple(totals[key] for key in sorted(totals))
 
 
-async def _inspect(run: RunContext, node: str) -> Inspection | None:
+async def _fetch(machine: Machine, path: str, copy: Path) -> None:
+    """Copy a file, if it exists. Raises NodeError if a second attempt fails too."""
+    for is_last in (False, True):
+        try:
+            if await machine.exists(path):
+                await machine.get(path, files.claim(copy))
+            return
+        except NodeError:
+            if is_last:
+                raise
+
+
+async def _is_due_before_rebuild(run: RunContext, node: str, began_ns: int, error: NodeError) -> bool:
+    """Return whether a check that has failed could have found a violation.
+
+    Most checks need a running server. Acked starts none for a check, because its recovery would change the files.
+    """
+    for injection in run.injections.injections:
+        is_target = node in injection.targets
+        if is_target and injection.has_effect(*UNRELIABLE_DISK):
+            return False
+        may_interfere = injection.has_effect(Effect.NETWORK_CUT) or (is_target and injection.effects)
+        if may_interfere and _was_active(injection, began_ns):
+            return False
+    return isinstance(error, _OutOfTime) or bool(await ask(run.system, (node,)))
+
+
+async def _inspect_until_finished(
+    run: RunContext, node: str, is_due: Callable[[NodeError], Awaitable[bool]]
+) -> Inspection | _Failure | None:
+    """Check a node, and repeat a check that is due. Return None if the system has no check."""
+    limit_s = CHECK_S + run.patience_s
+    repeats = None
+    while True:
+        try:
+            return await _inspect(run, node, 2 * limit_s if repeats else limit_s)
+        except NodeError as error:
+            why = run.mask.text(str(error).removeprefix(f"{node}: "))  # the report itself names the node
+            if isinstance(error, UnsupportedCheck) or not await is_due(error):
+                return _Failure(why, is_due=False)
+            if repeats and repeats.passed:
+                return _Failure(why, is_due=True)
+        repeats = repeats or Deadline(_REPEAT_S + run.patience_s / 4)
+        await asyncio.sleep(_PAUSE_S)
+
+
+async def _inspect(run: RunContext, node: str, limit_s: float) -> Inspection | None:
     """Return the masked result of the check, or None if the system has no check. Raises NodeError."""
     if not isinstance(run.system, Diagnostics):
         return None
     began_ns = run.clock.now_ns()
-    limit_s = CHECK_S + run.patience_s
     try:
         async with asyncio.timeout(limit_s):
             inspection = await run.system.inspect(node)
     except TimeoutError as error:
-        raise NodeError(f"the check did not finish within {limit_s:g} s") from error
+        raise _OutOfTime(f"no result within {limit_s:g} s") from error
     if inspection is None:
         return None
     for injection in run.injections.injections:
-        was_active = injection.until_ns is None or injection.until_ns > began_ns
         if (
             inspection.damage
-            and was_active
+            and _was_active(injection, began_ns)
             and node in injection.targets
             and injection.has_effect(*_BREAKS_READS)
         ):
@@ -145,6 +213,17 @@ async def _inspect(run: RunContext, node: str) -> Inspection | None:
     return replace(inspection, damage=tuple(map(run.mask.text, inspection.damage[:DAMAGE_LINES])))
 
 
-def _note_unchecked(run: RunContext, node: str, error: NodeError, when: str = "") -> None:
-    why = str(error).removeprefix(f"{node}: ")  # the note itself names the node
-    run.state.unchecked_files = {**run.state.unchecked_files, node + when: run.mask.text(why)}
+def _was_active(injection: Injection, since_ns: int) -> bool:
+    return injection.until_ns is None or injection.until_ns > since_ns
+
+
+def _record_failure(run: RunContext, whose: str, failure: _Failure) -> None:
+    state = run.state
+    if failure.is_due:
+        state.unfinished_inspections = {**state.unfinished_inspections, whose: failure.why}
+    else:
+        state.unchecked_files = {**state.unchecked_files, whose: failure.why}
+
+
+def _without(reasons: Mapping[str, str], node: str) -> Mapping[str, str]:
+    return {whose: why for whose, why in reasons.items() if whose != node}

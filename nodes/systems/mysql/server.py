@@ -20,7 +20,7 @@ from harness.api.servers import WAIT_S
 from nodes.systems.mysql.client import CREATE_TABLE, TABLE, MySQLClient
 from nodes.systems.mysql.configuration import applies_to_version, unlisted_options
 from nodes.systems.mysql.settings import CONNECT_RETRY_S, BaseSettings, BinlogSettings
-from nodes.systems.sql.account import DataDirectoryCache, ServiceAccount
+from nodes.systems.sql.account import COMMAND_S, DataDirectoryCache, ServiceAccount
 from nodes.systems.sql.connections import AdminPool
 from nodes.systems.sql.system import SqlServer
 
@@ -85,7 +85,7 @@ class BaseServer(abc.ABC, Generic[SettingsT]):
         return str(await self.admin.value("SELECT SUBSTRING_INDEX(@@version, '-', 1)"))
 
     async def inspect(self) -> Inspection:
-        rows = await self.admin.execute(f"CHECK TABLE acked.{TABLE}", timeout_s=WAIT_S)
+        rows = await self.admin.execute(f"CHECK TABLE acked.{TABLE}", timeout_s=COMMAND_S)
         if (rows[-1]["Msg_type"], rows[-1]["Msg_text"]) == ("status", "OK"):
             return Inspection(by="CHECK TABLE")
         messages = tuple(row["Msg_text"] for row in rows)

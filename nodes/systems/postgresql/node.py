@@ -11,7 +11,7 @@ from harness.api.servers import WAIT_S
 from nodes.systems.postgresql.client import CREATE_TABLE, TABLE, PostgresClient
 from nodes.systems.postgresql.settings import PostgresSettings
 from nodes.systems.releases import find_newest
-from nodes.systems.sql.account import ServiceAccount
+from nodes.systems.sql.account import COMMAND_S, ServiceAccount
 from nodes.systems.sql.connections import AdminPool
 
 INITDB_OPTIONS = ("data-checksums", "wal-segsize=1", "locale=C", "encoding=UTF8")
@@ -132,11 +132,11 @@ class PostgresNode:
         """Check all tables and B-tree indexes of the running server, including its catalogs. Raises NodeError."""
         damage: list[str] = []
         try:
-            if await self.admin.value(_HAS_HEAP_CHECK, timeout_s=WAIT_S):
+            if await self.admin.value(_HAS_HEAP_CHECK, timeout_s=COMMAND_S):
                 damage += (
-                    row["problem"] for row in await self.admin.execute(_CHECK_TABLES, timeout_s=WAIT_S)
+                    row["problem"] for row in await self.admin.execute(_CHECK_TABLES, timeout_s=COMMAND_S)
                 )
-            await self.admin.execute(_CHECK_INDEXES, TABLE, timeout_s=WAIT_S)
+            await self.admin.execute(_CHECK_INDEXES, TABLE, timeout_s=COMMAND_S)
         except NodeError as error:
             if _is_damage(error.__cause__):
                 damage.append(str(error.__cause__).partition("\n")[0])

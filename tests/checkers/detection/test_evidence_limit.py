@@ -1,4 +1,4 @@
-"""A run whose evidence reaches its limit is analyzed as a black-box run."""
+"""A run whose evidence reaches its limit is analyzed as a black-box run, and cannot pass."""
 
 from pathlib import Path
 
@@ -60,7 +60,7 @@ def test_a_forbidden_loss_after_the_limit_is_found(tmp_path: Path) -> None:
     assert result.verdict is Verdict.FAILED
     assert result.forbidden == result.lost != 0
     assert run_analysis.analyze(Recording(tmp_path)).forbidden == result.forbidden
-    assert "checked without node events" in run_page.write_run(Recording(tmp_path)).read_text()
+    assert "is truncated, because it reached 1 MB" in run_page.write_run(Recording(tmp_path)).read_text()
 
 
 def test_a_violation_that_the_reports_proved_before_the_limit_still_counts(tmp_path: Path) -> None:
@@ -71,9 +71,11 @@ def test_a_violation_that_the_reports_proved_before_the_limit_still_counts(tmp_p
     )
 
 
-def test_a_permitted_loss_after_the_limit_is_counted_and_passes(tmp_path: Path) -> None:
+def test_a_permitted_loss_after_the_limit_is_counted(tmp_path: Path) -> None:
     result = late_failover(tmp_path, "async")
-    assert result.verdict is Verdict.PASSED
+    assert result.verdict is Verdict.INCONCLUSIVE
+    unmet = [cause.key for cause in result.causes if cause.verdict is not Verdict.PASSED]
+    assert unmet == ["inconclusive/observers/log-limit"]
     assert result.permitted == result.lost != 0
     assert (result.looked_for, result.failovers) == (result.acknowledged, 1)
 

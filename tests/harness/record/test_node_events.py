@@ -110,7 +110,7 @@ def test_a_full_disk_is_remembered_and_raises_nothing(
 
 def test_evidence_is_truncated_at_its_size_limit_and_not_used_for_checking(tmp_path: Path) -> None:
     warnings: list[str] = []
-    recorder = EvidenceRecorder(limit_mb=1, warn=warnings.append)
+    recorder = EvidenceRecorder(limit_mb=1, warn=warnings.append, on_full=warnings.append)
     with Spool() as spool:
         recorder.start(spool, tmp_path, NODES, ORIGIN)
         for _ in range(12):
@@ -119,8 +119,7 @@ def test_evidence_is_truncated_at_its_size_limit_and_not_used_for_checking(tmp_p
         recorder.close()
     assert warnings == [
         "the node events of n1 have reached 80% of the 1 MB limit",
-        "the node events of n1 have reached their limit of 1 MB (log_limit_mb), so "
-        "the whole run is checked without node events",
+        "evidence/n1.jsonl",
     ]
     assert (tmp_path / "evidence" / "n1.jsonl").stat().st_size < 1 << 20
     assert node_events.read(tmp_path, ("n2",), Timed(), ORIGIN).complete

@@ -210,19 +210,17 @@ class VerboseSystem(ReportingSystem):
             machine._config.on_line(machine.name, 1, b"x" * 100_000)
 
 
-def test_a_run_with_truncated_evidence_is_still_checked_and_warns(tmp_path: Path) -> None:
+def test_a_run_with_truncated_evidence_is_inconclusive(tmp_path: Path) -> None:
     fake = FakeRun(tmp_path, log_limit_mb=1)
     fake.system = VerboseSystem()
     warnings: list[str] = []
     fake.hooks.on_warning = warnings.append  # type: ignore[method-assign]
     result = fake.execute()
-    assert warnings == [*result.warnings], "the observer gets each warning"
-    assert (result.verdict, result.failovers) == (Verdict.PASSED, 0)
-    assert any(
-        "the node events of n1 have reached their limit of 1 MB" in warning for warning in result.warnings
-    )
+    assert result.headline == "evidence/n1.jsonl is truncated, because it reached 1 MB"
+    assert result.headline in warnings
+    assert (result.verdict, result.failovers) == (Verdict.INCONCLUSIVE, 0)
     again = run_analysis.analyze(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
-    assert again.verdict is Verdict.PASSED
+    assert again.verdict is Verdict.INCONCLUSIVE
 
 
 def test_a_run_is_skipped_if_the_machines_lack_a_capability(tmp_path: Path) -> None:

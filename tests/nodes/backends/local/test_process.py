@@ -8,7 +8,7 @@ import pytest
 
 from harness.api.machine import LOG_CUT
 from nodes.backends.local.backend import LocalCluster
-from nodes.backends.process_output import LONGEST_LINE_BYTES, open_log
+from nodes.backends.process_output import LONGEST_LINE_BYTES, LogStream, open_log
 from tests.support.backends.any_user import logged
 from tests.support.backends.local_cluster import Lines, on_cluster, until
 from tests.support.backends.machine_checks import nobody_on, raises_node_error
@@ -126,6 +126,7 @@ def test_a_log_warns_and_stops_at_its_limit_while_lines_are_still_passed_on(tmp_
             lambda _, context: warnings.append(context["message"])
         )
         out, error = open_log(log, recorder=None, on_line=lambda _, line: passed.append(line), limit_mb=1)
+        out.on_full = lambda: warnings.append("full")
         for _ in range(12):
             out.take(0, b"x" * 99_999 + b"\n")
         error.take(0, b"last words\n")
@@ -135,7 +136,7 @@ def test_a_log_warns_and_stops_at_its_limit_while_lines_are_still_passed_on(tmp_
     asyncio.run(main())
     assert warnings == [
         f"{log}: the log has reached 80% of its limit of 1 MB",
-        f"{log}: the log is truncated at its limit of 1 MB",
+        "full",
     ]
     assert len(passed) == 12
     lines = log.read_text().splitlines()
@@ -180,6 +181,15 @@ def test_a_log_on_a_full_disk_keeps_no_process_from_starting_again(
     monkeypatch.setattr(os, "write", full)
     asyncio.run(main())
     assert (tmp_path / "store.log").read_text() == "a first life\na second life\n"
+
+
+def test_a_log_that_cannot_be_written_is_reported_once() -> None:
+    errors = list[OSError]()
+    stream = LogStream(os.open("/dev/full", os.O_WRONLY), Path("store.log"), limit_mb=1)
+    stream.on_error = errors.append
+    stream.take(0, b"one\n")
+    stream.take(0, b"two\n")
+    assert [error.errno for error in errors] == [errno.ENOSPC]
 
 
 async def umask(cluster: LocalCluster) -> None:

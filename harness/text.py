@@ -16,6 +16,7 @@ _UNSEEN = re.compile(
 )
 """Characters that terminals and browsers hide: control characters, direction marks and zero-width marks."""
 
+_OPTION_OR_WORD = re.compile(r"(?P<option>--set '[^']{1,2000}')|[^ ]+")
 _PADDING = re.compile(r"(\W|_)\1{7,}")
 
 _NAME = re.compile(r"(?!(?:nil|none|true|false|nan|inf)\Z)[^\W\d][\w./:-]*", re.IGNORECASE)
@@ -100,8 +101,8 @@ def visible(value: object) -> object:
 
 
 def brief(text: str) -> str:
-    """Shorten long words, such as keys and values, and long runs of punctuation."""
-    return " ".join(_brief(word) for word in text.split(" "))
+    """Shorten long words, such as keys and values, and long runs of punctuation. A `--set` option stays whole."""
+    return _OPTION_OR_WORD.sub(lambda match: match["option"] or _brief(match[0]), text)
 
 
 def _plain(name: str) -> str:

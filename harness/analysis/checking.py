@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cache, partial
 
 from harness import features, plugins
-from harness.analysis import grouping, observers, preconditions, stated_mode
+from harness.analysis import grouping, observers, omitted_settings, preconditions, stated_mode
 from harness.api import server_failures
 from harness.api.checker import (
     Checker,
@@ -221,6 +221,7 @@ HARNESS_CHECK_DESCRIPTIONS: Mapping[str, str] = {
     ),
     server_failures.CHECK: "Checks that no server crashed, and that every server returned and replicated again.",
     observers.NAME: "Reports the parts of Acked that failed to collect evidence or to act in the background.",
+    omitted_settings.NAME: "Checks that the scenario accepts each setting that Acked could not apply.",
     LOG_PATTERNS: "Searches the nodes' logs for messages that must not appear.",
     stated_mode.NAME: "Checks that a configuration does not imply a weaker mode than the one that you stated.",
     **features.CHECKS,

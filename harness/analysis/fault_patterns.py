@@ -17,9 +17,10 @@ from msgspec.structs import replace
 
 from harness.api.checker import RecordedRun
 from harness.api.configuration import FaultPattern
-from harness.api.injection import Effect, Injection
+from harness.api.injection import UNRELIABLE_DISK, Effect, Injection
 from harness.history.history import Operation, Outcome
 from harness.record.result import RootCause
+from harness.verdict import Verdict
 
 _ENDS_PROCESS = (Effect.KILLED, Effect.PARTLY_KILLED, Effect.MEMORY_LOST)
 _STOPS_NODE = (*_ENDS_PROCESS, Effect.PAUSED)
@@ -32,11 +33,22 @@ def find(run: RecordedRun, causes: Sequence[RootCause], lost: int | None = None)
 
     `lost` is the number of lost writes, which shows whether the final power cut lost any.
     """
+    patterns = {FaultPattern.TORN_PAGE} if _has_torn_page(run, causes) else set()
     if lost:
         run = replace(run, injections=run.state.faults_until_loss(run.injections, lost))
     until_ns = max((cause.lost_ns for cause in causes if cause.lost_ns), default=math.inf)
-    patterns = set(_Timeline(run).patterns(until_ns))
+    patterns.update(_Timeline(run).patterns(until_ns))
     return tuple(pattern for pattern in FaultPattern if pattern in patterns)
+
+
+def _has_torn_page(run: RecordedRun, causes: Sequence[RootCause]) -> bool:
+    """Return whether a run failed with corrupt files, and a power cut is the only fault that can explain them."""
+    inspected = any(inspection.damage for inspection in run.state.inspections.values())
+    is_corrupt = bool(run.logged_corruption or run.state.erased_corruption or inspected)
+    has_failed = any(cause.verdict is Verdict.FAILED for cause in causes)
+    lost_power = any(injection.has_effect(Effect.MEMORY_LOST) for injection in run.injections)
+    was_damaged = any(injection.has_effect(*UNRELIABLE_DISK) for injection in run.injections)
+    return is_corrupt and has_failed and lost_power and not was_damaged
 
 
 class _Timeline:
@@ -102,7 +114,8 @@ class _Timeline:
     def _fails_over(self, primary: str, injection: Injection) -> bool:
         """Return whether the primary was replaced after the injection, other than by a switchover."""
         later = [other for other in self._injections if other.from_ns >= injection.from_ns]
-        if any(other.has_effect(Effect.PROMOTED) for other in later):
+        # A cluster that has lost its quorum may be restarted by promoting the same primary again.
+        if any(other.has_effect(Effect.PROMOTED) and primary not in other.targets for other in later):
             return True
         planned = {
             node for other in later if other.has_effect(Effect.SWITCHED_OVER) for node in other.targets

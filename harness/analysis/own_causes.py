@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from harness import plugins
 from harness.api import runbook
-from harness.api.configuration import Risk
+from harness.api.configuration import FaultPattern, Risk
 from harness.api.interfaces import ServerConfiguration
 from harness.api.steps import MOST_ADVANCED, SUCCESSOR
 from harness.api.system import System
@@ -36,7 +36,8 @@ def add_own_causes(result: RunResult, recording: Recording) -> RunResult:
     risky_settings = []
     with contextlib.suppress(AckedError):  # an error in the advice must not replace the verdict
         for risk in _own_risks(recording.scenario, recording.system):
-            is_cause = explains(risk, result) and not _losses_are_harmless(result)
+            is_harmless = _losses_are_harmless(result) and FaultPattern.TORN_PAGE not in risk.faults
+            is_cause = explains(risk, result) and not is_harmless
             if is_cause or risk.setting:
                 setting = recording.mask.text(reported.get(risk.setting, risk.setting))
                 risky_settings.append(RiskySetting(setting=setting, effect=risk.effect, is_cause=is_cause))
@@ -55,9 +56,11 @@ def applicable_risks(system: ServerConfiguration, nodes: int) -> Iterator[Risk]:
 
 
 def explains(risk: Risk, run: RunResult | RunSummary) -> bool:
-    """Return whether a risk explains why a run lost writes, or acknowledged them with too few copies."""
+    """Return whether a risk explains why a run lost writes, had too few copies of them, or tore a page."""
     if run.measurement:
         return not run.measurement.broken.isdisjoint(risk.skips)
+    if FaultPattern.TORN_PAGE in risk.faults:  # this pattern is itself the damage
+        return exposes(run, risk)
     return exposes(run, risk) and bool(run.lost or lacks_copies(run))
 
 

@@ -11,6 +11,7 @@ files in the run's directory, so anyone can reproduce it.
 4. `servers`, if a server exited or did not resume its work (an *absence*).
 5. The checks of the optional features that the scenario switches on.
 6. `expectations`, if the scenario has the field `expect`.
+7. `omitted-settings`, if Acked could not apply a part of the user's configuration.
 
 The verdict is the most severe one among the checks, and is at least `error` if the run itself ended in an error. A
 run that would pass is inconclusive if its final cut did not take place, or if a precondition does not apply.
@@ -42,6 +43,7 @@ from harness.analysis import (
     log_patterns,
     log_quotes,
     observers,
+    omitted_settings,
     outages,
     own_causes,
     preconditions,
@@ -310,6 +312,8 @@ def _run_checks(run: RecordedRun, recording: Recording, *, killed: bool) -> RunR
         checks[0] = inconclusive_result(  # replaces `precondition_check`
             preconditions.NAME, "the final power cut did not take place", uncertainty=Uncertainty.UNTESTED
         )
+    if run.state.omitted_settings and not why:
+        checks.append(omitted_settings.check(scenario, run.state.omitted_settings))
     result = _conclude(scenario, state or RunState(), measured, checks, run)
     if why and result.verdict is Verdict.PASSED:
         result = replace(result, verdict=Verdict.INCONCLUSIVE, skipped=why, applies=False)

@@ -126,6 +126,18 @@ class ServerSetting(Struct, frozen=True):
         return f"{self.name} = {self.value or repr('')} ({self.origin})"
 
 
+class OmittedSetting(Struct, frozen=True):
+    """A setting that affects replication, failover or recovery, and that Acked had to leave out or change.
+
+    A run cannot pass unless its scenario has the `name` in `accept_omitted`.
+    """
+
+    name: str
+    """The name of the option, or that of an included file which Acked could not read."""
+    description: str
+    """Sentences that begin with `file:line`, and say what the setting does and what Acked did instead."""
+
+
 class Configuration(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """What Acked keeps from the user's configuration files."""
 
@@ -142,7 +154,9 @@ class Configuration(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     from_host: tuple[str, ...] = ()
     """The locations of include directives with an absolute path, which Acked resolved on this host."""
     warnings: tuple[str, ...] = ()
-    """Sentences about input that was missing or was not read. Each begins with `file:line` or a file's name."""
+    """Sentences about input that a server would ignore. Each begins with `file:line` or a file's name."""
+    unread: tuple[OmittedSetting, ...] = ()
+    """The included files that Acked could not read, although the user's server may have them."""
     beside: tuple[str, ...] = ()
     """Files that the server reads automatically after all others, although the user did not name them."""
     watched: tuple[ConfigLine, ...] = ()
@@ -156,6 +170,11 @@ class Configuration(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     def label(self) -> str:
         """The files as messages name them. Those below the working directory have relative paths."""
         return ", ".join(file.removeprefix(f"{Path.cwd()}/") for file in self.files)
+
+    @property
+    def names(self) -> frozenset[str]:
+        """The names of all options that the files set."""
+        return frozenset((*(line.name for line in self.taken), *self.left_out))
 
     @property
     def unused(self) -> tuple[str, ...]:
@@ -174,7 +193,9 @@ class Deployment(Struct, frozen=True):
     cluster: tuple[str, ...]
     """The role of each node."""
     warnings: tuple[str, ...]
-    """What Acked ignored or changed in the user's files, if it could affect durability."""
+    """Remarks on the user's files that do not affect the verdict, such as a line that the server ignores."""
+    omitted: tuple[OmittedSetting, ...] = ()
+    """What Acked left out or changed, although it affects replication, failover or recovery."""
 
 
 class FaultPattern(enum.StrEnum):
@@ -185,6 +206,8 @@ class FaultPattern(enum.StrEnum):
     POWER_CUT = "the primary restarts after a power cut"
     SHUTDOWN = "the primary restarts after a clean shutdown"
     DISK_ERROR = "a disk fails or is full"
+    TORN_PAGE = "a power cut tears a data page"
+    """A node had corrupt data after a power cut, in a run without a fault that damages data."""
     SWITCHOVER = "the primary hands over its role"
     FAILOVER = "a replica replaces the primary"
     PRIMARY_ALONE = "the primary acknowledges writes without a replica before a failover"
@@ -202,6 +225,7 @@ class FaultPattern(enum.StrEnum):
             FaultPattern.POWER_CUT,
             FaultPattern.SHUTDOWN,
             FaultPattern.DISK_ERROR,
+            FaultPattern.TORN_PAGE,
         )
 
 

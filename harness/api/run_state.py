@@ -8,7 +8,7 @@ from msgspec import Struct
 
 from harness.api.background import BackgroundWork
 from harness.api.capabilities import CrashPoint
-from harness.api.configuration import ServerSetting
+from harness.api.configuration import OmittedSetting, ServerSetting
 from harness.api.injection import Injection
 from harness.api.interfaces import Corruption, Inspection, ServerOrigin
 from harness.api.machine import UnexpectedExit
@@ -140,6 +140,8 @@ class RunState(Struct, kw_only=True):
     """Problems that do not affect the verdict, such as a failed teardown."""
     caveats: tuple[str, ...] = ()
     """Those `warnings` that say what Acked ignored or changed in the user's configuration."""
+    omitted_settings: tuple[OmittedSetting, ...] = ()
+    """The settings that keep the run from passing unless its scenario accepts their omission."""
     repairs: tuple[Repair, ...] = ()
     """The operator's actions that the adapter performed so that nodes could start or rejoin, in time order."""
     unexpected_exits: tuple[UnexpectedExit, ...] = ()

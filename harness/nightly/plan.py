@@ -308,6 +308,7 @@ _SYSTEM_KEYS: Readers = {
     "settings": fields.mapping,
     "source": fields.text,
     "config": None,
+    "accept_omitted": None,
     "mode": None,
 }
 _ATTRIBUTES = {
@@ -719,6 +720,8 @@ def _read_system(node: YamlNode, validator: Validator) -> _System:
         node = YamlNode({"system": node}, node.where, path=node.path)
     values = _read_table(node, _SYSTEM_KEYS, validator)
     changes = (*_config_changes(node, validator), *_changes(node["settings"], "settings."))
+    if "accept_omitted" in node.keys:
+        changes += (_change("accept_omitted", node["accept_omitted"]),)
     commit = ""
     if "system" in values:
         resolved = YamlNode(plugins.resolve_path(values["system"], validator.base), node["system"].where)

@@ -31,7 +31,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from harness import files, masking, plugins
-from harness.analysis import checking
+from harness.analysis import checking, omitted_settings
 from harness.analysis.run_analysis import analyze, unchecked_result
 from harness.api.backend import Backend, Hosts
 from harness.api.capabilities import SealedDisk
@@ -244,7 +244,9 @@ async def _passing_result_so_far(run: RunContext) -> RunResult | None:
     if run.system.corruption_messages:  # the power cut could erase such a message from a log file
         await run.with_grace(inspections.keep_log_files(run, run.nodes))
     run.spool.drain()
-    scenario = replace(run.scenario, final_power_cut=False)
+    # An omitted setting must not prevent the cut, which may still show a violation.
+    scenario = omitted_settings.accept_all(run.scenario, run.state.omitted_settings)
+    scenario = replace(scenario, final_power_cut=False)
     recording_so_far = Recording(run.directory, scenario, run.system, run.workload)
     recording_so_far.features = []  # features complete their records only at the end
     recording_so_far.state = _completed_state(run)

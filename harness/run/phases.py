@@ -22,6 +22,7 @@ from collections.abc import Callable
 from functools import partial
 
 from harness import features, files, host, plugins
+from harness.analysis import omitted_settings
 from harness.api import System, runbook, wait_for_roles
 from harness.api.backend import Backend
 from harness.api.capabilities import PowerControl, ShowsShortWrites, TearsWrites
@@ -218,7 +219,10 @@ async def _record_server_details(run: RunContext) -> None:
         except (NodeError, TimeoutError) as error:
             run.warn(f"the origin of the server on {node} is unknown: {str(error) or 'timed out'}")
     if run.scenario.config and isinstance(system, ServerConfiguration):
-        run.record_caveats(filter(None, (run.scenario.config.outdated, *system.deployment().warnings)))
+        deployment = system.deployment()
+        run.state.omitted_settings = run.mask.record(deployment.omitted)
+        omissions = omitted_settings.caveats(run.scenario, deployment.omitted)
+        run.record_caveats(filter(None, (run.scenario.config.outdated, *deployment.warnings, *omissions)))
     if isinstance(system, Diagnostics) and plugins.implements(system, Diagnostics.settings):
         try:
             reported = await system.settings(node)

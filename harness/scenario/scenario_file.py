@@ -123,6 +123,8 @@ def build(
     if system is not None and scenario.config is not None:
         stated_mode = scenario.mode if "mode" in root.keys else None
         scenario = replace(scenario, mode=system.contract().mode, stated_mode=stated_mode)
+    if system is not None:
+        scenario = replace(scenario, accept_omitted=_read_accepted(root, validator, scenario.config, system))
     if validator.valid("workload"):
         node = root["workload"]
         workload = validator.plugin(partial(assembly.workload, scenario, system), node, node, also=_WORKLOAD)
@@ -224,6 +226,7 @@ def plain(scenario: Scenario, *, mode: bool = True) -> dict[str, Any]:
         "config": scenario.config,
         "workload": {**workload, **scenario.workload_options},
         "steps": [step_file.entry(step) for step in scenario.steps],
+        "accept_omitted": list(scenario.accept_omitted),
         "faults": [step_file.timed_entry(fault) for fault in scenario.faults],
         "crash_points_s": scenario.crash_points_s or None,
         "crash_point_share": scenario.crash_point_share or None,
@@ -397,7 +400,35 @@ def _read_config(system: str, validator: Validator, node: YamlNode) -> Configura
             config = reader.read_config([validator.home(node) / name for name in names])
     except (UsageError, msgspec.ValidationError) as error:
         raise InvalidValue(str(error)) from error
+    if not config.names:
+        raise InvalidValue(
+            f"{config.label}: no line sets an option of the {system} server, so Acked would test only the "
+            "defaults. Pass the file that has your settings, and copy the files that it includes"
+        )
     return replace(config, files=tuple(str(Path(file).absolute()) for file in config.files))
+
+
+def _read_accepted(
+    root: YamlNode, validator: Validator, config: Configuration | None, system: System
+) -> tuple[str, ...]:
+    """Read the field `accept_omitted`, and reject each name that the configuration does not contain."""
+    field = root["accept_omitted"]
+    if not field.elements:
+        return ()
+    if config is None or not isinstance(system, ServerConfiguration):
+        validator.reject(field, "it has no effect unless you also set `config`")
+        return ()
+    omitted = list(dict.fromkeys(setting.name for setting in system.deployment().omitted))
+
+    def read(node: YamlNode) -> str:
+        name = fields.text(node)
+        # Whether an option is omitted can depend on the server's version, which may not be known yet.
+        if name not in (*omitted, *config.names):
+            allowed = hint(name, omitted) or "; remove it"
+            raise InvalidValue(f"Acked omits no setting '{name}' of {config.label}{allowed}")
+        return name
+
+    return tuple(filter(None, (validator.read(node, read) for node in field.elements)))
 
 
 def _config_reader(system: str) -> type[ServerConfiguration]:

@@ -37,7 +37,7 @@ _HARMLESS_FIELDS = frozenset(
         ),
         *("time_limit_s", "operation_timeout_s", "ready_s", "recovery_s", "unflushed_setup", "disk_log"),
         *("final_power_cut", "trace_files", "crash_points_s", "crash_point_share", "auto_da_alloc"),
-        *("combinations_s", "stated_mode"),
+        *("combinations_s", "accept_omitted", "stated_mode"),
     }
 )
 """The fields of a scenario that may have any value."""

@@ -21,7 +21,7 @@ import msgspec
 import pytest
 
 from harness import interpreter
-from harness.analysis import problems
+from harness.analysis import omitted_settings, problems
 from harness.api import NodeStatus
 from harness.api.injection import Injection
 from harness.api.system import primary_of
@@ -303,7 +303,7 @@ class Acked:
         hypothesis.note(f"To repeat this example: acked run {path}")
         if run.verdict is Verdict.FAILED or (run.verdict is Verdict.PASSED and run.faults.proved):
             return run
-        if not run.shows_problem():
+        if not (run.shows_problem() or omitted_settings.lacks_only_acceptance(run)):
             self.discarded.append(run)
             hypothesis.reject()
         # Hypothesis tells failures apart by their type, so a violation cannot shrink to one of these runs.

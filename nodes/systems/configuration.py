@@ -2,8 +2,9 @@
 
 A server never runs on the user's file itself. A `Dialect` describes which options are safe to copy, and the
 adapter writes those options into a new file. All other options are omitted, and Acked records only their names. If
-omitting an option could change the verdict, a `Rule` either rejects the file or adds a warning to the verdict.
-An include that finds no file adds a warning, too, because the user may have forgotten to copy the file.
+such an option affects replication, failover or recovery, a `Rule` either rejects the file or reports an
+`OmittedSetting`, which keeps the runs from passing until the user accepts it. So does an optional include that
+is missing, because the user may have forgotten to copy the file.
 
 The work is done in two steps:
 
@@ -26,7 +27,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness.api import ServerSetting, SettingError, SystemConfig, UsageError
-from harness.api.configuration import ConfigLine, Configuration, Deployment, Fix
+from harness.api.configuration import ConfigLine, Configuration, Deployment, Fix, OmittedSetting
 from harness.api.servers import ServerOptions, check_parameter
 
 MAX_BYTES = 1 << 20
@@ -63,17 +64,25 @@ class Include(Struct, frozen=True):
     """Whether `pattern` also matches names that begin with a dot."""
 
 
+Parsed = ConfigLine | Include | OmittedSetting | str
+"""What reading a file yields. A string is a warning."""
+
+
 class Rule(Struct, frozen=True, kw_only=True):
-    """Matches an option that Acked cannot reproduce, and either rejects the file or causes a warning."""
+    """Matches an option that Acked cannot reproduce, and either rejects the file or reports the omission."""
 
     names: str
     """The pattern of the option's name."""
     values: str = ".+"
     """The pattern of the option's value."""
+    when: Callable[[Mapping[str, str | None]], bool] = lambda _: True
+    """A further condition, which receives the last value of every option in the files."""
     effect: str
-    """What the option does. The warning or error consists of the option's name, followed by this text."""
+    """What the option does. The message consists of the option's name, followed by this text."""
     advice: str = ""
-    """What the user should do. If this is set, the file is rejected. Otherwise Acked only warns."""
+    """What the user should do. If this is set, the file is rejected."""
+    only_warns: bool = False
+    """Whether the user's server ignores the option too, so that leaving it out changes nothing."""
     replicas: bool = False
     """Whether the rule applies only to clusters with replicas."""
     repeats: bool = False
@@ -103,6 +112,12 @@ def place_rules(*, directories: str, address: str) -> dict[str, Rule]:
     }
 
 
+def remainder_rule(names: str) -> Rule:
+    """Return a dialect's last rule. It reports each of these options that is not copied and has no other rule."""
+    effect = "affects replication, failover or recovery, and Acked did not apply its value"
+    return Rule(names=names, effect=effect, repeats=True)
+
+
 class Dialect(Struct, frozen=True, kw_only=True):
     """Describes the configuration options of one server. All patterns match the whole text, and ignore case.
 
@@ -120,11 +135,11 @@ class Dialect(Struct, frozen=True, kw_only=True):
     left_out: str
     """The pattern of the options that are omitted because they would break the test cluster."""
     needed: Mapping[str, str]
-    """The option values that Acked depends on. The user's files cannot change them."""
+    """The option values that Acked depends on. The user's files can change only those that are also `durable`."""
     reserved: tuple[str, ...]
     """The options that the adapter sets for each node. A scenario's `parameters` cannot override them."""
     rules: Mapping[str, Rule]
-    """The rules that reject a file or cause a warning. The first rule that matches a line applies."""
+    """The rules that reject a file or report an omission. The first rule that matches a line applies."""
     followed: tuple[str, ...] = ()
     """The options that are not copied, but that the adapter turns on or off as the user's files say."""
     persisted: str = ""
@@ -149,12 +164,15 @@ class Dialect(Struct, frozen=True, kw_only=True):
         omitted = []
         from_host = []
         warnings = []
+        unread = []
         opened = list[Path]()
         copies = dict[Path, Path]()
         lines = [line for file in files for line in self._lines(file, str(file), opened, copies, file.parent)]
         for line in lines:
             if isinstance(line, str):
                 warnings.append(line)
+            elif isinstance(line, OmittedSetting):
+                unread.append(line)
             elif isinstance(line, Include):
                 from_host.append(line.origin)
             elif self._is_harmless(line):
@@ -163,7 +181,7 @@ class Dialect(Struct, frozen=True, kw_only=True):
                 omitted.append(line)
         last_omitted = {line.name: line for line in omitted}
         followed = tuple(name for name, line in last_omitted.items() if self._follows(line))
-        watched = tuple(self._filter_watched(line for line in lines if isinstance(line, ConfigLine)))
+        watched = tuple(self._filter_watched([line for line in lines if isinstance(line, ConfigLine)]))
         left_out = {line.name: line.origin for line in omitted}
         return Configuration(
             files=tuple(map(str, files)),
@@ -173,6 +191,7 @@ class Dialect(Struct, frozen=True, kw_only=True):
             followed=followed,
             from_host=tuple(from_host),
             warnings=tuple(dict.fromkeys(warnings)),
+            unread=tuple(dict.fromkeys(unread)),
             watched=watched,
         )
 
@@ -183,21 +202,30 @@ class Dialect(Struct, frozen=True, kw_only=True):
         spellings = () if own is None else (form for form in (re.escape(own), ON, OFF) if _matches(form, own))
         return line.name in self.followed or any(_matches(spelling, value) for spelling in spellings)
 
-    def _filter_watched(self, lines: Iterable[ConfigLine]) -> Iterator[ConfigLine]:
+    def _filter_watched(self, lines: Sequence[ConfigLine]) -> Iterator[ConfigLine]:
         """Yield the lines that rules examine. To hide secrets, replace each value with its rule's name."""
+        last_values = {line.name: line.value for line in lines}
         for line in lines:
             value = self.booleans[1] if line.value is None else line.value
             rules = {key: rule for key, rule in self.rules.items() if _matches(rule.names, line.name)}
-            matched_rule = next((key for key, rule in rules.items() if _matches(rule.values, value)), None)
+            matching = (key for key, rule in rules.items() if self._is_matched(line, rule, last_values))
+            matched_rule = next(matching, None)
             disables_rule = is_on(value) and any(line.name in rule.unless for rule in self.rules.values())
             # A line that matches no rule is kept if it can disable a rule, or override an earlier line that
             # matched one.
             if matched_rule or disables_rule or not all(rule.repeats for rule in rules.values()):
                 yield replace(line, value=matched_rule)
 
+    def _is_matched(self, line: ConfigLine, rule: Rule, last_values: Mapping[str, str | None]) -> bool:
+        """Return whether a rule for a line's option applies. A line that is copied is never an omission."""
+        value = self.booleans[1] if line.value is None else line.value
+        if not (_matches(rule.values, value) and rule.when(last_values)):
+            return False
+        return bool(rule.advice) or rule.only_warns or not self._is_harmless(line)
+
     def _lines(
         self, file: Path, named_at: str, opened: list[Path], copies: dict[Path, Path], home: Path
-    ) -> Iterator[ConfigLine | Include | str]:
+    ) -> Iterator[Parsed]:
         """Yield a file's options and warnings, following includes, and each include that leads outside `home`.
 
         `opened` collects the files that were read. `copies` maps each path in `home` to the path that it replaced.
@@ -214,15 +242,23 @@ class Dialect(Struct, frozen=True, kw_only=True):
             copy = _copy_in(home, line.path)
             included, skipped = _list_files(replace(line, path=copy or line.path))
             cited = f"{line.origin} includes {line.path / line.pattern}"
-            if not included:
-                yield f"{cited}, which Acked did not find. If your server has it, the verdict does not cover it."
+            # The directory of the file itself exists whether or not the user has copied the included files.
+            is_beside = (copy or line.path) == file.parent
+            name = line.pattern if is_beside else line.path.name
+            if not included and (copy or line.path).is_dir() and not is_beside:
+                yield f"{cited}, but that directory has no such file."
+            elif not included:
+                yield OmittedSetting(
+                    name, f"{cited}, which Acked did not find. If your server has it, copy it too."
+                )
             elif copy is None:
                 yield line
             elif copy != line.path and copies.setdefault(copy, line.path) != line.path:
-                yield f"{cited}, but Acked read {copy} in its place, as it did for {copies[copy]}."
-            if (copy or line.path) != file.parent:  # the file's own directory also holds unrelated files
+                why = f"but Acked read {copy} in its place, as it did for {copies[copy]}"
+                yield OmittedSetting(name, f"{cited}, {why}.")
+            if not is_beside:  # the file's own directory also holds unrelated files
                 for path in filter(self._sets_durable_option, skipped):
-                    yield f"{cited}, which does not match {path.name}. The verdict does not cover that file."
+                    yield f"{cited}, which does not match {path.name}, so a server does not read that file."
             for path in included:
                 yield from self._lines(path, f"{line.origin}: the included file", opened, copies, home)
 
@@ -285,7 +321,7 @@ class Parameters:
         self.matched_rules = self._match_rules(
             config, {dialect.canonical(str(name)) for name in options.parameters}
         )
-        """Maps each option that causes a warning to the name of the rule that it matches."""
+        """Maps each option that is omitted or causes a warning to the name of the rule that it matches."""
 
     def cite(self, name: str) -> str:
         """Return "FILE:LINE: NAME" for an option, or "FILES: NAME" if no line sets it."""
@@ -312,10 +348,17 @@ class Parameters:
         self.lines.append(ConfigLine(name, value, f"Acked, {why}"))
         self.written[name] = self.values[name] = value
 
-    def deployment(self, cluster: Iterable[str], warnings: Iterable[str]) -> Deployment:
-        """Combine the adapter's `cluster` description and `warnings` with Acked's notes on the user's files."""
+    def omission(self, name: str, why: str) -> OmittedSetting:
+        """Return the record of an omitted option. Its description is the option's name, followed by `why`."""
+        separator = "" if why.startswith(",") else " "
+        return OmittedSetting(name, f"{self.cite(name)}{separator}{why}.")
+
+    def deployment(
+        self, cluster: Iterable[str], omitted: Iterable[OmittedSetting] = (), warnings: Iterable[str] = ()
+    ) -> Deployment:
+        """Combine the adapter's description of the cluster with what the rules say about the user's files."""
         files = self._files or Configuration(files=())
-        rules = self._dialect.rules
+        rules = {name: self._dialect.rules[key] for name, key in self.matched_rules.items()}
         beside_notes = (
             f"Acked also read {path}, which is next to your file and overrides it." for path in files.beside
         )
@@ -324,10 +367,13 @@ class Parameters:
             for origin in files.from_host
         )
         rule_warnings = (
-            f"{self.cite(name)} {rules[key].effect}." for name, key in self.matched_rules.items()
+            f"{self.cite(name)} {rule.effect}." for name, rule in rules.items() if rule.only_warns
         )
+        by_rule = (self.omission(name, rule.effect) for name, rule in rules.items() if not rule.only_warns)
         return Deployment(
-            (*cluster, *beside_notes), (*files.warnings, *warnings, *rule_warnings, *host_warnings)
+            cluster=(*cluster, *beside_notes),
+            warnings=(*files.warnings, *warnings, *rule_warnings, *host_warnings),
+            omitted=(*files.unread, *omitted, *by_rule),
         )
 
     def describe(self, shown: Mapping[str, str], by_role: Collection[str] = ()) -> Sequence[ServerSetting]:

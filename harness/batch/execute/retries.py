@@ -7,6 +7,7 @@ Even without a result, these runs are not retried:
 
 - A simulated run.
 - A run that was skipped, was interrupted or hung, or whose setup error is permanent.
+- A run that is inconclusive only because the user has not accepted an omitted setting.
 - A fuzzing run, because the next seed is as useful. The exception is an error during a shortage on the host.
 
 `Retries.make` executes the attempts, and `combine` turns them into one journal entry. If the retry passes, the run
@@ -22,7 +23,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from harness.analysis import problems
+from harness.analysis import omitted_settings, problems
 from harness.batch.conclude import known_bad
 from harness.batch.execute import setup_errors
 from harness.batch.execute.attempts import Attempts
@@ -63,7 +64,7 @@ class Retries:
 def first_attempt(entry: JournalEntry) -> FirstAttempt | None:
     """Return a summary of the first attempt if the run should be retried, and otherwise None."""
     run = entry.summary
-    if _has_result(entry) or run.skipped or run.interrupted:
+    if _has_result(entry) or run.skipped or run.interrupted or omitted_settings.lacks_only_acceptance(run):
         return None
     if entry.hung or assembly.is_simulator(run.backend) or setup_errors.is_permanent(run):
         return None

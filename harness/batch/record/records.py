@@ -20,7 +20,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta, Struct
 
-from harness.analysis import problems
+from harness.analysis import omitted_settings, problems
 from harness.api.checker import Uncertainty
 from harness.api.protocol import ProtocolState
 from harness.batch.conclude.known_findings import KnownFinding, Occurrence, entry_for
@@ -340,7 +340,8 @@ def causes_except_known(run: JournalEntry, known: Sequence[KnownFinding]) -> lis
     """Return the causes of a run, except for known findings and for the missing results that they explain.
 
     A known timeout explains a missing final state. An entry that accepts a whole bug instead of a key also
-    explains why the rest of the scenario was not tested. It explains no problem that it does not accept.
+    explains why the rest of the scenario was not tested. It explains no problem that it does not accept, and no
+    omitted setting.
     """
     findings = findings_in(run)
     remaining = problems.all_causes(run.summary)
@@ -353,7 +354,11 @@ def causes_except_known(run: JournalEntry, known: Sequence[KnownFinding]) -> lis
             remaining = [cause for cause in remaining if cause.uncertainty is not Uncertainty.NO_FINAL_STATE]
         if not entry.finding:  # the entry names no key, so it accepts a whole bug
             remaining = [
-                cause for cause in remaining if cause in findings or cause.verdict is not Verdict.INCONCLUSIVE
+                cause
+                for cause in remaining
+                if cause in findings
+                or cause.verdict is not Verdict.INCONCLUSIVE
+                or cause.checker == omitted_settings.NAME
             ]
     return remaining
 

@@ -22,7 +22,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from harness.analysis import log_patterns
+from harness.analysis import log_patterns, omitted_settings
 from harness.analysis.own_causes import applicable_risks, explains, exposes, lacks_copies
 from harness.api import Failover
 from harness.api.configuration import Configuration, Fix, Risk
@@ -107,7 +107,10 @@ class Explainer:
             settings=self._config.answers,
             left_out=self._config.unused,
             cluster=self._deployment.cluster,
-            warnings=self._deployment.warnings,
+            warnings=(
+                *self._deployment.warnings,
+                *omitted_settings.caveats(self._base_scenario, self._deployment.omitted),
+            ),
         )
 
     def _explaining_risks(self, run: RunSummary) -> list[Risk]:
@@ -154,6 +157,9 @@ class Explainer:
         """Explain one run. `what` describes its fault scenario, and `tried` is its trial with `fix`, if any."""
         lines = list(_log_lines(directory / run.directory)) if run.directory else []
         explaining = self._explaining_risks(run)
+        if _is_confirmed(tried) and merge(explaining):
+            # The other risks still exist in the trial, which lost nothing. They only share the run's faults.
+            explaining = [risk for risk in explaining if risk.fix]
         causes = []
         for risk, hidden in self._with_hidden:
             quote = next((line for line in lines if risk.log and re.search(risk.log, line)), "")
@@ -221,7 +227,15 @@ def _is_recognized(run: RunSummary) -> bool:
 
 
 def _was_checked(run: RunSummary) -> bool:
-    return run.lost is not None and run.verdict in (Verdict.PASSED, Verdict.FAILED)
+    has_verdict = run.verdict in (Verdict.PASSED, Verdict.FAILED) or omitted_settings.lacks_only_acceptance(
+        run
+    )
+    return run.lost is not None and has_verdict
+
+
+def _is_confirmed(trial: RunSummary | None) -> bool:
+    """Return whether a run with the fix has passed without losing a write."""
+    return trial is not None and trial.lost == 0 and trial.verdict is Verdict.PASSED
 
 
 def _lost(run: RunSummary) -> str:
@@ -232,8 +246,7 @@ def _caveat(before: RunSummary, after: RunSummary | None) -> str:
     """Return a warning unless the trial `after` shows that the fix removes any loss of the run `before`."""
     if after and after.lost:
         return f"NOT ENOUGH: {before.fault or before.name} still loses writes with the fix ({_lost(after)})."
-    passed_after = after and after.lost == 0 and after.verdict is Verdict.PASSED
-    if (before.lost or lacks_copies(before)) and not passed_after:
+    if (before.lost or lacks_copies(before)) and not _is_confirmed(after):
         return (
             f"NOT CONFIRMED: {before.fault or before.name} may still lose writes. "
             "That scenario has not passed with the fix."
@@ -273,6 +286,11 @@ def apply_fix(base_scenario: Scenario, fix: Fix) -> Scenario:
     """Return the scenario with the fix applied and its mode recomputed. Raises ScenarioError if it is invalid."""
     changes = [overrides.of_value("the fix", f"settings.{path}", value) for path, value in fix.items()]
     return scenario_file.change(base_scenario, changes, mode=False)
+
+
+def accept_omissions(scenario: Scenario) -> Scenario:
+    """Return the scenario of a trial, which is compared with a run that had to omit the same settings."""
+    return omitted_settings.accept_all(scenario, _system(scenario).deployment().omitted)
 
 
 def find_risks(base_scenario: Scenario) -> Iterator[tuple[Risk, list[Risk]]]:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from harness.batch.conclude import conclusion
 from harness.batch.plan.suite import Purpose
-from harness.features.advice.explanation import FIX, Explainer, apply_fix
+from harness.features.advice.explanation import FIX, Explainer, accept_omissions, apply_fix
 from harness.record.batch_result import Section, TestCaseResult
 from harness.record.summary import RunSummary
 from harness.scenario.builtin import planning, timeouts
@@ -144,7 +144,9 @@ def _plan_trial(planned: VerifyRun, scenario: Scenario) -> VerifyRun:
     """Return a run that repeats a test case with the fixed `scenario`. It does not affect the overall verdict."""
     name = FIX + planned.test_case
     scenario = replace(scenario, name=name, backend=planned.scenario.backend, expect=planned.scenario.expect)
-    trial = replace(planned, name=name, test_case=name, scenario=scenario, purpose=Purpose.AUXILIARY)
+    trial = replace(
+        planned, name=name, test_case=name, scenario=accept_omissions(scenario), purpose=Purpose.AUXILIARY
+    )
     return replace(trial, announcement=f"testing the suggested fix in {planned.fault or planned.name}")
 
 

@@ -10,9 +10,9 @@ A `Flavor` is MySQL, MariaDB or Galera. Each has a `Dialect`, which puts the opt
 
 If an option is in several categories, `durable` takes precedence, and `texts` applies last. Any other option is
 copied only if its value is a number or a boolean, or if it has no value. A `Rule` describes a value that Acked
-cannot reproduce. A rule with `advice` rejects the file, and one without causes a warning. An option is *loose* if
-it has the prefix `loose-`, which makes a server ignore it if it is unknown. A *group* is a section of the file,
-such as [mysqld]. The *origin* of a line is its file and line number.
+cannot reproduce. A rule with `advice` rejects the file, and one without reports an omitted setting. An option is
+*loose* if it has the prefix `loose-`, which makes a server ignore it if it is unknown. A *group* is a section of
+the file, such as [mysqld]. The *origin* of a line is its file and line number.
 
 The module begins with the patterns and rules that the flavors share. The parser follows: `_parse` reads one file,
 `_canonical` gives each option one spelling, and `_normalize` rewrites options that can be set in several ways.
@@ -44,6 +44,7 @@ from nodes.systems.configuration import (
     Rule,
     lines_of,
     place_rules,
+    remainder_rule,
 )
 
 REFUSAL = (
@@ -57,7 +58,8 @@ PLUGIN_LOAD_ADD = "plugin_load_add"
 
 PROVIDER_OPTIONS = "wsrep_provider_options"
 _SAFE_PROVIDER_OPTION = (
-    r"(evs\.(?!evict)\w+|(cert|repl)\.\w+|gcs\.(fc_\w+|sync_donor)|gcache\.recover|gmcast\.(peer_timeout|time_wait)"
+    r"(evs\.(?!evict)\w+|(cert|repl)\.\w+|gcs\.(fc_\w+|sync_donor|max_\w+|recv_q_\w+)"
+    r"|gcache\.recover|gmcast\.(peer_timeout|time_wait)"
     rf"|pc\.(ignore_sb|ignore_quorum|recovery|npvo|linger|checksum|announce_timeout))={WORD}"
 )
 """The Galera provider options that are safe to copy. All others contain addresses, files, sizes or secrets."""
@@ -69,7 +71,13 @@ AFFECTS_DURABILITY = re.compile(
     r".*(sync_|flush_(log|method)|doublewrite).*|debug_no_sync|(skip_|disable_)?log_bin|relay_log_recovery"
     r"|binlog_error_action|\w+_(skip_errors|exec_mode)|wsrep_(on|provider_options)|init_file"
 )
-"""Matches the options that cause a warning if Acked's servers ignore them."""
+"""Matches the options that affect durability, whether or not Acked's servers have them."""
+
+REPLICATES = re.compile(
+    r"(?!.*(size|size_max|dir|file|index|_id|ssl.*|encrypt.*|_limit|host|port|user|password)$|gtid_(strict_)?mode)"
+    r"((replica|slave|replicate|rpl|gtid|binlog|relay_log|sync|master)_.*|init_(replica|slave))"
+)
+"""Matches the options that affect replication, other than paths, sizes, TLS settings and a node's identity."""
 
 _PERSISTED_FILE = "mysqld-auto.cnf"
 """The file in which MySQL stores the values of SET PERSIST."""
@@ -98,7 +106,13 @@ _TEXTS = {
     "rpl_semi_sync_.*|sync_.*|innodb_flush_.*|binlog_(format|checksum|row_image|row_metadata)": WORD,
     "(replica|slave)_parallel_(type|mode)|(master|relay_log)_info_repository|transaction_isolation": WORD,
     PROVIDER_OPTIONS: f"({_SAFE_PROVIDER_OPTION}(;|$))*",
-    "init_rpl_role|binlog_storage_engine": WORD,
+    "init_rpl_role|binlog_storage_engine|innodb_checksum_algorithm|replicate_events_marked_for_skip": WORD,
+    "binlog_(transaction_dependency_tracking|row_value_options)|transaction_write_set_extraction": r"\w{0,40}",
+    "(replica|slave)_(type_conversions|ddl_exec_mode|rows_search_algorithms)": r"[\w, ]{0,400}",
+    "slave_(run_triggers_for_rbr|transaction_retry_errors)|gtid_pos_auto_engines": r"[\w, ]{0,400}",
+    # Acked rebuilds a MySQL node from the primary's whole binary log, so no log may expire during a run.
+    "binlog_expire_logs_seconds": "0|[1-9][0-9]{4,9}",
+    "expire_logs_days": r"0|[1-9][0-9]{0,2}(\.[0-9]{1,6})?",
 }
 _PLUGIN_OPTIONS = (
     r".*\..*|(wsrep|group_replication|mysqlx|ndb|clone|feedback|keyring|rocksdb|tokudb|spider|pxc|s3)(_.*)?"
@@ -114,10 +128,10 @@ _LEFT_OUT = (
     # options that would lock out clients, replicas or Acked's administrative connections
     r"|.*connections|(wait|interactive)_timeout|networking|grant_tables|require_secure_transport|offline_mode"
     r"|.*read_only|innodb|innodb_force_recovery|lower_case_table_names|.*encrypt.*|name_resolve"
-    r"|gtid_.*|.*expire_logs.*|binlog_space_limit|max_binlog_total_size|server_id.*|report_.*|admin_.*"
+    r"|gtid_(domain_id|mode|purged|next)|binlog_space_limit|max_binlog_total_size|server_id.*|report_.*|admin_.*"
     # options that make the server do something other than serve clients, or that redirect its logs
     r"|daemonize|initialize.*|bootstrap|help|version|verbose|validate_config|upgrade|tc_heuristic_recover|chroot"
-    r"|debug(?!_no_sync).*|gdb|log_.*|.*_log|syslog.*|maximum_.*"
+    r"|debug(?!_no_sync).*|gdb|log_(?!bin_compress).*|.*_log|syslog.*|maximum_.*"
     f"|{_PLUGIN_OPTIONS}"
 )
 
@@ -211,8 +225,8 @@ _RULES = {
         replicas=True,
     ),
     "no-gtids": Rule(
-        names="gtid_(strict_)?mode",
-        values=f"{OFF}|o(n|ff)_permissive",
+        names="gtid_(strict_)?mode|enforce_gtid_consistency",
+        values=f"{OFF}|o(n|ff)_permissive|warn",
         effect="is not on, so a replica may not notice that it has diverged. Acked ran with it on",
         replicas=True,
     ),
@@ -220,6 +234,11 @@ _RULES = {
         names="skip_(replica|slave)_start",
         values=ON,
         effect="prevents a restarted replica from replicating. Acked ran START REPLICA after each restart",
+        replicas=True,
+    ),
+    "short-retention": Rule(
+        names="expire_logs_days|binlog_expire_logs_seconds",
+        effect="removes binary logs that a replica may still need. Acked ran without it",
         replicas=True,
     ),
     "other-group": Rule(
@@ -452,15 +471,17 @@ def _build_dialect(
         "no-grants": replace(_PREVENTS_REPLICATION, names="skip_grant_tables"),  # it implies skip_networking
     }
     rules = _RULES | only_mysql if is_mysql else _RULES
+    # In MySQL, the statement with which Acked sets up a replica overrides the number of retries.
+    left_out = f"{_LEFT_OUT}|master_retry_count" if is_mysql else _LEFT_OUT
     return Dialect(
         parse=partial(_parse, server_groups, is_mysql),
         canonical=partial(_canonical, is_mysql),
         durable={**_DURABLE, **durable, **replica_defaults},
         texts=_TEXTS,
-        left_out=f"{_SWITCH_PREFIX}(?:{_LEFT_OUT})",
+        left_out=f"{_SWITCH_PREFIX}(?:{left_out})",
         needed={**_NEEDED, **replica_needs, **needed},
         reserved=("bind_address", "port", "socket", "datadir", "tmpdir", "server_id", "log_bin", "read_only"),
-        rules=rules,
+        rules={**rules, "remainder": replace(remainder_rule(REPLICATES.pattern), replicas=True)},
         followed=("log_bin",),
         persisted=_PERSISTED_FILE if is_mysql else "",
         booleans=("0", "1"),
@@ -544,7 +565,12 @@ _GALERA_RULES = {
     "format": Rule(
         names="binlog_format", values="(?!row$).+", effect="can make the nodes diverge. Acked ran with ROW"
     ),
-    NO_BINLOG: Rule(names="log_bin", values=_LOG_BIN_OFF, effect="is off, so Acked ran without a binary log"),
+    NO_BINLOG: Rule(
+        names="log_bin",
+        values=_LOG_BIN_OFF,
+        effect="is off, so Acked ran without a binary log",
+        only_warns=True,
+    ),
     **{
         name: _RULES[name]
         for name in (
@@ -552,11 +578,28 @@ _GALERA_RULES = {
             *("drops-all", "filter", "other-group", "other-engine", "heuristic"),
         )
     },
+    "hook": Rule(
+        names="wsrep_notify_cmd", effect="runs a script when the members change. Acked ran without it"
+    ),
+    "remainder": remainder_rule(
+        r"wsrep_(?!provider|cluster_|new_cluster|node_|sst_(auth|method|receive)|de?bug|allowlist|.*(dir|file)$).*"
+        r"|(pc|evs|gcs|gmcast)\.(?!weight|bootstrap|listen_addr).*"
+    ),
 }
+_GALERA_TEXTS = {
+    "wsrep_(auto_increment_control|causal_reads|certification_rules|certify_nonpk|convert_lock_to_trx)": WORD,
+    "wsrep_(drupal_282555_workaround|gtid_(mode|domain_id)|ignore_apply_errors|load_data_splitting)": WORD,
+    "wsrep_(log_conflicts|max_ws_(rows|size)|mysql_replication_bundle|osu_method|replicate_myisam)": WORD,
+    "wsrep_(restart_slave|slave_(fk|uk)_checks|sr_store|sst_donor_rejects_queries|strict_ddl)": WORD,
+    "wsrep_trx_fragment_(size|unit)": WORD,
+    "wsrep_forced_binlog_format": "row|none",
+    "wsrep_mode": r"[\w, ]{0,400}",
+}
+"""The options of Galera that are safe to copy, apart from the durable ones."""
 _GALERA_DURABLE = {
     **{name: value for name, value in _DURABLE.items() if "relay" not in name},
     **dict.fromkeys(("wsrep_on", "wsrep_dirty_reads", "log_slave_updates"), "OFF"),
-    **dict.fromkeys(("wsrep_slave_threads", "wsrep_retry_autocommit"), "1"),
+    **dict.fromkeys(("wsrep_slave_threads", "wsrep_retry_autocommit", "innodb_autoinc_lock_mode"), "1"),
     **dict.fromkeys(("sync_binlog", "wsrep_sync_wait"), "0"),
     PROVIDER_OPTIONS: "",
 }
@@ -566,6 +609,8 @@ GALERA = replace(
     dialect=replace(
         MARIADB.dialect,
         durable=_GALERA_DURABLE,
+        texts={**_TEXTS, **_GALERA_TEXTS},
+        left_out=f"(?!(?:{'|'.join(_GALERA_TEXTS)})$){MARIADB.dialect.left_out}",
         needed={
             **_NEEDED,
             "innodb_log_file_size": "8M",

@@ -122,8 +122,8 @@ def flush_risks(settings: BaseSettings) -> Iterator[Risk]:
         )
     name = "innodb_doublewrite"
     if values[name].upper() in ("OFF", "FALSE", "0", "DETECT_ONLY"):
-        effect = "Recovery cannot repair a page that a power cut left half-written. Acked does not test this."
-        yield _risk(settings, name, "innodb", effect, safe_value="ON")
+        effect = "Recovery cannot repair a page that a power cut left half-written."
+        yield _risk(settings, name, "innodb", effect, FaultPattern.TORN_PAGE, safe_value="ON")
 
 
 def _semi_sync_risks(settings: BinlogSettings) -> Iterator[Risk]:

@@ -24,7 +24,7 @@ from harness.api import (
     Visibility,
     contract_for,
 )
-from harness.api.configuration import ConfigLine, Deployment
+from harness.api.configuration import ConfigLine, Deployment, OmittedSetting
 from harness.api.servers import FAILOVER_AFTER_S, FailoverAfter, timeout_s
 from nodes.systems.configuration import SINGLE_NODE_ADVICE, Parameters, is_on, roles
 from nodes.systems.mysql.configuration import (
@@ -33,6 +33,7 @@ from nodes.systems.mysql.configuration import (
     MYSQL,
     NO_BINLOG,
     PLUGIN_LOAD_ADD,
+    REPLICATES,
     Flavor,
     applies_to_version,
     filter_for_version,
@@ -85,26 +86,32 @@ class BaseSettings(SqlSettings):
             self.parameters.force("skip_log_bin", "1", "as in your file")
         self.build = Build(flavor.name, config.settings)
 
-    def _warnings(self) -> Iterator[str]:
-        """Yield a warning for durability options in the user's files that Acked's server did not apply."""
+    def _warnings(self) -> Iterator[OmittedSetting]:
+        """Yield the durability options that Acked's server did not apply, although the user's server may."""
         if not (self.files and self._version):
             return
         server = f"{self.flavor.name} {self._version}"
-        for line in (*self.files.taken, *self.files.watched):
-            matters = line.name in self.flavor.dialect.durable or AFFECTS_DURABILITY.fullmatch(line.name)
-            if matters and not applies_to_version(line.origin, self._version):
-                yield f"{line.origin}: {line.name} was ignored: Acked ran {server}."
+        # In `watched`, a line has a value if it matches a rule.
+        matched = {line.name for line in self.files.watched if line.value}
+        places = dict.fromkeys((line.name, line.origin) for line in (*self.files.taken, *self.files.watched))
+        for name, origin in places:
+            if (name in matched or self._matters(name)) and not applies_to_version(origin, self._version):
+                yield OmittedSetting(name, f"{origin}: {name} was ignored: Acked ran {server}.")
         # `describe` reports the switches of a missing semi-sync plugin as OFF. debug_no_sync is not a variable.
         shown = {"debug_no_sync": ""} | {answer.name: answer.value for answer in self.files.answers}
         last_lines = {line.name: line for line in self.parameters.lines}
-        ignored = [
-            self.parameters.cite(name)
-            for name, line in last_lines.items()
-            if line.loose and AFFECTS_DURABILITY.fullmatch(name)
-            if name not in shown or (shown[name] == "OFF" and is_on(self.parameters.written[name]))
-        ]
-        if ignored:
-            yield f"{', '.join(ignored)}: Acked's {server} lacks this option or its plugin, and ignored it."
+        for name, line in last_lines.items():
+            is_ignored = name not in shown or (shown[name] == "OFF" and is_on(self.parameters.written[name]))
+            if line.loose and is_ignored and self._matters(name):
+                yield self.parameters.omission(
+                    name, f"was ignored: Acked's {server} lacks this option or its plugin"
+                )
+
+    def _matters(self, name: str) -> bool:
+        """Return whether an option affects replication, failover or recovery."""
+        return name in self.flavor.dialect.durable or bool(
+            AFFECTS_DURABILITY.fullmatch(name) or REPLICATES.fullmatch(name)
+        )
 
 
 class BinlogSettings(BaseSettings):
@@ -185,16 +192,15 @@ class BinlogSettings(BaseSettings):
             cluster.append("The server has no binary log.")
         if len(self.contract.nodes) > 1:
             cluster.append("Acked's replicas are read-only, follow by GTID, and log their updates.")
-        return self.parameters.deployment(cluster, self._warnings())
+        return self.parameters.deployment(cluster, warnings=self._role_warnings(), omitted=self._warnings())
 
-    def _warnings(self) -> Iterator[str]:
+    def _role_warnings(self) -> Iterator[str]:
         if self.semi_sync and is_on(self.parameters.values[self.of_source("wait_no_{}")]):
             yield (
                 f"{self.parameters.cite(f'{self.source}_enabled')} belongs on the primary only, and Acked "
                 "turned it off on the replicas. Otherwise, a replica that logs its updates would stall until "
                 f"{self.of_source('timeout')} has passed."
             )
-        yield from super()._warnings()
 
     def _check_persisted(self) -> None:
         name = "persisted_globals_load"

@@ -8,7 +8,7 @@
 - `needed` and `reserved`: Acked sets it itself, on all nodes alike or for each node.
 
 Any other parameter is copied only if its value is a number or a boolean. `_RULES` describes the values that Acked
-cannot reproduce. A rule with `advice` rejects the file, and one without causes a warning.
+cannot reproduce. A rule with `advice` rejects the file, and one without reports an omitted setting.
 
 This module also lists the risks, which are the settings and actions that can lose acknowledged writes. When a
 run loses writes, Acked names the risk whose `faults` occurred in the run, whose `log` matches the
@@ -23,6 +23,7 @@ from pathlib import Path
 from harness.api import UsageError
 from harness.api.configuration import ConfigLine, Copy, FaultPattern, Risk
 from nodes.systems.configuration import (
+    OFF,
     SINGLE_NODE_ADVICE,
     WORD,
     Dialect,
@@ -36,6 +37,7 @@ from nodes.systems.configuration import (
 NAMES = "synchronous_standby_names"
 LEVEL = "synchronous_commit"
 SENDERS = "max_wal_senders"
+SLOTS = "max_replication_slots"
 DELAY = "recovery_min_apply_delay"
 
 REFUSAL = (
@@ -83,8 +85,8 @@ _RULES = {
     ),
     "other-copies": Rule(
         names="shared_preload_libraries",
-        values=r".*\b(citus|pglogical|pgautofailover)\b.*",
-        effect="loads an extension that can change which servers get a commit. Acked ran without it",
+        values=r".*\b(citus|pglogical|pgautofailover|repmgr|pg_failover_slots)\b.*",
+        effect="loads an extension that takes part in replication or failover. Acked ran without it",
     ),
     "other-tables": Rule(
         names="default_table_access_method",
@@ -100,6 +102,23 @@ _RULES = {
         names="recovery_target_timeline",
         values="(?!latest).+",
         effect="prevents a standby from following a new primary. Acked's standbys ran with latest",
+        replicas=True,
+    ),
+    "no-queries": Rule(
+        names="hot_standby",
+        values=OFF,
+        effect="is off, so a standby answers no queries. Acked needs them, and ran with it on",
+        replicas=True,
+    ),
+    "slot": Rule(
+        names="primary_slot_name",
+        effect="makes the primary keep the WAL that a standby needs. Acked's standbys ran without a slot",
+        replicas=True,
+    ),
+    "logical-failover": Rule(
+        names="sync_replication_slots|synchronized_standby_slots",
+        values=f"(?!({OFF})$).+",
+        effect="lets logical replication continue after a failover. Acked ran without it",
         replicas=True,
     ),
 }
@@ -125,7 +144,9 @@ DIALECT = Dialect(
     texts={
         NAMES: r'[\w \t,()"*$./:@-]{0,1000}',
         "wal_.*_(timeout|delay|interval)|recovery_min_apply_delay": r"[0-9]{1,10}(\.[0-9]+)? *(us|ms|s|min|h|d)?",
-        SENDERS: "[0-9]{1,6}",
+        f"{SENDERS}|{SLOTS}": "[0-9]{1,6}",
+        "wal_consistency_checking": "[a-z0-9_, ]{0,200}",
+        "file_(copy|extend)_method|session_replication_role": WORD,
         "debug_io_direct": "[a-z_, ]{0,40}",
         "wal_compression|recovery_prefetch|recovery_init_sync_method|client_min_messages|track_functions": WORD,
         "constraint_exclusion|plan_cache_mode|compute_query_id|default_toast_compression": WORD,
@@ -135,7 +156,7 @@ DIALECT = Dialect(
         r".*\..*|(sys)?log_.*|logging_collector|debug_(?!io_direct).*|trace_.*|jit.*|lc_.*|bonjour.*|krb_.*|event_source"
         # Archives, libraries and tablespaces that the nodes lack, and the replication that Acked sets up itself.
         r"|archive_.*|recovery_target.*|primary_.*|.*_libraries|.*_tablespaces?|exit_on_error|.*_auth_delay"
-        r"|hot_standby|max_replication_slots|sync_replication_slots|synchronized_.*"
+        r"|hot_standby|sync_replication_slots|synchronized_.*"
         # Limits on Acked's connections, sizes that may not fit a test machine, and obsolete names.
         r"|(max|reserved)_connections|default_transaction_.*|db_user_namespace|allow_alter_system"
         r"|huge_page.*|.*_buffers|.*shared_memory.*|max_stack_depth|temp_file_limit|wal_keep_segments"
@@ -215,7 +236,8 @@ def commit_risks(values: Mapping[str, str]) -> Iterator[Risk]:
     if not is_on(values["full_page_writes"]):
         yield Risk(
             setting="full_page_writes",
-            effect="Recovery cannot repair a page that a power cut has torn. Only crash-points tests this.",
+            effect="Recovery cannot repair a page that a power cut has torn.",
+            faults=(FaultPattern.TORN_PAGE,),
             fix={"parameters.full_page_writes": "on"},
             source=f"{_MANUAL}runtime-config-wal.html#GUC-FULL-PAGE-WRITES",
         )

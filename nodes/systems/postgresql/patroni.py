@@ -97,6 +97,8 @@ class PatroniSystem(
         self._etcd_v2 = options.etcd_api == "v2"
         self._own = patroni_configuration.own_settings(config, options.patroni, options.k, options.parameters)
         self._dynamic = {name: value for name, (value, _) in self._own.items()}
+        self._for_server = {**_REJOINING, **patroni_configuration.server_settings(config)}
+        """The section `postgresql` of the dynamic configuration, apart from its parameters."""
         self._chooses = bool(self._dynamic["synchronous_mode"])
         """Whether Patroni chooses the synchronous standbys."""
         strict = "synchronous_mode_strict"
@@ -163,7 +165,7 @@ class PatroniSystem(
         return [*own, *forced, *self._settings.parameters.describe(shown)]
 
     def deployment(self) -> Deployment:
-        return self._settings.parameters.deployment(self._cluster, self._settings.warnings)
+        return self._settings.parameters.deployment(self._cluster, omitted=self._settings.omitted)
 
     def risks(self) -> Iterator[Risk]:
         return patroni_configuration.risks(self._dynamic, self._settings.parameters.values, alone=self._alone)
@@ -279,6 +281,8 @@ class PatroniSystem(
         nodes = contract.nodes
         k = contract.copies.count - 1
         yield f"Cluster: {', '.join(nodes)}. Patroni elects the primary."
+        if not self._alone:
+            yield "A node whose data has diverged is rewound or cloned again, without waiting for an operator."
         if k and self._chooses:
             yield f"A commit waits for {k} of the standbys, which Patroni chooses."
         elif k:
@@ -327,7 +331,7 @@ class PatroniSystem(
             "etcd" if self._etcd_v2 else "etcd3": {"hosts": members},
             "watchdog": {"mode": "off"},  # a real watchdog would reset the host
             "bootstrap": {
-                "dcs": {**self._dynamic, "postgresql": {**_REJOINING, "parameters": parameters}},
+                "dcs": {**self._dynamic, "postgresql": {**self._for_server, "parameters": parameters}},
                 "initdb": initdb_options,
             },
             "postgresql": {

@@ -9,9 +9,9 @@ A YAML file is parsed once for each of three *parts*:
 - `local` is the rest of `patroni.yml`, which applies to one node.
 
 Other keys get the prefix of their section, such as `tags.` or `postgresql.`, or `local.` at the top level of
-`patroni.yml`. `_RULES` matches these names. A rule with `advice` rejects the file, and one without causes a
-warning. In a `Configuration`, `taken` has the lines that Acked copies, and `left_out` has the origins of all
-others.
+`patroni.yml`. `_RULES` matches these names. A rule with `advice` rejects the file, and one without reports an
+omitted setting or a warning. In a `Configuration`, `taken` has the lines that Acked copies, and `left_out` has the
+origins of all others.
 """
 
 import re
@@ -25,7 +25,7 @@ from msgspec.structs import replace
 
 from harness.api import Mode, SettingError, SystemConfig, UsageError
 from harness.api.configuration import ConfigLine, Configuration, FaultPattern, Risk
-from nodes.systems.configuration import OFF, ON, Rule, is_on
+from nodes.systems.configuration import OFF, ON, Rule, is_on, remainder_rule
 from nodes.systems.postgresql import configuration
 from nodes.systems.postgresql.configuration import NAMES, SENDERS
 
@@ -52,8 +52,13 @@ _PRESETS = {"ttl": 20, "loop_wait": 1, "retry_timeout": 6}
 _TAKEN = (
     *_DEFAULTS,
     "maximum_lag_on_syncnode",
+    "max_timelines_history",
     *(f"{role}_{what}_timeout" for role in ("master", "primary") for what in ("start", "stop")),
 )
+_USE_SLOTS = "postgresql.use_slots"
+_PG_CTL_TIMEOUT = "postgresql.pg_ctl_timeout"
+_FOR_SERVER = {_USE_SLOTS: f"{ON}|{OFF}", _PG_CTL_TIMEOUT: "[0-9]{1,9}"}
+"""The keys of the section `postgresql` that Acked copies, and the patterns of their values."""
 
 
 def read(files: Sequence[Path]) -> Configuration:
@@ -94,6 +99,7 @@ def read(files: Sequence[Path]) -> Configuration:
         followed=followed,
         from_host=from_host,
         warnings=tuple(warnings),
+        unread=tuple(include for layer in layers for include in layer.unread),
         beside=tuple(map(str, beside)),
         watched=tuple(line for layer in layers for line in layer.watched),
     )
@@ -120,14 +126,23 @@ def _parse(part: str, file: Path, text: str) -> Iterator[ConfigLine]:
     file_parts = ("bootstrap", "local") if is_patroni_yml else ("live",)
     if part not in file_parts:
         return
+    if part == "local" and "use_slots" in server:  # Patroni reads it only from the dynamic configuration
+        top["use_slots"] = server.pop("use_slots")
     local = {"bootstrap.": bootstrap, "local.": top, "tags.": tags, "watchdog.": watchdog}
     own = local if part == "local" else {_OWN: dynamic}
     for prefix, table in {**own, "": parameters, "recovery_conf.": recovery, "postgresql.": server}.items():
         for name, node in table.items():
             if (name != "postgresql" or table is bootstrap) and not _is_empty(node):
-                # "{}" stands for any list or mapping, whose contents are not kept.
-                value = node.value if isinstance(node, yaml.ScalarNode) else "{}"
-                yield ConfigLine(prefix + name, value, f"{file}:{node.start_mark.line + 1}")
+                yield ConfigLine(prefix + name, _text_of(node), f"{file}:{node.start_mark.line + 1}")
+
+
+def _text_of(node: yaml.Node) -> str:
+    """Return a value as rules see it. "{}" stands for a mapping or a nested list, whose contents are not kept."""
+    if isinstance(node, yaml.ScalarNode):
+        return str(node.value)
+    if all(isinstance(element, yaml.ScalarNode) for element in node.value):
+        return f"[{','.join(element.value for element in node.value)}]"
+    return "{}"
 
 
 def _is_empty(node: yaml.Node) -> bool:
@@ -157,7 +172,7 @@ _RULES = {
     "memory": replace(configuration.DIALECT.rules["memory"], names=r"postgresql\.data_dir"),
     **{
         key: configuration.DIALECT.rules[key]
-        for key in ("own-replication", "other-copies", "other-tables", "target")
+        for key in ("own-replication", "other-copies", "other-tables", "target", "logical-failover")
     },
     "tag": _TAG,
     "priority": replace(_TAG, names=r"tags\.(failover|sync)_priority", values="0+|-[0-9]+"),
@@ -181,11 +196,13 @@ _RULES = {
     "misplaced": Rule(
         names=rf"((local|bootstrap|postgresql)\.)?({'|'.join(_TAKEN)})",
         effect="has no effect in this section. Patroni reads it from the top level of its dynamic configuration",
+        only_warns=True,
     ),
     "misplaced-parameter": Rule(
         names=rf"(local|bootstrap|patroni|postgresql)\.(fsync|synchronous_commit|{NAMES}|parameters)"
         r"|local\.dcs|bootstrap\.postgresql",
         effect="has no effect here. Patroni reads only bootstrap.dcs and postgresql.parameters",
+        only_warns=True,
     ),
     "not-copied": Rule(
         names=r"postgresql\.parameters_(primary|replica)|patroni\.synchronous_cross_site",
@@ -193,22 +210,34 @@ _RULES = {
     ),
     "include": Rule(
         names="include(_dir|_if_exists)?",
-        effect="names more parameters, which the verdict does not cover unless you pass them with --config",
+        effect="names more parameters, which Acked reads only if you pass their files with --config",
     ),
     "hook": Rule(
         names=r"postgresql\.(callbacks|pre_promote|before_stop)|bootstrap\.post_(init|bootstrap)",
         effect="runs a script that can change settings or failovers. Acked ran without it",
     ),
     "rejoining": Rule(
-        names=r"postgresql\.use_(pg_rewind|slots)",
+        names=r"postgresql\.(use_pg_rewind|remove_data_directory_on_(rewind_failure|diverged_timelines))",
         values=OFF,
         effect="is off, so a node may be unable to rejoin after a failover. Acked ran with it on",
         replicas=True,
     ),
     "watchdog": Rule(
         names=r"watchdog\.mode",
-        values="required",
-        effect="requires a watchdog, which fences a former primary. Acked ran without one",
+        values="required|automatic",
+        effect="uses a watchdog, which fences a former primary. Acked ran without one",
+        replicas=True,
+    ),
+    "other-store": Rule(
+        names=r"local\.(consul|zookeeper|exhibitor|kubernetes|raft)",
+        effect="selects the store that holds the leader lock. Acked ran with etcd",
+        replicas=True,
+    ),
+    "cloning": Rule(
+        names=r"postgresql\.create_replica_methods?",
+        # Debian's method pg_clonecluster is a wrapper around pg_basebackup.
+        values=r"(?!\[?((basebackup|pg_clonecluster),?)+\]?$).+",
+        effect="selects how a standby is rebuilt. Acked ran with pg_basebackup",
         replicas=True,
     ),
     "delay": Rule(
@@ -217,12 +246,21 @@ _RULES = {
         effect="delays a standby's replay, and its reconnection after a restart. Acked's standbys ran without it",
         replicas=True,
     ),
+    "remainder": remainder_rule(r"patroni\.(?!pause$).*|postgresql\.rewind"),
 }
 
 DIALECT = replace(
     configuration.DIALECT,
-    durable={**configuration.DIALECT.durable, **{_OWN + name: "" for name in _TAKEN}},
-    texts={**configuration.DIALECT.texts, r"patroni\..*": "-?[0-9]{1,18}|on|off|yes|no|true|false|quorum"},
+    durable={
+        **configuration.DIALECT.durable,
+        **{_OWN + name: "" for name in _TAKEN},
+        **dict.fromkeys(_FOR_SERVER, ""),
+    },
+    texts={
+        **configuration.DIALECT.texts,
+        **_FOR_SERVER,
+        r"patroni\..*": "-?[0-9]{1,18}|on|off|yes|no|true|false|quorum",
+    },
     rules=_RULES,
 )
 
@@ -251,6 +289,18 @@ def own_settings(
     return {name: (_convert_value(name, value, origin), origin) for name, (value, origin) in own.items()}
 
 
+def server_settings(config: SystemConfig) -> dict[str, bool | int]:
+    """Return what the user's files set in Patroni's section `postgresql`, apart from the parameters."""
+    lines = config.configuration.taken if config.configuration else ()
+    return {
+        line.name.removeprefix("postgresql."): is_on(line.value)
+        if line.name == _USE_SLOTS
+        else int(str(line.value))
+        for line in lines
+        if line.name in _FOR_SERVER
+    }
+
+
 def _convert_value(name: str, value: Any, origin: str) -> Any:
     if isinstance(_DEFAULTS.get(name), bool):
         return "quorum" if str(value).lower() == "quorum" else is_on(value)
@@ -275,13 +325,16 @@ def for_postgresql(config: SystemConfig, *, chooses: bool) -> SystemConfig:
                 "config", f"{line.origin}: {NAMES} overrides the standbys that Patroni chooses. {advice}"
             )
     taken = (line for line in files.taken if _is_passed_on(line) and not (chooses and line.name == NAMES))
-    return replace(config, configuration=replace(files, taken=tuple(taken)))
+    overridden = {_OWN + str(name) for name in config.settings.get("patroni", ())}
+    watched = (line for line in files.watched if line.name not in overridden)
+    return replace(config, configuration=replace(files, taken=tuple(taken), watched=tuple(watched)))
 
 
 def _is_passed_on(line: ConfigLine) -> bool:
     """Return whether Patroni passes a line to PostgreSQL. Patroni overrides values that prevent replication."""
     too_low = {"wal_level": ("minimal",), SENDERS: ("0", "1", "2")}.get(line.name, ())
-    return not line.name.startswith(_OWN) and str(line.value).lower() not in too_low
+    is_patronis = line.name.startswith(_OWN) or line.name in _FOR_SERVER
+    return not is_patronis and str(line.value).lower() not in too_low
 
 
 def risks(own: Mapping[str, Any], values: Mapping[str, str], *, alone: bool) -> Iterator[Risk]:

@@ -16,9 +16,10 @@ from typing import Annotated, Literal
 from msgspec import Meta
 
 from harness.api import Failover, IsolationLevel, Mode, SettingError, SystemConfig, contract_for
+from harness.api.configuration import OmittedSetting
 from harness.api.servers import timeout_s
 from nodes.systems.configuration import SINGLE_NODE_ADVICE, Dialect, Parameters
-from nodes.systems.postgresql.configuration import DELAY, DIALECT, LEVEL, NAMES, SENDERS, commit_level
+from nodes.systems.postgresql.configuration import DELAY, DIALECT, LEVEL, NAMES, SENDERS, SLOTS, commit_level
 from nodes.systems.releases import Build, ReleaseOptions
 from nodes.systems.sql.system import SqlSettings
 
@@ -109,7 +110,7 @@ class PostgresSettings(SqlSettings):
             raise SettingError("parameters", f"these parameters imply the mode {implied_mode}, not {mode}")
         if options.k not in (None, k):
             raise SettingError("k", f"the mode and the parameters already imply k = {k}: leave k out")
-        self.warnings = tuple(self._fit_files(k, standbys)) if config.configuration else ()
+        self.omitted = tuple(self._fit_files(k, standbys)) if config.configuration else ()
         if k > standbys:
             raise SettingError("k", f"commits would wait for {k} standbys, but the cluster has {standbys}")
         self.build = Build("postgresql", config.settings)
@@ -135,8 +136,17 @@ class PostgresSettings(SqlSettings):
             replicas_show_pending_writes=True, apply_delay_s=delay_s, isolation=_MODELS[options.isolation]
         )
 
-    def _fit_files(self, k: int, standbys: int) -> Iterator[str]:
-        """Adapt the user's files to the test cluster, and yield warnings. Raises SettingError if that fails."""
+    @property
+    def backups_can_stream(self) -> bool:
+        """Whether each standby can have a second WAL sender and a slot, with which a backup streams the WAL."""
+        standbys = len(self.contract.nodes) - 1
+        # The sender of a standby's previous connection may still exist while the standby is cloned.
+        needed = {SENDERS: 3 * standbys, SLOTS: standbys}
+        limits = {name: self.parameters.written.get(name, "") for name in needed}
+        return all(int(limit) >= needed[name] for name, limit in limits.items() if limit.isdecimal())
+
+    def _fit_files(self, k: int, standbys: int) -> Iterator[OmittedSetting]:
+        """Adapt the user's files to the test cluster, and yield the changes. Raises SettingError if that fails."""
         parameters = self.parameters
         values = self.parameters.values
         parameters.require_replicas(NAMES, k, standbys)
@@ -153,21 +163,20 @@ class PostgresSettings(SqlSettings):
         if senders < standbys:
             why = f"lets {senders} of {standbys} standbys connect. Increase it, or add --nodes {senders + 1}"
             raise parameters.refusal(SENDERS, why)
-        if senders < 3 * standbys:  # a standby can occupy three WAL senders while it is being cloned
-            parameters.force(SENDERS, str(3 * standbys), "to clone standbys")
         for name in self.standbys.archivers:
-            yield (
-                f"{parameters.cite(NAMES)} lists {name}, which looks like a WAL archiver. "
-                "Acked ran only standbys. "
-                "An archiver cannot be promoted, so a failover can lose commits that only the archiver confirmed."
+            yield parameters.omission(
+                NAMES,
+                f"lists {name}, which looks like a WAL archiver. Acked ran only standbys. "
+                "An archiver cannot be promoted, so a failover can lose commits that only the archiver confirmed",
             )
         if timeout_s(parameters.written, DELAY, unit_s=0.001) > _LONGEST_DELAY_S:
             if k and commit_level(values) == "remote_apply":
                 why = f"also delays each commit, because {LEVEL} is remote_apply"
                 raise parameters.refusal(DELAY, f"{why}. Add --set settings.parameters.{DELAY}=0")
-            yield (
-                f"{parameters.cite(DELAY)} is {parameters.written[DELAY]}. Acked ran with {_LONGEST_DELAY_S} s. "
-                "After a restart or a lost connection, your standby may receive no WAL for the full delay."
+            yield parameters.omission(
+                DELAY,
+                f"is {parameters.written[DELAY]}. Acked ran with {_LONGEST_DELAY_S} s. "
+                "After a restart or a lost connection, your standby may receive no WAL for the full delay",
             )
             parameters.force(DELAY, f"{_LONGEST_DELAY_S}s", "so that the standbys catch up")
 

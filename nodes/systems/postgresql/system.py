@@ -132,6 +132,8 @@ class PostgresServer(PostgresNode, BackedUpServer):
         options = ["--checkpoint=fast", "--no-manifest", "--pgdata=partial"]
         if not self._settings.unflushed_setup:  # `restore` flushes the backup
             options.append("--no-sync")
+        if not self._settings.backups_can_stream:
+            options.append("--wal-method=fetch")
         await self.account.run("rm", "-rf", name, "partial")
         await self.account.run(program, *options, f"--dbname={self._address_of(source)} {keepalives}")
         await self.account.run("mv", "partial", name)
@@ -268,7 +270,7 @@ class PostgresSystem(BackedUpSystem[PostgresServer], background.PostgresOperatio
         await self._servers[node].stop()
 
     def deployment(self) -> Deployment:
-        return self._settings.parameters.deployment(self._cluster, self._settings.warnings)
+        return self._settings.parameters.deployment(self._cluster, omitted=self._settings.omitted)
 
     async def settings(self, node: str) -> Sequence[api.ServerSetting]:
         """Return a server's settings. Raises UsageError if the user's files set an unknown parameter."""

@@ -6,7 +6,7 @@ fix that turns this directive on must therefore make the running server write th
 `DIALECT` says which directives Acked copies to its test servers. It copies those in `durable`, which affect
 durability and are listed with their defaults, and those whose values match `texts`. It never copies those in
 `left_out`, and sets `needed` and `reserved` itself. Any other directive is copied only if its value is a number or
-a boolean. A `Rule` with `advice` rejects the file, and one without causes a warning.
+a boolean. A `Rule` with `advice` rejects the file, and one without reports an omitted setting.
 
 Acked reports a `Risk` as the cause if a run with one of its `faults` loses writes, or if the probe finds that
 acknowledgements do not wait for a copy in its `skips`. A log line that matches `log` is quoted. Unless the line is
@@ -22,6 +22,7 @@ from pathlib import Path
 from harness.api import UsageError
 from harness.api.configuration import ConfigLine, Copy, FaultPattern, Fix, Procedure, Risk
 from nodes.systems.configuration import (
+    OFF,
     ON,
     SINGLE_NODE_ADVICE,
     WORD,
@@ -32,12 +33,13 @@ from nodes.systems.configuration import (
     lines_of,
     parameters_of,
     place_rules,
+    remainder_rule,
 )
 
 REFUSAL = r"^(>>> '.*\n.*)"
 
 _MANUAL = "https://redis.io/docs/latest/operate/oss_and_stack/management/"
-_NEW_NAMES = {"primaryauth": "masterauth"}
+_NEW_NAMES = {"primaryauth": "masterauth", "primaryuser": "masteruser"}
 
 
 def _canonical(name: str) -> str:
@@ -67,6 +69,15 @@ def _parse(file: Path, text: str) -> Iterator[ConfigLine | Include]:
             yield Include(path.parent, origin, path.name, optional, hidden=path.name.startswith("."))
         else:
             yield Include(path, origin)
+
+
+def _rejects_replicas(values: Mapping[str, str | None]) -> bool:
+    """Return whether a replica logs in as the default user, but not with that user's password."""
+    return "masteruser" not in values and values.get("masterauth") != values.get("requirepass")
+
+
+def _has_no_password(values: Mapping[str, str | None]) -> bool:
+    return not any(map(values.get, ("requirepass", "user", "aclfile")))
 
 
 _RULES = {
@@ -102,7 +113,7 @@ _RULES = {
     ),
     "no-failover": Rule(
         names="rename-command",
-        values="(replicaof|slaveof|wait|info|multi|exec|config|client) .*",
+        values="(replicaof|slaveof|wait|info|multi|exec|config|client|failover|ping|publish|subscribe) .*",
         effect="renames or removes a command that a failover or WAIT needs. Acked ran without this line",
         replicas=True,
         repeats=True,
@@ -112,6 +123,33 @@ _RULES = {
         values="0",
         effect="is 0, so Sentinel would never promote this server. Acked let any replica be promoted",
         replicas=True,
+    ),
+    "best-priority": Rule(
+        names="replica-priority",
+        effect="was not applied, because Acked reserves the priority 1 for the replica that it promotes",
+        replicas=True,
+    ),
+    "hidden": Rule(
+        names="replica-announced",
+        values=OFF,
+        effect="is off, so Sentinel does not list this server. Acked ran with it on",
+        replicas=True,
+    ),
+    # These effects begin with a comma, because reports hide the word that follows the name of a password.
+    "password": Rule(
+        names="requirepass",
+        when=_rejects_replicas,
+        effect=", without an equal masterauth, keeps a replica from logging in. Acked set no password",
+        replicas=True,
+    ),
+    "no-password": Rule(
+        names="masterauth",
+        when=_has_no_password,
+        effect=", without requirepass, makes the login of a replica fail. Acked set no password",
+        replicas=True,
+    ),
+    "remainder": remainder_rule(
+        "(?!replica-(announce|priority)|.*cpulist)(repl|replica|aof|rdb|shutdown)-.*"
     ),
 }
 
@@ -128,20 +166,22 @@ DIALECT = Dialect(
         "min-replicas-to-write": "0",
         "min-replicas-max-lag": "10",
         "repl-timeout": "60",
+        "repl-diskless-sync-delay": "5",
         "replica-read-only": "yes",
         "maxmemory": "0",
         "maxmemory-policy": "noeviction",
     },
     texts={
         "save": "[0-9 ]{0,200}",
-        "repl-timeout|min-replicas-(max-lag|to-write)": "[0-9]{1,10}",
+        "repl-timeout|repl-diskless-sync-delay|min-replicas-(max-lag|to-write)": "[0-9]{1,10}",
         "client-output-buffer-limit": "(replica|slave)( [0-9]{1,20}[kmgb]{0,2}){3}",
         "shutdown-on-sig(int|term)": "((default|save|nosave|now|force|safe|failover) ?){1,6}",
-        "repl-diskless-load|propagation-error-behavior": WORD,
+        "repl-diskless-load|propagation-error-behavior|rdb-version-check|sanitize-dump-payload": WORD,
+        "replica-priority": "[2-9]|[1-9][0-9]{1,9}",
     },
     left_out=(
         r".*\..*|supervised|protected-mode|syslog-.*|cluster-.*|enable-.*|oom-.*|.*cpulist|io-threads.*"
-        r"|replica-(priority|announce.*)|maxclients|databases|timeout|loadmodule|rename-command|rdma-.*"
+        r"|replica-announce.*|maxclients|databases|timeout|loadmodule|rename-command|rdma-.*"
         r"|proc-title-template|set-proc-title|locale-collate"
     ),
     needed={"protected-mode": "no", "repl-diskless-sync-delay": "0"},

@@ -211,18 +211,10 @@ class RedisSystem(
 
     def deployment(self) -> Deployment:
         nodes = self.config.nodes
-        files = self.config.configuration
         cluster = [roles(nodes)]
-        warnings = []
         if self._failover == "sentinel":
             cluster.append(f"Each node runs a Sentinel, with a quorum of {len(nodes) // 2 + 1}.")
-        left_out = files.left_out if files else {}
-        if len(nodes) > 1 and "requirepass" in left_out and "masterauth" not in left_out:
-            why = (
-                "is set without masterauth, so a replica with this file cannot log in. Acked set no password."
-            )
-            warnings.append(f"{self._parameters.cite('requirepass')} {why}")
-        return self._parameters.deployment(cluster, warnings)
+        return self._parameters.deployment(cluster)
 
     def risks(self) -> Iterator[Risk]:
         waits = self._mode is not Mode.ASYNC
@@ -285,7 +277,7 @@ class RedisSystem(
         name = "min-replicas-to-write"
         if values[name].isdecimal() and values["min-replicas-max-lag"] != "0":
             parameters.require_replicas(name, int(values[name]), replicas)
-        if self._failover == "sentinel" and "replica-priority" in parameters.matched_rules:
+        if self._failover == "sentinel" and parameters.matched_rules.get("replica-priority") == "priority":
             why = "is 0, so Sentinel would promote no node. Pass the file of a server that can be promoted"
             raise parameters.refusal("replica-priority", why)
 

@@ -30,7 +30,7 @@ def in_own_directory(tmp_path, monkeypatch):
     ],
 )
 def test_an_impossible_pair_is_refused_once(capsys, system, backend, command):
-    Path("my.conf").touch()
+    Path("my.conf").write_text("fsync = on")
     Path("s.yaml").write_text("name: s\nmode: async")
     Path("plan.yaml").write_text("budget: 1m\nmatrix: [{faults: [kill]}]")
     code = command_line.main([*command, f"--system={system}", f"--backend={backend}"], command_line.cli)

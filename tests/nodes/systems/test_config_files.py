@@ -119,42 +119,54 @@ def test_an_absolute_include_prefers_the_copy_beside_the_file_and_is_otherwise_n
 
 
 @pytest.mark.parametrize(
-    ("system", "text", "missing"),
+    ("system", "text", "missing", "name"),
     [
-        ("postgresql", "fsync = on\ninclude_if_exists = 'tuning.conf'", "tuning.conf"),
-        ("postgresql", "\ninclude_if_exists '/nowhere/tuning.conf'", "/nowhere/tuning.conf"),
-        ("postgresql", "\ninclude_dir 'empty'", "empty/*.conf"),
-        ("mysql", "[mysqld]\n!includedir empty", "empty/*.cnf"),
-        ("mariadb", "[client]\n?includedir absent", "absent/*.cnf"),
-        ("redis", "\ninclude empty/*.conf", "empty/*.conf"),
-        ("valkey", "\ninclude absent/*.conf", "absent/*.conf"),
+        ("postgresql", "fsync = on\ninclude_if_exists = 'tuning.conf'", "tuning.conf", "tuning.conf"),
+        ("postgresql", "port 1\ninclude_if_exists '/nowhere/a.conf'", "/nowhere/a.conf", "a.conf"),
+        ("mariadb", "[mysqld]\n?includedir absent\nport = 1", "absent/*.cnf", "absent"),
+        ("redis", "port 1\ninclude *.inc", "*.inc", "*.inc"),
+        ("valkey", "port 1\ninclude absent/*.conf", "absent/*.conf", "absent"),
     ],
 )
-def test_an_include_that_finds_no_file_is_a_warning(system, text, missing):
+def test_a_missing_optional_include_is_omitted(system, text, missing, name):
+    (omitted,) = assembly.system(scenario(system, text, "nodes: 1")).deployment().omitted
+    assert omitted.name == name and omitted.description.startswith(f"my.conf:2 includes {missing}, ")
+
+
+@pytest.mark.parametrize(
+    ("system", "text"),
+    [
+        ("postgresql", "port 1\ninclude_dir 'empty'"),
+        ("mysql", "[mysqld]\n!includedir empty\nport = 1"),
+        ("redis", "port 1\ninclude empty/*.conf"),
+    ],
+)
+def test_an_included_directory_that_is_empty_is_only_a_warning(system, text):
     Path("empty").mkdir()
-    (warning,) = assembly.system(scenario(system, text, "nodes: 1")).deployment().warnings
-    assert warning.startswith(f"my.conf:2 includes {missing}, ")
+    found = assembly.system(scenario(system, text, "nodes: 1")).deployment()
+    (warning,) = found.warnings
+    assert warning.startswith("my.conf:2 includes empty/*.") and not found.omitted
 
 
-def test_patroni_warns_of_a_missing_include_in_postgresqls_file():
-    Path("base.conf").write_text("include_if_exists 'tuning.conf'")
+def test_patroni_omits_a_missing_include_in_postgresqls_file():
+    Path("base.conf").write_text("include_if_exists 'tuning.conf'\nfsync = on")
     made = scenario_file.parse("name: x\nsystem: patroni\nconfig: base.conf", "s.yaml")
-    (warning,) = assembly.system(made).deployment().warnings
-    assert warning.startswith("base.conf:1 includes tuning.conf, ")
+    (omitted,) = assembly.system(made).deployment().omitted
+    assert omitted.description.startswith("base.conf:1 includes tuning.conf, ")
 
 
 def test_a_skipped_file_is_named_only_if_it_sets_a_durable_option():
     Path("conf.d").mkdir()
     for name, text in {"a.conf": "", "b.conf.j2": "fsync = off", "c.bak": "#fsync = off\nport = 1"}.items():
         Path("conf.d", name).write_text(text)
-    (warning,) = scenario("postgresql", "include_dir 'conf.d'").config.warnings
+    (warning,) = scenario("postgresql", "include_dir 'conf.d'\nfsync = on").config.warnings
     assert warning.startswith("my.conf:1 ") and "b.conf.j2" in warning
 
 
-def test_one_copy_that_stands_for_two_included_files_is_a_warning():
-    Path("tuning.conf").touch()
-    (warning,) = scenario("postgresql", "include '/a/tuning.conf'\ninclude '/b/tuning.conf'").config.warnings
-    assert warning.startswith("my.conf:2 includes /b/tuning.conf")
+def test_one_copy_that_stands_for_two_included_files_is_an_omission():
+    Path("tuning.conf").write_text("fsync = on")
+    (omitted,) = scenario("postgresql", "include '/a/tuning.conf'\ninclude '/b/tuning.conf'").config.unread
+    assert omitted.description.startswith("my.conf:2 includes /b/tuning.conf")
 
 
 def test_a_setting_of_bootstrap_that_the_live_configuration_drops_is_a_warning():
@@ -230,7 +242,7 @@ def test_redis_keeps_repeated_directives_and_knows_the_old_names():
             "semi_sync",
             ["patroni.check_timeline", "patroni.synchronous_mode"],
         ),
-        ("redis", "", "async", ["appendonly", ""]),
+        ("redis", "port 6379", "async", ["appendonly", ""]),
         ("redis", "appendonly YES", "async", ["appendfsync", ""]),
         ("valkey", "appendonly yes\nappendfsync always", "async", [""]),
     ],

@@ -1,4 +1,4 @@
-"""Acked builds the deployment that a file means, or warns, or refuses the file. No server runs."""
+"""Acked builds the deployment that a file means, or reports what it omits, or refuses the file. No server runs."""
 
 import json
 import re
@@ -8,11 +8,18 @@ import pytest
 from msgspec.structs import replace
 
 from harness.api import ServerSetting, UsageError
+from harness.masking import Mask
 from harness.scenario import assembly, overrides, scenario_file
 
 NAMES = "synchronous_standby_names"
 SEMI_SYNC = "rpl_semi_sync_master_enabled\nrpl_semi_sync_slave_enabled"
 HEADS = {"mysql": "[mysqld]", "mariadb": "[mysqld]", "galera": "[galera]", "patroni": "postgresql:"}
+HARMLESS = {
+    "postgresql": "port = 5432",
+    "patroni": "ttl: 30",
+    **dict.fromkeys(("mysql", "mariadb", "galera"), "port = 3306"),
+    **dict.fromkeys(("redis", "valkey"), "port 6379"),
+}
 
 
 @pytest.fixture(autouse=True)
@@ -89,7 +96,8 @@ def test_another_deployment_is_refused_with_its_line_and_advice_that_works(syste
         scenario(system, text)
     said = str(refusal.value)
     changes = [*re.findall(r"--set (\S+)", said), *(f"nodes={n}" for n in re.findall(r"--nodes (\d)", said))]
-    scenario(system, text if changes and "Remove" not in said else text.partition("\n")[2], *changes)
+    rest = text if changes and "Remove" not in said else text.partition("\n")[2]
+    scenario(system, rest or HARMLESS[system], *changes)
 
 
 @pytest.mark.parametrize(
@@ -120,10 +128,26 @@ def test_another_deployment_is_refused_with_its_line_and_advice_that_works(syste
             "redis",
             "cluster-enabled yes\ncluster-enabled no\nrename-command KEYS ''\nrequirepass a\nmasterauth a",
         ),
+        ("redis", "requirepass a\nmasteruser b\nmasterauth c\nreplica-announce-ip db\nreplica-announced yes"),
+        ("redis", "masterauth a\naclfile /etc/users.acl"),
+        ("postgresql", "archive_mode = on\nrestore_command = 'cp a b'\nssl = on\nwal_buffers = 1GB"),
+        ("postgresql", "wal_keep_size = 2GB\nhot_standby = on\nprimary_slot_name = ''"),
+        ("patroni", "postgresql: {create_replica_methods: [basebackup], use_pg_rewind: true, pg_hba: [a]}"),
+        ("patroni", "scope: a\nwatchdog: {mode: off}"),
+        ("mysql", "gtid_mode = ON\nenforce_gtid_consistency\nskip_slave_start = 0\nlog_slave_updates"),
+        ("mysql", "relay_log = /a/b\nrelay_log_index = /a/c\nbinlog_cache_size = 1M\nslave_load_tmpdir = /a"),
+        ("mariadb", "log-bin\ngtid_strict_mode\ngtid_domain_id = 3\nmaster_info_file = a\nencrypt_binlog"),
+        (
+            "galera",
+            "wsrep_on\nwsrep_provider = /a.so\nwsrep_cluster_name = a\nwsrep_cluster_address = gcomm://a,b\n"
+            "wsrep_node_name = a\nwsrep_sst_method = rsync\nwsrep_sst_auth = a:b\nbinlog_format = row\n"
+            "wsrep_provider_options = gcache.size=2G;socket.ssl_key=/a;pc.weight=1",
+        ),
     ],
 )
 def test_a_harmless_value_or_an_overridden_line_is_neither_refused_nor_warned_of(system, text):
-    assert deployment(system, text).warnings == ()
+    found = deployment(system, text)
+    assert (found.warnings, found.omitted) == ((), ())
 
 
 @pytest.mark.parametrize(
@@ -134,22 +158,34 @@ def test_a_harmless_value_or_an_overridden_line_is_neither_refused_nor_warned_of
         ("postgresql", f"{NAMES} = 'a, walg_stream'", "WAL archiver"),
         ("postgresql", "recovery_min_apply_delay = 2h", "is 2h"),
         ("postgresql", "recovery_target_timeline = current", "a new primary"),
-        ("patroni", "synchronous_commit: off", "no effect"),
+        ("postgresql", "hot_standby = off", "with it on"),
+        ("postgresql", "primary_slot_name = a", "without a slot"),
+        ("postgresql", "synchronized_standby_slots = a", "logical replication"),
+        ("postgresql", "shared_preload_libraries = repmgr", "failover"),
+        ("patroni", "slots: {a: {type: physical}}", "did not apply"),
+        ("patroni", "postgresql: {create_replica_methods: [pgbackrest, basebackup]}", "rebuilt"),
+        ("patroni", "postgresql: {remove_data_directory_on_rewind_failure: false}", "with it on"),
+        ("patroni", "consul: {host: a}", "etcd"),
+        ("patroni", "watchdog: {mode: required}\nscope: a", "watchdog"),
+        ("patroni", "bootstrap: {post_init: /a.sh}", "script"),
         ("patroni", "postgresql: {recovery_conf: {recovery_min_apply_delay: 1h}}", "delays"),
         ("postgresql", "default_table_access_method = columnar", "only heap"),
         ("patroni", "postgresql: {callbacks: {on_role_change: /a.sh}}", "script"),
-        ("patroni", "postgresql: {parameters: {include_dir: conf.d}}", "does not cover"),
+        ("patroni", "postgresql: {parameters: {include_dir: conf.d}}", "--config"),
         ("patroni", "postgresql: {pre_promote: /a.sh}", "script"),
         ("patroni", "postgresql: {parameters_primary: {synchronous_commit: off}}", "without it"),
-        ("patroni", "postgresql: {synchronous_commit: off}", "no effect"),
         ("patroni", "postgresql: {use_pg_rewind: false}", "with it on"),
         ("patroni", "postgresql: {recovery_conf: {recovery_target_lsn: 0/1}}", "stop its replay"),
         ("mysql", "gtid_mode = OFF", "diverged"),
         ("mysql", "loose-rocksdb_flush_log_at_trx_commit = 0", "only InnoDB"),
         ("mysql", "tc-heuristic-recover = ROLLBACK", "without it"),
-        ("mysql", "loose-debug-no-sync", "only MariaDB"),
+        ("mysql", "binlog_expire_logs_seconds = 60", "may still need"),
+        ("mysql", "init_replica = 'DO 1'", "did not apply"),
+        ("mysql", "master-retry-count = 1", "did not apply"),
+        ("galera", "wsrep_notify_cmd = /a.sh\nwsrep_on", "script"),
+        ("galera", "wsrep_sst_donor = a\nwsrep_on", "did not apply"),
+        ("galera", "wsrep_provider_options = pc.wait_prim=no\nwsrep_on", "did not apply"),
         ("galera", "binlog_format = STATEMENT\nwsrep_on", "ROW"),
-        ("mysql", SEMI_SYNC, "primary only"),
         ("mysql", "binlog-do-db = shop", "filters"),
         ("mysql", "skip-log-slave-updates", "up to date"),
         ("mysql", "skip-slave-start", "START REPLICA"),
@@ -159,13 +195,84 @@ def test_a_harmless_value_or_an_overridden_line_is_neither_refused_nor_warned_of
         ("galera", "wsrep_sst_method = mariabackup\nwsrep_on", "rsync"),
         ("mariadb", "bind-address = 127.0.0.1\nlog-bin", "other hosts"),
         ("redis", "requirepass a", "masterauth"),
+        ("redis", "requirepass a\nmasterauth b", "an equal masterauth"),
+        ("valkey", "primaryauth a", "without requirepass"),
+        ("redis", "replica-announced no", "Sentinel"),
+        ("redis", "replica-priority 1", "priority 1"),
         ("redis", 'rename-command CONFIG ""', "a failover"),
         ("redis", "slave-priority 0", "never promote"),
     ],
 )
-def test_a_setting_that_would_harm_a_replica_is_a_warning_with_its_line(system, text, words):
-    (warning,) = deployment(system, text).warnings
+def test_a_setting_that_acked_cannot_apply_is_omitted_with_its_line_and_can_be_accepted(system, text, words):
+    (setting,) = deployment(system, text).omitted
+    assert setting.description.startswith(f"mine:2: {setting.name}") and words in setting.description
+    assert Mask().text(setting.description) == setting.description
+    assert scenario(system, text, f"accept_omitted=[{setting.name}]").accept_omitted == (setting.name,)
+
+
+@pytest.mark.parametrize(
+    ("system", "text", "words"),
+    [
+        ("patroni", "synchronous_commit: off", "no effect"),
+        ("patroni", "postgresql: {synchronous_commit: off}", "no effect"),
+        ("mysql", "loose-debug-no-sync\nport = 3306", "only MariaDB"),
+        ("mysql", SEMI_SYNC, "primary only"),
+    ],
+)
+def test_a_line_that_has_the_same_effect_on_the_users_server_is_only_a_warning(system, text, words):
+    found = deployment(system, text)
+    (warning,) = found.warnings
     assert warning.startswith("mine:2: ") and words in warning
+    assert not found.omitted
+
+
+@pytest.mark.parametrize(
+    ("system", "text"),
+    [
+        ("postgresql", "max_wal_senders = 2\nmax_replication_slots = 0"),
+        ("patroni", "max_timelines_history: 5\npostgresql: {use_slots: false, pg_ctl_timeout: 9}"),
+        ("mysql", "binlog_expire_logs_seconds = 86400\nreplica_type_conversions = ALL_LOSSY,ALL_SIGNED"),
+        ("mariadb", "log_bin_compress\ngtid_ignore_duplicates\nexpire_logs_days = 10"),
+        ("galera", "wsrep_on\nwsrep_OSU_method = RSU\nwsrep_gtid_mode\ninnodb_autoinc_lock_mode = 1"),
+        ("redis", "replica-priority 100\nrepl-diskless-sync-delay 5"),
+    ],
+)
+def test_a_setting_that_is_safe_to_apply_is_applied(system, text):
+    made = scenario(system, text, "nodes=1" if system == "mariadb" else "nodes=3")
+    assert made.config.taken and not made.config.left_out
+    assert not assembly.system(made).deployment().omitted
+
+
+def test_a_setting_is_not_omitted_if_it_concerns_no_node_or_the_scenario_replaces_it():
+    assert not deployment("postgresql", "recovery_target_timeline = current", "nodes=1").omitted
+    assert not deployment("postgresql", "hot_standby = off", "settings.parameters.hot_standby=on").omitted
+    assert not deployment(
+        "patroni", "member_slots_ttl: 1h\nttl: 30", "settings.patroni.member_slots_ttl=1"
+    ).omitted
+
+
+@pytest.mark.parametrize(
+    ("system", "text"),
+    [
+        ("postgresql", ""),
+        ("postgresql", "# fsync = off"),
+        ("postgresql", "include_if_exists 'absent.conf'"),
+        ("patroni", ""),
+        ("mysql", "[client]\nport = 1\n[mysqldump]\nquick"),
+        ("mariadb", "; nothing"),
+        ("galera", ""),
+        ("redis", "# appendonly yes"),
+        ("valkey", ""),
+    ],
+)
+def test_files_without_a_setting_are_refused(system, text):
+    with pytest.raises(UsageError, match=f"mine: no line sets an option of the {system} server"):
+        scenario(system, text)
+
+
+def test_an_empty_file_is_accepted_beside_one_with_a_setting():
+    Path("other").write_text("fsync = on")
+    assert scenario("postgresql", "", "config=[mine, other]").config.names == {"fsync"}
 
 
 @pytest.mark.parametrize(
@@ -175,8 +282,6 @@ def test_a_setting_that_would_harm_a_replica_is_a_warning_with_its_line(system, 
         "maximum_lag_on_failover: 0",
         "dcs: {synchronous_mode: true}",
         "bootstrap: {postgresql: {parameters: {fsync: off}}}",
-        "bootstrap: {post_init: /a.sh}",
-        "watchdog: {mode: required}",
     ],
 )
 def test_an_unused_section_of_patronis_local_file_is_a_warning(section):
@@ -209,7 +314,7 @@ def test_a_binary_log_in_the_group_of_a_version_counts_only_there(version, count
     made = scenario("mariadb", "[mariadb-10.11]\nlog-bin", "nodes=1")
     asked = replace(made.config, answers=(ServerSetting("version", version, "the server"),))
     found = assembly.system(replace(made, config=asked)).deployment()
-    assert ("The server has no binary log." not in found.cluster, not found.warnings) == (counts, counts)
+    assert ("The server has no binary log." not in found.cluster, not found.omitted) == (counts, counts)
 
 
 def test_the_cluster_says_which_node_took_which_name():

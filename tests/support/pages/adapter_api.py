@@ -41,7 +41,7 @@ SPECIAL = {
     "settings that need no `--trust`": "HARMLESS",
     "transactions": "COUNTER IsolationLevel",
     "`--config`": "ServerConfiguration configuration.Configuration configuration.ConfigLine "
-    "configuration.Deployment configuration.Risk configuration.FaultPattern "
+    "configuration.Deployment configuration.OmittedSetting configuration.Risk configuration.FaultPattern "
     "configuration.Copy configuration.Fix configuration.Procedure",
     "`report_repair`": "system.OnRepair",
     "`report_work`": "system.OnWork",

@@ -81,6 +81,7 @@ def test_every_report_of_a_run_names_an_include_that_found_no_file(tmp_path):
         "appendonly yes\ninclude *.inc",
         "--nodes=1",
         "--set=settings.parameters.appendfsync=always",
+        "--set=accept_omitted=['*.inc']",
     )
     result = json.loads(done.stdout)
     (caveat,) = result["test_cases"][0]["example"]["state"]["caveats"]
@@ -92,7 +93,7 @@ def test_every_report_of_a_run_names_an_include_that_found_no_file(tmp_path):
 
 
 def test_mariadb_gets_no_binary_log_that_its_file_lacks(tmp_path):
-    done = verify(tmp_path, "mariadb", "[mysqld]", "--nodes=1")
+    done = verify(tmp_path, "mariadb", "[mysqld]\nport = 3306", "--nodes=1")
     assert done.returncode == 0, done.stderr
     assert {each["name"]: each["value"] for each in json.loads(done.stdout)["configuration"]["settings"]}[
         "log_bin"
@@ -102,7 +103,8 @@ def test_mariadb_gets_no_binary_log_that_its_file_lacks(tmp_path):
 @pytest.mark.long
 def test_a_delayed_standby_is_promoted_and_the_verdict_names_the_delay(tmp_path):
     text = "synchronous_standby_names = late\nrecovery_min_apply_delay = 2h"
-    done = verify(tmp_path, "postgresql", text, "--nodes=2", fault_scenario="primary-destroyed")
+    options = ("--nodes=2", "--set=accept_omitted=[recovery_min_apply_delay]")
+    done = verify(tmp_path, "postgresql", text, *options, fault_scenario="primary-destroyed")
     assert re.search(r"(?s)- my.conf:2: recovery_min_apply_delay.*\n\d+ passed", done.stderr), done.stderr
 
 

@@ -8,7 +8,15 @@ import pytest
 from msgspec.structs import replace
 
 from harness.api import Mode, ServerSetting
-from harness.api.configuration import ConfigLine, Configuration, Copy, FaultPattern, MeasuredCopy, Measurement
+from harness.api.configuration import (
+    ConfigLine,
+    Configuration,
+    Copy,
+    FaultPattern,
+    MeasuredCopy,
+    Measurement,
+    OmittedSetting,
+)
 from harness.batch.plan.suite import Purpose
 from harness.cli import batch_output
 from harness.cli.display import Display
@@ -298,6 +306,43 @@ def test_a_decisive_log_line_implicates_its_setting_in_any_scenario(tmp_path, li
     log.write_text(line)
     result, _ = verify(tmp_path, {"primary-restarts": {**LOST, "lost": 0}})
     assert [len(each.causes) for each in result.configuration.explanations] == [causes]
+
+
+GALERA = Configuration(
+    files=("my.cnf",),
+    taken=(
+        ConfigLine("wsrep_on", "1", "my.cnf:2"),
+        ConfigLine("innodb_flush_log_at_trx_commit", "2", "my.cnf:3"),
+    ),
+)
+ON_GALERA = {"system": "galera", "mode": Mode.SEMI_SYNC_MEMORY, "fault_scenarios": ("all-lose-power",)}
+
+
+@pytest.mark.parametrize(("trial", "has_second_cause"), [(PASSED, False), (LOST, True)])
+def test_a_risk_without_a_fix_is_no_cause_if_the_fix_loses_nothing(tmp_path, trial, has_second_cause):
+    patterns = (FaultPattern.POWER_CUT, FaultPattern.FAILOVER, FaultPattern.REPLICA_CRASH)
+    outcomes = {"all-lose-power": {**LOST, "fault_patterns": patterns}}
+    result, _ = verify(tmp_path, outcomes, trial, config=GALERA, **ON_GALERA)
+    block = "\n".join(next(batch_text.failures(result, tmp_path)).lines)
+    assert "innodb_flush_log_at_trx_commit = 1" in block
+    assert ("no setting prevents this" in block) == has_second_cause
+
+
+def test_a_torn_page_is_attributed_to_the_missing_doublewrite_buffer(tmp_path):
+    config = replace(GALERA, taken=(GALERA.taken[0], ConfigLine("innodb_doublewrite", "0", "my.cnf:3")))
+    torn = {**PASSED, "verdict": Verdict.FAILED, "fault_patterns": (FaultPattern.TORN_PAGE,)}
+    result, (trial,) = verify(tmp_path, {"all-lose-power": torn}, config=config, **ON_GALERA)
+    (explanation,) = result.configuration.explanations
+    assert [cause.setting for cause in explanation.causes] == ["innodb_doublewrite"]
+    assert trial.scenario.settings["parameters"]["innodb_doublewrite"] == "ON"
+    assert not any("innodb_doublewrite" in line for line in result.configuration.not_tested)
+
+
+def test_the_trial_of_a_fix_accepts_the_omitted_settings(tmp_path):
+    config = replace(CONFIG, unread=(OmittedSetting("more.conf", "<b>.conf:5 includes more.conf."),))
+    result, (trial,) = verify(tmp_path, {"all-lose-power": LOST}, config=config)
+    assert trial.scenario.accept_omitted == ("more.conf",)
+    assert result.configuration.warnings == ("<b>.conf:5 includes more.conf.",)
 
 
 def test_a_pass_names_the_risks_that_no_run_has_shown(tmp_path):

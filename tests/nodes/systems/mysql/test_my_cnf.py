@@ -79,11 +79,11 @@ def test_a_file_that_a_server_would_ignore_for_its_permissions_is_a_warning():
         ("query_cache_type = 0", None, False),
     ],
 )
-def test_a_loose_durable_option_that_the_server_ignored_is_a_warning(line, shown, ignored):
+def test_a_loose_durable_option_that_the_server_ignored_is_omitted(line, shown, ignored):
     variables = {"version": "8.4.2"} | ({line.split()[0]: shown} if shown else {})
     answers = tuple(system(f"loose-{line}")._settings.describe(variables))
-    warnings = system(f"loose-{line}", answers=answers).deployment().warnings
-    assert [warning.startswith("my.cnf:2: ") for warning in warnings] == [True] * ignored
+    omitted = system(f"loose-{line}", answers=answers).deployment().omitted
+    assert [setting.description.startswith("my.cnf:2: ") for setting in omitted] == [True] * ignored
 
 
 def test_a_group_of_a_version_counts_only_for_that_version():

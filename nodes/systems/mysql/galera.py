@@ -206,6 +206,8 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
     _unit: asyncio.Task[None] | None = None
     _process: api.Process | None = None
     _has_answered = False
+    _bootstrapped_at: int | None = None
+    """The position from which a new cluster was bootstrapped, until this node has been prepared to join it."""
 
     def __init__(
         self,
@@ -254,14 +256,16 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
         self._unit = asyncio.create_task(self._keep_running())
 
     async def leave(self, position: int) -> None:
-        """Stop the server and delete its saved membership. If it is ahead of `position`, force a full resync."""
+        """Stop the server, so that its next start joins a cluster that is bootstrapped from `position`.
+
+        A node that a fault keeps down may miss several bootstraps, and has diverged from the lowest of them.
+        """
         await self.close()
-        if self._marker.returncode is None:
-            if self._process:  # while it waits for a quorum, a server ignores SIGTERM
-                await self._process.stop(grace_s=WAIT_S if self._has_answered else 0)
-            await self._delete(["data/gvwstate.dat"], "so that it joins the newly bootstrapped cluster")
-            if (self.position or -1) > position:
-                await self._delete([_STATE], "because it was ahead of the newly bootstrapped cluster")
+        if self._bootstrapped_at is None or position < self._bootstrapped_at:
+            self._bootstrapped_at = position
+        if self._marker.returncode is None and self._process:
+            # While it waits for a quorum, a server ignores SIGTERM.
+            await self._process.stop(grace_s=WAIT_S if self._has_answered else 0)
 
     async def ask(self) -> Mapping[str, str]:
         """Return the status variables, which are empty while the server waits to join. Raises NodeError."""
@@ -305,7 +309,10 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
             await self.account.run("sed", "-i", "s/^safe_to_bootstrap: 0/safe_to_bootstrap: 1/", _STATE)
             self._on_repair(self.machine.name, "set safe_to_bootstrap to 1 in grastate.dat")
         command = (*self._command("data"), *self._options)
-        command += tuple(await self._recover(command))
+        start_position = await self._recover(command)
+        if await self._forget_old_cluster():
+            start_position = []
+        command += tuple(start_position)
         if self.bootstraps:
             command += ("--wsrep-new-cluster",)
         if self._marker.returncode is not None:
@@ -319,6 +326,21 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
         while process.returncode is None:  # noqa: ASYNC110
             await asyncio.sleep(_POLL_S)
         return process.returncode
+
+    async def _forget_old_cluster(self) -> bool:
+        """After a bootstrap, delete the saved membership. Return whether the node now needs a full resync."""
+        if self._bootstrapped_at is None or self._marker.returncode is not None:
+            return False
+        await self._delete(["data/gvwstate.dat"], "so that it joins the newly bootstrapped cluster")
+        is_ahead = not self.bootstraps and (self.position or -1) > self._bootstrapped_at
+        if is_ahead:
+            # The cache has the node's own write sets under numbers that the new cluster uses again.
+            await self._delete(
+                [_STATE, "data/galera.cache"], "because it was ahead of the newly bootstrapped cluster"
+            )
+            self.position = -1
+        self._bootstrapped_at = None
+        return is_ahead
 
     async def _delete(self, paths: Sequence[str], why: str) -> None:
         """Delete those of the files that exist, and report that as a repair."""

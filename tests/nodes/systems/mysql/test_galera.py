@@ -57,3 +57,25 @@ def test_a_recovery_that_hangs_is_stopped(monkeypatch):
     with pytest.raises(NodeError, match="recovery took more than"):
         asyncio.run(GaleraServer._recover(server, ["mariadbd"]))
     recovery.stop.assert_awaited_once()
+
+
+@pytest.mark.parametrize(
+    ("position", "bootstraps", "deleted"),
+    [
+        (112, False, ["data/gvwstate.dat", "data/grastate.dat", "data/galera.cache"]),
+        (55, False, ["data/gvwstate.dat"]),
+        (112, True, ["data/gvwstate.dat"]),
+    ],
+)
+def test_a_node_that_was_down_during_a_bootstrap_forgets_the_old_cluster_at_its_next_start(
+    position, bootstraps, deleted
+):
+    marker = Mock(returncode=-9)
+    server = Mock(_marker=marker, _bootstrapped_at=None, close=AsyncMock(), _delete=AsyncMock())
+    server.configure_mock(position=position, bootstraps=bootstraps)
+    for bootstrapped_at in (55, 200):
+        asyncio.run(GaleraServer.leave(server, bootstrapped_at))
+    marker.returncode = None
+    for _ in range(2):
+        asyncio.run(GaleraServer._forget_old_cluster(server))
+    assert [path for call in server._delete.await_args_list for path in call.args[0]] == deleted

@@ -1,4 +1,4 @@
-"""Finds the servers' own reports of corruption in the logs of a run. The checker `integrity` evaluates them."""
+"""Finds the reports of corruption in the servers' logs and replies. The checker `integrity` evaluates them."""
 
 import re
 from collections.abc import Iterable, Sequence
@@ -6,11 +6,51 @@ from operator import attrgetter
 
 from harness.analysis import log_quotes
 from harness.api.interfaces import BY_THE_END, Corruption
+from harness.history.history import Operation, Outcome
 from harness.record.recording import Recording
 from harness.record.result import LogQuote
 
+_CALLS_DATA_DAMAGED = (
+    r"(?i)\b(corrupt(ed|ion)?|damaged|marked as crashed|checksum (mismatch|error)|(bad|wrong|invalid) checksum)\b"
+    r"(?! shared memory)|\binvalid page in block\b"
+)
+"""Matches the errors with which any server refuses a request because its data is damaged.
+
+PostgreSQL speaks of "possibly corrupted shared memory" whenever one of its processes has been killed.
+"""
+
 
 def find_logged(recording: Recording) -> tuple[Corruption, ...]:
+    """Return the reports in the servers' logs and in the errors of the history, in time order."""
+    return tuple(sorted((*_find_in_logs(recording), *_find_in_replies(recording)), key=attrgetter("at_ns")))
+
+
+def _find_in_replies(recording: Recording) -> tuple[Corruption, ...]:
+    """Return a report for each node that called its data damaged in its last reply to Acked's own requests.
+
+    Acked retries its requests after the faults, so a server that repairs the damage gives another last reply.
+    """
+    state = recording.state
+    if state is None or state.stopped_ns is None:
+        return ()
+    since_ns = max(state.stopped_ns, state.final_cut_ns, state.reread_ns)
+    # A request that names no node goes to the primary.
+    only_primary = state.primaries[0] if len(state.primaries) == 1 else None
+    last: dict[str, Operation] = {}
+    for operation in recording.history:
+        node = operation.node or state.final_primary or only_primary
+        if node and operation.process < 0 and operation.call_ns >= since_ns:
+            last[node] = operation
+    patterns = (_CALLS_DATA_DAMAGED, *recording.system.corruption_messages)
+    errors = {node: str(op.error) for node, op in last.items() if op.outcome is not Outcome.OK}
+    return tuple(
+        Corruption(node=node, at_ns=last[node].end_ns, lines=(log_quotes.printable(error, recording),))
+        for node, error in sorted(errors.items())
+        if any(re.search(pattern, error) for pattern in patterns)
+    )
+
+
+def _find_in_logs(recording: Recording) -> tuple[Corruption, ...]:
     """Return each node's first report in every second, in time order."""
     system = recording.system
     reports = _matching(system.corruption_messages, recording)

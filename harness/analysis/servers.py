@@ -6,7 +6,8 @@ No adapter or scenario can deselect this check. It has a result only if a run re
 Each unexpected exit is classified by the first of these rules that applies:
 
 1. A fault had affected the disk or the clock of the same node. A crash is then tolerated and counted, and an
-   orderly or intended exit is no finding. A power cut is not such a fault.
+   orderly or intended exit is no finding. A power cut is not such a fault. This rule does not apply if a signal
+   such as SIGKILL ended the process, because a failed disk sends none.
 2. A measured shortage on the host explains the exit. The run is inconclusive.
 3. The adapter declares the exit as intended. It is no finding.
 4. A fatal signal, a panic or a failed assertion ended the process. This is a violation.
@@ -15,7 +16,9 @@ Each unexpected exit is classified by the first of these rules that applies:
    It is no finding.
 6. Any other exit makes the run inconclusive. In a simulation it is a violation, because nothing else can cause it.
 
-An absence is a violation if the guarantees cover the faults, and nothing else may explain it.
+An absence is a violation if the guarantees cover the faults, and nothing else may explain it. If no node can
+return the data (see `unreadable`), the server's own reasons explain nothing: neither an intended exit, nor a
+request for an operator, nor a disk error that the guarantees cover.
 
 The *clause* of a finding is the name of the rule that it falls under, such as `crash`. Its *signature* says how
 the process ended and with which error. Both are part of the finding's key, and exits with the same clause and
@@ -27,6 +30,7 @@ import re
 from collections.abc import Iterator, Sequence
 from itertools import takewhile
 
+from harness.analysis import unreadable
 from harness.api import server_failures
 from harness.api.checker import (
     CheckResult,
@@ -118,6 +122,8 @@ def _has_started(run: RecordedRun) -> bool:
 
 def _permitting_fault(run: RecordedRun, server_exit: UnexpectedExit) -> Injection | None:
     """Return the last fault after which the server on this node may stop."""
+    if run.external_kills_possible and server_failures.was_stopped_by_signal(server_exit):
+        return None
     for fault in reversed(run.injections):
         if fault.from_ns > server_exit.at_ns or set(fault.effects or ()).isdisjoint(MAY_STOP_A_SERVER):
             continue
@@ -285,6 +291,8 @@ def _absence_finding(run: RecordedRun, absences: Sequence[Absence], acknowledged
     else:
         sentence = "The servers worked before the faults, and the guarantees cover these faults."
         sentence = f"{sentence} {suspects.sentence}".strip()
+        if last_exit and server_failures.asks_for_operator(last_exit):
+            sentence += " The server asks for a step that is not among the repairs that Acked was given."
     faults = suspects.likeliest
     outcome = decisive(last_exit.at_ns if last_exit else None, reason or title, signature)
     diagnosis = Diagnosis(
@@ -326,18 +334,32 @@ def _classify_absence(run: RecordedRun, absence: Absence) -> tuple[str, str]:
     related = [absence, *down]
     exits = list(filter(None, (_last_exit(run, other) for other in related)))
     shortages = [absence.shortage] + [server_exit.shortage for server_exit in exits]
-    causes = [other.other_cause or other.shortage for other in related]
-    causes += [server_failures.explain_exit(server_exit) for server_exit in exits]
-    absent = [other.node for other in down]
-    if uncovered := server_failures.why_not_covered(
-        absence.node, absence.kind, _faults(run), run.contract, absent=absent
-    ):
+    if absence.kind is AbsenceKind.EXITED and absence.node in run.derived(unreadable.responsible_nodes):
+        uncovered = server_failures.LOST_QUORUM if _may_need_bootstrap(run, exits) else ""
+        causes = [other.other_cause for other in related if not other.waits_for_peer]
+        causes += [other.shortage for other in related]
+        causes += map(server_failures.explain_by_host, exits)
+    else:
+        uncovered = server_failures.why_not_covered(
+            absence.node, absence.kind, _faults(run), run.contract, absent=[other.node for other in down]
+        )
+        causes = [other.other_cause or other.shortage for other in related]
+        causes += map(server_failures.explain_exit, exits)
+    if uncovered:
         return UNEXPLAINED_ABSENCE, uncovered
     if shortage := next(filter(None, shortages), ""):
         return HOST_SHORTAGE, shortage
     if cause := next(filter(None, causes), ""):
         return UNEXPLAINED_ABSENCE, cause
     return ABSENCE_CLAUSES[absence.kind], ""
+
+
+def _may_need_bootstrap(run: RecordedRun, exits: Sequence[UnexpectedExit]) -> bool:
+    """Return whether a cluster whose quorum shrinks has a member that might start if it were bootstrapped."""
+    if not run.contract.copies.quorum_shrinks or len(run.contract.nodes) == 1:
+        return False
+    unable = {ending.node for ending in exits if not server_failures.ABOUT_QUORUM.search(ending.last_line)}
+    return not unable.issuperset(run.contract.nodes)
 
 
 def _last_exit(run: RecordedRun, absence: Absence) -> UnexpectedExit | None:

@@ -213,7 +213,7 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
     flushed_samples: Sequence[FlushedSample] = ()
     """In time order. Empty in a simulation, and unless the contract has `flushed_survives_restart`."""
     logged_corruption: Sequence[Corruption] = ()
-    """The log lines that match `System.corruption_messages`, in time order. Repetitions may be omitted."""
+    """The servers' reports of corruption, from logs and replies, in time order. Repetitions may be omitted."""
     only_server: str | None = None
     """The only node, if Acked started it and no other server exists. It acknowledged all writes."""
     recovery_s: float = 20.0

@@ -51,7 +51,7 @@ class Corruption(Struct, frozen=True, kw_only=True):
     lines: tuple[str, ...]
     """The server's message, or the problems that the check found."""
     by: str = ""
-    """The tool that checked the files. It is empty if the server itself logged the corruption."""
+    """The tool that checked the files. It is empty if the server itself reported the corruption."""
     place: str = ""
     """The file and the line number of the server's message."""
     in_unfinished_copy: bool = False

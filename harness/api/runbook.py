@@ -14,6 +14,7 @@ from harness.api.contract import Contract, Failover
 from harness.api.events import Elected, NodeEvent, Stored
 from harness.api.injection import DAMAGE, UNRELIABLE_DISK, Effect, Injection
 from harness.api.machine import UnexpectedExit
+from harness.api.server_failures import was_stopped_by_signal
 
 INSTRUCTIONS = (
     "wait until the time allowed for recovery has passed",
@@ -83,7 +84,8 @@ def stopped_on_broken_disk(server_exit: UnexpectedExit, injections: Iterable[Inj
     """Return whether a server stopped by itself after Acked had damaged its disk or made the disk fail."""
     earlier = (injection for injection in injections if injection.from_ns <= server_exit.at_ns)
     broken_disks = affected_nodes(earlier, (Effect.DISK_FAILED, *DAMAGE))
-    return server_exit.node in broken_disks and (server_exit.status or 0) >= 0
+    by_itself = (server_exit.status or 0) >= 0 and not was_stopped_by_signal(server_exit)
+    return server_exit.node in broken_disks and by_itself
 
 
 def erasures(injections: Iterable[Injection], node: str) -> list[int]:

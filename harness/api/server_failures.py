@@ -27,6 +27,9 @@ CHECK = "servers"
 CONTAINER = "the container"
 """The `UnexpectedExit.process` of a container, which its own restart policy may start again."""
 
+LOST_QUORUM = "the loss of the quorum, after which an operator must bootstrap the cluster"
+"""What may explain the absences in a cluster whose quorum shrinks."""
+
 EXITS = 6
 """The number of exits in a crash loop. By default, systemd allows five starts."""
 
@@ -36,7 +39,7 @@ START_FACTOR = 10
 MAY_STOP_A_SERVER = (Effect.DISK_FAILED, Effect.DISK_LOST, *UNRELIABLE_DISK, Effect.CLOCK_CHANGED)
 """After a fault with one of these effects, the server on the affected node may stop or crash."""
 
-_COVERED = {
+COVERED = {
     Effect.KILLED,
     Effect.PARTLY_KILLED,
     Effect.MEMORY_LOST,
@@ -79,6 +82,12 @@ OPERATOR_ACTION = re.compile(
 )
 """Matches an error message that asks an operator to do something before the next start."""
 
+ABOUT_QUORUM = re.compile(r"bootstrap|quorum|\bWSREP\b", re.IGNORECASE)
+"""Matches the error of a member that may have exited only because its cluster needs a bootstrap."""
+
+FAILED_START = re.compile(r"startup process \(PID \d+\) exited with exit code")
+"""PostgreSQL's report of a failed start. Under a manager such as Patroni, Acked does not see the exit itself."""
+
 TIMED_OUT = re.compile(r"timed out|timeout (while )?waiting|deadline exceeded", re.IGNORECASE)
 """Matches the error of a server that gave up waiting. A lack of CPU time can explain only such an exit."""
 
@@ -118,6 +127,8 @@ class Absence(Struct, frozen=True, kw_only=True):
     """A measured shortage on the host that may explain the absence, such as "a lack of CPU time"."""
     other_cause: str = ""
     """Any other observation that may explain it, as the end of the sentence "The cause may be ..."."""
+    waits_for_peer: bool = False
+    """True if the server is stuck, and `other_cause` says only that it may wait for one that keeps exiting."""
 
 
 def is_same_crash(earlier: UnexpectedExit, later: UnexpectedExit) -> bool:
@@ -172,16 +183,32 @@ def was_stopped_by_signal(ending: UnexpectedExit) -> bool:
 
 
 def explain_exit(ending: UnexpectedExit) -> str:
-    """Return a cause outside the server for which this exit is evidence, or "" if there is none."""
+    """Return a cause other than a defect for which this exit is evidence, or "" if there is none."""
     if ending.intended:
         return "a condition in which the server is declared to exit"
+    if cause := explain_by_host(ending):
+        return cause
+    return "a step that an operator must take" if asks_for_operator(ending) else ""
+
+
+def explain_by_host(ending: UnexpectedExit) -> str:
+    """Return a cause outside the server for which this exit is evidence, or "" if there is none."""
     if was_stopped_by_signal(ending):
         return "a signal from outside the server"
     if ending.status in _NOT_EXECUTED:
         return "a program or a library that is missing on the host"
-    if OPERATOR_ACTION.search(ending.last_line) and not ROUTINE_LINE.search(ending.last_line):
-        return "a step that an operator must take"
     return ""
+
+
+def asks_for_operator(ending: UnexpectedExit) -> bool:
+    """Return whether the error of an exit asks an operator to do something before the next start."""
+    return bool(OPERATOR_ACTION.search(ending.last_line)) and not ROUTINE_LINE.search(ending.last_line)
+
+
+def was_healed(fault: Injection) -> bool:
+    """Return whether a fault has certainly ended."""
+    # The heal of a kill has no evidence if the server exits before Acked has seen its process.
+    return fault.heal_proven or bool(fault.until_ns and fault.has_effect(Effect.KILLED))
 
 
 def faults_before_recovery(injections: Sequence[Injection], stopped_ns: int) -> list[Injection]:
@@ -202,11 +229,10 @@ def why_not_covered(
     for fault in faults:
         if not _is_covered(fault, node, kind, contract, absent):
             return f"the fault {fault.fault}, which the guarantees are not known to cover"
-        # The heal of a kill has no evidence if the server exits before Acked has seen its process.
-        if not (fault.heal_proven or (fault.until_ns and fault.has_effect(Effect.KILLED))):
+        if not was_healed(fault):
             return f"the fault {fault.fault}, which may not have been healed"
     if contract.copies.quorum_shrinks and len(contract.nodes) > 1:
-        return "the loss of the quorum, after which an operator must bootstrap the cluster"
+        return LOST_QUORUM
     return ""
 
 
@@ -216,7 +242,7 @@ def _is_covered(
     """Return whether `node` must return despite this fault. A fault without declared effects is never covered."""
     if not fault.effects or contract.storage.untolerated([fault]):
         return False
-    effects = set(fault.effects) - _COVERED
+    effects = set(fault.effects) - COVERED
     if kind is AbsenceKind.NOT_REPLICATING:
         # The server has started, so it has survived a failed disk, and the adapter has rejoined an erased one.
         return effects <= {*_FAILOVER, Effect.DISK_FAILED, Effect.DISK_LOST, Effect.CLOCK_CHANGED}

@@ -48,6 +48,7 @@ from harness.api.deployed_system import RecoveryWait
 from harness.api.machine import UnexpectedExit
 from harness.api.server_failures import (
     EXITS,
+    FAILED_START,
     START_FACTOR,
     TIMED_OUT,
     Absence,
@@ -116,6 +117,8 @@ class Progress:
     def __init__(self, now_s: float) -> None:
         self.advanced_s = now_s
         """When the node last made progress."""
+        self._failed_starts_s: dict[str, float] = {}
+        """When each of the log's reports of a failed start was first seen."""
         self._kinds_of_lines: set[str] = set()
         self._transferred: Mapping[int, int] = {}
         self._writes = 0
@@ -126,6 +129,12 @@ class Progress:
         if not kinds <= self._kinds_of_lines:
             self.advanced_s = now_s
         self._kinds_of_lines |= kinds
+        for line in filter(FAILED_START.search, lines):
+            self._failed_starts_s.setdefault(line, now_s)
+
+    def keeps_failing(self, since_s: float) -> bool:
+        """Return whether the log shows the failed starts of a crash loop, and a new one after `since_s`."""
+        return len(self._failed_starts_s) >= EXITS and max(self._failed_starts_s.values()) > since_s
 
     def record_transfers(self, transferred: Mapping[int, int], now_s: float) -> None:
         """Record how many bytes each process has read and written."""
@@ -473,6 +482,7 @@ class ReturnWatch:
 
         - If an exempt server is absent, it becomes the possible cause of every absence.
         - If servers have exited, only they are returned, and the others cause a warning.
+        - If a manager keeps starting every node in vain, these nodes count as exited.
         - If all of several nodes are absent, the possible cause is that they wait for each other.
         """
         if exempt := [name for name, absence in absences.items() if self._find_exemption(name, absence)]:
@@ -485,6 +495,14 @@ class ReturnWatch:
         not_answering = {
             name for name, absence in absences.items() if absence.kind is not AbsenceKind.NO_MANAGER
         }
+        halfway_s = self._wait_began_s + wait.recovery_s / 2
+        looping = [name for name in not_answering if self._progress[name].keeps_failing(halfway_s)]
+        if looping and set(looping) == set(self._options.nodes):
+            # Each start reads files again, which is no progress.
+            return {
+                name: replace(absences[name], kind=AbsenceKind.EXITED, other_cause="")
+                for name in self._options.nodes
+            }
         if len(self._options.nodes) > 1 and not_answering.issuperset(self._options.nodes):
             cause = "that the nodes wait for each other"
             return {name: replace(absence, other_cause=cause) for name, absence in absences.items()}

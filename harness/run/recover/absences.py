@@ -4,7 +4,8 @@ The record of such a server is an `Absence`. This module only collects the evide
 `harness.analysis.servers` decides whether it is a violation. There are three kinds of absence:
 
 - `EXITED`: A server that exits is restarted, as a service manager would do, until it is in a *crash loop*. That
-  means that it has exited `EXITS` times, the last time after half of `recovery_s` had passed.
+  means that it has exited `EXITS` times, the last time after half of `recovery_s` had passed. If each start
+  takes long, Acked waits beyond `recovery_s` for those exits.
 - `SILENT`: A server that does not answer status requests is watched until it is *stuck*. That means that it has
   made no progress for the longer of `recovery_s` and ten times the duration of its first start. A new line in its
   log and any access to its files count as progress.
@@ -25,14 +26,13 @@ texts complete the sentence "The cause may be ...".
 
 import asyncio
 import contextlib
-import re
 from collections.abc import Collection, Mapping
 
 from harness.api import Effect, NodeError, NodeStatus, Role, runbook, server_failures
 from harness.api.capabilities import Activity, ShowsActivity
 from harness.api.contract import Failover
 from harness.api.interfaces import ColdStandby
-from harness.api.server_failures import EXITS, START_FACTOR, Absence, AbsenceKind
+from harness.api.server_failures import EXITS, FAILED_START, START_FACTOR, Absence, AbsenceKind
 from harness.api.system import database_pids
 from harness.record import starvation
 from harness.run.context import RunContext
@@ -45,9 +45,6 @@ _RESTART_S = 0.5
 """How long a server stays down before Acked restarts it. Its adapter may restart it in the meantime."""
 
 _POLL_S = 0.5
-
-_FAILED_START = re.compile(r"startup process \(PID \d+\) exited with exit code")
-"""PostgreSQL's report of a failed start. Under a manager such as Patroni, Acked does not see the exit itself."""
 
 
 def find_shortage(run: RunContext, waited_s: float) -> str:
@@ -88,7 +85,7 @@ class RecoveryWatch:
         """The latest log lines and disk activity of each node. A node that was never measured has no entry."""
         self._seen_lines: dict[str, set[str]] = {node: set() for node in run.nodes}
         self._failed_starts_ns: dict[str, list[int]] = {node: [] for node in run.nodes}
-        """The times at which each node's log showed a new `_FAILED_START`."""
+        """The times at which each node's log showed a new `FAILED_START`."""
         # The last time at which each node answered a status request, logged a new line, and used its disk.
         self._answered_ns = dict.fromkeys(run.nodes, self._began_ns)
         self._logged_ns = dict.fromkeys(run.nodes, self._began_ns)
@@ -106,7 +103,7 @@ class RecoveryWatch:
         run = self._run
         if run.state.recovered and run.state.settled:
             return ()
-        statuses = await ask(run.system, run.nodes)
+        statuses = await self._ask(run.nodes)
         silent = await self._wait_for_silent([node for node in run.nodes if node not in statuses])
         looping = [self._describe_loop(node, statuses) for node in looping_nodes(run) if node not in statuses]
         if looping or silent:
@@ -116,6 +113,16 @@ class RecoveryWatch:
             return ()
         lagging = await self._find_lagging_replicas(statuses)
         return tuple(self._describe_lagging_replica(node, statuses) for node in lagging)
+
+    async def _ask(self, nodes: Collection[str]) -> Mapping[str, NodeStatus]:
+        """Return the statuses, except those that an adapter reports between two failed starts of a server."""
+        statuses = await ask(self._run.system, tuple(nodes))
+        looping = looping_nodes(self._run)
+        return {
+            node: status
+            for node, status in statuses.items()
+            if status.role is not Role.UNKNOWN or not (node in looping or self._may_prove_loop(node))
+        }
 
     async def _sample(self, node: str) -> None:
         """Update the times at which a node last answered, logged a new line and used its disk."""
@@ -134,7 +141,7 @@ class RecoveryWatch:
         if node not in self._activity or activity.disk != self._activity[node].disk:
             self._used_disk_ns[node] = now_ns
         if new_lines := set(activity.lines) - self._seen_lines[node]:
-            if node in self._activity and any(map(_FAILED_START.search, new_lines)):
+            if node in self._activity and any(map(FAILED_START.search, new_lines)):
                 self._failed_starts_ns[node].append(now_ns)
             self._seen_lines[node].update(new_lines)
             self._logged_ns[node] = now_ns
@@ -152,15 +159,26 @@ class RecoveryWatch:
         return max(self._answered_ns[node], self._logged_ns[node], self._used_disk_ns[node])
 
     async def _wait_for_silent(self, nodes: Collection[str]) -> list[str]:
-        """Wait as long as that could prove a server to be stuck. Return the servers that still do not answer."""
+        """Wait as long as that could prove a server to be stuck or in a crash loop. Return the silent servers."""
         run = self._run
         while True:
             silent = [node for node in nodes if node not in looping_nodes(run)]
-            if not any(self._may_prove_stuck(node, nodes) for node in silent):
+            if not any(self._may_prove_loop(node) or self._may_prove_stuck(node, nodes) for node in silent):
                 return silent
             await asyncio.sleep(_POLL_S)
-            statuses = await ask(run.system, tuple(nodes))
+            statuses = await self._ask(nodes)
             nodes = [node for node in nodes if node not in statuses]
+
+    def _may_prove_loop(self, node: str) -> bool:
+        """Return whether the cluster is down, and this server has exited so recently that it may do so again."""
+        state = self._run.state
+        return not state.recovered and any(
+            ending.node == node
+            and not ending.child
+            and ending.at_ns >= self._began_ns
+            and self._seconds_since(ending.at_ns) < self._run.scenario.recovery_s
+            for ending in state.unexpected_exits
+        )
 
     def _may_prove_stuck(self, node: str, absent: Collection[str]) -> bool:
         """Return whether watching a silent server for longer could still show that it is stuck.
@@ -207,12 +225,14 @@ class RecoveryWatch:
             )
         why_unstarted = self._run.mask.text(why_not_started(self._run.system, node))
         other_cause = self._explain_by_peers(node, statuses)
+        waits_for_peer = False
         if node not in self._activity:
             other_cause = "a slow start, which this backend cannot measure"
         elif self._seconds_since(self._last_progress_ns(node)) < self._stuck_after_s:
             other_cause = self._explain_activity(node)
         elif looping := looping_nodes(self._run):
             other_cause = f"that {node} waits for {', '.join(looping)}"
+            waits_for_peer = True
         waited_s = self._seconds_since(self._answered_ns[node])
         return Absence(
             node=node,
@@ -222,6 +242,7 @@ class RecoveryWatch:
             started=not why_unstarted,
             shortage=find_shortage(self._run, waited_s),
             other_cause=other_cause,
+            waits_for_peer=waits_for_peer,
         )
 
     def _explain_activity(self, node: str) -> str:

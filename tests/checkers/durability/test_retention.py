@@ -153,6 +153,7 @@ def test_an_earlier_unexpected_exit_of_the_node_makes_refusing_its_disk_inconclu
     [
         ("n2", 700, 74, Verdict.FAILED),
         ("n2", 700, -9, Verdict.INCONCLUSIVE),
+        ("n2", 700, 137, Verdict.INCONCLUSIVE),
         ("n2", 500, 74, Verdict.INCONCLUSIVE),
         ("n1", 700, 74, Verdict.INCONCLUSIVE),
     ],

@@ -3,14 +3,17 @@
 from types import SimpleNamespace
 
 import pytest
+from msgspec.structs import replace
 
 from harness import plugins
 from harness.analysis import corruption
 from harness.api import System
 from harness.api.interfaces import BY_THE_END
-from harness.history.history import Origin
+from harness.api.run_state import RunState
+from harness.history.history import History, Operation, Origin, Outcome
 from harness.masking import Mask
 
+ORIGIN = Origin(utc="2026-01-31T10:00:00.000Z", monotonic_ns=0)
 INVALID_PAGE = "[302] FATAL:  invalid page in block 0 of relation base/5/1259"
 FAILED_READ = (
     "0 [ERROR] InnoDB: Failed to read page 4 from file './acked/acked_lists.ibd': "
@@ -23,11 +26,59 @@ def find(directory, system, *lines, dated=True):
     log.parent.mkdir(parents=True)
     times = (f"2026-01-31T10:00:{at_s}Z " if dated else "" for at_s in range(10, 60))
     log.write_text("".join(f"{next(times)}{line}\n" for line in lines))
-    history = SimpleNamespace(origin=Origin(utc="2026-01-31T10:00:00.000Z", monotonic_ns=0))
+    history = SimpleNamespace(origin=ORIGIN)
     adapter = plugins.load(System, system)
     return corruption.find_logged(
-        SimpleNamespace(directory=directory, history=history, mask=Mask(), system=adapter)
+        SimpleNamespace(directory=directory, history=history, mask=Mask(), system=adapter, state=None)
     )
+
+
+CRASHED = "OperationalError: (1194, \"Table 'acked_lists' is marked as crashed and should be repaired\")"
+
+
+def find_in_replies(directory, system, *errors, node="n1", process=-1, call_ns=2000):
+    """The clients stop at 1000 ns. Then each request ends with one of the errors, or succeeds if that is None."""
+    request = Operation(id=0, process=process, f="peek", node=node, call_ns=call_ns)
+    operations = [
+        replace(request, id=id_, error=error, outcome=Outcome.INFO if error else Outcome.OK)
+        for id_, error in enumerate(errors)
+    ]
+    recording = SimpleNamespace(
+        directory=directory,
+        history=replace(History.of(operations), origin=ORIGIN),
+        mask=Mask(),
+        system=plugins.load(System, system),
+        state=RunState(stopped_ns=1000, primaries=("n1",)),
+    )
+    return [(report.node, *report.lines) for report in corruption.find_logged(recording)]
+
+
+@pytest.mark.parametrize("node", ["n1", None])
+@pytest.mark.parametrize(
+    ("system", "error"),
+    [
+        ("compose", CRASHED),
+        ("postgresql", "DataCorrupted: invalid page in block 0 of relation base/5/16385"),
+        ("program", "checksum mismatch in segment 3"),
+        ("sqlite", "database disk image is malformed"),
+    ],
+)
+def test_a_last_reply_that_calls_the_data_damaged_is_a_report(tmp_path, system, error, node):
+    assert find_in_replies(tmp_path, system, "timeout", error, node=node) == [("n1", error)]
+
+
+@pytest.mark.parametrize(
+    ("errors", "request_fields"),
+    [
+        ([CRASHED, None], {}),
+        ([CRASHED], {"call_ns": 500}),
+        ([CRASHED], {"process": 3}),
+        (["timeout"], {}),
+        (["another server process exited abnormally and possibly corrupted shared memory"], {}),
+    ],
+)
+def test_repaired_damage_and_other_errors_are_no_report(tmp_path, errors, request_fields):
+    assert find_in_replies(tmp_path, "compose", *errors, **request_fields) == []
 
 
 @pytest.mark.parametrize(

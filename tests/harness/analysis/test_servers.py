@@ -71,6 +71,16 @@ def test_an_orderly_exit_after_a_disk_error_is_no_finding():
     assert outcome(after("flush-error"), EXIT, restarted=("n1",)) == {}
 
 
+@pytest.mark.parametrize("status", [-signal.SIGKILL, -signal.SIGTERM, 137])
+def test_a_disk_error_does_not_explain_a_kill_from_outside(status):
+    killed = replace(EXIT, status=status)
+    expected = {"inconclusive/servers/unexplained-exit/signal": Verdict.INCONCLUSIVE}
+    assert outcome(after("flush-error"), killed, restarted=("n1",)) == expected
+    assert outcome(after("flush-error"), replace(killed, intended=True), restarted=("n1",)) == {}
+    restarted_by_manager = [StatusSample(at_ns=ms(3500), node="n1", role=Role.REPLICA)]
+    assert outcome(after("flush-error"), killed, statuses=restarted_by_manager) == {}
+
+
 def test_the_key_of_a_panic_ignores_times_and_numbers_but_not_the_message():
     def key(line):
         (cause,) = causes(after(), replace(EXIT, crashed_by="panic", last_line=line))
@@ -225,8 +235,9 @@ def test_a_crash_loop_with_an_outside_cause_is_inconclusive_also_for_the_peers(c
         ["FATAL: the shutdown was unclean. Run `store repair` first.", "INFO exiting"],
     ],
 )
-def test_an_error_that_asks_for_an_operator_is_inconclusive(log):
-    (cause,) = loop(after(), last_line=find_exit_reason(["starting", *log]))
+def test_an_error_that_asks_for_an_operator_is_inconclusive_if_another_node_has_the_data(log):
+    ending = replace(EXIT, last_line=find_exit_reason(["starting", *log]))
+    (cause,) = causes(after(), ending, final_primary="n2", absences=absent("n1"))
     assert cause.verdict is Verdict.INCONCLUSIVE
     assert cause.sentence == "The cause may be a step that an operator must take."
 

@@ -49,12 +49,13 @@ def test_bugs_share_a_control_run_and_must_have_skipped_a_flush(
 
 
 @pytest.mark.parametrize(
-    ("bug", "verdict"), [("mariadb-binlog", Verdict.FAILED), ("mariadb-binlog-index", Verdict.PASSED)]
+    ("bug", "verdict"), [("mariadb-binlog", Verdict.FAILED), ("etcd-snapshot", Verdict.PASSED)]
 )
 def test_a_failure_that_also_occurs_without_the_bug_is_a_miss(
     tmp_path: Path, bug: str, verdict: Verdict
 ) -> None:
-    started, result = perform(tmp_path, [bug], [f"{bug}.all-lose-power", "unmodified-mariadb.all-lose-power"])
+    control = f"unmodified-{BUGS[bug].server.adapter.lower()}.all-lose-power"
+    started, result = perform(tmp_path, [bug], [f"{bug}.all-lose-power", control])
     assert f"{bug}.switchover" in started
     assert (result.verdict, result.headline) == (verdict, "0 of 1 bug detected")
 

@@ -144,6 +144,23 @@ def test_a_silent_node_that_repeats_one_error_is_absent(world, first_start_s, wa
     assert (absence.kind, absence.waited_s, absence.other_cause) == (AbsenceKind.SILENT, waited_s, "")
 
 
+@pytest.mark.parametrize(
+    ("until_s", "kind", "other_cause"),
+    [(1000, AbsenceKind.EXITED, ""), (20, AbsenceKind.SILENT, "that the nodes wait for each other")],
+)
+def test_nodes_that_a_manager_keeps_starting_in_vain_count_as_exited(world, until_s, kind, other_cause):
+    def start(second):
+        if second < until_s:
+            failure = f"LOG:  startup process (PID {second}) exited with exit code 1"
+            world.log = ["FATAL:  bad timeline", failure]
+
+    for server in world.servers.values():
+        server.describe.side_effect = OSError("connection refused")
+    world.on_tick = start
+    observed = [(absence.kind, absence.other_cause, absence.reason) for absence in world.absent_servers()]
+    assert observed == [(kind, other_cause, "FATAL:  bad timeline")] * 2
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("circumstance", ["log", "disk", "CPU", "peer", "login"])
 def test_a_silent_node_is_no_violation_if_something_may_explain_it(world, circumstance, monkeypatch):

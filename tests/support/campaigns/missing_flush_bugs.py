@@ -79,9 +79,7 @@ BUGS = {
     # The pages of the tables, in a checkpoint.
     "mariadb-tables": Bug(MARIADB, _skips(r"\.ibd$"), _IN_BACKGROUND),
     # The list of the binary logs, when a log is rotated or removed.
-    "mariadb-binlog-index": Bug(
-        MARIADB, _skips(r"/binlog\.index$"), ("primary-destroyed",), _ONLY_INCONCLUSIVE
-    ),
+    "mariadb-binlog-index": Bug(MARIADB, _skips(r"/binlog\.index$"), ("all-lose-power",)),
     # The periodic commits of the key-value store, on which a snapshot relies.
     "etcd-backend": Bug(ETCD, _skips("/member/snap/db$", go_program="etcd"), _IN_BACKGROUND),
     # The file that describes a Raft snapshot.

@@ -1,5 +1,6 @@
 """During recovery, Acked restarts servers that exit, and stops waiting once they are in a crash loop."""
 
+import asyncio
 import copy
 import itertools
 import json
@@ -99,6 +100,21 @@ def test_the_run_does_not_wait_for_servers_in_a_crash_loop(tmp_path, monkeypatch
     monkeypatch.setattr(absences, "_RESTART_S", 0.01)
     monkeypatch.setattr(final_reads, "PATIENCE_S", 10_000)
     assert execute(tmp_path, Exiting(failing), recovery_s=100.0).verdict is Verdict.FAILED
+
+
+class SlowlyExiting(Exiting):
+    """Each failing start takes a third of the `recovery_s` of `execute`."""
+
+    async def start(self, machine):
+        if machine.name in self.starts:
+            await asyncio.sleep(0.7)
+        await super().start(machine)
+
+
+@pytest.mark.slow
+def test_acked_waits_for_a_crash_loop_of_a_server_that_takes_long_to_exit(tmp_path):
+    result = execute(tmp_path, SlowlyExiting(["n1"], nodes=1))
+    assert [cause.key for cause in result.causes] == ["servers/failed-recovery/exit/snapshot-is-empty"]
 
 
 def test_a_server_that_comes_up_after_a_few_exits_is_read_and_does_not_fail_the_run(tmp_path):
@@ -334,10 +350,25 @@ echo "FATAL: corrupt record"
 exit 1
 """
 
+ASKS_FOR_A_REPAIR = """
+[ -e "$4/format" ] || exec "$@"
+sleep 2
+echo "FATAL: the shutdown was unclean. Run store-repair first."
+exit 1
+"""
+
 CRASHES_ONCE = """
 [ -e "$4/format" ] && mkdir "$4/crashed" && kill -SEGV $$
 exec "$@"
 """
+
+
+@pytest.mark.slow
+@pytest.mark.needs("machines")
+def test_a_program_that_keeps_asking_for_an_undeclared_repair_fails_the_run(tmp_path):
+    write_store(tmp_path, "kill", ASKS_FOR_A_REPAIR)
+    result = failing(tmp_path, "run", "s.yaml")
+    assert "unreadable: server on n1 exited with status 1: FATAL: the shutdown was" in result["headline"]
 
 
 @pytest.mark.slow

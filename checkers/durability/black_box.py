@@ -297,7 +297,10 @@ def promoted_node_lacked_write(loss: BlackBoxLoss) -> Match | None:
     for promotion in _bypassing_promotions(loss):
         lacked_ns = loss.lacked_ns(promotion.node, promotion.until_ns)
         if promotion.shown and lacked_ns is not None:
-            holders = frozenset().union(*loss.intact_holders(promotion.until_ns))
+            intact = zip(loss.holder_sets, loss.intact_holders(promotion.until_ns), strict=True)
+            holders = {
+                node for (primary, _), nodes in intact if _may_have_executed(loss, primary) for node in nodes
+            }
             if not promotion.examined & holders & crashed_nodes(loss.facts, loss.call_ns, lacked_ns):
                 return Match(node=promotion.node)
     return None
@@ -397,6 +400,13 @@ def _bypassing_promotions(loss: BlackBoxLoss) -> Iterator[Promotion]:
     for promotion in loss.promotions[:PROMOTIONS]:
         if any(map(promotion.examined.isdisjoint, loss.intact_holders(promotion.until_ns))):
             yield promotion
+
+
+def _may_have_executed(loss: BlackBoxLoss, node: str) -> bool:
+    """Return False if the write got no reply, and a read showed it before `node` was first sampled as primary."""
+    if loss.acknowledged or loss.origin or loss.primary is None or loss.contract.reads.several_writers:
+        return True
+    return loss.terms.at(node, loss.existed_ns + 2 * SAMPLE_NS) is not None
 
 
 def _former_primaries(loss: BlackBoxLoss) -> set[str | None]:

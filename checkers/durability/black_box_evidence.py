@@ -108,6 +108,7 @@ class BlackBoxLoss:
         self.call_ns = trace.write.call_ns
         self.existed_ns = trace.existed_ns
         self.degraded = trace.degraded
+        self.acknowledged = trace.acknowledged
         self.write = trace.write
         self._unflushed = trace.unflushed
         following = facts.next_surviving(trace.write.key, trace.existed_ns)

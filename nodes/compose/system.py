@@ -42,7 +42,7 @@ from harness.api.fault_scenario import (
     restart,
 )
 from harness.api.machine import CLIENTS
-from harness.api.server_failures import Absence
+from harness.api.server_failures import ABOUT_QUORUM, LOST_QUORUM, Absence, AbsenceKind
 from harness.api.servers import asking, until
 from harness.api.steps import (
     Inject,
@@ -328,9 +328,18 @@ class ComposeSystem(DeployedSystem, api.ClientRouting, api.Diagnostics, api.Main
         await self._cluster.exits.report_inner_exits()
         self.last_write = None  # only a later write shows that the replicas work
         if self._primaries.peers and not any(self._primaries.writable.values()):
-            cause = "the loss of the quorum, after which an operator must bootstrap the cluster"
-            absences = [replace(absence, other_cause=cause) for absence in absences]
+            absences = [
+                replace(absence, other_cause=LOST_QUORUM) if self._may_need_bootstrap(absence) else absence
+                for absence in absences
+            ]
         return [self._mention_discarded_file(absence) for absence in absences]
+
+    def _may_need_bootstrap(self, absence: Absence) -> bool:
+        """Return False if the database itself keeps exiting, with an error that is not about its cluster."""
+        exits = self._cluster.exits.exits[absence.node]
+        error = exits[-1].last_line if exits and absence.kind is AbsenceKind.EXITED else ""
+        # An entry point script may give any reason if it finds no running member.
+        return "[ERROR]" not in error or bool(ABOUT_QUORUM.search(error))
 
     async def wait_for_replicas(self, replicas: Sequence[str], wait: RecoveryWait) -> Sequence[Absence]:
         nodes = [node for node in replicas if node in self._options.nodes and node != self._returns.fenced]

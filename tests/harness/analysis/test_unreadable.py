@@ -1,4 +1,4 @@
-"""If servers keep exiting so that no node can return the data, their own reasons do not excuse them."""
+"""If servers keep exiting so that no node can return the data, their own reasons do not permit that."""
 
 import signal
 

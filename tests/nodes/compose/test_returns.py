@@ -10,11 +10,12 @@ import pytest
 from harness.api.compose import Compose
 from harness.api.deployed_system import RecoveryWait
 from harness.api.machine import UnexpectedExit
-from harness.api.server_failures import AbsenceKind
+from harness.api.server_failures import Absence, AbsenceKind
 from nodes.compose import discovery, returns
 from nodes.compose.discovery import ManagerState
 from nodes.compose.protocols import MYSQL, Link
 from nodes.compose.returns import ReturnWatch, Write
+from nodes.compose.system import ComposeSystem
 
 RECOVERY_S = 100
 STOPPED = Link(working=False, detail="Error 1236", stopped=True)
@@ -312,3 +313,17 @@ def test_a_manager_must_start_as_far_as_before_the_faults(world, before, after, 
     absences = world.absent_servers()
     assert [absence.reason for absence in absences] == reasons
     assert all(absence.kind is AbsenceKind.NO_MANAGER for absence in absences)
+
+
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [
+        ("[ERROR] WSREP: It may not be safe to bootstrap the cluster from this node.", True),
+        ("start.sh: no other member answers", True),
+        ("[ERROR] Found 2 prepared transactions!", False),
+    ],
+)
+def test_a_bootstrap_may_help_a_member_unless_its_database_exits_for_another_reason(world, line, expected):
+    world.exit("a", "restarting", last_line=line)
+    absence = Absence(node="a", kind=AbsenceKind.EXITED, waited_s=RECOVERY_S)
+    assert ComposeSystem._may_need_bootstrap(mock.Mock(_cluster=world.cluster), absence) is expected

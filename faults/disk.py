@@ -382,19 +382,35 @@ class DiskFull(BrokenDisk):
         """For each real server that was running at the injection, whether it has exited by itself."""
         self._free_space: dict[str, Evidence] = {}
         """The disk probes that found free space. A server may release some when its own write fails."""
+        self._refused: set[str] = set()
+        self._shortened: set[str] = set()
+        """The nodes for which there is already evidence of refused space, and of a short write."""
 
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
-        evidence_items = list(await super().inject(world, targets))
+        evidence_items = await super().inject(world, targets)
+        return *evidence_items, *await self._new_refusals(world, targets)
+
+    async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
+        return *await self._new_refusals(world, targets), *await super().evidence(world, targets)
+
+    async def _new_refusals(self, world: World, targets: tuple[str, ...]) -> list[Evidence]:
+        """Return evidence for each disk that has refused space or shortened a write since the last call."""
+        evidence_items = []
         for name in targets:
+            if name in self._shortened or not await self._count_hits(world, name):
+                continue
             machine = world.machine(name)
             shortened = await machine.shortened_files() if isinstance(machine, ShowsShortWrites) else ()
-            if shortened and await self._count_hits(world, name):
+            refusal = Evidence(what=f"the disk of {name} filled up", shown=True, refused_space=True)
+            if shortened:
+                self._shortened.add(name)
                 remark = f"shortening a write to {first_few(shortened, 2)}"
-                what = f"the disk of {name} filled up, {remark}"
-                evidence_items.append(
-                    Evidence(what=what, shown=True, remark=remark, short_writes=len(shortened))
-                )
-        return tuple(evidence_items)
+                what = f"{refusal.what}, {remark}"
+                evidence_items.append(replace(refusal, what=what, remark=remark, short_writes=len(shortened)))
+            elif name not in self._refused:
+                evidence_items.append(refusal)
+            self._refused.add(name)
+        return evidence_items
 
     async def _inject_on(self, world: World, name: str) -> tuple[Evidence, ...]:
         if not isinstance(world.cluster, HasSimulatedTime) and await server_pids(world, name):

@@ -94,7 +94,7 @@ def _state_findings(state: RunState | None, acknowledged: int, *, killed: bool) 
 
 def _unmet_findings(preconditions: Sequence[PreconditionResult]) -> Iterator[Finding]:
     for precondition in preconditions:
-        if precondition.applies and not precondition.met:
+        if precondition.is_missed:
             title = f"a precondition was not met: {precondition.text}"
             finding = inconclusive_finding(title, uncertainty=Uncertainty.UNTESTED)
             yield replace(finding, precondition=precondition.that)

@@ -32,7 +32,9 @@ def preconditions_of(steps: Steps, outcomes: Sequence[StepOutcome]) -> Iterator[
         step = required_by_number[outcome.number]
         result = outcome.result
         is_met_in_another_round = _is_met_by_any_round(step) and step in steps_met_once
-        if result and outcome.state is StepState.STOPPED:
+        if result and outcome.state is StepState.STOPPED and not result.possible:
+            yield replace(result, applies=False)  # the later steps depend on the event, so nothing was tested
+        elif result and outcome.state is StepState.STOPPED:
             yield replace(result, text=f"{result.text}, so the scenario stopped at step {outcome.number}")
         elif result and (result.met or not is_met_in_another_round):
             yield result

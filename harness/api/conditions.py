@@ -36,6 +36,9 @@ class ConditionKind(enum.StrEnum):
     TRIED = "tried"
     """Any one of these is true: this many writes were acknowledged, clients attempted writes for `seconds`, or the
     primary that `of` names stepped down."""
+    STORED_ALONE = "stored-alone"
+    """The named primary acknowledged a write, or flushed one that no replica has. If its offsets show neither, it
+    had `seconds` to do so, and twice the latency of its slowest write before the faults."""
     SUCCESSOR = "successor"
     """A node other than the named ones acknowledged `count` writes."""
     REPLACED = "replaced"
@@ -51,6 +54,9 @@ class ConditionKind(enum.StrEnum):
     CAUGHT_UP = "caught-up"
     """The named nodes have what the primary had when the period began. An erased node must also be able to
     vote. For a check, the period begins by default at the last heal."""
+    RESTORED = "restored"
+    """The named nodes report that they have their data back. If no node has reported whether it does after they
+    have answered for `seconds`, the event is not tested."""
     REBUILDING = "rebuilding"
     """The named node has restarted, or has been silent for `seconds`, but has not yet recovered its data.
     A node that does not yet count for a failover must also lag by less than two seconds to have recovered it."""
@@ -60,6 +66,19 @@ class ConditionKind(enum.StrEnum):
     """The nodes received `count` snapshots from other nodes. The adapter must be able to count them."""
     LOG_TRUNCATED = "log-truncated"
     """The nodes truncated their logs `count` times. The adapter must be able to count that."""
+    OUT_OF_ROOM = "out-of-room"
+    """The full disk of the named injection made the server exit, or refuse or block writes. If it refused the
+    server some space but writes continue, the scenario is not applicable. If `count` writes needed no space, the
+    event is not tested."""
+    STORED_AGAIN = "stored-again"
+    """After the named disk fault, `count` writes were acknowledged and each of its nodes caught up. A node may
+    instead exit, answer for `seconds`, or hang for `ready_s` more. A restart in progress is not enough."""
+    TORN = "torn"
+    """Power cuts tore this many writes. If the backend cannot wait for such a write, or the server makes none,
+    the event is not tested."""
+    SHORTENED = "shortened"
+    """Full disks shortened this many writes. If the backend cannot show such a write, or the server leaves none,
+    the event is not tested."""
 
     TOOK_EFFECT = "took-effect"
     """The named injection took effect on at least `count` targets."""
@@ -98,7 +117,13 @@ AFTER_HEAL = (
 """The conditions that describe one whole injection. A step can check them after its heal, but not wait for
 them."""
 
+TOTALS = (ConditionKind.TORN, ConditionKind.SHORTENED)
+"""The conditions that add up the effects of earlier injections. A step can check them, but not wait for them."""
+
 SAMPLED = (
+    ConditionKind.STORED_ALONE,
+    ConditionKind.STORED_AGAIN,
+    ConditionKind.RESTORED,
     ConditionKind.REPLACED,
     ConditionKind.REPLACED_IF_SAFE,
     ConditionKind.RAN,

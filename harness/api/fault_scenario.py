@@ -224,6 +224,8 @@ class FaultScenario(Struct, frozen=True, kw_only=True):
     """The levels of `Traits.thresholds` among which the seed chooses. If it is empty, Acked sets none."""
     long_keys: bool = False
     """Whether to use long keys, so that records cross block boundaries and the system soon needs more space."""
+    growing_log: bool = False
+    """Whether to add `Traits.growing_log_settings`, so that a full disk can shorten a write to the log."""
     tests_work: BackgroundWork | None = None
     """The background work that `asks` is about. The steps must require it if it is in `timing.certain_work`.
     Otherwise the report says that the scenario may not have tested it."""

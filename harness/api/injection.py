@@ -121,6 +121,8 @@ class Evidence(Struct, frozen=True, kw_only=True):
     """For a heal, how many writes the power cut has torn on the disk with which the node restarts."""
     short_writes: int = 0
     """How many writes the full disk has shortened."""
+    refused_space: bool = False
+    """The full disk has refused the server some space."""
     rebuilt: bool | UnsetType = UNSET
     """For a heal, whether `node` refused to work, and was given a blank disk."""
 

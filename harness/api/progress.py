@@ -17,6 +17,8 @@ class StatusSample(Struct, frozen=True, kw_only=True, omit_defaults=True):
     epoch: int = 0
     offset: int | None = None
     """The end of the node's log, in the system's own unit."""
+    flushed: int | None = None
+    """The offset up to which the log is on disk, if the node reports one that is less than `offset`."""
     lag_s: float | None = None
     """A lower bound on the replica's apply lag. None if the replica or the primary reported no offset."""
     degraded: bool = False

@@ -196,6 +196,10 @@ class Traits(Struct, frozen=True, kw_only=True):
     The scenario `crash-points` then begins with power cuts at flushes of these files, which can tear a page.
     """
 
+    growing_log_settings: Mapping[str, Any] = {}
+    """Settings with which the server appends to a long log file instead of preallocating it. The scenario
+    `partial-writes` adds them, because a full disk can shorten only such a write."""
+
     thresholds: Thresholds = Thresholds()
     """The settings that determine how often the server does background work, at three levels."""
 

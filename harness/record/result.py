@@ -213,12 +213,20 @@ class PreconditionResult(Struct, frozen=True, kw_only=True):
     text: str
     applies: bool = True
     """False if the system cannot meet the precondition. The scenario is then not applicable."""
+    possible: bool = True
+    """False if the backend or the server cannot produce this event. It is then not tested, which does not affect
+    the verdict."""
     waited_s: float | None = None
     """How long clients kept sending writes to a primary that was affected by a fault."""
     gave_up_s: float | None = None
     """The time from the fault until the affected primary acknowledged a new write. None if it never did."""
     stepped_down_s: float | None = None
     """The time from the fault until the affected primary stepped down. None if it never did."""
+
+    @property
+    def is_missed(self) -> bool:
+        """Whether the precondition could have been met but was not, which makes the run inconclusive."""
+        return self.applies and self.possible and not self.met
 
 
 class RoundResult(Struct, frozen=True, kw_only=True):

@@ -62,6 +62,8 @@ def _ending(step: Step, outcome: StepOutcome, by_id: Mapping[int, Injection]) ->
     if result := outcome.result:
         if not result.applies:
             return Ending("not applicable", None, result.text)
+        if not result.possible:
+            return Ending("not tested", None, result.text)
         return Ending("met" if result.met else "not met", result.met, result.text)
     if outcome.state is not StepState.DONE or not isinstance(step, Inject | Heal):
         return Ending(outcome.state.value)

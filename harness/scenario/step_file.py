@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from harness import plugins
 from harness.api.background import Counted
-from harness.api.conditions import AFTER_HEAL, ALL, COUNTED_WORK, EVENTS, Condition, ConditionKind
+from harness.api.conditions import AFTER_HEAL, ALL, COUNTED_WORK, EVENTS, TOTALS, Condition, ConditionKind
 from harness.api.leaderless import LeaderlessSystem
 from harness.api.steps import (
     ANONYMOUS,
@@ -60,7 +60,7 @@ KINDS: Mapping[str, Readers] = {
 }
 """The kinds of step that inject no fault, each with the further keys that it may have."""
 
-COUNTING = (ConditionKind.ACKNOWLEDGED, ConditionKind.TRIED, *COUNTED_WORK)
+COUNTING = (ConditionKind.ACKNOWLEDGED, ConditionKind.TRIED, *COUNTED_WORK, *TOTALS)
 """The conditions whose value in a file is their `count`. The value of the others is their `of`."""
 
 _NEVER = 10**9
@@ -71,16 +71,21 @@ CONDITION_KEYS: Mapping[ConditionKind, tuple[str, ...]] = {
     ConditionKind.TRIGGERED: (),
     ConditionKind.ACKNOWLEDGED: ("of", *_PERIOD),
     ConditionKind.TRIED: ("of", *_PERIOD, "seconds"),
+    ConditionKind.STORED_ALONE: (*_PERIOD, "seconds"),
     ConditionKind.SUCCESSOR: (*_PERIOD, "count"),
     ConditionKind.REPLACED: _PERIOD,
     ConditionKind.REPLACED_IF_SAFE: _PERIOD,
     ConditionKind.RETURNED: (*_PERIOD, "count"),
     ConditionKind.RAN: (*_PERIOD, "count", "seconds"),
     ConditionKind.CAUGHT_UP: _PERIOD,
+    ConditionKind.RESTORED: (*_PERIOD, "seconds"),
     ConditionKind.REBUILDING: (*_PERIOD, "seconds"),
     ConditionKind.CHECKPOINTED: ("of", *_PERIOD),
     ConditionKind.SNAPSHOT_RECEIVED: ("of", *_PERIOD),
     ConditionKind.LOG_TRUNCATED: ("of", *_PERIOD),
+    ConditionKind.OUT_OF_ROOM: (*_PERIOD, "count"),
+    ConditionKind.STORED_AGAIN: (*_PERIOD, "count", "seconds"),
+    **dict.fromkeys(TOTALS, _PERIOD),
     ConditionKind.TOOK_EFFECT: ("count",),
     ConditionKind.NEEDED_ROOM: ("count",),
     ConditionKind.JUST_VOTED: _PERIOD,
@@ -244,7 +249,7 @@ class _Reader:
                 return Sleep(fields.number(least=0)(subject))
             case "wait":
                 condition = self._read_condition(subject)
-                if condition.kind in AFTER_HEAL:
+                if condition.kind in (*AFTER_HEAL, *TOTALS):
                     raise InvalidValue(
                         f"{condition.kind} is known only afterwards; use `check` after the heal"
                     )
@@ -333,7 +338,7 @@ class _Reader:
             return self._read_references(name)[0]
 
         def read_subjects(names: YamlNode) -> tuple[str, ...]:
-            if kind in (*AFTER_HEAL, *EVENTS):
+            if kind in (*AFTER_HEAL, *EVENTS, ConditionKind.OUT_OF_ROOM, ConditionKind.STORED_AGAIN):
                 return (read_one(names),)
             return self._read_references(names, [ALL] if kind is ConditionKind.CAUGHT_UP else [])
 

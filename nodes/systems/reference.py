@@ -273,6 +273,7 @@ class ReferenceSystem(
             sends_snapshots=True,
             truncates_log=True,
         ),
+        growing_log_settings={"preallocate_kb": 1, "segment_kb": 1024},
         probe_settings={"timeout_ms": 10_000},
         reusable_clients=True,
     )

@@ -8,7 +8,8 @@ import time
 
 from harness.api.conditions import Condition, ConditionKind
 from harness.api.steps import Heal, Inject, Repeat, Sleep
-from harness.run.steps.conditions import Observed, evaluate
+from harness.run.steps.conditions import evaluate
+from harness.run.steps.window import Observed
 from tests.support.checkers.recorded_runs import Script, ms, samples
 from tests.support.fakes.steps import FakeSteps
 

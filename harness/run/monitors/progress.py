@@ -190,6 +190,7 @@ class LagMeter:
                 role=status.role,
                 epoch=status.epoch,
                 offset=_offset(status),
+                flushed=None if status.flushed == _offset(status) else status.flushed,
                 lag_s=lag_s,
                 degraded=status.degraded,
                 needs_operator=status.needs_operator,

@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 from collections.abc import Mapping
 
+from harness.api.capabilities import ShowsShortWrites, TearsWrites, TracesFiles
 from harness.api.conditions import EVENTS, Condition, ConditionKind
 from harness.api.contract import Failover
 from harness.api.injection import Injection
@@ -21,6 +22,7 @@ from harness.run.monitors.status import applied_offset
 from harness.run.steps import conditions
 from harness.run.steps.sequencer import Named
 from harness.run.steps.targets import Targets
+from harness.run.steps.window import Observed
 
 ASK_EVERY_S = 0.03
 POLL_S = 0.05
@@ -76,7 +78,9 @@ class RunConditions:
                     that=condition.kind, met=False, text=f"the {fault} named '{name}' did not happen"
                 )
             injections[name] = injection
-        observed = conditions.Observed(
+        machine = run.cluster.machines[run.nodes[0]]
+        can_trace = isinstance(machine, TracesFiles) and TracesFiles.__name__ not in run.cluster.missing
+        observed = Observed(
             run.injections.injections,
             run.writes.values(),
             run.samples,
@@ -84,6 +88,10 @@ class RunConditions:
             run.state.first_start_s,
             manual_failover=self._manual_failover,
             background_work=run.background.done,
+            exits=run.state.unexpected_exits,
+            start_s=run.scenario.ready_s,
+            waits_for_tears=can_trace and isinstance(machine, TearsWrites),
+            counts_short_writes=isinstance(machine, ShowsShortWrites),
         )
         return conditions.evaluate(condition, injections, observed, began_ns, run.clock.now_ns())
 
@@ -92,7 +100,8 @@ class RunConditions:
         while True:
             result = self.check(condition, named, began_ns)
             waited_s = (self._run.clock.now_ns() - began_ns) / 1e9
-            if result.met or waited_s >= limit_s or any(_has_failed(name, named) for name in condition.names):
+            is_hopeless = not result.possible or any(_has_failed(name, named) for name in condition.names)
+            if result.met or is_hopeless or waited_s >= limit_s:
                 return result
             # Each evaluation reads all writes so far, so it is repeated less often in a long wait.
             await asyncio.sleep(max(POLL_S, _POLL_SHARE * waited_s))

@@ -62,6 +62,11 @@ def fit_settings(scenario: Scenario, name: str, fault_scenario: FaultScenario) -
         named = ", ".join(f"{option} = {value}" for option, value in long_keys.items())
         notes.append(f"{name} ran with {named}, so that records are long and soon need more disk space.")
         scenario = replace(scenario, workload_options={**scenario.workload_options, **long_keys})
+    if fault_scenario.growing_log:
+        growing = assembly.system(scenario).traits.growing_log_settings
+        if named := added_settings.describe(scenario, growing):
+            notes.append(f"{name} ran with {named}, so that a full disk can shorten a write to the log.")
+        scenario = replace(scenario, settings=added_settings.merge(scenario, growing))
     if fault_scenario.patient_clients:
         client_timeouts = assembly.system(scenario).traits.probe_settings
         if named := added_settings.describe(scenario, client_timeouts):

@@ -159,17 +159,21 @@ def usual(offered: Iterable[str]) -> tuple[str, ...]:
     return tuple(name for name in offered if name != NONE)
 
 
-def _wrote_alone(timing: ScenarioTiming, seconds: float, primary: str = "old") -> Condition:
-    """Return the condition that, since the injection `alone`, clients wrote to the primary or were blocked.
+def _write_alone(timing: ScenarioTiming, seconds: float, primary: str = "old") -> Iterator[Step]:
+    """Wait until, since the injection `alone`, the primary has acknowledged a write or has had the opportunity.
 
     If the mode needs no replica to acknowledge a write, the primary should not block. In such a mode, a real
     database gets extra time to answer, and the reference store (Acked's test database) must acknowledge a write.
     """
-    if timing.contract.copies.count > 1:
-        return writes_attempted(seconds, of=primary, since="alone")
-    if timing.real_database:
-        return writes_attempted(max(seconds, 3 * timing.calm_s), of=primary, since="alone")
-    return Condition(ConditionKind.ACKNOWLEDGED, (primary,), since="alone")
+    waits = timing.contract.copies.count > 1
+    if not (waits or timing.real_database):
+        yield timing.require(Condition(ConditionKind.ACKNOWLEDGED, (primary,), since="alone"))
+        return
+    patience_s = round(3 * timing.calm_s, 3)
+    stored = Condition(ConditionKind.STORED_ALONE, (primary,), since="alone", seconds=patience_s)
+    yield timing.require(stored)
+    attempts_s = seconds if waits else max(seconds, patience_s)
+    yield timing.require(writes_attempted(attempts_s, of=primary, since="alone"))
 
 
 def _blocked_s(timing: ScenarioTiming) -> float:
@@ -270,7 +274,7 @@ def _primary_destroyed(timing: ScenarioTiming) -> Iterator[Step]:
     yield timing.require(NEXT_WRITE)
     yield Inject("partition", "primary", name="alone", options=_PRIMARY_ISOLATED)
     yield sleep(unsent_s)
-    yield timing.require(_wrote_alone(timing, unsent_s, primary="alone"))
+    yield from _write_alone(timing, unsent_s, primary="alone")
     yield from destroy_primary(timing, heal("alone"), primary="$alone")
 
 
@@ -278,7 +282,7 @@ def _primary_isolated(timing: ScenarioTiming) -> Iterator[Step]:
     yield from _pin_clients_to_primary(timing)
     yield Inject("partition", "$old", name="alone", options=_PRIMARY_ISOLATED)
     yield sleep(timing.alone_s)
-    yield timing.require(_wrote_alone(timing, _blocked_s(timing)))
+    yield from _write_alone(timing, _blocked_s(timing))
     yield from destroy_primary(timing, heal("old", "alone"), primary="$old")
 
 
@@ -286,7 +290,7 @@ def _replicas_down(timing: ScenarioTiming) -> Iterator[Step]:
     yield from _pin_clients_to_primary(timing)
     yield Inject("kill", "replicas", name="alone", options={"keep_coordinator": True})
     yield sleep(timing.alone_s)
-    yield timing.require(_wrote_alone(timing, _blocked_s(timing)))
+    yield from _write_alone(timing, _blocked_s(timing))
     yield from destroy_primary(timing, heal("old", "alone"), primary="$old", replicas_down="alone")
     yield took_effect("alone", len(timing.contract.nodes) - 1)
 
@@ -365,7 +369,7 @@ def _logs_diverge(timing: ScenarioTiming) -> Iterator[Step]:
     yield sleep(BRIEF_S)
     if timing.manual:
         yield Inject(PROMOTE, SUCCESSOR)
-    yield timing.require(_wrote_alone(timing, BRIEF_S))
+    yield from _write_alone(timing, BRIEF_S)
     yield timing.require(_successor_wrote(since="alone"))
     yield from restart(Inject("kill", "new-primary", name="restart"))
     yield timing.require(_successor_wrote(after="restart"))

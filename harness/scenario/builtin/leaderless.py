@@ -83,14 +83,16 @@ def _all_killed(timing: ScenarioTiming) -> Iterator[Step]:
 
 
 def _nodes_replaced(timing: ScenarioTiming) -> Iterator[Step]:
-    rejoined = Condition(ConditionKind.CAUGHT_UP, ("erased",), after="erased")
+    """Erase the next node only after the last one has restored its data. Otherwise any loss would be permitted."""
+    restored = Condition(
+        ConditionKind.RESTORED, ("erased",), after="erased", seconds=round(timing.beyond_s, 3)
+    )
     yield timing.require(NEXT_WRITE)
-    for number, node in enumerate(timing.shuffled_nodes):
-        if number:
-            yield sleep(timing.beyond_s)
-            yield timing.require(rejoined, timing.start_s)
-            yield timing.require(replace(writes_acknowledged(after="erased"), of=("erased",)), timing.start_s)
+    for node in timing.shuffled_nodes:
         yield from restart(Inject("disk-loss", node, name="erased"), LAG_S)
+        yield sleep(timing.beyond_s)
+        yield timing.require(restored, timing.start_s)
+        yield timing.require(replace(writes_acknowledged(after="erased"), of=("erased",)), timing.start_s)
 
 
 def _without_erasure(contract: Contract) -> str:

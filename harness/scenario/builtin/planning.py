@@ -162,6 +162,8 @@ def _adjusted(
     """Fit the load, the settings and the final power cut to a scenario that has its steps, and extend `notes`."""
     fault_scenario = scenario_id.fault_scenario(scenario.system)
     scenario = adjustments.fit_run(scenario, fault_scenario, timing)
+    # The settings that Acked adds next would be mistaken for the user's.
+    own_thresholds = tuple(thresholds.describe_own_settings(scenario))
     scenario, changes = adjustments.fit_settings(scenario, scenario_id.name, fault_scenario)
     changes += thresholds.describe(scenario, scenario_id.name, fault_scenario)
     is_slow = timing.slow_backend or least_timeout_s > 0
@@ -169,7 +171,7 @@ def _adjusted(
     notes = replace(
         notes,
         setup=(*notes.setup, *changes, *adjustments.describe_failover(scenario, fault_scenario)),
-        thresholds=tuple(thresholds.describe_own_settings(scenario)),
+        thresholds=own_thresholds,
         final_cut_omitted=why_no_cut,
     )
     description = f"Mode {scenario.mode_name}: {fault_scenario.what} ({fault_scenario.asks})"

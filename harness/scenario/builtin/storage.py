@@ -74,6 +74,9 @@ FILLING_S = 20
 _BLOCK_FILLING_S = 3
 """How long one client may need to fill the last block of a growing log file."""
 
+_BLOCK_WRITES = 200
+"""This many short records fill a block. A slow server gets up to `FILLING_S` more seconds to write them."""
+
 _FULL_LOAD_CLIENTS = 32
 """With this many clients, a server flushes its log in batches, and some batches span two log files."""
 
@@ -145,6 +148,8 @@ class Entry(Struct, frozen=True):
     must_fill: bool = False
     """Whether the scenario is applicable only if, in one such entry, the server needs space on its full disk."""
     filling_s: float = FILLING_S
+    filling_writes: int = SOME_WRITES
+    """A server is taken to need no space on its full disk once it has had this time and this many writes."""
     in_turn: bool = False
     """For torn writes on every node: whether the nodes lose power one by one, each in the middle of a write."""
 
@@ -354,6 +359,14 @@ def _fail_disk_and_crash(entry: Entry, timing: ScenarioTiming, target: str) -> I
     cut = Inject(POWER_CUT, "$failed", name="affected")
     yield Inject(entry.fault.value, target, name="failed", options=options, optional=optional)
     yield sleep(2 * MOMENT_S)
+    if is_full:
+        # The first error may concern only the preallocation of a file, so the disk stays full until writes stop.
+        stopped = Condition(
+            ConditionKind.OUT_OF_ROOM, ("failed",), since="failed", count=entry.filling_writes
+        )
+        yield timing.prefer(stopped, FILLING_S)
+        if entry.must_fill:
+            yield Check(stopped, any_round=True)
     if is_full or not entry.continues:
         yield timing.require(writes_attempted(LAG_S, since="failed"))
     if entry.continues:
@@ -370,12 +383,17 @@ def _fail_disk_and_crash(entry: Entry, timing: ScenarioTiming, target: str) -> I
 
 
 def _await_further_writes(timing: ScenarioTiming) -> Iterator[Step]:
+    """Wait until the affected nodes have appended to their logs. If not, the power cut may still reveal a loss."""
+    # A correct server may keep running after the error, and refuse all writes until it is restarted.
+    may_refuse = timing.real_database and not timing.is_deployment
+    seconds = round(timing.generous_s, 3)
+    stored = Condition(
+        ConditionKind.STORED_AGAIN, ("failed",), after="failed", count=SOME_WRITES, seconds=seconds
+    )
     yield sleep(MOMENT_S)
-    if timing.real_database and not timing.is_deployment:
-        # A correct server may keep running after the error, and refuse all writes until it is restarted.
-        yield _await_election(timing, "failed", timing.generous_s)
-    else:
-        # Without further writes the run cannot pass, but the power cut may still reveal a loss.
+    yield timing.prefer(stored, recovery_s(timing))
+    yield Check(stored)
+    if not may_refuse:
         yield timing.prefer(writes_acknowledged(after="failed"), timing.generous_s)
         yield Check(writes_acknowledged(after="failed"))
 
@@ -463,6 +481,20 @@ def _disk_fills(timing: ScenarioTiming) -> Iterator[Step]:
     yield from _covered_steps([replace(entry, must_fill=True) for entry in entries], timing)
 
 
+def _partial_writes(timing: ScenarioTiming) -> Iterator[Step]:
+    """Shorten writes with full disks, and then tear one on each node."""
+    filling = partial(Entry, StorageFault.FULL_DISK, filling_s=_BLOCK_FILLING_S, filling_writes=_BLOCK_WRITES)
+    entries = [
+        filling(Situation.REPLICA),
+        filling(Situation.PRIMARY),
+        filling(Situation.PRIMARY, continues=True),
+        Entry(StorageFault.TORN_WRITES, Situation.EVERY_NODE, in_turn=True),
+    ]
+    yield from _covered_steps(entries, timing)
+    yield Check(Condition(ConditionKind.SHORTENED))
+    yield Check(Condition(ConditionKind.TORN))
+
+
 def _why_none_is_covered(entries: Sequence[Entry], contract: Contract) -> str:
     reasons = [why_not_covered(entry, contract) for entry in entries]
     return reasons[0] if all(reasons) else ""
@@ -516,13 +548,12 @@ STORAGE: Mapping[str, FaultScenario] = {
         long_keys=True,
         thresholds=(Level.MIDDLE,),
     ),
-    "partial-writes": _scenario(
-        Entry(StorageFault.FULL_DISK, Situation.REPLICA, filling_s=_BLOCK_FILLING_S),
-        Entry(StorageFault.FULL_DISK, Situation.PRIMARY, filling_s=_BLOCK_FILLING_S),
-        Entry(StorageFault.FULL_DISK, Situation.PRIMARY, filling_s=_BLOCK_FILLING_S, continues=True),
-        Entry(StorageFault.TORN_WRITES, Situation.EVERY_NODE, in_turn=True),
+    "partial-writes": FaultScenario(
+        group=Group.DISKS,
         what="full disks and power cuts leave partial records in the logs, and more writes and crashes follow",
         asks="is a partial record acknowledged, or does it hide later records?",
+        steps=_partial_writes,
+        growing_log=True,
         # With more clients, the write after a short one would fail before the server acknowledges either.
         most_clients=1,
         long_keys=True,

@@ -27,7 +27,8 @@ from harness.features.fuzzing.scenarios import FuzzTarget
 from harness.history.history import Operation, Outcome
 from harness.record.result import PreconditionResult
 from harness.record.summary import FirstAttempt, summarize
-from harness.run.steps.conditions import Observed, evaluate
+from harness.run.steps.conditions import evaluate
+from harness.run.steps.window import Observed
 from harness.scenario import assembly, scenario_file
 from harness.scenario.builtin import matrix
 from harness.scenario.builtin.elections import ELECTIONS

@@ -57,7 +57,7 @@ from harness.scenario.builtin.combinations.table import (
     Table,
     Target,
 )
-from harness.scenario.builtin.storage import recovery_s
+from harness.scenario.builtin.storage import StorageFault, recovery_s
 
 _MISSED_WRITES = 20
 """A node that lags or must catch up has missed this many writes."""
@@ -151,6 +151,9 @@ class _Phases:
             yield self._begin(replace(step, name="error"))
             yield from self._heal("old")
             yield lasts
+            if step.fault == StorageFault.FULL_DISK.value:
+                # The round is not effective if the disk has refused only the preallocation of a file.
+                yield self._timing.prefer(Condition(ConditionKind.OUT_OF_ROOM, ("error",), since="error"))
             if row.duration is Duration.SHORT:  # let the server append to its log after the error
                 yield from self._heal("error")
                 yield self._timing.prefer(writes_attempted(2 * LAG_S))

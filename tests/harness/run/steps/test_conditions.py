@@ -9,7 +9,8 @@ from harness.api.progress import StatusSample
 from harness.api.system import Role
 from harness.history.history import Operation, Outcome
 from harness.record.result import PreconditionResult
-from harness.run.steps.conditions import Observed, evaluate
+from harness.run.steps.conditions import evaluate
+from harness.run.steps.window import Observed
 from harness.scenario import scenario_file
 from harness.scenario.yaml_document import ScenarioError
 

@@ -20,6 +20,7 @@ from harness.record.summary import summarize
 from harness.report import summary_text
 from harness.run import lifecycle
 from harness.run.steps import conditions
+from harness.run.steps.window import Observed
 from harness.scenario.builtin.maintenance import MAINTENANCE
 from harness.scenario.builtin.matrix import FaultScenarioId
 from harness.scenario.builtin.planning import Obstacle, Omitted, why_omitted
@@ -146,8 +147,6 @@ def test_a_restart_counts_by_what_the_node_answers(
 ) -> None:
     down = Injection(id=0, name="old", fault="stop", targets=("n2",), from_ns=1, injected_ns=2, until_ns=3)
     before = StatusSample(at_ns=0, node="n2", role=Role.REPLICA, offset=9)
-    observed = conditions.Observed(
-        [down], [], [before, replace(before, at_ns=10**10, **{"offset": None, **answer})]
-    )
+    observed = Observed([down], [], [before, replace(before, at_ns=10**10, **{"offset": None, **answer})])
     condition = Condition(claim, ("old",), after="old", seconds=5)
     assert conditions.evaluate(condition, {"old": down}, observed, None, until_s * 10**9).met is met

@@ -18,6 +18,7 @@ from harness.api.steps import (
 from harness.history.history import Outcome
 from harness.record.recording import Recording
 from harness.record.result import RunResult
+from harness.report import summary_text
 from harness.run import lifecycle
 from harness.scenario import scenario_file
 from harness.scenario.builtin import planning, storage
@@ -200,3 +201,26 @@ def test_the_wait_for_a_recovery_grows_with_the_time_that_replicas_need_to_recon
         )
 
     assert longest_wait_s(66) == longest_wait_s(0) + 66
+
+
+def simulate_test_case(directory: Path, name: str, **settings: Any) -> RunResult:
+    base_scenario = Scenario(name="x", mode=Mode.QUORUM, backend="sim", time_limit_s=4, settings=settings)
+    return lifecycle.perform(
+        Recording(directory, matrix_scenario(base_scenario, FaultScenarioId(name), seed=1))
+    )
+
+
+@pytest.mark.slow
+def test_a_disk_stays_full_until_a_write_to_the_preallocated_log_needs_space(tmp_path: Path) -> None:
+    result = simulate_test_case(tmp_path, "disk-fills", bug="short-write-acknowledged", segment_kb=64)
+    assert result.verdict is Verdict.FAILED, result.headline
+
+
+@pytest.mark.slow
+def test_events_that_the_backend_cannot_produce_are_not_tested_and_leave_the_verdict(tmp_path: Path) -> None:
+    result = simulate_test_case(tmp_path, "partial-writes")
+    assert result.verdict is Verdict.PASSED, result.headline
+    assert [fact.that for fact in result.preconditions if not fact.possible] == ["shortened", "torn"]
+    assert "torn writes were not tested, because this backend" in "\n".join(
+        summary_text.preconditions(result)
+    )

@@ -214,6 +214,7 @@ async def _recover_replicated(run: RunContext, session: Session) -> None:
     """Perform the three waits that the module's docstring lists. Raises NodeError if the first one fails."""
     state = run.state
     began_ns = run.clock.now_ns()
+    run.rejoined_late |= is_rebuilding(run.sampled, run.injections.injections)
     state.final_primary, deadline = await _wait_for_first_write(run, session)
     if run.contract.copies.degrades:
         protected = await _regains_protection(run, session, run.last_writes, deadline.left_s)
@@ -226,6 +227,13 @@ async def _recover_replicated(run: RunContext, session: Session) -> None:
     state.settled = settling.settled
     state.catching_up = settling.catching_up
     state.recovered = True  # set last, so that an interrupted wait leaves the outcome unknown
+
+
+def is_rebuilding(sampled: Mapping[str, NodeStatus | None], injections: Sequence[Injection]) -> bool:
+    """Return whether a node whose disk was erased does not answer yet, or is still receiving its data."""
+    joining = {node for status in sampled.values() if status for node in status.joining}
+    silent = {node for node, status in sampled.items() if status is None}
+    return not (joining | silent).isdisjoint(runbook.affected_nodes(injections, [Effect.DISK_LOST]))
 
 
 async def _recover_peers(run: RunContext, session: Session) -> None:
@@ -361,10 +369,13 @@ async def _settle(run: RunContext, session: Session, wait_s: float) -> Settling:
     dead = dead or looping_nodes(run)
     if dead:
         return Settling(complaint=settling.complaint or f"{', '.join(dead)} stayed down", settled=False)
-    if not run.rejoined_late or settling.complaint is not None or run.contract.copies.degrades:
+    if not run.rejoined_late or settling.complaint is not None:
         return settling
+    writes = (
+        run.last_writes or run.recovery_writes or run.first_writes
+    )  # an earlier wait may have emptied one
     try:
-        await write_until_acknowledged(run, session, run.last_writes, wait_s)
+        await write_until_acknowledged(run, session, writes, wait_s)
     except NodeError as error:
         return Settling(complaint=str(error), settled=False)
     return await settle(run.system, run.nodes, deadline_s=wait_s)

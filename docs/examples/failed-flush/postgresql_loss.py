@@ -18,6 +18,7 @@ import faulty_disk
 
 PATIENCE_S = 120
 USER = "nobody"
+MOUNT_POINT = "/var/tmp"  # noqa: S108 (the mount is private)
 PRIMARY = 5001
 STANDBY = 5002
 DIRECTORIES = {PRIMARY: "primary/pg", STANDBY: "data/pg"}
@@ -42,7 +43,10 @@ def main():
     options = parser.parse_args()
     os.environ["PATH"] = f"{options.bindir.absolute()}:{os.environ['PATH']}"
     faulty_disk.isolate()
-    Path().chmod(0o711)  # PostgreSQL refuses to run as root
+    # PostgreSQL refuses to run as root, so another user must be able to reach the private directory.
+    Path().chmod(0o711)
+    faulty_disk.run("mount", "--bind", ".", MOUNT_POINT)
+    os.chdir(MOUNT_POINT)
     print(output("postgres", "--version"), flush=True)
 
     with contextlib.closing(faulty_disk.Disk()) as disk:
@@ -66,9 +70,9 @@ def main():
         with running(STANDBY):
             query(STANDBY, "SELECT pg_promote()")
             present = set(map(int, query(STANDBY, "SELECT id FROM commits").split()))
-    for line in Path(f"{STANDBY}.log").read_text().splitlines():
-        if "PANIC" in line or "started streaming" in line:
-            print("The standby logged:", line)
+        for line in Path(f"{STANDBY}.log").read_text().splitlines():
+            if "PANIC" in line or "started streaming" in line:
+                print("The standby logged:", line)
     print(f"Lost {len(acknowledged - present)} of {len(acknowledged)} acknowledged commits.")
 
 

@@ -35,7 +35,7 @@ from nodes.reference.hook import Action, ServerHook
 from nodes.reference.requests import YEAR_2000_NS
 from nodes.reference.settings import MS, Member
 from nodes.reference.triggers import transition_of
-from nodes.reference.wal import VALUE
+from nodes.reference.wal import HINT
 from nodes.reference.wire import FrameSplitter, from_json
 from nodes.source_code import OWN_CODE, load
 
@@ -72,7 +72,7 @@ class Machine:
         """Return whether recovery must notice a flipped bit. Beyond the log's hint, it looks like a torn write."""
         hint = self.disk.contents().get(str(_HINT))
         healthy = not (self.damaged or self.disk.faults.effect_counts)
-        return bool(healthy and hint and VALUE.unpack(hint)[0] >= self.facts.written)
+        return bool(healthy and hint and HINT.unpack(hint)[0] >= self.facts.written)
 
     def clock_ns(self, now: int) -> int:
         """Return the reading of the monotonic clock, which drifts and restarts after a power cut."""

@@ -24,7 +24,7 @@ from nodes.backends.sim.process import SimulatedProcess
 from nodes.backends.sim.store_transitions import TransitionTracer
 from nodes.reference.log import FRAME, HEAD, Range, position
 from nodes.reference.server import Server
-from nodes.reference.wal import BASE, CUT, HEADER, VALUE, intact_frame
+from nodes.reference.wal import BASE, CUT, HEADER, VALUE, intact_frame, salt_in
 from nodes.source_code import OWN_CODE, load
 
 
@@ -75,6 +75,7 @@ class LogWatch:
         self._report = report
         self._parsed_bytes: dict[tuple[str, str], int] = {}
         """How many bytes of each log segment have been parsed, by the disk's identity and the segment's path."""
+        self._salts: dict[tuple[str, str], int] = {}
         self._truncated: list[Range] = []
         """The entries that the node has reported as truncated since the last durable CUT or BASE record."""
         disk.watcher = self._durable
@@ -104,10 +105,12 @@ class LogWatch:
         begin = self._parsed_bytes.get(key, HEADER.size)
         if changed_from < begin:  # data that was already parsed has been overwritten, for example by recovery
             begin = HEADER.size
+        if begin == HEADER.size:
+            self._salts[key] = salt_in(self._disk.durable_tail(path, 0))
         content = self._disk.durable_tail(path, begin)
         offset = 0
         ranges: list[Range] = []
-        while (frame := intact_frame(content, offset)) is not None:
+        while (frame := intact_frame(content, offset, self._salts[key])) is not None:
             index, epoch = position(frame)
             if index and not (self._truncated and self._is_truncated(epoch, index)):
                 _extend(ranges, epoch, index)

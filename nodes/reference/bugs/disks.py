@@ -7,7 +7,7 @@ scenarios in which the bug can be triggered, and `needs` names the faults that t
 from harness.api.contract import Mode
 from harness.api.planning import Bug, Edit, Where
 
-_READ = "while (frame := frame_at(data, offset)) is not None:"
+_READ = "while (frame := frame_at(data, offset, log.salt)) is not None:"
 _ADD = "def mark("
 
 _EMPTIED = '''def _emptied(data: bytes, offset: int) -> bytes:
@@ -22,10 +22,10 @@ _EMPTIED = '''def _emptied(data: bytes, offset: int) -> bytes:
 
 '''
 
-_TORN_TAIL = '''def _lenient(data: bytes, offset: int) -> bytes | None:
+_TORN_TAIL = '''def _lenient(data: bytes, offset: int, salt: int) -> bytes | None:
     """Return the frame at `offset`. A damaged last frame becomes an empty entry."""
     try:
-        return frame_at(data, offset)
+        return frame_at(data, offset, salt)
     except DamageError:
         frame = _emptied(data, offset)
         if any(data[offset + len(frame) :]):
@@ -35,13 +35,13 @@ _TORN_TAIL = '''def _lenient(data: bytes, offset: int) -> bytes | None:
 
 '''
 
-_MIDDLE = '''def _lenient(data: bytes, offset: int) -> bytes | None:
+_MIDDLE = '''def _lenient(data: bytes, offset: int, salt: int) -> bytes | None:
     """Return the frame at `offset`. A damaged frame before an intact one becomes an empty entry."""
     try:
-        return frame_at(data, offset)
+        return frame_at(data, offset, salt)
     except DamageError:
         frame = _emptied(data, offset)
-        if frame_at(data, offset + len(frame)) is None:
+        if frame_at(data, offset + len(frame), salt) is None:
             raise
         return frame
 

@@ -9,8 +9,8 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from nodes.reference.files import CorruptDiskError, HostFiles
-from nodes.reference.log import FRAME, encode, position
-from nodes.reference.wal import Wal
+from nodes.reference.log import FRAME, encode, position, salted
+from nodes.reference.wal import HEADER, Wal, salt_in
 
 SEGMENT = 4096
 
@@ -73,9 +73,13 @@ def test_a_torn_tail_that_was_never_durable_is_removed(tmp_path: Path, torn_byte
     assert opened(tmp_path).recovered.frames[-1] == frames(again.recovered.last + 2, 1, epoch=202)[0]
 
 
+def stored(path: Path, frame: bytes) -> bytes:
+    return salted(frame, salt_in(path.read_bytes()))
+
+
 def damage(path: Path, frame: bytes) -> None:
     data = bytearray(path.read_bytes())
-    at = data.index(frame) + FRAME.size + 20
+    at = data.index(stored(path, frame)) + FRAME.size + 20
     data[at] ^= 0xFF
     path.write_bytes(data)
 
@@ -117,7 +121,7 @@ def test_zeros_in_the_middle_of_the_log_are_not_taken_for_its_end(tmp_path: Path
     wal.close()
     path = segments(tmp_path)[0]
     data = path.read_bytes()
-    frame = frames(4, 1)[0]
+    frame = stored(path, frames(4, 1)[0])
     path.write_bytes(data.replace(frame, bytes(len(frame))))
     with pytest.raises(CorruptDiskError, match="the log stops after entry 3"):
         opened(tmp_path)
@@ -132,7 +136,7 @@ def test_zeros_in_an_older_segment_do_not_bring_back_truncated_entries(tmp_path:
     wal.close()
     path = segments(tmp_path)[0]
     data = path.read_bytes()
-    behind = data.index(frames(5, 1, epoch=1)[0]) + len(frames(5, 1, epoch=1)[0])
+    behind = data.index(stored(path, frames(5, 1, epoch=1)[0])) + len(frames(5, 1, epoch=1)[0])
     path.write_bytes(data[:behind] + bytes(8) + data[behind + 8 :])
     with pytest.raises(
         CorruptDiskError, match=f"{path.name}: zeros at byte {behind}, in the middle of the log"
@@ -147,6 +151,20 @@ def test_damage_in_an_older_segment_is_refused(tmp_path: Path) -> None:
     wal.close()
     damage(segments(tmp_path)[0], frames(3, 1)[0])
     with pytest.raises(CorruptDiskError, match="in the middle of the log"):
+        opened(tmp_path)
+
+
+@pytest.mark.parametrize("at", range(HEADER.size))
+def test_a_damaged_header_is_refused_even_without_the_hint(tmp_path: Path, at: int) -> None:
+    wal = opened(tmp_path)
+    durably(wal, frames(1, 5))
+    wal.close()
+    (tmp_path / "flushed").unlink()
+    (path,) = segments(tmp_path)
+    data = bytearray(path.read_bytes())
+    data[at] ^= 1
+    path.write_bytes(data)
+    with pytest.raises(CorruptDiskError, match="is not a segment of this log"):
         opened(tmp_path)
 
 
@@ -303,7 +321,7 @@ def test_damage_to_entries_written_by_a_reset_is_noticed(tmp_path: Path) -> None
     wal.close()
     path = segments(tmp_path)[-1]
     content = path.read_bytes()
-    path.write_bytes(content.replace(brought[5], bytes(len(brought[5]))))
+    path.write_bytes(content.replace(stored(path, brought[5]), bytes(len(brought[5]))))
     with pytest.raises(CorruptDiskError, match="after entry 505, but entries up to 510 were durable"):
         opened(tmp_path)
 

@@ -74,6 +74,7 @@ def new_record(plan: NightlyPlan, now: datetime) -> BatchRecord:
         known=plan.known,
         allow_skipped=plan.allow_skipped,
         shard=plan.shard,
+        counts_repeats=True,
     )
 
 

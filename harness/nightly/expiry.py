@@ -8,13 +8,16 @@ A nightly run expires after `keep.nightly_runs`, as measured by a `SteadyClock`.
 
 For example, Monday's run shows the findings A and B, and Tuesday's run closes B. While A is open, Monday's run is
 kept. So is Tuesday's, because B would otherwise be open again.
+
+On real machines, each nightly run also adds to the counts that close a finding (see `recurrence`). An accepted
+finding may stay open for years, so its counts keep no nightly run, unless it would otherwise be closed.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence, Set
 from datetime import datetime
 from pathlib import Path
 
-from msgspec.structs import astuple
+from msgspec.structs import astuple, replace
 
 from harness import files
 from harness.batch.record import batch_directory
@@ -23,7 +26,7 @@ from harness.errors import DamagedError
 from harness.files import Manifest
 from harness.history import json_lines
 from harness.nightly import directories
-from harness.nightly.history import NightlyHistory
+from harness.nightly.history import NightlyHistory, OpenFinding
 from harness.nightly.plan import NightlyKeepPolicy, NightlyPlan
 
 LATEST_KEPT = 7
@@ -33,8 +36,8 @@ _POLICY_FILE = "keep.json"
 
 def expired(
     earlier: Mapping[Path, NightlyHistory], combined: NightlyHistory, plan: NightlyPlan, now: datetime
-) -> Iterator[Path]:
-    """Yield the nightly runs to delete. `earlier` has the results of each, oldest first, and `combined` of all."""
+) -> list[Path]:
+    """Return the nightly runs to delete. `earlier` has the results of each in order, and `combined` of all."""
     clock = SteadyClock()
     started = {}
     for directory in earlier:
@@ -47,16 +50,42 @@ def expired(
         for directory in list(started)[:-LATEST_KEPT]
         if (steady_now - started[directory]).total_seconds() >= plan.keep.nightly_runs_s
     }
+    exact = {identity for identity, finding in combined.open.items() if not combined.accepts(finding)}
+    while True:
+        dispensable, remaining = _without(old, earlier, combined, exact)
+        wrong = remaining.open.keys() ^ combined.open.keys()
+        if wrong <= exact:
+            return dispensable
+        exact |= wrong
+
+
+def _without(
+    old: Set[Path],
+    earlier: Mapping[Path, NightlyHistory],
+    combined: NightlyHistory,
+    exact: Set[tuple[str, str]],
+) -> tuple[list[Path], NightlyHistory]:
+    """Return those `old` nightly runs that are not needed, and the history of all others.
+
+    A nightly run that only adds to the counts of a finding is needed if that finding is in `exact`.
+    """
+
+    def state(history: NightlyHistory, identity: tuple[str, str]) -> OpenFinding | None:
+        finding = history.open.get(identity)
+        return finding if finding is None or identity in exact else replace(finding, recurrence=None)
+
+    dispensable = []
     remaining = NightlyHistory()
     for directory, history in earlier.items():
         extended = remaining.then(history)
         has_open_failure = not history.unresolved().keys().isdisjoint(combined.open)
-        findings = (*remaining.open, *combined.open)
-        changes_findings = any(extended.open.get(key) != remaining.open.get(key) for key in findings)
+        findings = (*remaining.open, *combined.open, *exact)
+        changes_findings = any(state(extended, key) != state(remaining, key) for key in findings)
         if directory in old and not (has_open_failure or changes_findings):
-            yield directory
+            dispensable.append(directory)
         else:
             remaining = extended
+    return dispensable, remaining
 
 
 def most_generous(policies: Sequence[NightlyKeepPolicy]) -> NightlyKeepPolicy:

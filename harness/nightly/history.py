@@ -1,16 +1,18 @@
 """Accumulates the history of nightly runs: the open findings, and the latest state of each test case.
 
-A *finding* is a violation, identified by a *key* that names its root cause. A finding stays *open* until a later
-nightly run repeats the failing seed and no longer finds it. A *known* finding is one that the user has accepted.
+A *finding* is a violation, identified by a *key* that names its root cause. A finding stays *open* until later
+nightly runs have shown that it is gone. A *known* finding is one that the user has accepted.
 
 `history_of` summarizes one nightly run, and `NightlyHistory.then` adds it to the earlier ones. For example, if
-seed 7 shows a finding on Monday, Tuesday's run repeats seed 7. The finding is closed if that run is conclusive and
-no seed of the test case shows the finding. If the run is inconclusive or does not happen, the finding stays open.
+seed 7 shows a finding on Monday, Tuesday's run repeats seed 7. A finding of a simulation is closed if that run is
+conclusive and no seed of the test case shows the finding. On real machines, that takes more runs and more nights
+(see `recurrence`). A run that is inconclusive or does not happen is no evidence.
 A *problem* is something that went wrong without being a violation, and is tracked in the same way.
 """
 
 import itertools
-from collections.abc import Iterator, Mapping
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -30,7 +32,9 @@ from harness.batch.record.records import (
     state_of,
     violations,
 )
+from harness.nightly.recurrence import Recurrence
 from harness.record.batch_result import TestCaseState
+from harness.scenario import assembly
 from harness.scenario.builtin.matrix import seed_of
 
 
@@ -42,6 +46,17 @@ class OpenFinding(Struct, frozen=True, kw_only=True):
     occurrence: Occurrence
     since: str
     """The name of the nightly run that first showed the finding."""
+    recurrence: Recurrence | None
+    """None for a simulation, in which one clean repeat of the seed closes the finding."""
+
+    def then_seen(self, later: "OpenFinding", *, was_repeated: bool) -> "OpenFinding":
+        """Return the finding after another nightly run has shown it. `was_repeated` refers to its `seed`."""
+        if self.recurrence is None or later.recurrence is None:
+            example = later if was_repeated or later.supersedes(self) else self
+            return replace(example, since=self.since)
+        takes_over = later.supersedes(self) or (was_repeated and not self.supersedes(later))
+        example = later if takes_over else self
+        return replace(example, since=self.since, recurrence=self.recurrence.then_seen(later.recurrence))
 
     def supersedes(self, other: "OpenFinding | None") -> bool:
         """Return whether to remember this occurrence of a finding instead of `other`."""
@@ -57,7 +72,7 @@ class NightlyHistory(Struct, frozen=True, kw_only=True):
     """The combined results of a sequence of nightly runs.
 
     Mappings are keyed by the name of a test case, unless stated otherwise. `harness`, `planned`, `known`,
-    `damaged` and `repeated` describe only the last nightly run.
+    `damaged`, `counts_repeats`, `conclusive` and `repeated` describe only the last nightly run.
     """
 
     nightly_runs: tuple[str, ...] = ()
@@ -66,8 +81,12 @@ class NightlyHistory(Struct, frozen=True, kw_only=True):
     """The system under test, for each test case in the plan."""
     known: tuple[KnownFinding, ...] = ()
     damaged: tuple[str, ...] = ()
-    repeated: dict[str, set[int]] = {}
-    """The seeds that were rerun with a conclusive result. Seeds that ran for the first time are excluded."""
+    counts_repeats: bool = True
+    """See `BatchRecord.counts_repeats`."""
+    conclusive: dict[str, int] = {}
+    """The number of conclusive runs."""
+    repeated: dict[str, dict[int, int]] = {}
+    """The number of conclusive runs of each seed. Seeds that ran for the first time are excluded."""
     tested_at: dict[str, float] = {}
     """The Unix time of the first run in the latest nightly run that included the test case."""
     tested_in: dict[str, int] = {}
@@ -113,16 +132,46 @@ class NightlyHistory(Struct, frozen=True, kw_only=True):
         )
 
     def _open_after(self, nightly_run: "NightlyHistory") -> dict[tuple[str, str], OpenFinding]:
-        """Return the open findings whose seeds `nightly_run` did not repeat, and the findings that it showed."""
-        findings = {
-            (test_case, key): finding
-            for (test_case, key), finding in self.open.items()
-            if finding.seed not in nightly_run.repeated.get(test_case, ())
+        """Return the open findings that `nightly_run` did not close, and the findings that it showed."""
+        findings = {}
+        for (test_case, key), finding in self.open.items():
+            later = nightly_run.open.get((test_case, key))
+            if later and nightly_run.is_recurrence(finding, later):
+                was_repeated = nightly_run.repeats_of(test_case, finding) > 0
+                findings[test_case, key] = finding.then_seen(later, was_repeated=was_repeated)
+            elif remaining := nightly_run.after_clean_runs(test_case, finding):
+                findings[test_case, key] = remaining
+            elif later:
+                findings[test_case, key] = replace(later, since=finding.since)
+        new = {
+            identity: finding for identity, finding in nightly_run.open.items() if identity not in findings
         }
-        for identity, finding in nightly_run.open.items():
-            if finding.supersedes(findings.get(identity)):
-                findings[identity] = replace(finding, since=self.open.get(identity, finding).since)
-        return findings
+        return findings | new
+
+    def is_recurrence(self, finding: OpenFinding, later: OpenFinding) -> bool:
+        """Return whether `later`, which has the same key, shows that `finding` is still there.
+
+        An accepted occurrence must not keep one open that is not accepted, such as one that also lost writes.
+        """
+        return later.supersedes(finding) or self.accepts(finding) or not self.accepts(later)
+
+    def after_clean_runs(self, test_case: str, finding: OpenFinding) -> OpenFinding | None:
+        """Return a finding that the last nightly run did not show, or None if that run has closed it."""
+        repeats = self.repeats_of(test_case, finding)
+        if repeats and (finding.recurrence is None or not self.counts_repeats):
+            return None
+        if finding.recurrence is None:
+            return finding
+        recurrence = finding.recurrence.then_clean(runs=self.conclusive.get(test_case, 0), repeats=repeats)
+        return None if recurrence.is_gone else replace(finding, recurrence=recurrence)
+
+    def repeats_of(self, test_case: str, finding: OpenFinding) -> int:
+        """Return how many conclusive runs of the last nightly run repeated the seed of a finding."""
+        return self.repeated.get(test_case, {}).get(finding.seed, 0)
+
+    def accepts(self, finding: OpenFinding) -> bool:
+        """Return whether a finding is listed as a known finding."""
+        return entry_for(self.known, finding.occurrence) is not None
 
     def part_for(self, shards: Mapping[str, Shard]) -> "NightlyHistory":
         """Return the history of one shard. `shards` maps each of its test cases to the owner of its seeds."""
@@ -139,7 +188,7 @@ class NightlyHistory(Struct, frozen=True, kw_only=True):
         return {
             (test_case, key): finding
             for (test_case, key), finding in self.open.items()
-            if test_case in self.planned and not entry_for(self.known, finding.occurrence)
+            if test_case in self.planned and not self.accepts(finding)
         }
 
     def may_wait(self, test_case: str) -> bool:
@@ -149,6 +198,15 @@ class NightlyHistory(Struct, frozen=True, kw_only=True):
     def open_seeds(self, test_case: str) -> list[int]:
         """Return the seeds that showed the open findings of a test case."""
         return [finding.seed for (name, _), finding in self.open.items() if name == test_case]
+
+    def wanted_runs(self, test_case: str, seed: int) -> int:
+        """Return how often the next nightly run should run a seed, as long as the runs are clean."""
+        counts = (
+            finding.recurrence.next_repeats
+            for (name, _), finding in self.open.items()
+            if (name, finding.seed) == (test_case, seed) and finding.recurrence and not self.accepts(finding)
+        )
+        return max(counts, default=1)
 
 
 def history_of(nightly_run: Batch) -> NightlyHistory:
@@ -160,8 +218,10 @@ def history_of(nightly_run: Batch) -> NightlyHistory:
         planned={case.name: case.system for case in nightly_run.record.test_cases},
         known=nightly_run.record.known,
         damaged=nightly_run.damaged,
+        counts_repeats=nightly_run.record.counts_repeats,
         shortest=tuple((nightly_run.name, shrunk) for shrunk in nightly_run.shortest),
     )
+    backends = {case.name: case.backend for case in nightly_run.record.test_cases}
     for test_case, runs in by_test_case(nightly_run.runs).items():
         history.tested_at[test_case] = runs[0].started.timestamp()
         history.states[test_case] = state_of(runs, nightly_run.record.known)
@@ -173,7 +233,11 @@ def history_of(nightly_run: Batch) -> NightlyHistory:
         new = set(itertools.islice(new_seeds(nightly_run.name, test_case), len(runs)))
         if nightly_run.record.namesake:  # a nightly run of the same name has already used these seeds
             new.clear()
-        history.repeated[test_case] = {run.summary.seed for run in runs if is_conclusive(run)} - new
+        seeds = [run.summary.seed for run in runs if is_conclusive(run)]
+        history.conclusive[test_case] = len(seeds)
+        history.repeated[test_case] = dict(Counter(seed for seed in seeds if seed not in new))
+        for key, finding in _findings_of(runs, nightly_run.name, backends.get(test_case, "")).items():
+            history.open[test_case, key] = finding
     for run in nightly_run.runs:
         history.crashes.update(
             (run.test_case, cause.key) for cause in problems.tolerated_crashes(run.summary)
@@ -183,13 +247,32 @@ def history_of(nightly_run: Batch) -> NightlyHistory:
             if (count := copy.measured) is not None:
                 subject = (run.test_case, copy.copy)
                 history.measured[subject] = min(count, history.measured.get(subject, count))
-        for cause in findings_in(run):
-            finding = OpenFinding(
-                seed=run.summary.seed, occurrence=occurrence_of(run, cause.key), since=nightly_run.name
-            )
-            if finding.supersedes(history.open.get((run.test_case, cause.key))):
-                history.open[run.test_case, cause.key] = finding
     return history
+
+
+def _findings_of(runs: Sequence[JournalEntry], nightly_run: str, backend: str) -> dict[str, OpenFinding]:
+    """Return the findings that the runs of one test case show, by their keys."""
+    findings: dict[str, OpenFinding] = {}
+    occurrences = Counter[str]()
+    in_inconclusive_runs = Counter[str]()
+    for run in runs:
+        for key in dict.fromkeys(cause.key for cause in findings_in(run)):
+            occurrences[key] += 1
+            if not is_conclusive(run):
+                in_inconclusive_runs[key] += 1
+            occurrence = occurrence_of(run, key)
+            finding = OpenFinding(
+                seed=run.summary.seed, occurrence=occurrence, since=nightly_run, recurrence=None
+            )
+            if finding.supersedes(findings.get(key)):
+                findings[key] = finding
+    if not findings or assembly.is_simulator(backend):
+        return findings
+    conclusive = sum(map(is_conclusive, runs))
+    for key, finding in findings.items():
+        recurrence = Recurrence(occurrences=occurrences[key], runs=conclusive + in_inconclusive_runs[key])
+        findings[key] = replace(finding, recurrence=recurrence)
+    return findings
 
 
 def new_seeds(nightly_run: str, test_case: str) -> Iterator[int]:

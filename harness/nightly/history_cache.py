@@ -31,6 +31,9 @@ from harness.text import escape_invisible
 
 FILE = ".earlier.msgpack.z"
 
+_LAYOUT = 2
+"""Increase this when `_Entry` gains a field, so that the entries that an earlier release cached are rebuilt."""
+
 
 class _Entry(Struct, frozen=True, kw_only=True):
     """The cached summary of one nightly run. `kept` lists the runs of test cases that are still on disk."""
@@ -133,5 +136,5 @@ def _cache_key(nightly_run: Path, plan: NightlyPlan) -> str:
     shortest = nightly_run.glob(f"{SHORTEST}/*.json")
     records = sorted((*nightly_run.glob(batch_directory.JOURNAL), *shortest))
     sizes = [(path.name, path.lstat().st_size) for path in records]
-    state = nightly_run.name, batch_directory.record_in(nightly_run), sizes, plan.name, plan.known
+    state = _LAYOUT, nightly_run.name, batch_directory.record_in(nightly_run), sizes, plan.name, plan.known
     return hashlib.sha256(ascii(state).encode()).hexdigest()[:16]

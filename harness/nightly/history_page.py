@@ -16,8 +16,9 @@ from msgspec import Struct
 from harness import files
 from harness.batch.record.records import Batch, by_test_case, state_of
 from harness.errors import UsageError
-from harness.nightly import directories, outcome
+from harness.nightly import directories, outcome, still_open
 from harness.nightly.history import NightlyHistory
+from harness.nightly.still_open import StillOpen
 from harness.record.batch_result import TestCaseState
 from harness.record.run_directory import TEST_CASES
 from harness.report import pages
@@ -55,6 +56,7 @@ class _NightlyRun(NamedTuple):
     history: NightlyHistory
     column: NightlyRunColumn
     unresolved: frozenset[tuple[str, str]]
+    still_open: Sequence[StillOpen]
     report: str | None
     links: Mapping[str, str | None]
 
@@ -67,11 +69,13 @@ class _Regression(NamedTuple):
     """When a test case began to fail.
 
     `may_be_older` is true if `last_good` ran none of the failing seeds, so the bug may already have existed then.
+    `reasons` say why its findings are still open, if the newest nightly run did not show them.
     """
 
     last_good: _NightlyRun | None
     first_bad: _NightlyRun
     may_be_older: bool
+    reasons: Sequence[str]
 
 
 def column_of(nightly_run: Batch, earlier: NightlyHistory) -> NightlyRunColumn:
@@ -151,7 +155,9 @@ def _nightly_runs(
         for name, case in column.cases.items():
             of_runs = (_link(directory, TEST_CASES, run) for run in case.runs if link_runs)
             links[name] = next(filter(None, of_runs), report)
-        yield _NightlyRun(directory, history, column, frozenset(so_far.unresolved()), report, links)
+        unresolved = frozenset(so_far.unresolved())
+        absent = still_open.find(so_far, history)
+        yield _NightlyRun(directory, history, column, unresolved, absent, report, links)
 
 
 def _link(nightly_run: Path, *below: str) -> str | None:
@@ -183,5 +189,6 @@ def _regression(name: str, nightly_runs: Sequence[_NightlyRun]) -> _Regression |
             break
     assert bad is not None, "some nightly run has shown each open finding"
     seeds = bad.history.open_seeds(name)
-    may_be_older = good is not None and good.history.repeated[name].isdisjoint(seeds)
-    return _Regression(good, bad, may_be_older)
+    may_be_older = good is not None and good.history.repeated[name].keys().isdisjoint(seeds)
+    reasons = [finding.sentence for finding in nightly_runs[0].still_open if finding.test_case == name]
+    return _Regression(good, bad, may_be_older, reasons)

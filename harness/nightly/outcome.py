@@ -4,7 +4,7 @@ A *finding* is a violation, identified by a *key* that names its root cause. A *
 has chosen to accept. A *gap* is a reason why the whole nightly run is inconclusive.
 
 `before` is the history of the earlier nightly runs, and `after` is that history with this run added. A finding is
-*open* until its seed has been rerun and no longer shows it. `NightlyHistory.open` has the open findings by test
+*open* until enough runs of its seed no longer show it. `NightlyHistory.open` has the open findings by test
 case and key. A *problem* is something that went wrong without being a violation. It also has a key and stays open
 in the same way. A *tolerated crash* is one that an injected fault permits.
 
@@ -37,7 +37,9 @@ from harness.batch.record.records import (
     occurrence_of,
     violations,
 )
+from harness.nightly import still_open
 from harness.nightly.history import NightlyHistory, history_of, lost_in
+from harness.nightly.still_open import StillOpen
 from harness.record.batch_result import (
     BatchFinding,
     BatchResult,
@@ -95,7 +97,7 @@ class NightlyFinding(BatchFinding, frozen=True, kw_only=True):
 class KnownOutcome(KnownFinding, frozen=True, kw_only=True):
     """An entry of the file of known findings, and whether the finding occurred in the nightly run."""
 
-    state: Literal["still occurs", "no longer occurs", "was not tested"]
+    state: Literal["still occurs", "may still occur", "no longer occurs", "was not tested"]
 
 
 class NightlyChange(Struct, frozen=True):
@@ -133,11 +135,14 @@ class NightlyResult(BatchResult, frozen=True, kw_only=True):
     previous: str | None
     changes: tuple[NightlyChange, ...]
     known: tuple[KnownOutcome, ...]
+    still_open: tuple[StillOpen, ...] = ()
+    """The findings of earlier nightly runs that this one neither showed nor closed, unless they are accepted."""
 
 
 def conclude(nightly_run: Batch, before: NightlyHistory) -> NightlyResult:
     """Return the result of a nightly run. `before` is the combined history of the earlier nightly runs."""
-    after = before.then(history_of(nightly_run))
+    tonight = history_of(nightly_run)
+    after = before.then(tonight)
     nightly_run = conclusion.relate_runs(nightly_run)
     record = nightly_run.record
     runs = by_test_case(nightly_run.runs)
@@ -193,8 +198,17 @@ def conclude(nightly_run: Batch, before: NightlyHistory) -> NightlyResult:
         previous=previous,
         changes=changes if before.nightly_runs else (),
         known=known,
+        still_open=still_open.find(after, tonight),
     )
-    return conclusion.with_headline(_with_matrix(_with_report_text(result, nightly_run), record))
+    return _with_headline(_with_matrix(_with_report_text(result, nightly_run), record))
+
+
+def _with_headline(result: NightlyResult) -> NightlyResult:
+    phrases = [overview.describe_passes(result.test_cases), *overview.describe_problems(result.test_cases)]
+    if count := len(result.still_open):
+        verb = "is" if count == 1 else "are"
+        phrases.append(f"{plural(count, 'earlier finding')} {verb} still open")
+    return conclusion.with_headline(result, phrases)
 
 
 def _with_report_text(result: NightlyResult, nightly_run: Batch) -> NightlyResult:
@@ -257,7 +271,7 @@ def _gaps_for_unrepeated_seeds(test_cases: Sequence[TestCaseOutcome], after: Nig
     passing = {case.name for case in test_cases if case.state.verdict is Verdict.PASSED}
     passing |= {case.name for case in test_cases if case.omission in (Omission.SKIPPED, Omission.UNSUPPORTED)}
     for (test_case, key), finding in after.unresolved().items():
-        if test_case in passing:
+        if test_case in passing and not after.repeats_of(test_case, finding):
             yield f"seed {finding.seed} of {test_case} failed earlier with {key}, and was not rerun"
 
 
@@ -326,27 +340,33 @@ def _findings(nightly_run: Batch, after: NightlyHistory) -> Iterator[_Group]:
 
 
 def _known_outcome(entry: KnownFinding, nightly_run: Batch, after: NightlyHistory) -> KnownOutcome:
-    """Return whether a known finding still occurs. It counts as gone only if its failing seeds were retested."""
+    """Return whether a known finding still occurs. It counts as gone only if it is no longer open."""
     if absent_findings.occurs(entry, nightly_run):
         return KnownOutcome(**asdict(entry), state="still occurs")
     test_cases = set(filter(entry.covers, after.planned))
-    still_open = any(
-        test_case in test_cases and entry.describes(finding.occurrence)
+    were_repeated = [
+        after.repeats_of(test_case, finding) > 0
         for (test_case, _), finding in after.open.items()
-    )
+        if test_case in test_cases and entry.describes(finding.occurrence)
+    ]
     conclusive = {run.test_case for run in nightly_run.runs if is_conclusive(run)}
-    tested = test_cases and test_cases <= conclusive and not still_open
-    return KnownOutcome(**asdict(entry), state="no longer occurs" if tested else "was not tested")
+    if not (test_cases and test_cases <= conclusive and all(were_repeated)):
+        return KnownOutcome(**asdict(entry), state="was not tested")
+    return KnownOutcome(**asdict(entry), state="may still occur" if were_repeated else "no longer occurs")
 
 
 def _first_losses(
     nightly_run: Batch, before: NightlyHistory, after: NightlyHistory
 ) -> Iterator[NightlyChange]:
-    """Yield a change when a test case loses writes for the first time, or first has a forbidden loss."""
+    """Yield a change when a test case loses writes for the first time, or first has a forbidden loss.
+
+    A test case that had no result before cannot have changed.
+    """
     for test_case, runs in by_test_case(nightly_run.runs).items():
         # A history's `lost` has no entry before the first loss. The entry is True while all losses were
         # permitted, and False ever after. Any difference is therefore a first loss of one of the two kinds.
-        if after.lost.get(test_case) != before.lost.get(test_case):
+        had_result = test_case in before.builds or test_case in before.lost
+        if had_result and after.lost.get(test_case) != before.lost.get(test_case):
             lost = plural(sum(map(lost_in, runs)), "acknowledged write")
             qualifier = "that its guarantees should have protected " if test_case in before.lost else ""
             sentence = f"{test_case} lost writes {qualifier}for the first time: {lost}."
@@ -379,9 +399,9 @@ def _changed_findings(
             if finding.known:
                 where += f", but listed as the known finding {finding.known.issue}"
             yield NightlyChange("new finding", new.key, f"New in {where}: {new.title} ({new.key}).")
-    still_open = {key for test_case, key in after.open if test_case in after.planned}
+    open_keys = {key for test_case, key in after.open if test_case in after.planned}
     closed = {key for _, key in before.open.keys() - after.open.keys()}
-    for key in sorted(closed - still_open):
+    for key in sorted(closed - open_keys):
         sentence = f"{key} did not occur again with the seeds that had shown it."
         yield NightlyChange("finding gone", key, sentence)
 
@@ -450,6 +470,8 @@ def _since_last_run(result: NightlyResult) -> Section:
 
 
 def _sections(result: NightlyResult) -> Iterator[Section]:
+    reasons = tuple(finding.sentence for finding in result.still_open)
+    yield Section("Earlier findings that are still open", reasons, limits_result=True)
     absent = (known for known in result.known if known.state != "still occurs")
     yield Section(
         absent_findings.TITLE,

@@ -1,24 +1,27 @@
 """Decides the order in which a nightly run executes its test cases and seeds.
 
-A *finding* is a violation that a run has shown. It stays *open* until the same seed has been run again without
+A *finding* is a violation that a run has shown. It stays *open* until its seed has been run often enough without
 that violation. A *rotating* test case need not run every night. The schedule has three phases:
 
 1. Every test case gets one run, starting with the one that has been untested longest. Rotating test cases come
    last, unless they have an open finding or did not pass the last time.
 2. The remaining *due* seeds run. These are the seeds that the plan lists, and the seeds of open findings.
-3. New seeds run until the time budget is spent.
+3. New seeds run until the time budget is spent. On real machines, the seed of an open finding first runs several
+   more times, unless it shows the finding again (see `recurrence`).
 
 In phases 2 and 3, the next run goes to the test case that has used the least time relative to its weight.
 """
 
 import itertools
+import re
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
+from typing import NamedTuple
 
 from harness.batch.conclude.known_findings import Occurrence, entry_for
 from harness.batch.plan.suite import PlannedRun, Purpose, RecordingPolicy
 from harness.batch.record.journal import recover_problem
-from harness.batch.record.records import Batch, JournalEntry
+from harness.batch.record.records import Batch, JournalEntry, findings_in, is_conclusive
 from harness.nightly import outcome
 from harness.nightly.history import NightlyHistory, new_seeds
 from harness.nightly.outcome import NightlyResult
@@ -31,6 +34,27 @@ from harness.verdict import Verdict
 
 MOST_ERRORS = 3
 """After this many errors, a test case gets no more runs."""
+
+_RUN_NAME = re.compile(r"(?P<test_case>.+)-s(?P<seed>[0-9]+)(?:-r(?P<number>[0-9]+))?")
+
+
+class _Turn(NamedTuple):
+    """One run of a test case. `number` counts the runs with this seed in the nightly run."""
+
+    seed: int
+    number: int = 1
+
+    def name_in(self, test_case: str) -> str:
+        """Return the name of the run."""
+        suffix = f"-r{self.number}" if self.number > 1 else ""
+        return f"{test_case}-s{self.seed}{suffix}"
+
+
+def _parse(run: str) -> tuple[str, _Turn] | None:
+    """Return the test case and the turn in the name of a run, or None if it is not such a name."""
+    if match := _RUN_NAME.fullmatch(run):
+        return match["test_case"], _Turn(int(match["seed"]), int(match["number"] or 1))
+    return None
 
 
 class _Usage:
@@ -46,7 +70,9 @@ class _Usage:
         is_chosen = probe.is_full(test_case.name, test_case.probe_candidates, turn=sum(nightly_run.encode()))
         self.is_brief_probe = not is_chosen and not earlier.open_seeds(test_case.name)
         """A probe with an open finding is full, because a brief one could miss the finding and close it."""
-        self.started_seeds: set[int] = set()
+        self.started: set[_Turn] = set()
+        self.repeats: list[_Turn] = []
+        """The further runs of seeds with open findings. Each is added when the one before it was clean."""
         self.finished = 0
         self.errors = 0
         self.spent_s = 0.0
@@ -55,11 +81,20 @@ class _Usage:
         self.may_hang = False
         """Whether another test case of the same system has hung."""
 
-    def next_seed(self) -> int | None:
-        """Return the first seed that has not been started, or None if the test case gets no more runs."""
-        while self._next in self.started_seeds:
+    def next_turn(self) -> _Turn | None:
+        """Return the first run that has not been started, or None if the test case gets no more runs for now."""
+        if self.retired:
+            return None
+        while self._next is not None and _Turn(self._next) in self.started:
             self._next = next(self._seeds, None)
-        return None if self.retired else self._next
+        first_run = None if self._next is None else _Turn(self._next)
+        if self._next in self.due:
+            return first_run
+        return next((turn for turn in self.repeats if turn not in self.started), first_run)
+
+    def is_due(self, turn: _Turn | None) -> bool:
+        """Return whether a run belongs to the first two phases."""
+        return not self.started or (turn is not None and turn.number == 1 and turn.seed in self.due)
 
     def run_s(self) -> float:
         """Return the expected duration of one run."""
@@ -69,10 +104,10 @@ class _Usage:
 
     def rank(self) -> tuple[bool, bool, bool, float]:
         """Return the sort key that implements the three phases. The lowest rank runs next."""
-        past_phase_1 = bool(self.started_seeds)
-        past_phase_2 = past_phase_1 and self.next_seed() not in self.due
+        past_phase_1 = bool(self.started)
+        past_phase_2 = not self.is_due(self.next_turn())
         postponed = self.may_hang and not past_phase_1
-        used_s = len(self.started_seeds) * self.run_s()  # this includes the runs in progress
+        used_s = len(self.started) * self.run_s()  # this includes the runs in progress
         return past_phase_1, past_phase_2, postponed, used_s / self.test_case.share
 
 
@@ -130,22 +165,25 @@ class NightlySuite:
         After a resume, first return the runs that are already recorded.
         """
         if self._begun:
-            name, begun_seed = self._begun.pop(0)
-            self._usages[name].started_seeds.add(begun_seed)
-            return self._planned(self._usages[name].test_case, begun_seed, due=True)
+            name, begun = self._begun.pop(0)
+            self._usages[name].started.add(begun)
+            return self._planned(self._usages[name].test_case, begun, due=True)
         for usage in sorted(self._usages.values(), key=_Usage.rank):
-            seed = usage.next_seed()
+            turn = usage.next_turn()
             backend = usage.test_case.scenario.backend
-            if seed is not None and usage.run_s() < left_s and backend not in busy:
-                due = seed in usage.due or not usage.started_seeds
-                usage.started_seeds.add(seed)
-                return self._planned(usage.test_case, seed, due=due)
+            if turn is not None and usage.run_s() < left_s and backend not in busy:
+                due = usage.is_due(turn)
+                usage.started.add(turn)
+                return self._planned(usage.test_case, turn, due=due)
         return None
 
     def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
         """Record a finished run. Its test case stops if the run hung, was skipped or found the planted bug."""
         usage = self._usages[entry.test_case]
-        usage.started_seeds.add(entry.summary.seed)
+        turn = _turn_of(entry)
+        usage.started.add(turn)
+        if turn.number < self._earlier.wanted_runs(entry.test_case, turn.seed) and self._is_clean(entry):
+            usage.repeats.append(_Turn(turn.seed, turn.number + 1))
         usage.finished += 1
         usage.spent_s += entry.seconds
         if entry.summary.verdict is Verdict.ERROR:
@@ -167,7 +205,16 @@ class NightlySuite:
         """Return the result of the nightly run."""
         return outcome.conclude(batch, self._earlier)
 
-    def _planned(self, test_case: PlannedTestCase, seed: int, *, due: bool) -> PlannedRun:
+    def _is_clean(self, entry: JournalEntry) -> bool:
+        """Return whether a run was conclusive, and missed an open finding of its seed that is not accepted."""
+        shown = {cause.key for cause in findings_in(entry)}
+        return is_conclusive(entry) and any(
+            (test_case, finding.seed) == (entry.test_case, entry.summary.seed) and key not in shown
+            for (test_case, key), finding in self._earlier.unresolved().items()
+        )
+
+    def _planned(self, test_case: PlannedTestCase, turn: _Turn, *, due: bool) -> PlannedRun:
+        seed = turn.seed
         test_case = test_case.for_seed(seed)
         purpose = Purpose.TEST if test_case.fuzz_target is None else Purpose.FUZZING
         # The directory of a new fuzzing seed is kept only if the run had a problem that a rerun might not
@@ -179,7 +226,7 @@ class NightlySuite:
         if self._usages[test_case.name].is_brief_probe:
             scenario = probe.brief(scenario)
         return PlannedRun(
-            name=f"{test_case.name}-s{seed}",
+            name=turn.name_in(test_case.name),
             test_case=test_case.name,
             scenario=scenario,
             purpose=purpose,
@@ -193,19 +240,25 @@ class NightlySuite:
             **test_case.labels(),
         )
 
-    def _begun_in(self, nightly_run: Batch) -> Iterator[tuple[str, int]]:
-        """Yield the test case and seed of each run in the journal.
+    def _begun_in(self, nightly_run: Batch) -> Iterator[tuple[str, _Turn]]:
+        """Yield the test case and turn of each run in the journal.
 
         Also yield runs that show a problem but are not in the journal because Acked crashed.
         """
         yield from (
-            (run.test_case, run.summary.seed) for run in nightly_run.runs if run.test_case in self._usages
+            (run.test_case, _turn_of(run)) for run in nightly_run.runs if run.test_case in self._usages
         )
         recorded = {run.summary.name for run in nightly_run.runs}
         for path in sorted(nightly_run.directory.glob(f"{TEST_CASES}/*/{RESULTS_FILE}")):
             run = path.parent.name.removesuffix(AGAIN)
-            name, _, seed = run.rpartition("-s")
-            if name in self._usages and seed.isdecimal() and run not in recorded:
-                planned = self._planned(self._usages[name].test_case, int(seed), due=True)
+            parsed = _parse(run)
+            if parsed and parsed[0] in self._usages and run not in recorded:
+                name, turn = parsed
+                planned = self._planned(self._usages[name].test_case, turn, due=True)
                 if recover_problem(nightly_run.directory, planned, self._plan.known):
-                    yield name, int(seed)
+                    yield name, turn
+
+
+def _turn_of(run: JournalEntry) -> _Turn:
+    parsed = _parse(run.summary.name)
+    return parsed[1] if parsed else _Turn(run.summary.seed)

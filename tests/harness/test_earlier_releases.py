@@ -31,6 +31,7 @@ from harness.cli import batches
 from harness.history import json_lines
 from harness.nightly import history_cache
 from harness.nightly.plan import load_plan
+from harness.nightly.recurrence import Recurrence
 from harness.record.recording import Recording
 from harness.record.result import RunResult
 from harness.scenario import scenario_file
@@ -180,3 +181,29 @@ def test_the_history_of_real_processes_is_read_with_its_open_failure():
     assert (history.nightly_runs, history.damaged) == (("1",), ())
     ((identity, finding),) = history.unresolved().items()
     assert (identity, finding.seed) == (("failing.reference.async.local", KEY), 407661597)
+    assert finding.recurrence == Recurrence(occurrences=1, runs=1)
+
+
+@only_0_8
+@pytest.mark.slow
+def test_merged_shards_close_a_finding_on_real_processes_after_three_nightly_runs(monkeypatch):
+    runs = Runs()
+    monkeypatch.setattr(batches, "Attempts", runs.executor)
+    for name, repeats, is_gone in (("2", 5, False), ("3", 5, False), ("4", 3, True)):
+        runs.made.clear()
+        shard = f"shard-{name}"
+        acked(
+            "nightly",
+            "local.yaml",
+            f"--name={name}",
+            "--shard=1/1",
+            "--history=nightly-local",
+            "--results",
+            shard,
+        )
+        assert sum("-s407661597" in made for made in runs.made) == repeats
+        code, result = code_and_result("merge", shard, "--results=nightly-local")
+        assert code == 0
+        assert ("finding gone" in [change["kind"] for change in result["changes"]]) == is_gone
+        assert [finding["key"] for finding in result["still_open"]] == ([] if is_gone else [KEY])
+        assert ("It is closed after 13" in Path("nightly-local/index.html").read_text()) != is_gone

@@ -70,6 +70,13 @@ def nightly_run(name, *runs, test_cases="", rotation=None, **more):
     return Batch(name=name, record=BatchRecord(test_cases=planned, budget_s=60, **usual | more), runs=runs)
 
 
+def on_real_machines(name, *runs, counts_repeats=True, **more):
+    """Like `nightly_run`, whose test cases are simulated."""
+    batch = nightly_run(name, *runs, counts_repeats=counts_repeats, **more)
+    test_cases = tuple(replace(case, backend="local") for case in batch.record.test_cases)
+    return replace(batch, record=replace(batch.record, test_cases=test_cases))
+
+
 def save(root, number, *runs, commit="", **more):
     """Save the records of the nightly run `nNUMBER`, without the directories of its runs."""
     directory = root / f"n{number}"

@@ -298,6 +298,7 @@ def _record_of_all(records: Sequence[BatchRecord]) -> BatchRecord:
         fixed_seeds={name: seeds for record in records for name, seeds in record.fixed_seeds.items()},
         known=tuple(entry for entry in first.known if all(entry in record.known for record in records)),
         allow_skipped=all(record.allow_skipped for record in records),
+        counts_repeats=any(record.counts_repeats for record in records),
     )
 
 

@@ -89,4 +89,6 @@ def test_a_nightly_run_reads_only_what_has_changed_and_misses_nothing(
 
 def test_the_cache_stores_fixed_seeds_and_omits_new_ones(tmp_path):
     runs = [run("a", seed=seed) for _, seed in zip(range(50), new_seeds("n0", "a"), strict=False)]
-    assert history_of(batch_directory.read(save(tmp_path, 0, run("a", seed=7), *runs))).repeated == {"a": {7}}
+    assert history_of(batch_directory.read(save(tmp_path, 0, run("a", seed=7), *runs))).repeated == {
+        "a": {7: 1}
+    }

@@ -186,6 +186,20 @@ def test_a_first_loss_is_a_change_even_if_it_is_permitted_or_known():
     ]
 
 
+@pytest.mark.parametrize(
+    "earlier",
+    [
+        nightly_run("killed", run("b"), test_cases="ab", finished=False),
+        nightly_run("untested", run("a", inconclusive_finding=True), run("b")),
+        nightly_run("unplanned", run("b")),
+    ],
+)
+def test_a_test_case_that_had_no_result_has_not_newly_lost_writes(earlier):
+    tonight = nightly_run("2", run("a", lost=3, permitted=3), run("b", lost=3, permitted=3))
+    changes = conclude(tonight, past(earlier)).changes
+    assert [change.subject for change in changes if change.kind == "first loss"] == ["b"]
+
+
 def test_the_summary_gives_writes_losses_failovers_and_warnings(tmp_path):
     calm = run(
         "a",

@@ -385,7 +385,7 @@ class RunResult(RunOutcome, frozen=True, kw_only=True):
             return "the run was interrupted" + ("" if self.checks else " before it could be checked")
         if not self.checks:
             return "the run ended before it could be checked"
-        return first_cause_title(self.verdict, self.causes)
+        return _after_loss(self, first_cause_title(self.verdict, self.causes))
 
 
 def qualify(headline: str, caveats: Collection[str]) -> str:
@@ -400,6 +400,17 @@ def _forbidden(result: RunResult) -> str:
     loss = f"{lost}, and {'the scenario' if result.guarantee else result.mode} forbids {what}"
     wrong_data = (cause.title for cause in result.causes[:1] if cause.wrong_data)
     return "; ".join((*wrong_data, loss))
+
+
+def _after_loss(result: RunResult, problem: str) -> str:
+    """Put the lost writes before the problem that leaves a run without a verdict, unless they are that problem."""
+    if not result.lost or any(
+        cause.title == problem and cause.lost_write is not None for cause in result.causes
+    ):
+        return problem
+    if result.lost == result.permitted:
+        return f"{_passed_headline(result)}; in addition, {problem}"
+    return f"{lost_of(result.lost, result.looked_for)}; in addition, {problem}"
 
 
 def _tolerated_crashes(result: RunResult) -> Iterator[str]:

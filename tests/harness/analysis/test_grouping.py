@@ -226,6 +226,23 @@ def test_every_outcome_has_a_headline(verdict, fields, headline):
     assert replace(result, **fields).headline == headline
 
 
+@pytest.mark.parametrize(
+    ("lost", "permitted", "lost_write", "start"),
+    [
+        (93, 93, None, "93 of 212 acknowledged writes were lost, and async permits it; in addition, "),
+        (93, 90, None, "93 of 212 acknowledged writes were lost; in addition, "),
+        (93, 0, 7, ""),
+        (0, 0, None, ""),
+    ],
+)
+def test_the_headline_of_an_inconclusive_run_begins_with_its_loss(lost, permitted, lost_write, start):
+    verdict = Verdict.INCONCLUSIVE
+    cause = RootCause(verdict=verdict, checker="c", key="k", title="a problem", lost_write=lost_write)
+    checks = (CheckResult(checker="c", verdict=verdict, summary=""),)
+    result = RunResult(name="r", verdict=verdict, mode="async", seed=0, checks=checks, causes=(cause,))
+    assert replace(result, looked_for=212, lost=lost, permitted=permitted).headline == f"{start}a problem"
+
+
 @given(st.sets(st.integers(0, 40)))
 def test_packed_operation_ids_round_trip(ids):
     assert [each for part in ranges(format_ids(ids)) for each in part] == sorted(ids)

@@ -23,7 +23,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from harness.analysis import omitted_settings, problems
+from harness.analysis import observers, omitted_settings, problems
 from harness.batch.conclude import known_bad
 from harness.batch.execute import setup_errors
 from harness.batch.execute.attempts import Attempts
@@ -32,6 +32,9 @@ from harness.batch.record.records import JournalEntry
 from harness.record.summary import AGAIN, FirstAttempt, RunSummary
 from harness.scenario import assembly
 from harness.verdict import Verdict
+
+_LOG_LIMIT_FACTOR = 4
+"""The retry of a run with a truncated log may record this many times as much."""
 
 
 class Retries:
@@ -54,7 +57,10 @@ class Retries:
         reason = first.why if first.verdict is Verdict.PASSED else f"its verdict was {first.verdict}"
         self._note(f"{planned.name} will be retried, because {reason}")
         retry_directory = directory.with_name(directory.name + AGAIN)
-        retry = replace(planned, scenario=assembly.for_retry(planned.scenario))
+        scenario = assembly.for_retry(planned.scenario)
+        if observers.LOG_LIMIT in entry.summary.state.failed_observers:
+            scenario = replace(scenario, log_limit_mb=_LOG_LIMIT_FACTOR * scenario.log_limit_mb)
+        retry = replace(planned, scenario=scenario)
         return combine(entry, await self._attempt(retry, retry_directory))
 
     async def _attempt(self, planned: PlannedRun, directory: Path) -> JournalEntry:

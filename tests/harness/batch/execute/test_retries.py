@@ -7,7 +7,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from harness.analysis import problems, run_analysis
+from harness.analysis import grouping, observers, problems, run_analysis
 from harness.api.checker import Uncertainty, inconclusive_result
 from harness.api.injection import Evidence, Injection
 from harness.api.machine import UnexpectedExit
@@ -170,3 +170,21 @@ def test_other_runs_continue_and_start_during_a_retry(tmp_path: Path) -> None:
 
     result = work(tmp_path, "x", "long", "last", maker=Interlocked(Interrupts()))
     assert states(result) == {"x": "flaky", "long": "passing", "last": "passing"}
+
+
+def test_a_run_with_a_truncated_log_is_retried_with_a_higher_limit(tmp_path: Path) -> None:
+    limits_mb = []
+    state = RunState(failed_observers={observers.LOG_LIMIT: "n1.log is truncated"})
+    _, causes = grouping.group_findings([observers.report_failures(state.failed_observers)])
+
+    class Verbose(Attempts):
+        async def make(
+            self, planned: PlannedRun, directory: Path, left_s: float, *cues: asyncio.Event
+        ) -> JournalEntry:
+            limits_mb.append(planned.scenario.log_limit_mb)
+            first = inconclusive_entry()
+            first = replace(first, summary=replace(first.summary, state=state, causes=causes))
+            return first if directory.name == "x" else entry("x")
+
+    assert states(work(tmp_path, "x", maker=Verbose(Interrupts()))) == {"x": "flaky"}
+    assert limits_mb == [64, 256]

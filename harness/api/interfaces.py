@@ -146,7 +146,9 @@ class Diagnostics(Interface):
         """Check a node's files with the system's own tool, which must not repair them.
 
         Acked calls this at the end of a run, and before it rebuilds a node, so the server may be down. If the
-        check cannot run, raise NodeError, which becomes a note. A torn end that the server removes is no damage.
+        check fails, raise NodeError. Acked then repeats it, and a working node without a result makes the run
+        inconclusive. If the check can never run, raise UnsupportedCheck, and the files are reported as not tested.
+        A torn end that the server removes is no damage.
         """
         return None
 

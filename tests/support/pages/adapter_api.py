@@ -20,7 +20,8 @@ USUAL = {
     "Background work": "Thresholds Level BackgroundWork Counted",
     "Clients": "Client Reply OperationFailed DoesNotExist ClientProgram",
     "Machines": "Machine Process CommandResult Cluster OwnFiles UserDirectories NamedProcesses",
-    "Settings and errors": "Options PortOptions ServerSetting SettingError UsageError MissingError NodeError",
+    "Settings and errors": "Options PortOptions ServerSetting SettingError UsageError MissingError NodeError "
+    "UnsupportedCheck",
     "Helpers": "servers.asking servers.until servers.output_of servers.write_file servers.endpoint "
     "servers.cannot_connect together",
     "Failover by Acked": "ReplicaGroup ReplicatedServer Demotable Effect",

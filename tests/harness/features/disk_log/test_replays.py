@@ -87,6 +87,43 @@ def test_an_adapter_that_keeps_the_roles_itself_replays_only_its_current_ones(tm
     assert min(replay.at_ns for replay in DiskLogRecord(recording).log.replays) > promotion.injected_ns
 
 
+def test_a_replay_that_starts_a_stale_primary_is_inconclusive(tmp_path: Path) -> None:
+    system = toy_system(tmp_path, "", "")
+    adapter = tmp_path / "toy/system.py"
+    adapter.write_text(adapter.read_text().replace("        self.primary = node\n", ""))
+    steps = [WRITES, {"promote": {}, "target": "n2"}, {"wait": {"acknowledged": 20}, "within_s": 120}]
+    outcome = run(tmp_path, 2, system=system, mode="async", nodes=2, steps=steps)
+    assert "started n1 as the primary, which it was not at that instant" in outcome.text
+
+
+@pytest.mark.parametrize(("writes", "recovery_s", "code"), [(3, 60, 0), (200, 5, 2)])
+def test_a_run_passes_only_if_replays_have_tested_all_suspect_writes(
+    tmp_path: Path, writes: int, recovery_s: int, code: int
+) -> None:
+    """The server keeps its latest write in a form that the search misses, so each write needs its own replay."""
+    hidden = "json.dumps(entries[:-1] + [[key, hex(value)] for key, value in entries[-1:]])"
+    system = toy_system(tmp_path, "json.dumps(entries)", hidden)
+    server = tmp_path / "toy/server.py"
+    decode = "log = [[key, int(str(value), 0)] for key, value in log]\n\n\ndef save("
+    server.write_text(server.read_text().replace("\n\ndef save(", decode))
+    workload = {"clients": 1, "rate": 8 if code == 0 else 100}
+    steps = [{"wait": {"acknowledged": writes}, "within_s": 120}]
+    outcome = run(
+        tmp_path,
+        code,
+        system=system,
+        mode="async",
+        nodes=1,
+        workload=workload,
+        steps=steps,
+        recovery_s=recovery_s,
+    )
+    assert ("could not finish the replays" in outcome.text) == bool(code)
+    if code == 0:
+        assert len(DiskLogRecord(Recording(tmp_path / "run", trust=None)).log.replays) > 2
+        assert "no replay confirmed or refuted" not in outcome.text
+
+
 @pytest.mark.needs("PostgreSQL")
 def test_remote_write_does_not_put_a_commit_on_two_disks(tmp_path: Path) -> None:
     (example,) = re.findall(r"```yaml\n(.*?)```", MANUAL.read_text(), re.DOTALL)
